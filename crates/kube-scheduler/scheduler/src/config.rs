@@ -28,7 +28,7 @@ pub struct File {
     _api_version: String,
     #[serde(rename = "kind")]
     _kind: String,
-    /// Decisions are made one at a time here, so that each sees the one before.
+    /// Ignored. Scheduling cycles run on one thread, so that each sees the result of the previous one.
     parallelism: Option<i64>,
     leader_election: LeaderElection,
     client_connection: ClientConnection,
@@ -132,15 +132,15 @@ impl Default for LeaderElection {
     }
 }
 
-/// What the file says, checked and with defaults.
+/// The validated configuration, with defaults applied.
 pub struct Config {
     pub kubeconfig: Option<PathBuf>,
     pub leader_election: LeaderElection,
     pub profiles: Vec<Profile>,
     pub extenders: Vec<ExtenderConfig>,
     pub backoff: Backoff,
-    /// Writes per second and how many may come at once; unlimited unless configured: the API server's flow
-    /// control knows better than a client what it can take.
+    /// The QPS and burst for writes. Unlimited unless configured, because the API server's flow control handles
+    /// overload better than a client-side limit.
     pub rate: Option<(f64, usize)>,
     pub delay_cache_until_active: bool,
 }
@@ -150,7 +150,7 @@ impl Config {
         Self::load_with(path, Features::DEFAULT)
     }
 
-    /// Like [`Self::load`], with the given feature gates.
+    /// Loads the configuration file, or the defaults if there is none.
     pub fn load_with(path: Option<&Path>, features: Features) -> anyhow::Result<Self> {
         match path {
             None => File::default().check(features),
@@ -189,7 +189,7 @@ impl File {
         })
     }
 
-    /// Fields of upstream's that mean nothing here, so that its files can be used as they are.
+    /// Warns about upstream fields without effect. They are accepted so that upstream's files work unchanged.
     fn say_what_is_ignored(&self) {
         let connection = &self.client_connection;
         let mut plugins = self.profiles.iter().flat_map(|profile| &profile.plugin_config);
@@ -208,7 +208,7 @@ impl File {
 }
 
 impl LeaderElection {
-    /// Files that Go has written have zeros for what was left out.
+    /// Replaces zero values with defaults, because Go writes zeros for unset fields.
     fn fill_in(&mut self) {
         fn fill<T: Default + PartialEq>(field: &mut T, usual: T) {
             if *field == T::default() {
@@ -291,7 +291,7 @@ fn profiles(
     Ok(profiles)
 }
 
-/// Nodes need not have what extenders look after.
+/// Makes NodeResourcesFit ignore the resources that extenders manage.
 fn ignore(config: &mut ProfileConfig, resources: &[&str]) {
     if resources.is_empty() {
         return;
@@ -316,7 +316,7 @@ impl FileProfile {
             match (point.as_str(), Point::named(point)) {
                 (_, Some(point)) => drop(config.points.insert(point, set)),
                 ("multiPoint", _) => config.multi_point = set,
-                // These follow the others.
+                // These are enabled together with `filter` and `score`.
                 ("preFilter" | "preScore", _) => {}
                 ("placementGenerate" | "placementScore", _) => ensure!(
                     set.enabled.is_empty(),

@@ -1,4 +1,4 @@
-//! Why a pod is where it is, or nowhere: the cluster is looked at as the scheduler looks at it, and asked again.
+//! `kubeadm explain`: loads the cluster state as the scheduler does, and repeats the decision for one pod.
 
 use std::path::Path;
 use std::time::Duration;
@@ -22,16 +22,16 @@ use crate::metrics::Metrics;
 use crate::scheduler::Shared;
 use crate::writer::error_message;
 
-/// How long the cluster may take to tell what there is.
+/// The timeout for listing the cluster state.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// The node a pod has, if it has one, and what speaks for and against each.
+/// A pod's current node, if any, and the results of the plugins for every node.
 pub struct Explained {
     pub node: Option<String>,
     pub explanation: Explanation,
 }
 
-/// `config` is the scheduler's own configuration, if it has any.
+/// Explains the placement of a pod. `config` is the scheduler's configuration file, if it has one.
 pub async fn explain(
     kubeconfig: &Path,
     config: Option<&Path>,
@@ -39,7 +39,7 @@ pub async fn explain(
     name: &str,
 ) -> anyhow::Result<Explained> {
     let client = client::connect(kubeconfig, "kubeadm")?;
-    // The scheduler's own flags are not known here, so the defaults of the API server's version stand for them.
+    // The scheduler's flags are not known here, so use the default feature gates of the API server's version.
     let version = client.apiserver_version().await.ok().and_then(|info| info.git_version.parse().ok());
     let features = Features::of(version.unwrap_or_default());
     let (file, config) = (config, Config::load_with(config, features)?);
@@ -67,7 +67,7 @@ pub async fn explain(
     Ok(Explained { node: Some(pod.node_name.to_string()).filter(|node| !node.is_empty()), explanation })
 }
 
-/// With its other pods that have not ended.
+/// Returns the pod's PodGroup and its other unfinished members.
 async fn group_of(
     pod: &PodInfo,
     groups: &Api<PodGroup>,
@@ -81,7 +81,8 @@ async fn group_of(
     Ok((group, fellows.collect()))
 }
 
-/// What else may hold a pod back, and what the scheduler, which has asked them all, has last said then.
+/// Returns the influences that were not evaluated: the PodGroup and extenders. If there are any, adds the scheduler's
+/// last message, which accounts for them.
 fn beside_plugins(config: &Config, pod: &PodInfo, group: Option<&PodGroup>, fellows: &[PodInfo]) -> Vec<Objection> {
     let of_group = pod.group.as_ref().and_then(|name| {
         let Some(group) = group else { return Some(format!("PodGroup {name:?} not found")) };
@@ -102,7 +103,8 @@ fn beside_plugins(config: &Config, pod: &PodInfo, group: Option<&PodGroup>, fell
     all
 }
 
-/// Makes a recorded decision again: what it has come to, and why. Another outcome than the recorded one is an error.
+/// Replays a recorded decision, and returns its outcome and explanation. Fails if the outcome differs from the recorded
+/// one.
 pub fn replay(file: &Path, config: Option<&Path>) -> anyhow::Result<(String, Explanation)> {
     let json = std::fs::read(file).with_context(|| format!("cannot read {}", file.display()))?;
     let record = Record::read(&json)

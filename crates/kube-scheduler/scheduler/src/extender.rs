@@ -1,4 +1,4 @@
-//! Extenders: other programs that have a say in where some pods go, asked over HTTP once the profile knows which nodes fit.
+//! Scheduler extenders: HTTP services that filter, score and bind after the plugins have found the feasible nodes.
 //! https://github.com/kubernetes/design-proposals-archive/blob/main/scheduling/scheduler_extender.md
 
 pub(crate) mod nodes;
@@ -93,7 +93,7 @@ impl Default for ExtenderConfig {
     }
 }
 
-/// Checks all of them together.
+/// Validates the extenders' configuration.
 pub fn check(all: &[ExtenderConfig]) -> anyhow::Result<()> {
     for (at, one) in all.iter().enumerate() {
         let uri: http::Uri = one.url_prefix.parse().with_context(|| format!("extenders[{at}].urlPrefix"))?;
@@ -136,7 +136,7 @@ impl ExtenderConfig {
         if self.enable_https { self.url_prefix.replacen("http:", "https:", 1) } else { self.url_prefix.clone() }
     }
 
-    /// Resources that nodes need not have, as the extender looks after them.
+    /// Returns the managed resources with `ignoredByScheduler`, which nodes need not have.
     pub fn ignored_resources(&self) -> impl Iterator<Item = &str> {
         self.managed_resources.iter().filter(|resource| resource.ignored_by_scheduler).map(|resource| &*resource.name)
     }
@@ -180,7 +180,7 @@ impl ExtenderConfig {
     }
 }
 
-/// Of this and the other answers the fields are read by [`folded`] names.
+/// The response to `filter`. Like all responses, it is decoded after [`folded`].
 #[derive(Debug, Default, Deserialize)]
 struct Filtered {
     nodes: Option<NodeList>,
@@ -206,7 +206,7 @@ struct Priority {
     score: i64,
 }
 
-/// Go, which extenders are tried against, takes the name of a field in any case.
+/// Converts field names to lower case, because extenders are written for Go's case-insensitive JSON decoder.
 fn folded(answer: Value) -> Value {
     match answer {
         Value::Object(fields) => fields.into_iter().map(|(name, value)| (name.to_lowercase(), value)).collect(),
@@ -215,15 +215,15 @@ fn folded(answer: Value) -> Value {
     }
 }
 
-/// Scores of extenders end at 10, those of plugins at 100.
+/// Scales extender scores, from 0 to 10, to the plugins' range of 0 to 100.
 const SCALE: i64 = 10;
-/// Without an `httpTimeout`.
+/// The default `httpTimeout`.
 const PATIENCE: Duration = Duration::from_secs(5);
 /// A response may list every Node in full.
 const MAX_RESPONSE_BYTES: usize = 1 << 30;
 
 pub struct Extenders {
-    /// The API server.
+    /// The client for the API server.
     client: Client,
     all: Vec<(ExtenderConfig, Client)>,
 }
@@ -233,7 +233,8 @@ impl Extenders {
         Self { client, all: Vec::new() }
     }
 
-    /// An extender that binds writes for the scheduler, and must not be asked by one that leads no more.
+    /// Wraps each extender's client in `fence`, so that a scheduler that has lost its Lease cannot bind through an
+    /// extender.
     #[must_use]
     pub fn behind(&self, fence: impl Fn(Client) -> Client) -> Self {
         let all = self.all.iter().map(|(config, client)| (config.clone(), fence(client.clone()))).collect();
@@ -246,7 +247,7 @@ impl Extenders {
         Ok(Self { client, all })
     }
 
-    /// Lets all that are interested narrow the nodes down, and weigh what is left.
+    /// Calls `filter` and then `prioritize` on every extender that is interested in the pod.
     pub async fn choose(&self, asked: &FilterRequest) -> Choice {
         match self.weighed(asked).await {
             Ok(choice) => choice,
@@ -295,7 +296,7 @@ impl Extenders {
                             score.saturating_add(priority.score.saturating_mul(config.weight).saturating_mul(SCALE));
                     }
                 }),
-                // Upstream goes on without them, too.
+                // Upstream ignores a failed `prioritize` too.
                 Err(error) => {
                     tracing::warn!(
                         extender = config.url_prefix, %error,
@@ -347,7 +348,7 @@ async fn post(config: &ExtenderConfig, client: &Client, verb: &str, body: &Value
 
 type Fitting = (BTreeSet<String>, BTreeMap<String, Rejection>);
 
-/// The nodes that are left, and what speaks against others. Of two lists that counts in whose form the extender is asked.
+/// Returns the remaining nodes and the rejections. If the response has both node lists, the form of the request wins.
 fn fitting(answer: Value, by_name: bool) -> anyhow::Result<Fitting> {
     let filtered: Filtered = serde_json::from_value(folded(answer))?;
     if let Some(error) = filtered.error.filter(|error| !error.is_empty()) {

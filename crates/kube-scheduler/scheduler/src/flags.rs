@@ -1,4 +1,4 @@
-//! Command-line flags, named as upstream's. What is given here wins over the configuration file.
+//! Command-line flags, with upstream's names. They override the configuration file.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -73,14 +73,14 @@ pub struct Flags {
 }
 
 impl Flags {
-    /// `None`: groups are not switched on.
+    /// Returns `None` if PodGroups are disabled.
     pub fn groups(&self) -> anyhow::Result<Option<Groups>> {
         let [groups, gangs] = [GENERIC_WORKLOAD, GANG_SCHEDULING].map(|gate| self.feature_gates.is_on(gate));
         anyhow::ensure!(groups || !gangs, "--feature-gates: {GANG_SCHEDULING} requires {GENERIC_WORKLOAD}=true");
         Ok(groups.then(|| Groups::new(gangs)))
     }
 
-    /// What is given here instead of what the file says.
+    /// Overrides the file's leader election settings with the flags, and validates the result.
     pub fn elect(&self, config: &mut LeaderElection) -> anyhow::Result<()> {
         self.elect_with(&Options::default(), config)
     }

@@ -1,4 +1,5 @@
-//! What is watched, and how each change reaches the core. Handlers only lock and apply; they never wait.
+//! The informers, and the handlers that pass their events to [`Core`](crate::core::Core). Handlers only lock and apply;
+//! they never wait.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,13 +21,13 @@ use crate::objects::{
 };
 use crate::scheduler::{Shared, now};
 
-/// Pods that have ended hold nothing; the API server leaves them out.
+/// The field selector that excludes finished pods, which use no resources.
 pub(crate) const UNFINISHED: &str = "status.phase!=Succeeded,status.phase!=Failed";
 
-/// [`Informer::catch_up`]. The informer runs whether anybody waits for that or not.
+/// Calls [`Informer::catch_up`]. The informer runs whether or not this is called.
 type CatchUp = Box<dyn Fn(u64) -> futures::future::BoxFuture<'static, ()> + Send + Sync>;
 
-/// The copies that must be complete before the first decision.
+/// The informers that must be synced before the first scheduling cycle.
 pub struct Informers(Vec<CatchUp>);
 
 impl Informers {
@@ -120,7 +121,7 @@ pub fn start(client: &kube::Client, shared: &Arc<Shared>, token: &CancellationTo
     start_with(client, shared, Features::DEFAULT, token)
 }
 
-/// Like [`start`], with the given feature gates.
+/// Starts watching everything that a decision depends on.
 pub fn start_with(
     client: &kube::Client,
     shared: &Arc<Shared>,
@@ -189,7 +190,7 @@ fn pod(shared: &Shared, change: &Change<Watched<Pod>>) {
         Change::Added(new) => core.pod_changed(new.object.0.clone(), now),
         Change::Deleted(old) => core.pod_deleted(&old.object.0, now),
         Change::Updated { old, new } => {
-            // Deleted and created again under the same name while nobody watched.
+            // The pod was deleted and recreated with the same name while the watch was down.
             if old.object.0.uid != new.object.0.uid {
                 core.pod_deleted(&old.object.0, now);
             }
@@ -291,7 +292,7 @@ fn class(shared: &Shared, change: &Change<Watched<StorageClass>>) {
     shared.core.lock().volumes_changed(apply, now());
 }
 
-/// What was kept of an object before a change, and what is after it.
+/// Returns the reduced object before and after a change.
 fn states<T>(change: &Change<Watched<T>>) -> (Option<&T>, Option<&T>) {
     match change {
         Change::Added(new) => (None, Some(&new.object)),

@@ -75,7 +75,7 @@ pub async fn run(flags: Flags, config: Config, token: CancellationToken) -> anyh
     run_with(flags, Options::default(), config, token).await
 }
 
-/// Like [`run`], with the given options instead of the defaults.
+/// Runs until the token is cancelled.
 pub async fn run_with(
     mut flags: Flags,
     options: Options,
@@ -124,12 +124,12 @@ pub async fn run_with(
         worker.work(0, Tenure::default(), token).await;
     }
     daemon::notify::stopping();
-    // To free all that it knows would take the processors from a successor on the same host.
+    // Freeing the caches would take CPU time from a successor on the same host.
     std::mem::forget(worker);
     Ok(())
 }
 
-/// Makes the writer of one term.
+/// Creates the writer for one leadership term.
 type Writers = Box<dyn Fn(Tenure) -> Writer + Send + Sync>;
 
 fn writers(
@@ -147,7 +147,8 @@ fn writers(
     })
 }
 
-/// Works whenever it holds the lease. Losing it stops the work, not the process: what the informers know stays.
+/// Runs `work` whenever this instance holds the Lease. Losing it stops the work but not the process, and the informers
+/// keep running.
 async fn contend<F: Future<Output = ()> + Send>(
     client: &kube::Client,
     config: &LeaderElection,
@@ -167,7 +168,7 @@ async fn contend<F: Future<Output = ()> + Send>(
         tenure: Tenure::default(),
     };
     while !token.is_cancelled() {
-        // Each term has its own, which stays lapsed: what was decided in one is not written in the next.
+        // Each term has its own tenure, which stays lapsed, so that one term's decisions are never written in the next.
         let tenure = Tenure::default();
         let term = Election { tenure: tenure.clone(), ..election.clone() };
         let lead = |leading| work(tenure, leading);
@@ -175,7 +176,7 @@ async fn contend<F: Future<Output = ()> + Send>(
     }
 }
 
-/// What the leader does, and what a standby keeps warm.
+/// The scheduling loop that the leader runs, and the informers that a standby keeps current.
 struct Worker {
     client: kube::Client,
     shared: Arc<Shared>,
@@ -187,7 +188,7 @@ struct Worker {
 
 impl Worker {
     async fn take_over(&self, tenure: Tenure, leading: CancellationToken) {
-        // Else room would be given away that the last leader has filled.
+        // Wait for the previous leader's bindings, or their capacity would be assigned again.
         self.work(client::informer::LATEST, tenure, leading).await;
     }
 
@@ -197,7 +198,7 @@ impl Worker {
         }
     }
 
-    /// Starts the informers; once.
+    /// Starts the informers on the first call.
     fn watch(&self) -> &Informers {
         self.informers.get_or_init(|| {
             let informers = Arc::new(informers::start_with(&self.client, &self.shared, self.features, &self.token));

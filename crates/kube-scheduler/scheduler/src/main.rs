@@ -7,7 +7,7 @@ use scheduler::config::Config;
 use scheduler::flags::CommandLine;
 use scheduling::devices::STACK_BYTES;
 
-// Every event of a watch is decoded into many small parts: docs/design/build.md.
+// jemalloc, because decoding watch events makes many small allocations (docs/design/build.md).
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
@@ -29,7 +29,8 @@ fn main() -> anyhow::Result<ExitCode> {
 fn start(CommandLine { flags, options }: CommandLine) -> anyhow::Result<()> {
     daemon::emulation::report(options.features(&flags).version());
     let config = Config::load_with(flags.config.as_deref(), options.features(&flags))?;
-    // Selectors of devices are evaluated on these threads; the stack of the main one is not ours to choose.
+    // CEL device selectors need a large stack. The main thread's size cannot be set, so everything runs on worker
+    // threads.
     let runtime = tokio::runtime::Builder::new_multi_thread().thread_stack_size(STACK_BYTES).enable_all().build()?;
     let running =
         runtime.spawn(async { scheduler::run_with(flags, options, config, daemon::shutdown::token()?).await });

@@ -50,7 +50,7 @@ pub struct Metrics {
     preparation_duration: Family<Labels<3>, Histogram>,
     tasks: Family<Labels<1>, Gauge>,
     pending: Family<Labels<1>, Gauge>,
-    /// Its series, which are set at every step.
+    /// The series of `pending`, kept here because they are set in every cycle.
     places: [(Place, Gauge); 4],
     incoming: Family<Labels<2>, Counter>,
     cache_size: Family<Labels<1>, Gauge>,
@@ -74,7 +74,7 @@ fn sli_buckets() -> Histogram {
 }
 
 impl Metrics {
-    /// Registered without `_total`: the encoder adds it to counters.
+    /// Registers the metrics. Counter names omit `_total`, which the encoder adds.
     pub fn new(registry: &Registry) -> Self {
         let pending = Family::<Labels<1>, Gauge>::default();
         let places = [Place::Active, Place::Backoff, Place::Unschedulable, Place::Gated]
@@ -192,7 +192,7 @@ impl Metrics {
         self.permit_wait.get_or_create(&[("result", result.to_owned())]).observe(waited.as_secs_f64());
     }
 
-    /// Times a plugin's answer, and passes it on.
+    /// Runs and times a plugin's queueing hint, and returns its result.
     pub fn hint(&self, plugin: &'static str, event: &'static str, ask: impl Fn(&'static str) -> bool) -> bool {
         let (begun, wakes) = (Instant::now(), ask(plugin));
         let labels = [("event", event), ("hint", if wakes { "Queue" } else { "QueueSkip" }), ("plugin", plugin)];
@@ -221,7 +221,7 @@ impl Metrics {
             .observe(elapsed.as_secs_f64());
     }
 
-    /// To be told the laps of a decision that begins now.
+    /// Returns the callback that times the stages of a scheduling cycle that starts now.
     pub fn laps(&self, profile: &str, times_plugins: bool) -> impl FnMut(Lap) + use<'_> {
         let mut run = PluginRun { extension_point: "", plugin: "", profile: profile.to_owned() };
         let [mut point_begun, mut plugin_begun] = [Instant::now(); 2];
@@ -232,7 +232,7 @@ impl Metrics {
                 return;
             };
             let took = times_plugins.then(|| plugin_begun.elapsed());
-            // Filters take turns on each node, and are not timed.
+            // Filters are interleaved on each node, so they are counted but not timed.
             let filters = (point == "PreFilter" && status == "Success").then_some("Filter");
             for point in (status != "Skip").then_some(point).into_iter().chain(filters) {
                 (run.extension_point, run.plugin) = (point, plugin);
@@ -246,7 +246,7 @@ impl Metrics {
         }
     }
 
-    /// For objects of a kind that are added, updated and deleted.
+    /// Returns the event handling histograms of a kind, for additions, updates and deletions.
     pub fn changes(&self, kind: &str) -> [Histogram; 3] {
         ["Add", "Update", "Delete"]
             .map(|how| self.event_duration.get_or_create_owned(&[("event", format!("{kind}{how}"))]))
@@ -280,10 +280,10 @@ impl Metrics {
         }
     }
 
-    /// Pods that entered a queue because of `event`.
+    /// Counts pods that entered a queue because of `event`.
     pub fn woken(&self, event: &str, places: &[Place]) {
         for place in places {
-            // Upstream tells the gated apart only among the pending.
+            // Upstream has a separate `gated` label only in `scheduler_pending_pods`.
             let place = if *place == Place::Gated { Place::Unschedulable } else { *place };
             let labels = [("queue", queue_name(place).to_owned()), ("event", event.to_owned())];
             self.incoming.get_or_create(&labels).inc();

@@ -1,5 +1,5 @@
-//! What is watched, reduced to what scheduling needs the moment it is received: a ReplicaSet is its selector, a
-//! pod its [`PodInfo`]. The rest is never kept.
+//! The watched kinds. Each object is reduced on receipt to what scheduling needs: a ReplicaSet to its selector, and a
+//! pod to its [`PodInfo`].
 
 use std::borrow::Cow;
 use std::fmt::Debug;
@@ -22,7 +22,7 @@ use scheduling::{NodeInfo, PodInfo};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer};
 
-/// How a kind is read and what is kept of it.
+/// A kind's API resource, and its reduction to the data that is kept.
 pub trait Reduced: Clone + Debug + Send + Sync + 'static {
     type Scope;
     type Source: DeserializeOwned;
@@ -34,7 +34,7 @@ pub trait Reduced: Clone + Debug + Send + Sync + 'static {
     fn reduce(source: Self::Source) -> (ObjectMeta, Self);
 }
 
-/// A watched object: enough metadata to be found again, and what was kept.
+/// A reduced object, with its name, namespace and resourceVersion.
 #[derive(Clone, Debug)]
 pub struct Watched<T> {
     metadata: ObjectMeta,
@@ -83,7 +83,7 @@ impl<T: Reduced> kube::Resource for Watched<T> {
     }
 }
 
-/// The larger of the fields that no plugin reads. Extenders are sent objects from the API server.
+/// Returns the large fields of a type that no plugin reads. Extenders get whole objects from the API server.
 fn unread(of: &str) -> &'static [&'static str] {
     match of {
         "ObjectMeta" => &["managedFields"],
@@ -183,7 +183,7 @@ impl Reduced for Namespace {
     }
 }
 
-/// The part of a workload that tells which pods are its own.
+/// The metadata and pod selector of a workload or Service.
 #[derive(Deserialize)]
 pub struct WithSelector<S> {
     metadata: ObjectMeta,

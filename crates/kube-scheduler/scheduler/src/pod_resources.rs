@@ -1,6 +1,6 @@
-//! `/metrics/resources`: what each pod requests and is limited to (KEP-1748).
+//! `/metrics/resources`: each pod's requests and limits (KEP-1748).
 //!
-//! The scheduler keeps only what it decides on, and no limits. So the pods are listed for who asks, one scrape at a time.
+//! The scheduler does not cache limits, so each scrape lists the pods. Scrapes run one at a time.
 
 use std::fmt::Write as _;
 
@@ -47,7 +47,7 @@ async fn scrape(pods: &Api<Pod>) -> kube::Result<String> {
 }
 
 fn write(mut pod: Pod, families: &mut [String; 2]) {
-    // What is asked for, as with the limits; not what the node keeps for it during a resize.
+    // Report the requests in the spec, not the resources that are allocated during a resize.
     pod.status = None;
     let (requests, spec) = (Requests::new(&pod).exact, pod.spec.take().unwrap_or_default());
     let [node, scheduler] =

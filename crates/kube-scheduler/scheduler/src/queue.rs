@@ -1,8 +1,8 @@
-//! Pods that wait for a node.
+//! The scheduling queue.
 //!
-//! A pod is in exactly one place: *active* (tried next, by rank, then age), *backoff* (failed lately and worth
-//! another try, but not yet), *unschedulable* (waits for something to change), *gated*, or *in flight* (being
-//! decided or bound). No clock: `now` is an argument, and [`Queue::deadline`] says when to come back.
+//! A pod is in exactly one place: *active* (tried next, by rank and then age), *backoff* (to be retried after a delay),
+//! *unschedulable* (waiting for a cluster event), *gated*, or *in flight* (being scheduled or bound). The queue reads
+//! no clock: `now` is an argument, and [`Queue::deadline`] says when to call it again.
 
 mod active;
 
@@ -42,12 +42,12 @@ pub enum Place {
     InFlight,
 }
 
-/// Why a pod came back without a node.
+/// Why a scheduling attempt failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Failure {
-    /// These plugins turned it down; their hints decide when it is tried again.
+    /// These plugins rejected the pod. Their queueing hints decide when it is retried.
     Unschedulable(Vec<&'static str>),
-    /// Something went wrong that time alone may cure.
+    /// An error, which is retried after a backoff.
     Error,
 }
 
@@ -56,24 +56,24 @@ struct Entry {
     pod: Arc<PodInfo>,
     place: Place,
     attempts: u32,
-    /// How many of them ended in an error.
+    /// How many attempts ended in an error.
     errors: u32,
     /// When it was first put in the queue.
     since: Instant,
     /// When it last entered its place; older goes first.
     entered: Instant,
     serial: u64,
-    /// As of when it entered its place.
+    /// Its `queueSort` rank when it entered its place.
     rank: i64,
-    /// When it is tried again at the latest, if it is unschedulable.
+    /// When it is retried at the latest, if it is unschedulable.
     due: Instant,
     plugins: Vec<&'static str>,
-    /// The uids of those whom its last attempt has preempted.
+    /// The UIDs of the pods that its last attempt preempted.
     victims: Vec<Box<str>>,
-    /// Until when the last failure keeps it from being tried.
+    /// The end of its backoff.
     held_until: Instant,
     failed_with_error: bool,
-    /// What it is being tried with is no longer so.
+    /// Whether the pod or the cluster changed while it was in flight.
     is_outdated: bool,
     is_flushed: bool,
 }
@@ -90,7 +90,7 @@ pub struct Taken {
     pub pod: Arc<PodInfo>,
     pub attempts: u32,
     pub since: Instant,
-    /// Time has brought it back, not a hint.
+    /// Whether the periodic flush requeued it, instead of a queueing hint.
     pub is_flushed: bool,
 }
 
@@ -113,11 +113,11 @@ pub struct Queue {
     active: Active,
     backing_off: BTreeSet<(Instant, u64, Box<str>)>,
     unschedulable: BTreeSet<(Instant, u64, Box<str>)>,
-    /// Of the unschedulable, how many another pod may help by coming.
+    /// The number of unschedulable pods that the arrival of another pod could make schedulable.
     sociable: usize,
     gated: usize,
     serial: u64,
-    /// Pods that moved by the queue's own rules and are not counted yet: upstream's name for why, and where to.
+    /// The queue's own moves that are not in the metrics yet: upstream's event name, and the destination.
     pub uncounted: Vec<(&'static str, Place)>,
     pub slots: Slots,
 }
@@ -132,11 +132,11 @@ impl Queue {
         self.flush = Some(period.max(Duration::from_secs(1)));
     }
 
-    /// Adds a pod, or takes over its new form. `gated` pods wait outside.
+    /// Adds or updates a pod. Returns its new place, if it moved.
     pub fn put(&mut self, pod: Arc<PodInfo>, gated: bool, now: Instant) -> Option<Place> {
         let Some(entry) = self.entries.get_mut(&pod.uid) else { return Some(self.insert(pod, gated, now)) };
         let changed = entry.pod.wants_differ(&pod);
-        // It may have been pushed off the node that was being freed for it.
+        // Another pod may have taken its nominated node.
         let is_demoted = pod.nominated_node.is_empty() && !entry.pod.nominated_node.is_empty();
         let is_reranked = entry.rank != self.order.0.rank(&pod);
         entry.pod = pod.clone();
@@ -192,8 +192,8 @@ impl Queue {
         self.entries.get(uid).map(|entry| entry.place)
     }
 
-    /// The next pod to try. With nothing active, one that is only backing off from being unschedulable is taken
-    /// early: there is nothing better to do. `None` also while the next has to wait for one of the [`Slots`].
+    /// Takes the next pod. If none is active, takes one early from backoff, unless it failed with an error. Returns
+    /// `None` while the next pod has to wait for one of the [`Slots`].
     pub fn pop(&mut self, now: Instant) -> Option<Taken> {
         let early = self.backing_off.iter().map(|(_, _, uid)| &self.entries[uid]).filter(|it| !it.failed_with_error);
         let active = self.active.heads().map(|uid| &self.entries[uid]);
@@ -206,7 +206,7 @@ impl Queue {
         self.take(&uid, now)
     }
 
-    /// A pod that waits, whether it is its turn or not.
+    /// Takes a specific pod out of order, unless it is gated or in flight.
     pub fn take(&mut self, uid: &str, now: Instant) -> Option<Taken> {
         self.place(uid).filter(|place| !matches!(place, Place::InFlight | Place::Gated))?;
         self.move_to(uid, Place::InFlight, now);
@@ -217,7 +217,7 @@ impl Queue {
         Some(Taken { pod: entry.pod.clone(), attempts: entry.attempts, since: entry.since, is_flushed })
     }
 
-    /// Brings a pod that is in flight back. A pod whose form changed meanwhile is worth another try at once.
+    /// Requeues a pod in flight after a failure. If it changed meanwhile, it goes to backoff instead of unschedulable.
     pub fn fail(&mut self, uid: &str, failure: Failure, now: Instant) -> Option<Place> {
         self.fail_for(uid, failure, self.flush.unwrap_or(UNSCHEDULABLE_FLUSH), now)
     }
@@ -242,8 +242,8 @@ impl Queue {
         self.move_to(uid, place, now)
     }
 
-    /// Brings a pod back that has its node and waits for what `plugin` knows of, at most for `longest`. Its next turn is part of the
-    /// same attempt.
+    /// Requeues a pod with a reserved node until `plugin`'s queueing hint fires, at most for `longest`. Its next cycle
+    /// counts as the same attempt.
     pub fn wait(&mut self, uid: &str, plugin: &'static str, longest: Duration, now: Instant) {
         if self.fail_for(uid, Failure::Unschedulable(vec![plugin]), longest.min(UNSCHEDULABLE_FLUSH), now).is_some() {
             self.uncounted.pop();
@@ -251,7 +251,7 @@ impl Queue {
         }
     }
 
-    /// They are remembered until the pod is tried again.
+    /// Records the pod's preemption victims, until its next attempt.
     pub fn note_victims(&mut self, uid: &str, victims: &[Arc<PodInfo>]) {
         if let Some(entry) = self.entries.get_mut(uid) {
             entry.victims = victims.iter().map(|victim| victim.uid.clone()).collect();
@@ -262,7 +262,7 @@ impl Queue {
         self.entries.values().filter(|entry| entry.place == Place::Gated).map(|entry| &*entry.pod)
     }
 
-    /// Brings a pod that is in flight back, to be tried next among its equals: it has not failed.
+    /// Returns a pod in flight to the active queue without a failure, with its original age.
     pub fn resume(&mut self, uid: &str, now: Instant) {
         if let Some(since) =
             self.entries.get(uid).filter(|entry| entry.place == Place::InFlight).map(|entry| entry.since)
@@ -271,7 +271,7 @@ impl Queue {
         }
     }
 
-    /// Has a pod tried again that would wait for a hint, now or when it is back.
+    /// Retries an unschedulable pod without a queueing hint. A pod in flight is retried if its attempt fails.
     pub fn nudge(&mut self, uid: &str, now: Instant) {
         match self.entries.get_mut(uid) {
             Some(entry) if entry.place == Place::InFlight => entry.is_outdated = true,
@@ -280,19 +280,20 @@ impl Queue {
         }
     }
 
-    /// In flight, or backing off from an error.
+    /// Whether the pod is in flight, or backing off after an error.
     pub fn is_detained(&self, uid: &str) -> bool {
         self.entries
             .get(uid)
             .is_some_and(|it| it.place == Place::InFlight || (it.place == Place::Backoff && it.failed_with_error))
     }
 
-    /// Whether any pod waits for other pods to come.
+    /// Whether the arrival of a pod could make any unschedulable pod schedulable.
     pub fn awaits_neighbours(&self) -> bool {
         self.sociable > 0
     }
 
-    /// Moves the pods for which `worth_it` says so, given their plugins and victims; returns where each went.
+    /// Requeues the unschedulable pods for which `worth_it` is true, given their plugins and victims. Returns where
+    /// each went.
     pub fn wake(
         &mut self,
         now: Instant,
@@ -306,7 +307,7 @@ impl Queue {
         uids.iter().filter_map(|uid| self.retry(uid, now)).collect()
     }
 
-    /// Moves what has waited long enough; returns how many pods became active.
+    /// Requeues the pods whose backoff or flush period has ended, and returns their number.
     pub fn tick(&mut self, now: Instant) -> usize {
         let mut moved = 0;
         while let Some((at, _, uid)) = self.backing_off.first().cloned()
@@ -350,7 +351,7 @@ impl Queue {
         }
     }
 
-    /// The plugins that keep pods waiting, one entry per pod.
+    /// Returns each unschedulable pod with the plugins that rejected it.
     pub fn unschedulable_plugins(&self) -> impl Iterator<Item = (&PodInfo, &[&'static str])> {
         self.unschedulable.iter().map(|(_, _, uid)| &self.entries[uid]).map(|e| (&*e.pod, &e.plugins[..]))
     }

@@ -1,4 +1,4 @@
-//! Keeps the last decisions about pods that ask for it, a file each: `kubeadm explain decision FILE` replays them.
+//! Writes the latest decisions about annotated pods to files, which `kubeadm explain decision FILE` replays.
 
 use std::fs::{self, OpenOptions};
 use std::io::{BufWriter, Write as _};
@@ -11,20 +11,21 @@ use anyhow::Context;
 use scheduling::record::Record;
 
 const KEPT: usize = 32;
-/// Whoever makes pods can ask for records, and each takes a copy of the whole snapshot.
+/// The average time between two records. It is limited because any pod can request one, and each copies the whole
+/// snapshot.
 const PACE: Duration = Duration::from_secs(2);
-/// So many may come at once after a quiet time.
+/// The burst size of that rate limit.
 const BURST: u32 = 8;
 const SUFFIX: &str = ".decision.json";
 
 pub struct Records {
     writer: SyncSender<Record>,
-    /// When those so far would be through, had they kept the pace.
+    /// The state of the rate limit: when the records so far would have finished, at one per [`PACE`].
     due: Instant,
 }
 
 impl Records {
-    /// False if too many have come lately.
+    /// Queues a record for writing. Returns false if the rate limit is reached or the queue is full.
     pub fn keep(&mut self, now: Instant, record: impl FnOnce() -> Record) -> bool {
         let due = self.due.max(now) + PACE;
         if due > now + PACE * BURST {
@@ -35,7 +36,7 @@ impl Records {
     }
 }
 
-/// They are written on a thread of their own.
+/// Starts the thread that writes the records.
 pub fn start(dir: PathBuf) -> anyhow::Result<Records> {
     fs::create_dir_all(&dir).with_context(|| format!("--record-decisions-dir: failed to create {}", dir.display()))?;
     let (writer, waiting) = sync_channel::<Record>(BURST as usize);

@@ -1,4 +1,4 @@
-//! The loop: take a pod, decide, hand the result to a writer, and sleep when there is nothing to do.
+//! The scheduling loop: takes a pod, decides, passes the result to a writer task, and sleeps when idle.
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -17,11 +17,11 @@ use crate::core::{Binding, Claiming, Core, Effect, ExtenderRounds, Grouping};
 use crate::slots::{Held, Slots};
 use crate::writer::{Bound, Writer};
 
-/// Pods of one group that are written for at a time.
+/// The maximum number of concurrent writes for the members of one pod group.
 const MEMBERS_AT_ONCE: usize = 16;
 const LONGEST_TURN: Duration = Duration::from_millis(10);
 
-/// The runtime's clock: a simulation's, where there is one.
+/// Returns the time by Tokio's clock, which simulations control.
 pub fn now() -> Instant {
     tokio::time::Instant::now().into_std()
 }
@@ -29,7 +29,7 @@ pub fn now() -> Instant {
 /// What the informers, the loop and the writers share.
 pub struct Shared {
     pub core: Mutex<Core>,
-    /// Something changed that the loop should look at.
+    /// Wakes the loop after a change.
     pub wake: Notify,
     synced: AtomicBool,
 }
@@ -39,7 +39,7 @@ impl Shared {
         Arc::new(Shared { core: Mutex::new(core), wake: Notify::new(), synced: AtomicBool::new(false) })
     }
 
-    /// Everything a decision depends on is known.
+    /// Records that all informers have synced.
     pub fn set_synced(&self) {
         self.synced.store(true, Ordering::Release);
     }
@@ -63,7 +63,7 @@ pub async fn run(shared: Arc<Shared>, writer: Arc<Writer>, token: CancellationTo
                 tokio::select! { () = token.cancelled() => break, () = woken => {}, () = due(deadline) => {} }
             }
         }
-        // The Lease is renewed by this task, too.
+        // Yield regularly, because this task also renews the Lease.
         if yielded.elapsed() > LONGEST_TURN {
             tokio::task::yield_now().await;
             yielded = tokio::time::Instant::now();
@@ -73,7 +73,7 @@ pub async fn run(shared: Arc<Shared>, writer: Arc<Writer>, token: CancellationTo
     tasks.wait().await;
 }
 
-/// What to write, or else when to look again.
+/// Returns the next effect with its write slots, or else when to try again.
 fn next(shared: &Shared) -> Result<(Effect, Held), Option<Instant>> {
     let (mut core, now) = (shared.core.lock(), now());
     let Some(effect) = core.step(now) else {
@@ -121,7 +121,7 @@ async fn write(shared: Arc<Shared>, writer: Arc<Writer>, effect: Effect, held: H
 
 fn carry_out_boxed<'a>(shared: &'a Shared, writer: &'a Writer, effect: Effect) -> BoxFuture<'a, ()> {
     match effect {
-        // Most are these, and need a fraction of the room.
+        // Bindings are the most frequent effect, and their own future is much smaller than the general one.
         Effect::Bind(binding) => Box::pin(bind(shared, writer, binding)),
         effect => Box::pin(carry_out(shared, writer, effect)),
     }

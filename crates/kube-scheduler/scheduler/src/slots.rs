@@ -1,13 +1,14 @@
-//! How many writes may be under way, and whose. Decisions wait for a slot, so a slow API server is never answered with a growing
-//! pile of requests.
+//! Limits concurrent writes, fairly between namespaces. Scheduling waits for a slot, so that requests do not pile up at
+//! a slow API server.
 //!
-//! A namespace gets another slot while it has less than [`SHARE`] times as many as are free beyond [`FIRST_WRITES`]: 185 if it is
-//! alone. If those hang, the next can have 21, a third 2, and 256 more have one each. Pods keep their order unless a namespace without a slot has a write that is [`SLOW`].
+//! A namespace gets another slot while it has fewer than [`SHARE`] times as many as are free beyond [`FIRST_WRITES`]:
+//! 185 if it is alone. If those hang, the next can have 21, a third 2, and 256 more have one each. Pods keep their
+//! order unless a namespace without a slot has a write that is [`SLOW`].
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// Many share the syncs of the store.
+/// The total number of slots. It is high so that the store can batch many writes into one fsync.
 const MAX_WRITES: usize = 208 + FIRST_WRITES;
 /// Kept for namespaces that have no write under way.
 const FIRST_WRITES: usize = 256;
@@ -16,12 +17,12 @@ const SLOW: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
 pub struct Slots {
-    /// When each write began, the oldest first. No list is empty.
+    /// The start times of each namespace's writes, oldest first. No list is empty.
     by_namespace: BTreeMap<Box<str>, Vec<Instant>>,
     taken: usize,
 }
 
-/// To be given back.
+/// Slots in use. They must be returned with [`Slots::give_back`].
 #[derive(Debug)]
 pub struct Held {
     namespace: Box<str>,
@@ -58,7 +59,7 @@ impl Slots {
         SHARE * self.free().saturating_sub(FIRST_WRITES)
     }
 
-    /// Whether the pods of others go ahead of its own.
+    /// Whether a namespace has no free slot and a slow write, so that the pods of others may go first.
     pub fn is_stuck(&self, namespace: &str, now: Instant) -> bool {
         self.by_namespace.get(namespace).is_some_and(|begun| begun[0] + SLOW <= now) && !self.admits(namespace)
     }

@@ -1,6 +1,7 @@
-//! On which nodes there are pods with a label, or with affinities: who counts such pods need not look at all others.
+//! An index of the nodes that run pods with a given label, or with pod affinity, so that plugins that count such pods
+//! can skip all other nodes.
 //!
-//! Labels are known by a hash. Two that collide only make somebody look at more nodes.
+//! Labels are stored as hashes. A collision only causes more nodes to be visited.
 
 use std::collections::HashMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -9,7 +10,7 @@ use std::sync::LazyLock;
 use crate::pod::PodInfo;
 use crate::selector::Selector;
 
-/// By the name of a node, how many.
+/// Pod counts by node name.
 pub(crate) type Hosts = HashMap<Box<str>, u32>;
 
 static NOWHERE: LazyLock<Hosts> = LazyLock::new(Hosts::new);
@@ -43,7 +44,7 @@ impl Census {
         self.0.get(&WITH_AFFINITY).unwrap_or(&NOWHERE)
     }
 
-    /// No other node has a pod that is selected; `None` if the selector asks for no label in particular.
+    /// Returns a superset of the nodes with matching pods, or `None` if the selector requires no specific label value.
     pub fn selected(&self, namespace: &str, selector: &Selector) -> Option<&Hosts> {
         let each = selector.equalities().map(|label| self.0.get(&mark(namespace, label)).unwrap_or(&NOWHERE));
         each.min_by_key(|hosts| hosts.len())

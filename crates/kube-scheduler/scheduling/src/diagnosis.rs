@@ -1,31 +1,31 @@
-//! Why no node fits, in upstream's words.
+//! Why no node fits a pod, in upstream's wording.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::rejection::Rejection;
 
-/// What every plugin had against the nodes it saw.
+/// The rejections of one scheduling attempt.
 #[derive(Clone, Debug, Default)]
 pub struct Diagnosis {
     pub all_nodes: usize,
     /// The plugin whose error failed the whole attempt, and its message.
     pub error: Option<(&'static str, String)>,
-    /// The plugin that turned the pod down before any node was looked at.
+    /// The rejection of the pod in `preFilter`, before any node was evaluated.
     pub pre_filter: Option<Rejection>,
-    /// The places of the nodes that were turned down, in the order in which they were.
+    /// The indexes of the rejected nodes, in the order of their rejection.
     nodes: Vec<u32>,
-    /// Thousands of nodes in a row have the same against a pod: who, what, and how many.
+    /// The plugin, reason and number of consecutive `nodes` with the same rejection. There can be thousands.
     runs: Vec<(&'static str, Arc<Rejection>, usize)>,
-    /// What holds for the nodes that were left out without a look.
+    /// The rejection that applies to the nodes that were not evaluated.
     pub absent: Option<Rejection>,
-    /// Whose hints decide when the pod is tried again.
+    /// The plugins whose queueing hints decide when the pod is retried.
     pub plugins: BTreeSet<&'static str>,
 }
 
 #[derive(Clone, Copy, Debug)]
 pub struct NodeDiagnosis<'a> {
-    /// The place of the node in the snapshot.
+    /// The node's index in the snapshot.
     pub at: usize,
     pub plugin: &'static str,
     pub rejection: &'a Rejection,
@@ -71,7 +71,7 @@ impl Diagnosis {
         lines
     }
 
-    /// What was held against the node at this place; `None` when it was not looked at.
+    /// Returns the rejection of the node at this index, if there is one.
     pub fn of(&self, at: usize) -> Option<NodeDiagnosis<'_>> {
         self.rejected().find(|n| n.at == at)
     }
@@ -86,7 +86,7 @@ impl Diagnosis {
         self.nodes.len()
     }
 
-    /// The places of the nodes that were turned down for something that eviction can change.
+    /// Returns the indexes of the rejected nodes on which preemption might help.
     pub fn resolvable(&self) -> Vec<u32> {
         self.alike()
             .filter(|(_, rejection, _)| rejection.resolvable)

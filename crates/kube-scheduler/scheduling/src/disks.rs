@@ -1,4 +1,4 @@
-//! Disks that a pod names itself, not by a claim, and that two pods of a node cannot both write to.
+//! Inline disk volumes, which two pods on one node cannot share unless both are read-only.
 
 use k8s_openapi::api::core::v1::{PodSpec, Volume};
 use serde::{Deserialize, Serialize};
@@ -19,7 +19,7 @@ impl Disk {
     }
 }
 
-/// An image of Ceph is the same under each of its monitors; a volume of EBS cannot be shared at all.
+/// Returns a volume's disks. A Ceph image gets one per monitor, and an EBS volume never counts as read-only.
 fn named(volume: &Volume) -> Vec<Disk> {
     let disk = |id: String, read_only: Option<bool>| Disk { id, is_read_only: read_only == Some(true) };
     let mut disks = Vec::new();

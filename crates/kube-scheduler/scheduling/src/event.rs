@@ -1,10 +1,10 @@
-//! What may happen in a cluster that makes a waiting pod worth another try.
+//! Cluster events that can make an unschedulable pod schedulable.
 
 use crate::labels::Labels;
 use crate::node::NodeInfo;
 use crate::pod::PodInfo;
 
-/// A change, with what it was before where that matters to a plugin's hint.
+/// A change, with the previous state where queueing hints need it.
 #[derive(Clone, Copy, Debug)]
 pub enum Event<'a> {
     NodeAdded(&'a NodeInfo),
@@ -27,15 +27,15 @@ pub enum Event<'a> {
         namespace: &'a str,
         name: &'a str,
     },
-    /// Or the classes that they are made by.
+    /// A PV or another storage object, such as a StorageClass, changed.
     VolumesChanged,
     DeviceClaimChanged {
         namespace: &'a str,
         name: &'a str,
-        /// It gave devices back.
+        /// Whether devices were deallocated.
         freed: bool,
     },
-    /// Or their classes.
+    /// A ResourceSlice or DeviceClass changed.
     DevicesChanged,
 }
 
@@ -57,7 +57,7 @@ impl<'a> Event<'a> {
         }
     }
 
-    /// The node as it is now, when the change is one of a node.
+    /// Returns the current node, for a node addition or update.
     pub fn node(&self) -> Option<&'a NodeInfo> {
         match self {
             Event::NodeAdded(node) | Event::NodeUpdated { new: node, .. } => Some(node),
@@ -65,7 +65,7 @@ impl<'a> Event<'a> {
         }
     }
 
-    /// Whether a node came, or changed in what `of` picks.
+    /// Whether a node was added, or the value that `of` extracts from it changed.
     pub fn node_changed<T: PartialEq>(&self, of: impl Fn(&'a NodeInfo) -> T) -> bool {
         match self {
             Event::NodeAdded(_) => true,
@@ -74,7 +74,8 @@ impl<'a> Event<'a> {
         }
     }
 
-    /// Whether it is nothing to plugins but those that [`crate::plugins::heeds_neighbours`] names. Most events are.
+    /// Whether the event matters only to the plugins of [`crate::plugins::heeds_neighbours`]. That is true of most
+    /// events.
     pub fn is_of_neighbours(&self) -> bool {
         match self {
             Event::AssignedPodAdded(_) | Event::NodeDeleted => true,
@@ -83,7 +84,7 @@ impl<'a> Event<'a> {
         }
     }
 
-    /// The pod whose departure freed something.
+    /// Returns the deleted pod, for a pod deletion.
     pub fn freed(&self) -> Option<&'a PodInfo> {
         match self {
             Event::AssignedPodDeleted(pod) => Some(pod),

@@ -1,6 +1,5 @@
-//! What every plugin thinks of every node for one pod: all that speaks against a node, not only what was found first, and of
-//! what its score consists when nothing does; and what has decided beside that: the share of nodes that is searched, a nomination, the
-//! seed among equals, preemption.
+//! Explains a scheduling decision: every failed filter for each node, not only the first, and the scores of feasible
+//! nodes. It also reports other influences: `percentageOfNodesToScore`, a nominated node, tie-breaking and preemption.
 
 use std::sync::Arc;
 
@@ -15,14 +14,14 @@ use crate::storage::Claims;
 
 const SHARE: &str = "percentageOfNodesToScore";
 
-/// A plugin, or what else has a say, and its words.
+/// The name of a plugin or setting, and its message.
 pub type Objection = (&'static str, String);
 
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Explanation {
-    /// What holds the pod back whatever the node.
+    /// The reasons that apply to all nodes.
     pub anywhere: Vec<Objection>,
-    /// The chosen one first, then the best; those that do not fit last.
+    /// The chosen node first, then by descending score, and infeasible nodes last.
     pub nodes: Vec<Opinion>,
 }
 
@@ -30,9 +29,9 @@ pub struct Explanation {
 pub struct Opinion {
     pub node: Arc<str>,
     pub against: Vec<Objection>,
-    /// Weighted; empty for nodes that do not fit, or were not looked at.
+    /// The weighted scores. Empty for nodes that are infeasible or were not evaluated.
     pub scores: Vec<(&'static str, i64)>,
-    /// What has decided about it beside filters and scores.
+    /// Influences on the decision other than filters and scores.
     pub remarks: Vec<Objection>,
     pub is_chosen: bool,
 }
@@ -43,9 +42,9 @@ impl Opinion {
     }
 }
 
-/// The pod itself must not be among the snapshot's. One that has a node is taken as if it had none.
+/// Explains the decision for a pod, which must not be in the snapshot. Its `nodeName` is ignored.
 ///
-/// With a `seed` it is the decision that follows from it. Without one, all nodes that fit are scored.
+/// With a `seed`, it reproduces that decision. Without one, it scores all feasible nodes.
 pub fn explain(profile: &Profile, snapshot: &Snapshot, pod: &PodInfo, seed: Option<u64>) -> Explanation {
     let pod = &PodInfo { node_name: Box::default(), ..pod.clone() };
     let cycle = Cycle { snapshot, pod };
@@ -65,7 +64,7 @@ pub fn explain(profile: &Profile, snapshot: &Snapshot, pod: &PodInfo, seed: Opti
     explanation
 }
 
-/// Its nodes are in the snapshot's order while it is being made.
+/// These methods rely on `nodes` still being in the snapshot's order.
 impl Explanation {
     fn tell_of_nomination(&mut self, Cycle { snapshot, pod }: Cycle<'_>, found: &[usize]) {
         let Some(at) = snapshot.place(&pod.nominated_node).or_else(|| snapshot.place(snapshot.nomination(&pod.uid)?))
@@ -132,7 +131,7 @@ impl Explanation {
     }
 }
 
-/// What the gates and the filters have to say.
+/// Runs `preEnqueue` and every filter on every node.
 fn objections(profile: &Profile, cycle @ Cycle { snapshot, pod }: Cycle<'_>) -> Explanation {
     let mut anywhere: Vec<Objection> = Vec::new();
     anywhere.extend(profile.gate(pod).map(|(plugin, rejection)| (plugin, rejection.to_string())));
@@ -160,7 +159,7 @@ fn objections(profile: &Profile, cycle @ Cycle { snapshot, pod }: Cycle<'_>) -> 
     Explanation { anywhere, nodes: snapshot.nodes().iter().zip(against).map(opinion).collect() }
 }
 
-/// Also once the pods have come for which the node is kept.
+/// Runs a filter on a node, without and then with its nominated pods.
 fn verdict(filter: &mut dyn Filter, Cycle { snapshot, pod }: Cycle<'_>, node: &NodeInfo) -> Result<(), Rejection> {
     filter.filter(node)?;
     let expected = snapshot.nominated(&node.name).iter().filter(|it| it.priority >= pod.priority && it.uid != pod.uid);
@@ -177,7 +176,7 @@ fn verdict(filter: &mut dyn Filter, Cycle { snapshot, pod }: Cycle<'_>, node: &N
     verdict
 }
 
-/// One list for each node.
+/// Returns each node's weighted scores by plugin.
 fn scores(profile: &Profile, cycle: Cycle<'_>, nodes: &[&NodeInfo]) -> Vec<Vec<(&'static str, i64)>> {
     let mut all: Vec<Vec<(&'static str, i64)>> = nodes.iter().map(|_| Vec::new()).collect();
     for (plugin, weight) in profile.scores() {

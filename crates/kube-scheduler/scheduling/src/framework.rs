@@ -1,9 +1,9 @@
-//! The extension points, as types.
+//! The traits of the scheduling framework's extension points.
 //!
-//! A plugin looks at a pod and the cluster once per cycle and answers with an object that holds what it worked
-//! out; that object then judges nodes. There is no shared scratch state: what a `Filter` knows, it owns.
-//! A plugin that has nothing to say about a pod says so up front and costs nothing per node.
-//! The points at which something is kept or written, from `reserve` to `postBind`, are the daemon's `binder::Binder`.
+//! A plugin inspects the pod and the cluster once per cycle, and returns an object with its precomputed state, which
+//! then evaluates nodes. Unlike upstream, there is no shared `CycleState`. A plugin that does not apply to a pod is
+//! skipped and costs nothing per node. The points with side effects, from `reserve` to `postBind`, are in the
+//! `scheduler` crate's `Binder`.
 
 pub(crate) mod attempt;
 
@@ -23,26 +23,26 @@ use attempt::Attempt;
 /// Scores, once normalized, lie between zero and this.
 pub const MAX_NODE_SCORE: i64 = 100;
 
-/// What a scheduling cycle is about.
+/// The inputs of a scheduling cycle.
 #[derive(Clone, Copy)]
 pub struct Cycle<'a> {
     pub snapshot: &'a Snapshot,
     pub pod: &'a PodInfo,
 }
 
-/// A plugin's first look at a pod.
+/// The result of `preFilter`.
 pub enum PreFilter<'a> {
-    /// The pod asks for nothing this plugin watches over.
+    /// The plugin does not apply to this pod.
     Skip,
     /// Every node must be checked.
     Check(Box<dyn Filter + 'a>),
-    /// Only these nodes can do, and they must be checked too.
+    /// Only these nodes can be feasible, and they must still be checked.
     Only(BTreeSet<&'a str>, Box<dyn Filter + 'a>),
-    /// No node can do.
+    /// No node is feasible.
     Reject(Rejection),
 }
 
-/// Judges nodes for one pod.
+/// Filters nodes for one pod.
 pub trait Filter: Send + Sync {
     fn filter(&self, node: &NodeInfo) -> Result<(), Rejection>;
 
@@ -51,18 +51,19 @@ pub trait Filter: Send + Sync {
         None
     }
 
-    /// Whether the verdict follows from the node, its pods and what [`PodInfo::asks_as`] compares.
+    /// Whether the result depends only on the node, its pods and the fields that [`PodInfo::asks_as`] compares. It can
+    /// then be cached.
     fn is_local(&self) -> bool {
         false
     }
 
-    /// Supposes that `pod` also ran on `node`. Undone exactly by [`Filter::remove_pod`].
+    /// Simulates adding `pod` to `node`. [`Filter::remove_pod`] must undo this exactly.
     fn add_pod(&mut self, _pod: &PodInfo, _node: &NodeInfo) {}
 
-    /// Supposes that `pod` were gone from `node`.
+    /// Simulates removing `pod` from `node`.
     fn remove_pod(&mut self, _pod: &PodInfo, _node: &NodeInfo) {}
 
-    /// What can be [`Kept`].
+    /// Returns the pod counts to cache for equivalent pods: see [`Kept`].
     fn into_sums(self: Box<Self>) -> Option<Box<dyn Any + Send>> {
         None
     }
@@ -72,7 +73,7 @@ pub trait Filter: Send + Sync {
 pub trait Score: Send + Sync {
     fn score(&self, node: &NodeInfo) -> i64;
 
-    /// As [`Filter::is_local`], of the raw score.
+    /// Like [`Filter::is_local`], for the score before normalization.
     fn is_local(&self) -> bool {
         false
     }
@@ -80,7 +81,7 @@ pub trait Score: Send + Sync {
     /// Brings the raw scores of all feasible nodes into 0..=[`MAX_NODE_SCORE`].
     fn normalize(&self, _nodes: &[&NodeInfo], _scores: &mut [i64]) {}
 
-    /// What can be [`Kept`].
+    /// Returns the pod counts to cache for equivalent pods: see [`Kept`].
     fn into_sums(self: Box<Self>) -> Option<Box<dyn Any + Send>> {
         None
     }
@@ -90,12 +91,13 @@ pub trait Score: Send + Sync {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Permit {
     Allow,
-    /// The node is kept for it, at most so long in all. The plugin is asked again when its [`Plugin::hint`] says so.
+    /// Keep the node reserved, at most this long in total. The plugin runs again when its [`Plugin::hint`] returns
+    /// true.
     Wait(Duration),
     Deny(Rejection),
 }
 
-/// One scheduling rule. Every method has the answer of a plugin that does not care.
+/// A scheduler plugin. The default methods have no effect on the decision.
 pub trait Plugin: Send + Sync {
     fn name(&self) -> &'static str;
 
@@ -104,7 +106,7 @@ pub trait Plugin: Send + Sync {
         Ok(())
     }
 
-    /// At `queueSort`: a higher rank is tried first; among equals, who has waited longer.
+    /// `queueSort`: pods with a higher rank are tried first, and among equals the one that has waited longest.
     fn rank(&self, _pod: &PodInfo) -> i64 {
         0
     }
@@ -113,7 +115,7 @@ pub trait Plugin: Send + Sync {
         PreFilter::Skip
     }
 
-    /// The same with less work, from what [`Filter::into_sums`] gave.
+    /// Like [`Plugin::pre_filter`], but updates the cached counts from [`Filter::into_sums`] instead of recounting.
     fn pre_filter_again<'a>(&'a self, cycle: Cycle<'a>, _kept: Kept<'a>) -> PreFilter<'a> {
         self.pre_filter(cycle)
     }
@@ -122,7 +124,7 @@ pub trait Plugin: Send + Sync {
         None
     }
 
-    /// The same with less work, from what [`Score::into_sums`] gave.
+    /// Like [`Plugin::pre_score`], but updates the cached counts from [`Score::into_sums`] instead of recounting.
     fn pre_score_again<'a>(
         &'a self,
         cycle: Cycle<'a>,
@@ -137,12 +139,12 @@ pub trait Plugin: Send + Sync {
         None
     }
 
-    /// Called when all is reserved for the pod. While it waits it counts on `node`, before that it does not.
+    /// Called after `reserve`. The pod is among the pods of `node` only on later calls, while it waits.
     fn permit(&self, _cycle: Cycle<'_>, _node: &NodeInfo) -> Permit {
         Permit::Allow
     }
 
-    /// Whether `event` may make schedulable a pod that this plugin turned down.
+    /// The queueing hint: whether `event` may make a pod schedulable that this plugin rejected.
     fn hint(&self, _pod: &PodInfo, _event: Event<'_>) -> bool {
         true
     }

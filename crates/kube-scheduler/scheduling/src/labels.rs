@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 /// Sets of up to this many labels are searched linearly.
 const SCANNED: usize = 32;
 
-/// Only extenders read annotations: here it is enough to know when they change.
+/// Hashes annotations. Only extenders read them, so the scheduler needs only to detect changes.
 pub fn digest(annotations: Option<&BTreeMap<String, String>>) -> u64 {
     annotations.map_or(0, |all| BuildHasherDefault::<DefaultHasher>::new().hash_one(all))
 }

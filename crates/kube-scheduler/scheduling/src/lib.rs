@@ -1,8 +1,8 @@
-//! The scheduler's decisions: which node a pod goes to, why not the others, and whom to evict for it.
+//! The scheduler's decisions: which node a pod goes to, why the others were rejected, and which pods to preempt.
 //!
-//! Everything here is a function of its arguments: no clock, no randomness, no IO. A decision follows from
-//! ([`Snapshot`], pod, seed) alone, so it can be recorded, replayed and explained. A rule is one file under
-//! `plugins/` and one row of [`plugins::TABLE`]. Preemption victims are chosen in [`plugins::default_preemption`].
+//! Everything here is pure: no clock, no randomness, no IO. A decision depends only on the [`Snapshot`], the pod and a
+//! seed, so it can be recorded, replayed and explained. A plugin is one file under `plugins/` and one row of
+//! [`plugins::TABLE`]. Preemption victims are chosen in [`plugins::default_preemption`].
 
 mod annotations;
 mod census;

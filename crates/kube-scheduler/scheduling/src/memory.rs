@@ -12,9 +12,9 @@ use crate::post_filter::Candidate;
 use crate::rejection::Rejection;
 use crate::snapshot::{Move, Snapshot};
 
-/// Kinds of pods that are remembered, those asked for last.
+/// How many sets of equivalent pods are cached. The least recently used is dropped.
 const REMEMBERED: usize = 16;
-/// Rejections that are told apart when they are shared; most classes know two or three.
+/// How many distinct rejections are interned per set of pods. Most have two or three.
 const SHARED: usize = 64;
 
 /// The plugin that rejected a node, and its reason.
@@ -44,7 +44,7 @@ impl Memory {
     }
 }
 
-/// One `T` for all pods that are alike, the last used first.
+/// An LRU cache with one `T` per set of equivalent pods, the most recently used first.
 #[derive(Default)]
 struct Recent<T>(Vec<(PodInfo, T)>);
 
@@ -60,19 +60,19 @@ impl<T: Default> Recent<T> {
     }
 }
 
-/// Pods that no plugin tells apart.
+/// The cached pod counts for pods that are equivalent to every plugin.
 #[derive(Default)]
 pub(crate) struct Group {
     pub filters: Sums,
     pub scores: Sums,
 }
 
-/// By plugin: what it has counted, and how many moves of pods that takes in.
+/// Each plugin's counts, and the snapshot's number of pod changes when they were computed.
 #[derive(Default)]
 pub(crate) struct Sums(Vec<(&'static str, u64, Box<dyn Any + Send>)>);
 
 impl Sums {
-    /// Hands them over, if what has happened since is known.
+    /// Removes and returns a plugin's counts, if the snapshot still has all pod changes since.
     pub fn take<'a>(&mut self, plugin: &'static str, snapshot: &'a Snapshot) -> Option<Kept<'a>> {
         let at = self.0.iter().position(|(of, ..)| *of == plugin)?;
         let (_, moves, sums) = self.0.swap_remove(at);
@@ -84,7 +84,7 @@ impl Sums {
     }
 }
 
-/// Pods that no plugin tells apart which looks at the node alone.
+/// The cached results for pods that are equivalent to the plugins that look at one node.
 #[derive(Default)]
 pub(crate) struct Class {
     /// Results of the filter plugins that look at one node.
@@ -97,7 +97,7 @@ pub(crate) struct Class {
 }
 
 impl Class {
-    /// One for all that say the same.
+    /// Interns a rejection, so that equal ones share an allocation.
     pub fn share(&mut self, rejection: Rejection) -> Arc<Rejection> {
         if let Some(known) = self.rejections.iter().find(|known| ***known == rejection) {
             return known.clone();
@@ -110,7 +110,7 @@ impl Class {
     }
 }
 
-/// By the place of the node in the snapshot, and with the version that it was of.
+/// Values by node index, each with the node version for which it was computed.
 pub(crate) struct ByNode<V, T>(Vec<Option<(V, T)>>);
 
 impl<V, T> Default for ByNode<V, T> {

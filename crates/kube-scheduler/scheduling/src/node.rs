@@ -22,7 +22,7 @@ pub const HOSTNAME_LABEL: &str = "kubernetes.io/hostname";
 pub struct NodeInfo {
     pub name: Arc<str>,
     pub labels: Labels,
-    /// Their [`digest`].
+    /// The [`digest`] of the annotations.
     #[serde(default)]
     pub annotations: u64,
     pub taints: Box<[Taint]>,
@@ -31,13 +31,13 @@ pub struct NodeInfo {
     pub allowed_pods: i64,
     /// Bytes by image name.
     pub images: Arc<HashMap<Box<str>, i64>>,
-    /// What its kubelet says that it can do.
+    /// The node's `status.declaredFeatures`.
     pub features: Arc<[String]>,
     pub pods: Vec<Arc<PodInfo>>,
     pub affinity_pods: Vec<Arc<PodInfo>>,
     pub anti_affinity_pods: Vec<Arc<PodInfo>>,
     pub requested: Resources,
-    /// `requested`, with defaults for containers that ask for nothing.
+    /// Like `requested`, but with defaults for containers without requests. Upstream calls this `NonZeroRequested`.
     pub assumed: Resources,
 }
 
@@ -62,7 +62,7 @@ impl NodeInfo {
         }
     }
 
-    /// Whether both describe the node alike, whatever runs there: a heartbeat changes nothing here.
+    /// Whether the Node fields that matter to scheduling are equal, ignoring pods. A heartbeat changes none of them.
     pub fn same_description(&self, other: &NodeInfo) -> bool {
         self.labels == other.labels
             && self.annotations == other.annotations
@@ -74,7 +74,7 @@ impl NodeInfo {
             && self.features == other.features
     }
 
-    /// This node's pods under another description of the node.
+    /// Returns `node` with this node's pods.
     pub fn redescribed(&self, node: NodeInfo) -> NodeInfo {
         let NodeInfo { pods, affinity_pods, anti_affinity_pods, requested, assumed, .. } = self.clone();
         NodeInfo { pods, affinity_pods, anti_affinity_pods, requested, assumed, ..node }
@@ -105,7 +105,7 @@ impl NodeInfo {
         Some(pod)
     }
 
-    /// Nodes are visited zone by zone in turn, so that a search cut short still saw every zone.
+    /// Returns the region and zone. Nodes are visited round-robin by zone, so that a partial search covers every zone.
     pub fn zone(&self) -> (&str, &str) {
         (self.labels.get(REGION_LABEL).unwrap_or_default(), self.labels.get(ZONE_LABEL).unwrap_or_default())
     }

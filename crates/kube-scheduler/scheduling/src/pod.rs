@@ -1,4 +1,4 @@
-//! A pod as scheduling sees it: parsed once when it arrives, small enough to keep by the ten thousand.
+//! The parts of a pod that scheduling needs. They are parsed once, and are small enough to keep tens of thousands.
 
 use api::devices::{Named, entries};
 use api::node_features::RESTART_ALL;
@@ -26,7 +26,7 @@ pub struct PodInfo {
     pub name: Box<str>,
     pub uid: Box<str>,
     pub labels: Labels,
-    /// Their [`digest`].
+    /// The [`digest`] of the annotations.
     #[serde(default)]
     pub annotations: u64,
     pub owner: Option<Owner>,
@@ -35,7 +35,7 @@ pub struct PodInfo {
     pub group: Option<Box<str>>,
     /// The node the pod is bound to; empty while it waits.
     pub node_name: Box<str>,
-    /// The node a preemption freed for it, if any.
+    /// `status.nominatedNodeName`, or empty.
     pub nominated_node: Box<str>,
     pub priority: i32,
     pub never_preempts: bool,
@@ -49,41 +49,41 @@ pub struct PodInfo {
     pub gates: Box<[Box<str>]>,
     /// Its PersistentVolumeClaims, by name.
     pub claims: Box<[Box<str>]>,
-    /// Those of them that are made for its ephemeral volumes.
+    /// Those of the PVCs that belong to its ephemeral volumes.
     #[serde(default)]
     pub own_claims: Box<[Box<str>]>,
     #[serde(default)]
     pub disks: Box<[Disk]>,
-    /// Driver and handle of those of its own disks that a CSI driver attaches.
+    /// The CSI driver and handle of each of its migrated in-tree volumes.
     #[serde(default)]
     pub migrated: Box<[(Box<str>, Box<str>)]>,
     pub device_claims: Box<[DeviceClaim]>,
-    /// What a DeviceClass may serve.
+    /// Its extended resource requests, which a DeviceClass may provide.
     #[serde(default)]
     pub extended: Box<[Counted]>,
-    /// Its status tells of a claim for those.
+    /// Whether it has `status.extendedResourceClaimStatus`.
     #[serde(default)]
     pub names_extended_claim: bool,
-    /// What its kubelet must declare.
+    /// The features that its node must declare.
     pub features: Box<[Box<str>]>,
     pub created: Option<Timestamp>,
     pub started: Option<Timestamp>,
     pub terminating: bool,
-    /// Terminating because this scheduler made room.
+    /// Whether it is terminating because a scheduler preempted it.
     pub preempted: bool,
-    /// Succeeded or Failed: it holds nothing any more.
+    /// Whether it has succeeded or failed, and so uses no resources.
     pub finished: bool,
     /// It has the annotation [`RECORD`].
     pub is_recorded: bool,
     pub generation: Option<i64>,
-    /// What the pod's status says about its waiting.
+    /// Its PodScheduled condition, if that is false.
     pub waiting: Option<Box<Waiting>>,
 }
 
 /// A ResourceClaim of a pod.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
 pub struct DeviceClaim {
-    /// `None`: it is still to be made from its template.
+    /// `None` until it has been created from its template.
     pub name: Option<Box<str>>,
     pub is_own: bool,
 }
@@ -107,7 +107,7 @@ pub struct Owner {
 pub struct NodeAffinity {
     /// spec.nodeSelector; matches everything when absent.
     pub selector: Selector,
-    /// Any term suffices; `None` asks for nothing, an empty list matches no node.
+    /// The terms, of which any one must match. `None` matches every node, and an empty list none.
     pub required: Option<Box<[NodeTerm]>>,
     pub preferred: Box<[(i64, NodeTerm)]>,
 }
@@ -216,7 +216,7 @@ impl PodInfo {
             || self.priority != other.priority
     }
 
-    /// Whether no filter that looks at the node alone can tell the two apart.
+    /// Whether the two pods are equivalent to every filter that looks at one node.
     pub fn asks_as(&self, other: &PodInfo) -> bool {
         self.scheduler_name == other.scheduler_name
             && self.priority == other.priority
@@ -227,7 +227,7 @@ impl PodInfo {
             && self.node_affinity == other.node_affinity
     }
 
-    /// Whether nothing but their names tells the two apart.
+    /// Whether the two pods are equivalent to the plugins that count pods across nodes, too.
     pub fn is_like(&self, other: &PodInfo) -> bool {
         self.asks_as(other)
             && self.namespace == other.namespace
@@ -344,7 +344,8 @@ fn pod_affinity(spec: &core::PodSpec, namespace: &str, labels: &Labels) -> Optio
     }))
 }
 
-/// The API server puts label keys into their selector, with the values that the pod was made with. Older pods lack that.
+/// Whether the API server has already merged a `matchLabelKeys` key into the selector. It has not for pods from older
+/// versions.
 fn is_merged(selector: Option<&LabelSelector>, key: &str) -> bool {
     selector.iter().flat_map(|selector| selector.match_expressions.iter().flatten()).any(|there| there.key == key)
 }

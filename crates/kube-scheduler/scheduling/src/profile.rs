@@ -1,4 +1,4 @@
-//! Which plugins run at which point, with which weight: one scheduler name's behaviour.
+//! A scheduler profile: which plugins run at each extension point, and their weights.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -66,7 +66,7 @@ pub struct Profile {
     pub device_timeout: Duration,
     pub(crate) version: Version,
     plugins: Vec<Arc<dyn Plugin>>,
-    /// For each [`Point`]: its plugins' places among those, and their weights.
+    /// For each [`Point`], the indexes into `plugins` and the weights.
     points: [Vec<(usize, i64)>; Point::ALL.len()],
 }
 
@@ -84,7 +84,7 @@ impl Profile {
         Self::assemble(config, &Vec::from_iter(TABLE.iter().map(row)), features)
     }
 
-    /// With other plugins than those of [`TABLE`]. Each is on unless `config` switches it off.
+    /// Builds a profile from other plugins than those of [`TABLE`]. Each is enabled unless `config` disables it.
     pub fn from_table(config: &ProfileConfig, table: &[Row]) -> Result<Self, ProfileError> {
         Self::assemble(config, table, Features::DEFAULT)
     }
@@ -118,7 +118,7 @@ impl Profile {
         profile.checked()
     }
 
-    /// Once for all of its points.
+    /// Builds a plugin, once for all of its points, and returns its index.
     fn build(&mut self, row: &Row, args: &Value) -> Result<usize, ArgsError> {
         if let Some(at) = self.plugins.iter().position(|plugin| plugin.name() == row.name) {
             return Ok(at);
@@ -160,12 +160,12 @@ impl Profile {
         self.points[Point::Score as usize].iter().map(|(at, weight)| (&*self.plugins[*at], *weight))
     }
 
-    /// The first gate that holds the pod back.
+    /// Runs `preEnqueue`, and returns the first rejection.
     pub fn gate(&self, pod: &PodInfo) -> Option<(&'static str, Rejection)> {
         self.at(Point::PreEnqueue).find_map(|plugin| Some((plugin.name(), plugin.pre_enqueue(pod).err()?)))
     }
 
-    /// Who keeps the pod from being bound: the first that denies it, else who will wait least. `None`: all allow it.
+    /// Runs `permit`. Returns the first denial, or else the shortest wait, or `None` if all plugins allow the pod.
     pub fn objection(&self, cycle: Cycle<'_>, node: &NodeInfo) -> Option<(&'static str, Permit)> {
         let answers = self.at(Point::Permit).map(|plugin| (plugin.name(), plugin.permit(cycle, node)));
         answers.filter(|(_, permit)| *permit != Permit::Allow).min_by_key(|(_, permit)| match permit {
@@ -174,7 +174,7 @@ impl Profile {
         })
     }
 
-    /// Whether `event` gives a pod that `plugins` turned down a new chance.
+    /// Whether `event` may make a pod schedulable that `plugins` rejected.
     pub fn hint(&self, plugins: impl IntoIterator<Item = &'static str>, pod: &PodInfo, event: Event<'_>) -> bool {
         plugins.into_iter().any(|name| self.plugins.iter().any(|p| p.name() == name && p.hint(pod, event)))
     }
@@ -203,8 +203,9 @@ fn chosen<'a>(config: &ProfileConfig, table: &'a [Row], point: Point) -> Vec<(&'
     chosen
 }
 
-/// A pod is told of the first filter that refuses a node. Those that the point names though it has them come first, then the
-/// defaults, then what `multiPoint` adds, then what the point adds.
+/// Returns a filter's sort key. The order matters because only a node's first rejection is reported. Already enabled
+/// plugins that the point lists come first, then the defaults, then those added by `multiPoint`, then those added by
+/// the point.
 fn turn(plugin: &str, common: &PluginSet, own: &PluginSet) -> (u8, Option<usize>) {
     match own.position(plugin) {
         Some(at) if common.leaves_on(plugin, true) && !own.disables(plugin) => (0, Some(at)),

@@ -13,7 +13,7 @@ pub fn milli_value(quantity: &Quantity) -> i64 {
     read(quantity).milli_value()
 }
 
-/// Text that is no quantity counts as zero: the API server validated it, and there is nobody to tell here.
+/// A malformed quantity counts as zero. The API server validates quantities, and errors cannot be reported here.
 fn read(quantity: &Quantity) -> api::quantity::Quantity {
     quantity.0.parse().unwrap_or_default()
 }

@@ -1,4 +1,4 @@
-//! A decision with all that it has followed from, so that it can be made again elsewhere, by the same release.
+//! A scheduling decision with all its inputs, so that the same release can replay it elsewhere.
 
 use serde::{Deserialize, Serialize};
 
@@ -11,10 +11,10 @@ use crate::snapshot::Snapshot;
 
 #[derive(Debug, Deserialize, Serialize)]
 pub struct Record {
-    /// What has come of it, in words.
+    /// The outcome, as [`words`] describes it.
     pub outcome: String,
     pub seed: u64,
-    /// The choice among the nodes that fit was the extenders'.
+    /// Whether extenders chose among the feasible nodes.
     pub is_shared: bool,
     pub pod: PodInfo,
     pub snapshot: Snapshot,
@@ -27,7 +27,7 @@ impl Record {
         Ok(record)
     }
 
-    /// What comes of it now, in the same words.
+    /// Repeats the decision, and describes it in the format of `outcome`.
     pub fn replay(&self, profile: &Profile) -> String {
         let decision = match self.is_shared {
             true => candidates(profile, &self.snapshot, &self.pod, self.seed, &mut Memory::default()),
@@ -60,7 +60,7 @@ pub(crate) mod tests {
     use crate::plugins::testing::cluster;
     use crate::testing::{node, pod, sized};
 
-    /// What is decided with some seeds; a record of each decision must come to the same.
+    /// Returns the outcomes for several seeds, and checks that replaying each record gives the same.
     pub fn replayed(snapshot: &Snapshot, pod: &PodInfo) -> BTreeSet<String> {
         let one = |seed| {
             let outcome = words(&schedule(&Profile::default(), snapshot, pod, seed).outcome);

@@ -1,4 +1,4 @@
-//! What a pod asks for and a node has: milli-CPU, bytes, and counts of everything else.
+//! Resource requests and allocatable amounts: milli-CPU, bytes, and counts of other resources.
 
 use std::collections::BTreeMap;
 
@@ -13,8 +13,7 @@ pub const MEMORY: &str = "memory";
 pub const EPHEMERAL_STORAGE: &str = "ephemeral-storage";
 pub const PODS: &str = "pods";
 
-/// What a container without a request is taken to use when nodes are scored (never when they are filtered):
-/// a node full of such pods should not look empty.
+/// The assumed requests of a container without any, for scoring only. A node full of such pods should not look empty.
 const DEFAULT_MILLI_CPU: i64 = 100;
 const DEFAULT_MEMORY: i64 = 200 * 1024 * 1024;
 
@@ -77,7 +76,7 @@ impl Resources {
         self.combine(other, i64::saturating_sub);
     }
 
-    /// Takes a part from a sum. One that has reached the largest number has forgotten the rest.
+    /// Subtracts `part` from a sum. A sum that has saturated is inexact, and is recomputed from `rest`.
     pub fn withdraw<'a>(&mut self, part: &Resources, rest: impl Iterator<Item = &'a Resources>) {
         let amounts = [&self.milli_cpu, &self.memory, &self.ephemeral_storage].into_iter().chain(self.scalars.values());
         if amounts.max() == Some(&i64::MAX) {
@@ -127,7 +126,7 @@ impl Requests {
     }
 }
 
-/// They add up as requests do, but that the overhead alone is no limit.
+/// Sums a pod's limits in the same way as requests. The overhead is added only to resources that have a limit.
 pub fn limits(mut spec: core::PodSpec) -> Resources {
     let containers = spec.containers.iter_mut().chain(spec.init_containers.iter_mut().flatten());
     for of in containers.flat_map(|container| &mut container.resources).chain(&mut spec.resources) {
@@ -176,7 +175,8 @@ fn pod_requests(pod: &core::Pod, fill: bool) -> Resources {
     total
 }
 
-/// Until a resize is done, the larger of what the pod has and what it is to get. What its node can never give does not count.
+/// Returns the maximum of the requested, allocated and actual resources, which differ during a resize. An infeasible
+/// request does not count.
 fn held(
     pod: &core::Pod,
     asked: Resources,

@@ -17,7 +17,7 @@ use crate::profile::Profile;
 use crate::seed::mix;
 use crate::snapshot::Snapshot;
 
-/// Below this many nodes all are looked at; above, the search stops at a share of them.
+/// With fewer nodes than this, all are evaluated. Otherwise the search stops once a percentage of them is feasible.
 const MIN_FEASIBLE_NODES: usize = 100;
 const MIN_FEASIBLE_PERCENTAGE: usize = 5;
 
@@ -32,7 +32,7 @@ pub struct Decision {
 #[derive(Debug)]
 pub enum Outcome {
     Bind(Arc<str>),
-    /// The nodes that fit and what the profile thinks of each, where others have a say.
+    /// The feasible nodes and their scores, for extenders to choose from.
     Candidates(Vec<(Arc<str>, i64)>),
     /// No node fits; the pod waits, perhaps for victims to leave.
     Unfit(Box<Diagnosis>, PostFilter),
@@ -41,7 +41,7 @@ pub enum Outcome {
 }
 
 impl Outcome {
-    /// Whether a plugin error ended the attempt. The pod is then retried with back-off and preempts nothing.
+    /// Whether a plugin error ended the attempt. The pod is then retried with backoff and preempts nothing.
     pub fn is_error(&self) -> bool {
         matches!(self, Outcome::Unfit(diagnosis, _) if diagnosis.error.is_some())
     }
@@ -73,7 +73,8 @@ impl Outcome {
     }
 }
 
-/// What has just ended in a cycle: the work of one plugin at an extension point, or the whole point. Names are upstream's.
+/// One plugin's run at an extension point, or the whole point, that has just finished. The names are upstream's metric
+/// labels.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Lap {
     pub point: &'static str,
@@ -96,7 +97,7 @@ pub fn schedule(profile: &Profile, snapshot: &Snapshot, pod: &PodInfo, seed: u64
     decide(profile, snapshot, pod, seed, None, false, &mut |_| {})
 }
 
-/// Decides the same, sooner: what was found out for pods that ask for the same is not found out again.
+/// Like [`schedule`], but faster, because it reuses the cached results for equivalent pods.
 pub fn schedule_remembering(
     profile: &Profile,
     snapshot: &Snapshot,
@@ -112,7 +113,7 @@ pub fn candidates(profile: &Profile, snapshot: &Snapshot, pod: &PodInfo, seed: u
     decide(profile, snapshot, pod, seed, Some(memory), true, &mut |_| {})
 }
 
-/// [`candidates`] if `all`, else [`schedule`]. `passed` is told each lap.
+/// Runs [`candidates`] if `all`, else [`schedule`]. `passed` is called after each stage, for metrics.
 pub fn decide(
     profile: &Profile,
     snapshot: &Snapshot,
@@ -164,13 +165,13 @@ pub fn decide(
     Decision { outcome, evaluated, feasible: feasible.len() }
 }
 
-/// The places of the nodes that a decision with this seed chooses among, and its attempt as of then.
+/// Runs only the filter phase. Returns the indexes of the feasible nodes, and the state of the attempt.
 pub(crate) fn search<'a>(profile: &'a Profile, cycle: Cycle<'a>, seed: u64) -> (Vec<usize>, Attempt<'a>) {
     let mut attempt = Attempt::new(cycle, seed);
     (filter(profile, &mut attempt, None, None, &mut |_| {}), attempt)
 }
 
-/// The end of a cycle in which extenders have refused all [`candidates`]: room may still be made on other nodes.
+/// Finishes a cycle in which extenders rejected all [`candidates`]. Preemption may still help on other nodes.
 pub fn overruled(
     profile: &Profile,
     cycle: Cycle<'_>,
@@ -182,18 +183,18 @@ pub fn overruled(
     for at in feasible {
         match refused(&cycle.snapshot.nodes()[at].name) {
             Some(why) => attempt.diagnosis.reject(at, "Extender", &Arc::new(why)),
-            // It has become free meanwhile.
+            // This node has become feasible meanwhile, so there is no need to preempt.
             None => may_preempt = false,
         }
     }
     let post = profile.post_filters().filter(|_| may_preempt).find_map(|plugin| plugin.post_filter(&mut attempt));
-    // Nobody knows what may change their minds.
+    // Extenders have no queueing hints, so any event may make the pod schedulable.
     attempt.diagnosis.plugins.clear();
     Outcome::Unfit(attempt.diagnosis.into(), post.unwrap_or_default())
 }
 
-/// Whether a pod that was given a node, and has waited there for its claims, can still go to it. What its neighbours have done
-/// meanwhile is not asked: its volumes could not follow it elsewhere.
+/// Whether a pod that has waited for its claims on a reserved node can still run there. Filters about other pods are
+/// not repeated, because its volumes could not move to another node.
 pub fn keeps(profile: &Profile, snapshot: &Snapshot, pod: &PodInfo, node: &str) -> bool {
     const ASKED: [&str; 4] = ["NodeUnschedulable", "TaintToleration", "VolumeBinding", "DynamicResources"];
     let Some(node) = snapshot.node(node) else { return false };
@@ -206,7 +207,7 @@ pub fn keeps(profile: &Profile, snapshot: &Snapshot, pod: &PodInfo, node: &str) 
     })
 }
 
-/// The places of the nodes that fit.
+/// Returns the indexes of the feasible nodes.
 fn filter<'a>(
     profile: &'a Profile,
     attempt: &mut Attempt<'a>,
@@ -240,7 +241,7 @@ fn filter<'a>(
     }
 }
 
-/// Lets every filtering plugin look at the pod; the answer is the places of the nodes worth looking at.
+/// Runs `preFilter`, and returns the indexes of the nodes to filter.
 fn pre_filter<'a>(
     profile: &'a Profile,
     attempt: &mut Attempt<'a>,
@@ -286,7 +287,7 @@ fn pre_filter<'a>(
 
 fn find_feasible(profile: &Profile, attempt: &mut Attempt<'_>, candidates: &[u32]) -> Vec<usize> {
     let snapshot = attempt.cycle.snapshot;
-    // A promise is known here before the pod's status tells of it.
+    // Try the nominated node first. The snapshot has a nomination before the pod's status does.
     if let Some(nominated) = snapshot.place(&attempt.cycle.pod.nominated_node).or(attempt.nominated_node)
         && candidates.contains(&(nominated as u32))
         && attempt.fits(&snapshot.nodes()[nominated]).is_ok()
@@ -310,7 +311,7 @@ fn find_feasible(profile: &Profile, attempt: &mut Attempt<'_>, candidates: &[u32
     feasible
 }
 
-/// How many feasible nodes end the search: of many nodes, a share that shrinks as the cluster grows.
+/// Returns how many feasible nodes end the search. The default percentage shrinks as the cluster grows.
 fn wanted_nodes(percentage: Option<u8>, nodes: usize) -> usize {
     if nodes < MIN_FEASIBLE_NODES {
         return nodes.max(1);
@@ -322,7 +323,7 @@ fn wanted_nodes(percentage: Option<u8>, nodes: usize) -> usize {
     (nodes * percentage / 100).max(MIN_FEASIBLE_NODES)
 }
 
-/// The weighted sum of every scoring plugin's opinion, node by node.
+/// Returns each node's weighted sum of all scores.
 fn total_scores(
     profile: &Profile,
     cycle: Cycle<'_>,

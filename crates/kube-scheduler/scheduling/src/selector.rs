@@ -1,7 +1,7 @@
 //! Label and node selectors, parsed once and then only matched.
 //!
-//! What the API server's validation would refuse (an unknown operator, `Gt` of a word) matches nothing here,
-//! so an object that slipped through makes a pod wait rather than land in the wrong place.
+//! An invalid requirement (an unknown operator, or `Gt` without a number) matches nothing. If one gets past validation,
+//! the pod stays pending instead of running on the wrong node.
 
 use k8s_openapi::api::core::v1 as core;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
@@ -98,7 +98,7 @@ impl Selector {
         Selector { requirements: requirements.into() }
     }
 
-    /// The labels that everything has which matches.
+    /// Returns the labels that every matching object must have.
     pub fn equalities(&self) -> impl Iterator<Item = (&str, &str)> {
         self.requirements.iter().filter_map(|requirement| match &requirement.operator {
             Operator::In(values) if values.len() == 1 => Some((&*requirement.key, &*values[0])),
@@ -143,7 +143,7 @@ impl NodeTerm {
             && self.fields.iter().all(|r| r.matches(field(&r.key)))
     }
 
-    /// `None` if they were all that it asked for.
+    /// Removes `matchFields`. Returns `None` if the term had nothing else.
     pub fn without_fields(self) -> Option<Self> {
         (self.fields.is_empty() || !self.expressions.is_empty()).then(|| Self { fields: Box::default(), ..self })
     }

@@ -1,10 +1,10 @@
-//! The cluster as the scheduler knows it, kept up to date one change at a time.
+//! The scheduler's view of the cluster, updated incrementally.
 //!
-//! Every change of a node, of its pods or of who is promised it gives it a version that nothing had before.
+//! Every change of a node, its pods or its nominated pods gives the node a new, unique version.
 //!
-//! Invariants: a pod that names a node unknown here waits in `homeless` and moves in when the node appears;
-//! `images` counts, for every image, the nodes that have it; `order` is recomputed only after the set of
-//! nodes or their zones changed. Cloning is cheap (nodes are shared), so a decision can be kept for replay.
+//! Invariants: a pod on an unknown node stays in `homeless` until the node appears. `images` counts the nodes that have
+//! each image. `order` is recomputed only after the set of nodes or their zones changed. Cloning is cheap because nodes
+//! are shared, so a decision's input can be kept for replay.
 
 use std::collections::{BTreeMap, HashMap, VecDeque, vec_deque};
 use std::sync::{Arc, OnceLock};
@@ -21,20 +21,20 @@ use crate::pod::{Owner, PodInfo};
 use crate::selector::Selector;
 use crate::storage::{Csi, Storage};
 
-/// Moves that are remembered: more than happen between two decisions about pods that are alike.
+/// How many pod changes are kept. That is more than usually happen between two decisions for equivalent pods.
 const MOVES: usize = 4096;
 
-/// A pod that came to a node, or left it.
+/// The addition of a pod to a node, or its removal.
 #[derive(Clone, Debug)]
 pub struct Move {
-    /// The place of the node.
+    /// The node's index.
     pub at: usize,
     pub pod: Arc<PodInfo>,
     pub came: bool,
 }
 
 impl Move {
-    /// What it adds to a count of pods.
+    /// Returns 1 for an addition and -1 for a removal.
     pub fn delta(&self) -> i64 {
         if self.came { 1 } else { -1 }
     }
@@ -43,7 +43,7 @@ impl Move {
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 pub struct Snapshot {
     nodes: Vec<Arc<NodeInfo>>,
-    /// Of the nodes, one for each.
+    /// The version of each node.
     versions: Vec<u64>,
     /// The newest version.
     clock: u64,
@@ -52,15 +52,15 @@ pub struct Snapshot {
     order: OnceLock<Arc<[u32]>>,
     homeless: HashMap<Box<str>, Vec<Arc<PodInfo>>>,
     images: HashMap<Box<str>, usize>,
-    /// Of all pods, the homeless too.
+    /// Covers all pods, including those on unknown nodes.
     #[serde(skip)]
     census: Census,
-    /// Pods that preemption made room for, by the node that was freed.
+    /// Nominated pods by node name.
     nominated: HashMap<Box<str>, Vec<Arc<PodInfo>>>,
-    /// The same the other way round, by uid.
+    /// Nominated node names by pod UID.
     nominations: HashMap<Box<str>, Box<str>>,
     namespaces: HashMap<Box<str>, Labels>,
-    /// The last moves, and how many there have been. Forgotten whenever anything else changes that counts of pods depend on.
+    /// The latest pod changes. `moved` counts all of them. Cleared on any other change that affects pod counts.
     #[serde(skip)]
     moves: VecDeque<Move>,
     moved: u64,
@@ -78,12 +78,12 @@ pub struct Snapshot {
     pub devices: Devices,
 }
 
-/// What preemption needs of a PodDisruptionBudget.
+/// The parts of a PodDisruptionBudget that preemption needs.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct Budget {
     pub selector: Selector,
     pub allowed: i32,
-    /// Pods whose eviction is already paid for.
+    /// The pods in `status.disruptedPods`, which `allowed` already accounts for.
     pub disrupted: Box<[Box<str>]>,
 }
 
@@ -112,17 +112,17 @@ impl Snapshot {
         self.index.get(name).map(|i| &self.nodes[*i])
     }
 
-    /// Where the node is among [`Snapshot::nodes`].
+    /// Returns the node's index in [`Snapshot::nodes`].
     pub fn place(&self, name: &str) -> Option<usize> {
         self.index.get(name).copied()
     }
 
-    /// The places of all nodes, taking one of every zone in turn.
+    /// Returns the indexes of all nodes, round-robin by zone.
     pub fn in_order(&self) -> &[u32] {
         self.order.get_or_init(|| interleave(&self.nodes))
     }
 
-    /// A record leaves the census out: its hashes are those of one build.
+    /// Rebuilds the pod index. Records omit it, because its hashes differ between builds.
     pub(crate) fn recount(&mut self) {
         let placed = self.nodes.iter().map(|node| (&*node.name, &node.pods));
         for (node, pods) in placed.chain(self.homeless.iter().map(|(node, pods)| (&**node, pods))) {
@@ -134,7 +134,7 @@ impl Snapshot {
         &self.census
     }
 
-    /// These nodes, or all; in no order that anybody may count on.
+    /// Returns these nodes, or all for `None`, in unspecified order.
     pub(crate) fn among<'a>(&'a self, hosts: Option<&'a Hosts>) -> impl Iterator<Item = &'a Arc<NodeInfo>> {
         let some = hosts.into_iter().flat_map(Hosts::keys).filter_map(|name| self.node(name));
         some.chain(if hosts.is_some() { &[] } else { self.nodes() })
@@ -144,7 +144,7 @@ impl Snapshot {
         self.versions[at]
     }
 
-    /// It moves on whenever a node changes, or what is on it.
+    /// Returns a counter that increases whenever a node or its pods change.
     pub fn clock(&self) -> u64 {
         self.clock
     }
@@ -153,7 +153,7 @@ impl Snapshot {
         self.moved
     }
 
-    /// What happened after so many moves; `None` when that is not known any more.
+    /// Returns the pod changes after the first `moved`, or `None` if they are no longer kept.
     pub fn moves_since(&self, moved: u64) -> Option<vec_deque::Iter<'_, Move>> {
         let missed = usize::try_from(self.moved.checked_sub(moved)?).ok()?;
         let known = self.moves.len().checked_sub(missed)?;
@@ -210,7 +210,7 @@ impl Snapshot {
         self.nominated.get(node).map(Vec::as_slice).unwrap_or_default()
     }
 
-    /// Adds a node or replaces its description; its pods stay.
+    /// Adds or updates a node, keeping its pods.
     pub fn set_node(&mut self, node: NodeInfo) {
         let name = node.name.clone();
         self.forget_moves();
@@ -282,7 +282,7 @@ impl Snapshot {
         Some(gone)
     }
 
-    /// Promises a node to a pod, and to it no other.
+    /// Nominates a node for a pod, replacing the pod's previous nomination.
     pub fn nominate(&mut self, node: &str, pod: Arc<PodInfo>) {
         self.remove_nomination(&pod.uid);
         self.nominations.insert(pod.uid.clone(), node.into());
@@ -300,7 +300,7 @@ impl Snapshot {
         }
     }
 
-    /// The node that is promised to a pod.
+    /// Returns a pod's nominated node.
     pub fn nomination(&self, uid: &str) -> Option<&str> {
         self.nominations.get(uid).map(|node| &**node)
     }

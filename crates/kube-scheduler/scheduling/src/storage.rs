@@ -1,4 +1,4 @@
-//! Claims, volumes and their classes, as far as they decide where a pod can run.
+//! The storage objects that decide where a pod can run.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
@@ -19,12 +19,12 @@ pub struct Storage {
     pub claims: HashMap<Key, Arc<PersistentVolumeClaim>>,
     pub volumes: BTreeMap<Box<str>, Arc<PersistentVolume>>,
     pub classes: HashMap<Box<str>, Arc<StorageClass>>,
-    /// How many volumes each node takes of a driver, where it says so.
+    /// Each node's volume limits by driver, from its CSINode.
     pub limits: HashMap<Box<str>, BTreeMap<Box<str>, usize>>,
-    /// By node and by the name of a VolumeAttachment: its PersistentVolume.
+    /// The PV name of each VolumeAttachment, by node and attachment name.
     #[serde(default)]
     pub attachments: HashMap<Box<str>, BTreeMap<Box<str>, Box<str>>>,
-    /// The drivers that say how much room they have, and what they say.
+    /// The drivers that report their storage capacity, which is in `capacities`.
     pub measured: HashSet<Box<str>>,
     #[serde(with = "crate::serde_pairs")]
     pub capacities: HashMap<Key, Capacity>,
@@ -64,12 +64,12 @@ impl Csi {
     }
 }
 
-/// What a CSIStorageCapacity says: https://kubernetes.io/docs/concepts/storage/storage-capacity/
+/// A CSIStorageCapacity: https://kubernetes.io/docs/concepts/storage/storage-capacity/
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct Capacity {
     pub class: Box<str>,
     pub nodes: Selector,
-    /// Bytes of the largest volume that can be made.
+    /// The size in bytes of the largest volume that can be provisioned.
     pub largest: Option<i64>,
 }
 
@@ -83,11 +83,11 @@ impl Capacity {
     }
 }
 
-/// What is still to be done about a pod's claims before it can be bound.
+/// The binding state of a pod's PVCs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Claims {
     Bound,
-    /// These are to be told the node; others that are not bound know it.
+    /// Some PVCs are unbound. Lists those of them that have no selected node yet.
     Tell(Vec<Box<str>>),
 }
 

@@ -26,7 +26,7 @@ impl Effect {
         }
     }
 
-    /// Keeps a pod off the node altogether.
+    /// Whether the effect prevents scheduling.
     pub fn forbids(self) -> bool {
         self != Effect::PreferNoSchedule
     }
@@ -107,7 +107,7 @@ impl Toleration {
         }
     }
 
-    /// Whether it says anything about taints that only discourage.
+    /// Whether it applies to PreferNoSchedule taints.
     pub fn covers_preferences(&self) -> bool {
         self.effect.is_none_or(|e| e == Effect::PreferNoSchedule)
     }

@@ -1,4 +1,4 @@
-//! Counts by topology domain: how much of something there is in each value of a node label.
+//! Counts by topology domain, which is a value of a node label.
 
 use std::collections::HashMap;
 
@@ -11,7 +11,7 @@ pub struct TopologySums(Vec<(Box<str>, Sums)>);
 type Sums = HashMap<Box<str>, i64>;
 
 impl TopologySums {
-    /// Adds `delta` where `labels` place a node under `key`; sums that return to zero are forgotten.
+    /// Adds `delta` to the domain of a node with these `labels`. Sums that return to zero are removed.
     pub fn add(&mut self, key: &str, labels: &Labels, delta: i64) {
         let Some(value) = labels.get(key) else { return };
         let at = self.0.iter().position(|(k, _)| **k == *key).unwrap_or_else(|| {
@@ -38,7 +38,7 @@ impl TopologySums {
         values.zip(labels.get(key)).and_then(|(values, value)| values.get(value)).copied().unwrap_or(0)
     }
 
-    /// Everything that applies to a node with these labels.
+    /// Returns the sum over all domains of a node with these labels.
     pub fn total(&self, labels: &Labels) -> i64 {
         let of = |(key, values): &(Box<str>, Sums)| values.get(labels.get(key)?).copied();
         self.0.iter().filter_map(of).sum()

@@ -1,4 +1,4 @@
-//! Which changes to the sets of plugins are taken. Nobody is to believe that a plugin runs which does not, or the reverse.
+//! Validates the enabled and disabled plugins of a profile, so that no setting is silently ignored.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ const PRE_FILTERING: &[&str] = &[
     "DynamicResources",
     "NodeDeclaredFeatures",
 ];
-/// At the first point these plugins cannot work without the second. Others do the same with and without it.
+/// The plugins that, if enabled at the first point, must also be enabled at the second. Others work either way.
 const NEEDS: [(&str, &str, &[&str]); 4] = [
     ("filter", "preFilter", PRE_FILTERING),
     ("score", "preScore", &["TaintToleration", "PodTopologySpread", "InterPodAffinity"]),
@@ -25,7 +25,7 @@ const NEEDS: [(&str, &str, &[&str]); 4] = [
     ("filter", "preBind", CLAIMING),
 ];
 
-/// The sets of one profile, by the name of their point.
+/// Validates a profile's plugin sets, which are keyed by extension point.
 pub fn check(sets: &BTreeMap<&str, PluginSet>) -> anyhow::Result<()> {
     for (point, set) in sets {
         check_point(point, set).with_context(|| format!("plugins.{point}"))?;

@@ -17,8 +17,6 @@ use crate::report::Report;
 use crate::volumes::Selection;
 
 /// Requests to the API server or to extenders. Each variant names the method of [`Core`](super::Core) for its result.
-///
-/// The names of the variants are released, and Rust has no aliases for variants.
 #[derive(Debug)]
 pub enum Effect {
     /// Run the binding cycle, then call `bound` or `not_bound`.

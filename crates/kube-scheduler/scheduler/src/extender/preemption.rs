@@ -1,4 +1,4 @@
-//! `preemptVerb`: each extender is shown the victims on each node, and says which of that it agrees to.
+//! `preemptVerb`: sends the victims on each candidate node to the extenders, which return those that they accept.
 
 use anyhow::Context;
 use k8s_openapi::api::core::v1::Pod;
@@ -52,7 +52,8 @@ impl Extenders {
         Ok(victims)
     }
 
-    /// Whole pods are not kept here: for an extender without a cache of its own they are read.
+    /// Builds the request body. The scheduler keeps no whole pods, so it lists them unless the extender is
+    /// `nodeCacheCapable`.
     async fn shown(&self, config: &ExtenderConfig, pod: &Pod, victims: &Victims) -> anyhow::Result<Value> {
         let mut nodes = Map::new();
         for (node, (uids, violations)) in victims {

@@ -1,17 +1,17 @@
-//! The pods whose turn it is, kept so that all of one namespace are passed over in one step.
+//! The active queue. It is grouped by namespace, so that all pods of one namespace can be skipped in one step.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
 use std::time::Instant;
 
-/// Rank, age, and a number that no other has.
+/// The rank, the time of entry, and a unique serial number.
 pub type ActiveKey = (Reverse<i64>, Instant, u64);
 
 #[derive(Debug, Default)]
 pub struct Active {
-    /// The uids of each namespace that has any.
+    /// The pod UIDs of each namespace that has any.
     lines: HashMap<Box<str>, BTreeMap<ActiveKey, Box<str>>>,
-    /// The first of each line.
+    /// The first pod of each namespace.
     heads: BTreeMap<ActiveKey, Box<str>>,
     count: usize,
 }
@@ -29,7 +29,7 @@ impl Active {
         self.count
     }
 
-    /// The uid of each namespace's first pod, in their order.
+    /// Returns the UID of each namespace's first pod, in queue order.
     pub fn heads(&self) -> impl Iterator<Item = &str> {
         self.heads.values().map(|uid| &**uid)
     }

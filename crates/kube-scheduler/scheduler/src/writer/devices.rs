@@ -1,4 +1,5 @@
-//! Writes to ResourceClaims. Each is of the version that was decided on, so two writers cannot both win.
+//! Writes to ResourceClaims. Each has the resourceVersion that the decision was based on, so concurrent writers
+//! conflict.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,12 +20,12 @@ use super::{Writer, error_message};
 use crate::devices::{Claimed, Claiming};
 use crate::report::Report;
 
-/// An API server that starts anew is back after so many reads.
+/// Enough attempts to outlast a restart of the API server.
 const READS: usize = 30;
 const READ_AGAIN: Duration = Duration::from_secs(1);
 
 impl Writer {
-    /// One outcome for each step. After a failure the others are not tried.
+    /// Executes the steps, and returns one result for each. Steps after a failure are skipped.
     pub async fn claim(&self, Claiming { pod, steps, waits_on }: &Claiming) -> Vec<Claimed> {
         let mut devices =
             steps.iter().filter_map(|step| api::devices::allocation(step.claim())).flat_map(api::devices::results);
@@ -92,7 +93,7 @@ impl Writer {
         self.put_status(claims, reserved(claim, pod)).await
     }
 
-    /// If it has changed or gone, the watch will tell.
+    /// Deletes a generated ResourceClaim. A conflict or 404 is not an error, because the watch delivers the change.
     async fn discard(&self, claims: &Api<ResourceClaim>, claim: &ResourceClaim) -> Claimed {
         let (uid, resource_version) = (claim.metadata.uid.clone(), claim.metadata.resource_version.clone());
         let params = DeleteParams::default().preconditions(Preconditions { uid, resource_version });
@@ -129,7 +130,8 @@ fn released(mut claim: ResourceClaim, pod: &PodInfo) -> ResourceClaim {
     claim
 }
 
-/// The write that failed may have gone through all the same, and its devices must not be given to another before that is known.
+/// Reads a ResourceClaim after a failed write. The write may have succeeded, so its devices stay assumed until that is
+/// known.
 async fn read_back(claims: &Api<ResourceClaim>, name: &str) -> Option<ResourceClaim> {
     for _ in 0..READS {
         match claims.get_opt(name).await {

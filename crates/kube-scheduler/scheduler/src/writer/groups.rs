@@ -1,4 +1,4 @@
-//! What a PodGroup says of its scheduling.
+//! Writes the PodGroupScheduled condition.
 
 use jiff::Timestamp;
 use k8s_openapi::api::scheduling::v1alpha2::PodGroup;
@@ -11,8 +11,8 @@ use super::Writer;
 use crate::pod_groups::SCHEDULED;
 
 impl Writer {
-    /// Sets the condition, unless it says so already. It tells of the first scheduling only: once true, it stays so.
-    /// False if it is still to be written.
+    /// Sets the condition, to false if there is a `refusal`. Once true, it stays true. Returns false if the write must
+    /// be retried.
     pub async fn tell_group(&self, group: &PodGroup, refusal: Option<&str>) -> bool {
         let (status, reason) = if refusal.is_none() { ("True", "Scheduled") } else { ("False", "Unschedulable") };
         let message = refusal.unwrap_or_default();
@@ -24,7 +24,7 @@ impl Writer {
         let said = said.filter(|said| said.status == status);
         let since = said.map_or_else(|| Time(Timestamp::now()), |said| said.last_transition_time.clone());
         let condition = json!({"type": SCHEDULED, "status": status, "reason": reason, "message": message, "lastTransitionTime": since});
-        // With the version: a refusal that is late must not undo what was said after it.
+        // A delayed false condition must not overwrite a later true one, so it has a resourceVersion precondition.
         let version = refusal.and(group.metadata.resource_version.as_ref());
         let mut patch = json!({"metadata": {"uid": group.metadata.uid}, "status": {"conditions": [condition]}});
         if let Some(version) = version {

@@ -1,7 +1,7 @@
-//! Finds devices on one node for all claims of a pod together, by trying and taking back.
+//! Allocates devices on one node for all ResourceClaims of a pod together, by backtracking.
 //!
-//! Requests are met in their order, alternatives too, and devices by the names of their pools; the first set that does for
-//! all is the answer. The search ends after a number of steps, not of seconds, so that a decision can be replayed.
+//! Requests and their alternatives are tried in order, and devices by the names of their pools. The first complete
+//! allocation wins. The search is limited by steps instead of time, so that a decision can be replayed.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -20,18 +20,19 @@ use super::steps::Needs;
 use crate::node::NodeInfo;
 use crate::seed::mix;
 
-/// Devices that are tried for one pod on one node: some milliseconds.
+/// How many devices are tried for one pod on one node. That takes a few milliseconds.
 const MAX_STEPS: usize = 20_000;
-/// Of a request.
+/// The maximum length of a request's `firstAvailable`.
 const MAX_ALTERNATIVES: i64 = 8;
 pub(crate) const GIVEN_UP: &str = "timed out trying to allocate devices";
 
-/// Steps, and units of CEL's cost, that one pod has taken on all nodes together. Everybody else waits meanwhile.
+/// The search steps and CEL cost that one pod has used on all nodes together. It is limited because other pods wait
+/// meanwhile.
 #[derive(Clone, Default)]
 pub(crate) struct Effort(Arc<AtomicUsize>);
 
 impl Effort {
-    /// Plain selectors for a million devices.
+    /// Enough to evaluate simple selectors on a million devices.
     const MOST: usize = 20_000_000;
 
     pub fn spend(&self, more: usize) -> Result<(), String> {
@@ -39,11 +40,11 @@ impl Effort {
     }
 }
 
-/// What was found.
+/// The devices that were chosen for a pod's unallocated ResourceClaims.
 pub(crate) struct Found<'a> {
     wanted: &'a [Wanted<'a>],
     picks: Vec<Pick<'a>>,
-    /// The higher, the earlier the alternatives that were met.
+    /// The score: higher if earlier `firstAvailable` alternatives were satisfied.
     pub preference: i64,
 }
 
@@ -54,10 +55,10 @@ struct Candidate<'a> {
     offer: &'a Offer,
 }
 
-/// A device, and what a request would take of it.
+/// A device, and the capacity that a request would consume.
 type Choice<'a> = (Candidate<'a>, Amounts);
 
-/// An alternative that is being tried, and which claim it is of.
+/// The alternative of a request that is being tried, and the index of its ResourceClaim.
 #[derive(Clone, Copy)]
 struct Try<'a> {
     claim: usize,
@@ -73,7 +74,7 @@ struct Pick<'a> {
 
 struct Search<'a> {
     devices: &'a Devices,
-    /// All requests of all claims.
+    /// The alternatives of each request, with the index of its ResourceClaim.
     requests: Vec<(usize, &'a [(&'a Ask, &'a Class)])>,
     candidates: Vec<Candidate<'a>>,
     found: Found<'a>,
@@ -81,7 +82,8 @@ struct Search<'a> {
     effort: &'a Effort,
 }
 
-/// `Ok(None)`: there is no such set of devices. An error is [`GIVEN_UP`], or a fault in a claim, class or pool.
+/// Returns `Ok(None)` if the node has no suitable devices. An error is [`GIVEN_UP`], or an invalid claim, class or
+/// pool.
 pub(crate) fn allocate<'a>(
     Needs { devices, wanted, effort, .. }: &'a Needs<'a>,
     node: &NodeInfo,
@@ -96,7 +98,7 @@ pub(crate) fn allocate<'a>(
         candidates.extend(near.filter(|_| pool.is_whole).map(|offer| Candidate { id, pool, offer }));
     }
     wanted.iter().try_for_each(|claim| check_requests(claim, unusable))?;
-    // Those that must be prepared before the pod can be bound come last.
+    // Devices with binding conditions, which delay the pod, come last.
     candidates.sort_by_key(|candidate| candidate.offer.device().binding_conditions.is_some());
     let requests = wanted.iter().enumerate().flat_map(|(at, of)| of.requests.iter().map(move |asks| (at, &asks[..])));
     let found = Found { wanted, picks: Vec::new(), preference: 0 };
@@ -128,7 +130,7 @@ fn check_count(wanted: &Wanted<'_>, count: usize) -> Result<(), String> {
 }
 
 impl<'a> Search<'a> {
-    /// Whether this request and all after it can be met. If not, nothing has been picked.
+    /// Satisfies this request and all later ones. If that is impossible, returns false and leaves the picks unchanged.
     fn meet(&mut self, request: usize) -> Result<bool, String> {
         let Some(&(claim, asks)) = self.requests.get(request) else { return Ok(true) };
         for (&(ask, class), preference) in asks.iter().zip((0..=MAX_ALTERNATIVES).rev()) {
@@ -173,13 +175,13 @@ impl<'a> Search<'a> {
         of.ask.tolerates(device.taints.iter().flatten().chain(self.devices.rule_taints(id, &device.name)))
     }
 
-    /// Takes `left` of these, each set of them once and not in every order, and goes on to the next request.
+    /// Picks `left` of these devices, trying each combination once, and continues with the next request.
     fn pick(&mut self, request: usize, of: Try<'a>, from: &[&Choice<'a>], left: usize) -> Result<bool, String> {
         if left == 0 {
             return self.meet(request + 1);
         }
         self.spend(from.len())?;
-        // What cannot be had beside the picks so far is left out first: sets are not tried in which too few can follow.
+        // Filter out unavailable devices first, to prune combinations that cannot be completed.
         let is_open = |(device, amounts): &&&Choice<'a>| {
             self.tolerates(of, *device) && self.is_free(of, *device, amounts) && self.agrees(of, device.offer)
         };
@@ -237,7 +239,7 @@ impl<'a> Search<'a> {
         offer.is_shared() && shares.iter().all(|share| share.amounts.is_some()) && capacity::holds(device, all)
     }
 
-    /// With the constraints of its claim, given what that has so far.
+    /// Whether the device satisfies its ResourceClaim's constraints, given the devices picked so far.
     fn agrees(&self, of: Try<'_>, offer: &Offer) -> bool {
         let constraints =
             self.found.wanted[of.claim].claim.spec.devices.iter().flat_map(|of| of.constraints.iter().flatten());
@@ -253,7 +255,7 @@ impl<'a> Search<'a> {
 }
 
 impl Found<'_> {
-    /// What the status of one of the wanted claims is to say.
+    /// Returns `status.allocation` for the ResourceClaim at this index.
     pub fn allocation(&self, claim: usize, node: &str, seed: u64) -> AllocationResult {
         let picks: Vec<&Pick<'_>> = self.picks.iter().filter(|pick| pick.of.claim == claim).collect();
         let results = picks.iter().zip(1..).map(|(pick, nth)| pick.result(mix(seed) ^ mix((claim as u64) << 8 | nth)));
@@ -298,13 +300,14 @@ impl Pick<'_> {
     }
 }
 
-/// Of version 4.
+/// Derives a version 4 UUID from the seed.
 fn uuid(seed: u64) -> String {
     let hex = format!("{:016x}{:016x}", mix(seed), mix(!seed));
     format!("{}-{}-4{}-8{}-{}", &hex[..8], &hex[8..12], &hex[13..16], &hex[17..20], &hex[20..])
 }
 
-/// The nodes that can use all of these devices; `None`: every one. A device's selector has a single term.
+/// Returns the nodes that can use all of these devices, or `None` for every node. A device's selector has a single
+/// term.
 fn reach(picks: &[&Pick<'_>], node: &str) -> Option<NodeSelector> {
     let offers = || picks.iter().map(|pick| pick.device.offer);
     let mut all = NodeSelectorTerm::default();

@@ -1,4 +1,4 @@
-//! What claims and classes ask of a device, with their selectors compiled.
+//! Device requests and DeviceClasses, with their CEL selectors compiled.
 
 use api::devices::tolerates;
 use k8s_openapi::api::resource::v1::{
@@ -36,14 +36,14 @@ pub(super) struct Ask {
     pub name: String,
     class: String,
     selectors: Vec<Expression>,
-    /// `None`: all that it selects.
+    /// `None` for `allocationMode: All`.
     pub count: Option<usize>,
     pub is_admin: bool,
     pub tolerations: Option<Vec<DeviceToleration>>,
     pub capacity: Amounts,
 }
 
-/// A claim without devices, and for each of its requests what would do, the most wanted first.
+/// An unallocated ResourceClaim, with the alternatives of each request in order of preference.
 pub(crate) struct Wanted<'a> {
     pub claim: &'a ResourceClaim,
     pub(super) requests: Vec<Vec<(&'a Ask, &'a Class)>>,
@@ -115,7 +115,8 @@ impl Ask {
         })
     }
 
-    /// The class is asked first: a request's selector may count on attributes that only its devices have.
+    /// Evaluates the class's selectors first, because a request's selector may rely on attributes that only that
+    /// class's devices have.
     pub fn selects(&self, class: &Class, offer: &Offer, effort: &Effort) -> Result<bool, String> {
         let of_class = class.selectors.as_ref().map_err(|why| format!("class {}: {why}", self.class))?;
         for (whose, name, selectors) in [("class", &self.class, of_class), ("request", &self.name, &self.selectors)] {
@@ -139,7 +140,7 @@ impl Ask {
         })
     }
 
-    /// Whether a list of names of requests means this one; an empty one means all.
+    /// Whether a list of request names includes this request. An empty list includes all.
     pub fn is_among(&self, names: &Option<Vec<String>>) -> bool {
         let request = self.name.split('/').next();
         let names = names.as_deref().unwrap_or_default();

@@ -1,4 +1,4 @@
-//! What a device has so much of: capacities that claims share (KEP-5075), and counters that devices share (KEP-4815).
+//! Consumable device capacity, which ResourceClaims share (KEP-5075), and counters, which devices share (KEP-4815).
 
 use std::collections::BTreeMap;
 
@@ -18,7 +18,7 @@ fn amount(text: &Text) -> Quantity {
     text.0.parse().unwrap_or_default()
 }
 
-/// What a request takes of each capacity; `None` if the device could not give it even were it free.
+/// Returns how much of each capacity a request consumes, or `None` if even an unused device would be too small.
 pub(super) fn consumed(asked: &Amounts, device: &Device) -> Option<Amounts> {
     let has = |name: &String| device.capacity.as_ref().is_some_and(|all| all.contains_key(name));
     let each = device.capacity.iter().flatten().map(|(name, capacity)| {
@@ -28,7 +28,8 @@ pub(super) fn consumed(asked: &Amounts, device: &Device) -> Option<Amounts> {
     asked.keys().all(has).then(|| each.collect())?
 }
 
-/// Who says nothing takes the default, or all; who does takes the next amount that the policy allows.
+/// Rounds an amount up as the request policy requires. Without an amount, returns the default or else the whole
+/// capacity.
 fn rounded(asked: Option<Quantity>, capacity: &DeviceCapacity) -> Option<Quantity> {
     let policy = capacity.request_policy.as_ref();
     let Some(asked) = asked else {
@@ -54,7 +55,7 @@ fn in_range(asked: Quantity, range: &CapacityRequestPolicyRange) -> Option<Quant
     range.max.as_ref().is_none_or(|most| taken <= amount(most)).then_some(taken)
 }
 
-/// Whether all shares together are no more than there is.
+/// Whether the shares together fit into the device's capacity.
 pub(super) fn holds<'a>(device: &Device, shares: impl Iterator<Item = &'a Amounts> + Clone) -> bool {
     device.capacity.iter().flatten().all(|(name, capacity)| {
         let sum = shares.clone().filter_map(|share| share.get(name)).fold(Quantity::ZERO, |sum, one| sum + *one);
@@ -73,7 +74,7 @@ pub(super) fn counters_allow(pool: &Current, device: &Device, is_used: impl Fn(&
     })
 }
 
-/// Set, counter and amount.
+/// Returns the counter set, name and amount of each counter that the device consumes.
 fn counts(device: &Device) -> impl Iterator<Item = (&str, &str, Quantity)> {
     device.consumes_counters.iter().flatten().flat_map(|of| {
         of.counters.iter().map(|(name, counter)| (of.counter_set.as_str(), name.as_str(), amount(&counter.value)))

@@ -1,4 +1,5 @@
-//! The claim for a pod's extended resources. What it asks for depends on the node: a device plugin there goes first.
+//! The generated ResourceClaim for a pod's extended resources. Its requests depend on the node, because a device plugin
+//! there takes precedence.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -22,17 +23,17 @@ impl Devices {
     }
 }
 
-/// A pod that may need such a claim.
+/// A pod that may need a generated ResourceClaim.
 pub(super) struct Extended<'a> {
     pod: &'a PodInfo,
-    /// Resources, and the classes that serve them.
+    /// The pod's extended resources that a DeviceClass provides, with that class.
     served: Vec<(&'a str, &'a str)>,
     name: String,
-    /// What an earlier attempt has made, perhaps for another kind of node.
+    /// The ResourceClaim from an earlier attempt, which may have been for another kind of node.
     pub known: Option<&'a Claim>,
 }
 
-/// The requests for one node, and who gets which.
+/// The device requests for one node, and their mapping to containers.
 #[derive(Default)]
 struct Asked {
     requests: Vec<DeviceRequest>,
@@ -49,7 +50,8 @@ impl<'a> Extended<'a> {
         (!served.is_empty() || known.is_some() || pod.names_extended_claim).then_some(Self { pod, served, name, known })
     }
 
-    /// The known one if it asks for the same, else one that is still to be made. `None`: the node needs none.
+    /// Returns the existing ResourceClaim if its spec matches, or else a new one. Returns `None` if the node needs
+    /// none.
     pub fn claim(&self, node: &NodeInfo) -> Option<Cow<'a, Claim>> {
         let requests = Some(self.asked(node).requests).filter(|requests| !requests.is_empty())?;
         let spec = ResourceClaimSpec { devices: Some(DeviceClaim { requests: Some(requests), ..Default::default() }) };
@@ -94,7 +96,8 @@ impl<'a> Extended<'a> {
 }
 
 impl Asked {
-    /// Of one resource. An init container borrows from those that begin after it; all that still lack share one more request.
+    /// Adds the requests for one resource. An init container reuses the devices of later containers. All that still
+    /// need more share one extra request.
     fn add(&mut self, class: &str, all: &[&Counted]) {
         let mut lacking = Vec::new();
         for (at, &own) in all.iter().enumerate() {
@@ -133,7 +136,7 @@ fn request(of: &Counted, class: &str, count: i64) -> DeviceRequest {
     DeviceRequest { name: of.request.clone(), exactly: Some(exactly), first_available: None }
 }
 
-/// What the pod's status is to say before it is bound to that node; `None` when that is not to be touched.
+/// Returns the `extendedResourceClaimStatus` to write before binding to the node, or `None` to leave the field alone.
 pub fn extended_status(
     devices: &Devices,
     pod: &PodInfo,

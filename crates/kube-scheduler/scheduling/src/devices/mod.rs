@@ -1,8 +1,9 @@
-//! Devices that drivers publish, the claims for them, and who has which (KEP-4381).
+//! Dynamic resource allocation (KEP-4381): published devices, ResourceClaims and their allocations.
 //!
-//! Invariants: `taken` follows from the allocations of `claims`, the assumed ones included; `near` counts the slices of
-//! `pools`. An allocation is assumed from the decision until its write has been answered. A claim without a uid is one that
-//! the scheduler is making: it is here only while an allocation is assumed for it, or until it is seen.
+//! Invariants: `taken` is derived from the allocations in `claims`, including assumed ones, and `near` counts the
+//! slices in `pools`. An allocation is assumed from the decision until its write completes. A ResourceClaim without a
+//! UID is one that the scheduler is creating. It stays only while it has an assumed allocation, or until the real
+//! object arrives.
 
 mod allocator;
 mod ask;
@@ -33,7 +34,7 @@ pub use schema::cel::STACK_BYTES;
 pub use steps::{BINDING_TIMEOUT, Step, steps, steps_within};
 pub(crate) use steps::{Needs, release_deleted};
 
-/// Under this name are the pools that are not of one node.
+/// The node name under which pools that are not local to one node are indexed.
 const ANYWHERE: &str = "";
 
 #[derive(Clone, Debug, Default, serde::Deserialize, serde::Serialize)]
@@ -42,7 +43,7 @@ pub struct Devices {
     claims: HashMap<Key, Claim>,
     classes: HashMap<Box<str>, Arc<Class>>,
     pools: HashMap<PoolId, Pool>,
-    /// By node: its pools, and how many of their slices name it.
+    /// Each node's pools, with the number of their slices that name the node.
     near: HashMap<Box<str>, BTreeMap<PoolId, usize>>,
     taken: HashMap<PoolId, HashMap<Box<str>, Vec<Share>>>,
     taint_rules: BTreeMap<Box<str>, taint_rules::TaintRule>,
@@ -52,15 +53,15 @@ pub struct Devices {
 pub(crate) struct Claim {
     pub object: Arc<ResourceClaim>,
     assumed: Option<Arc<AllocationResult>>,
-    /// For each request its alternatives; compiled when a pod first needs them.
+    /// The alternatives of each request, compiled when a pod first needs them.
     asks: Arc<OnceLock<Result<Vec<Vec<Ask>>, String>>>,
 }
 
-/// What one claim has of a device.
+/// One ResourceClaim's allocation of a device.
 #[derive(Clone, Debug)]
 struct Share {
     claim: Key,
-    /// `None`: all of it.
+    /// The consumed capacity, or `None` for the whole device.
     amounts: Option<Amounts>,
 }
 
@@ -74,7 +75,7 @@ impl Claim {
         owners.any(|owner| owner.controller == Some(true) && *owner.uid == *pod.uid)
     }
 
-    /// The same object, or what was being made.
+    /// Whether `other` is the same object, or the created form of this one.
     fn is(&self, other: &ResourceClaim) -> bool {
         let own = &self.object;
         own.metadata.uid == other.metadata.uid || (own.metadata.uid.is_none() && own.spec == other.spec)
@@ -95,12 +96,12 @@ impl Devices {
         !self.taken.is_empty()
     }
 
-    /// Whether nothing newer has been seen of it.
+    /// Whether `claim` is still the newest known version.
     pub fn is_current(&self, key: &Key, claim: &Arc<ResourceClaim>) -> bool {
         self.claims.get(key).is_some_and(|known| Arc::ptr_eq(&known.object, claim))
     }
 
-    /// A claim as it was seen; one that is older than the known one is passed over. Whether devices became free.
+    /// Stores or deletes a ResourceClaim, ignoring outdated versions. Returns whether devices became free.
     pub fn set_claim(&mut self, key: &Key, seen: Option<Arc<ResourceClaim>>) -> bool {
         let known = self.claims.get(key).zip(seen.as_ref());
         let known = known.filter(|(known, seen)| known.is(seen));
@@ -112,7 +113,8 @@ impl Devices {
         self.replace(key, next)
     }
 
-    /// Counts on an allocation while its claim is being written, or no longer does. Whether devices became free.
+    /// Sets or clears the allocation that is assumed while a ResourceClaim is being written. Returns whether devices
+    /// became free.
     pub fn assume(&mut self, key: &Key, of: &Arc<ResourceClaim>, assumed: Option<Arc<AllocationResult>>) -> bool {
         let is_new = of.metadata.uid.is_none();
         let next = match self.claims.get(key) {
@@ -123,7 +125,8 @@ impl Devices {
         self.replace(key, Some(next).filter(|next| next.object.metadata.uid.is_some() || next.assumed.is_some()))
     }
 
-    /// As [`Devices::set_claim`], for the answer to a write: the watch may have seen the claim go meanwhile.
+    /// Like [`Devices::set_claim`], for the response to a write. It does not bring back a ResourceClaim that was
+    /// deleted meanwhile.
     pub fn hear(&mut self, key: &Key, answer: Option<Arc<ResourceClaim>>) -> bool {
         let is_known = |answer: &Arc<ResourceClaim>| self.claims.get(key).is_some_and(|known| known.is(answer));
         answer.filter(is_known).is_some_and(|answer| self.set_claim(key, Some(answer)))
@@ -139,7 +142,7 @@ impl Devices {
         freed
     }
 
-    /// Who only watches over a device takes nothing from others.
+    /// Marks the allocated devices as in use. Admin access does not count.
     fn take(&mut self, claim: &Key, allocation: &AllocationResult) {
         for result in results(allocation).iter().filter(|result| result.admin_access != Some(true)) {
             let amounts = result.share_id.as_ref().map(|_| capacity::read(result.consumed_capacity.as_ref()));
@@ -174,7 +177,7 @@ impl Devices {
         }
     }
 
-    /// A slice as it was, and as it is.
+    /// Replaces the `old` version of a ResourceSlice with the `new` one.
     pub fn set_slice(&mut self, old: Option<&ResourceSlice>, new: Option<&Arc<ResourceSlice>>) {
         if let Some(old) = old {
             let id = PoolId::of(old);
@@ -204,7 +207,7 @@ impl Devices {
         }
     }
 
-    /// The pools that may have something for a node, in the order of their names.
+    /// Returns the pools that may have devices for a node, sorted by name.
     fn pools_near(&self, node: &NodeInfo) -> BTreeMap<&PoolId, &Pool> {
         let ids = [&*node.name, ANYWHERE].into_iter().filter_map(|name| self.near.get(name)).flat_map(BTreeMap::keys);
         ids.filter_map(|id| self.pools.get_key_value(id)).collect()

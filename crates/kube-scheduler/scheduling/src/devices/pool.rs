@@ -29,7 +29,7 @@ impl PoolId {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Pool {
     slices: BTreeMap<String, Arc<ResourceSlice>>,
-    /// Worked out from `slices` when it is first needed.
+    /// Computed from `slices` on first use.
     current: OnceLock<Arc<Current>>,
 }
 
@@ -37,7 +37,7 @@ pub(super) struct Pool {
 pub(super) struct Current {
     pub slices: Vec<Arc<ResourceSlice>>,
     pub offers: Vec<Offer>,
-    /// All of its slices have come, and no two devices have the same name. Nothing is taken from another pool.
+    /// Whether all slices are present and device names are unique. Otherwise, nothing is allocated from the pool.
     pub is_whole: bool,
 }
 
@@ -61,7 +61,7 @@ impl Pool {
         self.slices.remove(slice.metadata.name.as_deref().unwrap_or_default());
     }
 
-    /// Of all generations.
+    /// Returns the slices of all generations.
     pub fn slices(&self) -> impl Iterator<Item = &Arc<ResourceSlice>> {
         self.slices.values()
     }
@@ -101,7 +101,7 @@ impl Offer {
         self.subject.get_or_init(|| Subject::new(&self.slice.spec.driver, self.device()))
     }
 
-    /// A slice says it for all of its devices, or leaves it to each.
+    /// Returns the device's node, which is set either on the slice or on the device.
     pub fn node_name(&self) -> Option<&str> {
         self.slice.spec.node_name.as_deref().or(self.device().node_name.as_deref())
     }
@@ -119,7 +119,7 @@ impl Offer {
         self.device().allow_multiple_allocations == Some(true)
     }
 
-    /// By its name with a domain; the driver's own it may have left out.
+    /// Looks up an attribute by its qualified name. The device may omit the domain if that is the driver's name.
     pub fn attribute(&self, name: &str) -> Option<&DeviceAttribute> {
         let all = self.device().attributes.as_ref()?;
         all.get(name).or_else(|| all.get(name.strip_prefix(&*self.slice.spec.driver)?.strip_prefix('/')?))

@@ -1,4 +1,4 @@
-//! Devices in a record: the objects from which all else follows.
+//! The serialized form of [`Devices`] in a decision record: the API objects, from which the indexes are rebuilt.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use crate::key::Key;
 
 #[derive(Deserialize, Serialize)]
 pub(super) struct Objects {
-    /// Each with what is assumed of it.
+    /// Each ResourceClaim with its assumed allocation.
     claims: Vec<(Key, Arc<ResourceClaim>, Option<Arc<AllocationResult>>)>,
     classes: Vec<(Box<str>, DeviceClass)>,
     slices: Vec<Arc<ResourceSlice>>,

@@ -1,7 +1,7 @@
-//! What a pod's claims need: of a node, and in writes before the pod can be bound to it.
+//! What a pod's ResourceClaims require of a node, and the writes that must precede binding.
 //!
-//! A pod is bound once all of its claims are seen to be allocated, reserved for it and prepared. Each write before that
-//! leaves a state from which any scheduler can go on.
+//! A pod is bound once all its ResourceClaims are observed as allocated, reserved for it and prepared. Any scheduler
+//! instance can resume after any of the writes.
 
 use std::borrow::Cow;
 use std::sync::{Arc, OnceLock};
@@ -18,23 +18,24 @@ use crate::node::NodeInfo;
 use crate::pod::{DeviceClaim, PodInfo};
 use crate::selector::NodeTerm;
 
-/// How long a driver may take to prepare devices; upstream's default. It is looked at whenever the pod is tried.
+/// How long a driver may take to prepare devices, by default as upstream. It is checked on each scheduling attempt.
 pub const BINDING_TIMEOUT: SignedDuration = SignedDuration::from_mins(10);
-/// Every init container may share with every other container, for each node that is looked at.
+/// Limits a pod's extended resource requests, because mapping them to containers takes quadratic time for each node.
 const MAX_EXTENDED: usize = 128;
 
-/// What is still to be done about one claim.
+/// The next action for one ResourceClaim.
 #[derive(Clone, Debug)]
 pub enum Step {
-    /// It gets these devices, and is reserved for the pod. One without a uid is made first.
+    /// Allocate these devices and reserve the claim for the pod. A claim without a UID is created first.
     Allocate(Arc<ResourceClaim>, Arc<AllocationResult>),
-    /// It has its devices.
+    /// Reserve the already allocated claim for the pod.
     Reserve(Arc<ResourceClaim>),
-    /// It is being written, or a driver prepares its devices (KEP-5007).
+    /// Wait until the claim is written, or a driver has prepared its devices (KEP-5007).
     Await(Arc<ResourceClaim>),
-    /// The pod lets go of it, for with its devices it can run nowhere. The last to do so gives them back.
+    /// Remove the pod's reservation, because it fits no node with these devices. Removing the last one deallocates the
+    /// claim.
     Release(Arc<ResourceClaim>),
-    /// It is deleted: it was made for the pod's extended resources on another kind of node.
+    /// Delete the claim, which was generated for the pod's extended resources on another kind of node.
     Discard(Arc<ResourceClaim>),
 }
 
@@ -49,7 +50,7 @@ impl Step {
     }
 }
 
-/// The claims of a pod.
+/// The ResourceClaims of a pod.
 pub(crate) struct Needs<'a> {
     pub devices: &'a Devices,
     pod: &'a PodInfo,
@@ -65,12 +66,12 @@ pub(crate) struct Needs<'a> {
 
 pub(crate) struct Allocated<'a> {
     claim: &'a Claim,
-    /// `None`: every node can use its devices.
+    /// The nodes that can use the allocated devices, or `None` for every node.
     terms: Option<Vec<NodeTerm>>,
 }
 
 impl<'a> Needs<'a> {
-    /// The error says why the pod can run nowhere for now.
+    /// An error is the reason why the pod is currently unschedulable on every node.
     pub fn new(devices: &'a Devices, pod: &'a PodInfo) -> Result<Self, String> {
         let extended = Extended::new(devices, pod);
         if extended.is_some() && pod.extended.len() > MAX_EXTENDED {
@@ -108,7 +109,7 @@ impl<'a> Needs<'a> {
         self.pod.device_claims.is_empty() && self.extended.is_none()
     }
 
-    /// Looks at them together with the claim for extended resources that the pod would have on a node.
+    /// Calls `look` with these claims plus the one for extended resources that the pod would need on the node.
     pub fn on<T>(&self, node: &NodeInfo, look: impl FnOnce(&Needs<'_>) -> T) -> Result<T, String> {
         let Some(claim) = self.extended.as_ref().and_then(|extended| extended.claim(node)) else {
             return Ok(look(self));
@@ -118,12 +119,12 @@ impl<'a> Needs<'a> {
         Ok(look(&all))
     }
 
-    /// Of the devices that an earlier attempt has taken for extended resources.
+    /// Returns the step that releases the devices that an earlier attempt allocated for extended resources.
     pub fn release_extended(&self) -> Option<Step> {
         release(self.extended.as_ref()?.known.filter(|known| known.allocation().is_some())?, self.pod)
     }
 
-    /// The next step to be rid of what an earlier attempt has made, unless it does for this node.
+    /// Returns the next step in removing the generated claim of an earlier attempt, unless it suits this node.
     fn undo_extended(&self, node: &NodeInfo) -> Option<Step> {
         let extended = self.extended.as_ref()?;
         let known = extended.known.filter(|_| !matches!(extended.claim(node), Some(Cow::Borrowed(_))))?;
@@ -158,7 +159,8 @@ fn find<'a>(devices: &'a Devices, pod: &PodInfo, named: &DeviceClaim) -> Result<
     }
 }
 
-/// No node can use a device that could not be prepared, and no further pod one that drives its users out.
+/// Returns the nodes that can use an allocation. There are none if a device failed to prepare, or has an untolerated
+/// NoExecute taint and the pod has no reservation yet.
 fn terms(devices: &Devices, pod: &PodInfo, claim: &Claim, allocation: &AllocationResult) -> Option<Vec<NodeTerm>> {
     let is_spoiled = |result: &DeviceRequestAllocationResult| {
         result.binding_failure_conditions.iter().flatten().any(|condition| holds(&claim.object, result, condition))
@@ -217,13 +219,13 @@ impl Allocated<'_> {
     }
 }
 
-/// Unless it is only others who hold it, or it is being written.
+/// Returns a release step, unless the claim is reserved only for others or is being written.
 fn release(claim: &Claim, pod: &PodInfo) -> Option<Step> {
     let has_a_say = consumers(&claim.object).is_empty() || is_reserved_for(&claim.object, &pod.uid);
     (has_a_say && claim.assumed.is_none()).then(|| Step::Release(claim.object.clone()))
 }
 
-/// For a claim that is being deleted, and that the pod holds although it will never use it.
+/// Releases a terminating ResourceClaim that is reserved for the pod, which will never use it.
 pub(crate) fn release_deleted(devices: &Devices, pod: &PodInfo) -> Option<Step> {
     let claims = pod.device_claims.iter().filter_map(|named| devices.claim(&pod.namespace, named.name.as_deref()?));
     let held = claims.filter(|claim| is_reserved_for(&claim.object, &pod.uid));
@@ -241,7 +243,8 @@ pub fn steps(
     steps_within(devices, pod, node, seed, BINDING_TIMEOUT.unsigned_abs(), now)
 }
 
-/// Like [`steps`], with another `timeout` for binding conditions.
+/// Returns the steps before the pod can be bound to a node that passed the filters, or an error if it does not fit
+/// there. `timeout` applies to binding conditions.
 pub fn steps_within(
     devices: &Devices,
     pod: &PodInfo,

@@ -1,4 +1,4 @@
-//! DefaultBinder: it decides nothing. What it writes is with the daemon's binders.
+//! DefaultBinder: only a name here. The `scheduler` crate's binder of that name sends the Binding.
 
 use crate::framework::Plugin;
 

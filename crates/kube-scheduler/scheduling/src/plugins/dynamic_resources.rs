@@ -1,4 +1,4 @@
-//! DynamicResources: a pod runs where its claims have their devices, or can get them.
+//! DynamicResources: filters for nodes on which a pod's ResourceClaims are allocated, or can be.
 //! https://kubernetes.io/docs/concepts/scheduling-eviction/dynamic-resource-allocation/
 
 use std::sync::OnceLock;
@@ -78,7 +78,7 @@ impl Plugin for DynamicResources {
         needs.wanted.iter().any(Wanted::has_alternatives).then(|| Box::new(needs) as Box<dyn Score>)
     }
 
-    /// Devices that tie the pod to nodes where it does not fit are given back.
+    /// Releases a ResourceClaim whose allocation ties the pod to nodes on which it does not fit.
     fn post_filter(&self, attempt: &mut Attempt<'_>) -> Option<PostFilter> {
         let Cycle { snapshot, pod } = attempt.cycle;
         let lost = || attempt.diagnosis.rejected().filter(|of| of.plugin == NAME).map(|of| &snapshot.nodes()[of.at]);

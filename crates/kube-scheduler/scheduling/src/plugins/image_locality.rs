@@ -1,5 +1,5 @@
-//! ImageLocality: prefer nodes that already have the pod's images, the more so the more nodes have them
-//! (an image on one node only must not pull every replica there).
+//! ImageLocality: prefers nodes that already have the pod's images. An image is weighted by the fraction of nodes that
+//! have it, so that one node does not attract every replica.
 
 use crate::framework::{Cycle, MAX_NODE_SCORE, Plugin, Score};
 use crate::node::NodeInfo;
@@ -7,12 +7,12 @@ use crate::node::NodeInfo;
 pub struct ImageLocality;
 
 const MIB: i64 = 1024 * 1024;
-/// Below this it is not worth preferring a node; above the other nothing is gained.
+/// The image size below which the score is zero, and the size per container above which it is the maximum.
 const MIN_THRESHOLD: i64 = 23 * MIB;
 const MAX_CONTAINER_THRESHOLD: i64 = 1000 * MIB;
 
 struct Images<'a> {
-    /// Those of the pod's that some node has, and which share of the nodes.
+    /// The pod's images that are on any node, each with the fraction of nodes that have it.
     spread: Vec<(&'a str, f64)>,
     max: i64,
 }

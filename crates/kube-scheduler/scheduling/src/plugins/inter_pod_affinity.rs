@@ -1,4 +1,4 @@
-//! InterPodAffinity: near some pods, away from others, by topology domain; existing pods have a say too.
+//! InterPodAffinity: pod affinity and anti-affinity by topology domain, including the terms of existing pods.
 
 use std::any::Any;
 
@@ -19,9 +19,9 @@ const MAX_HARD_WEIGHT: i64 = 100;
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 struct InterPodAffinity {
-    /// What a *required* affinity of an existing pod is worth when scoring for the pods it attracts.
+    /// The score weight of an existing pod's *required* affinity term that matches the incoming pod.
     hard_pod_affinity_weight: i64,
-    /// For pods that have no preferred terms of their own.
+    /// Skips scoring for pods that have no preferred terms of their own.
     ignore_preferred_terms_of_existing_pods: bool,
 }
 
@@ -40,7 +40,7 @@ pub fn build(args: &Value) -> Result<Box<dyn Plugin>, ArgsError> {
 }
 
 impl AffinityTerm {
-    /// Whether the term is about `pod`.
+    /// Whether the term selects `pod`.
     fn covers(&self, pod: &PodInfo, snapshot: &Snapshot) -> bool {
         self.selector.matches(&pod.labels) && self.reaches(&pod.namespace, snapshot)
     }
@@ -52,7 +52,7 @@ impl AffinityTerm {
     }
 }
 
-/// The counts a filter needs, kept exact while pods are supposed to come and go.
+/// The filter's counts of matching pods. They stay exact while pods are added and removed in a simulation.
 struct Neighbours<'a> {
     cycle: Cycle<'a>,
     near: &'a [AffinityTerm],
@@ -65,7 +65,7 @@ struct Neighbours<'a> {
     hostile: TopologySums,
 }
 
-/// Wanted, unwanted, hostile.
+/// The `wanted`, `unwanted` and `hostile` counts.
 type Counts = [TopologySums; 3];
 
 impl<'a> Neighbours<'a> {
@@ -112,8 +112,8 @@ impl<'a> Neighbours<'a> {
         self.near.is_empty() && self.far.is_empty() && self.hostile.is_empty()
     }
 
-    /// The first pod of a group that wants to be together would wait for ever: it may go anywhere with the
-    /// right labels when nobody matches yet but the pod itself would.
+    /// Whether the required affinity is satisfied. If no pod matches yet but the pod matches its own terms, any node
+    /// with the topology keys will do. Otherwise the first pod of such a group could never be scheduled.
     fn affinity_holds(&self, node: &NodeInfo) -> bool {
         let labelled = self.near.iter().all(|term| node.labels.contains(&term.topology_key));
         let met = self.near.iter().all(|term| self.wanted.get(&term.topology_key, &node.labels) > 0);
@@ -216,7 +216,7 @@ impl Plugin for InterPodAffinity {
 }
 
 impl InterPodAffinity {
-    /// What `other`, on `node`, makes its domains worth; `delta` takes it back when it is -1.
+    /// Adds the score that `other`, on `node`, contributes to its domains. A `delta` of -1 subtracts it.
     fn weigh(&self, cycle: Cycle<'_>, other: &PodInfo, node: &NodeInfo, delta: i64, sums: &mut TopologySums) {
         let Cycle { snapshot, pod } = cycle;
         let mut apply = |terms: &[(i64, AffinityTerm)], about: &PodInfo, sign: i64| {

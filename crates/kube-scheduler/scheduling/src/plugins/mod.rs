@@ -49,7 +49,7 @@ pub enum ArgsError {
 
 use Point::{Bind, Filter, PostFilter, PreBind, PreEnqueue, QueueSort, Reserve, Score};
 
-/// In the order they run. Cheap filters that turn down many nodes come first.
+/// The plugins in the order in which they run. Cheap filters that reject many nodes come first.
 #[rustfmt::skip]
 pub const TABLE: &[Row] = &[
     Row { name: "SchedulingGates", points: &[PreEnqueue], weight: 0, build: |_| Ok(Box::new(scheduling_gates::SchedulingGates)) },
@@ -74,7 +74,7 @@ pub const TABLE: &[Row] = &[
     Row { name: "DefaultBinder", points: &[Bind], weight: 0, build: |_| Ok(Box::new(default_binder::DefaultBinder)) },
 ];
 
-/// Whether a pod that comes to a node, or changes there without giving room back, can make one fit that this plugin turned down.
+/// Whether this plugin's rejection can be resolved by a pod that is added, or that changes without freeing resources.
 pub fn heeds_neighbours(name: &str) -> bool {
     matches!(name, "InterPodAffinity" | "PodTopologySpread")
 }

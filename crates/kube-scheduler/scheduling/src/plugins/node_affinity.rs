@@ -1,4 +1,4 @@
-//! NodeAffinity: the node labels and names a pod asks for, and those it would like.
+//! NodeAffinity: a pod's node selector, and its required and preferred node affinity.
 
 use std::collections::BTreeSet;
 
@@ -20,7 +20,7 @@ struct Args {
 }
 
 struct NodeAffinity {
-    /// What the configuration demands of every pod of the profile.
+    /// The `addedAffinity` argument, which applies to every pod of the profile.
     added: Affinity,
 }
 
@@ -42,7 +42,7 @@ pub fn build(args: &Value) -> Result<Box<dyn Plugin>, ArgsError> {
     }))
 }
 
-/// No API server has validated what a configuration says.
+/// Validates a requirement from the configuration file, which the API server has not checked.
 fn is_sound(requirement: &core::NodeSelectorRequirement) -> bool {
     match (requirement.operator.as_str(), requirement.values.as_deref().unwrap_or_default()) {
         ("In" | "NotIn", [_, ..]) | ("Exists" | "DoesNotExist", []) => true,
@@ -90,7 +90,7 @@ impl Plugin for NodeAffinity {
     }
 }
 
-/// The nodes the terms name, if every one of them names some: any term without a name lets all nodes in.
+/// Returns the node names that the terms allow, or `None` if any term is not restricted by name.
 fn named(terms: &[NodeTerm]) -> Option<BTreeSet<&str>> {
     if terms.is_empty() {
         return None;

@@ -1,4 +1,4 @@
-//! NodeDeclaredFeatures: a pod does not go to a kubelet that would pass over a part of its spec (KEP-5328).
+//! NodeDeclaredFeatures: rejects nodes whose kubelet lacks a feature that the pod's spec needs (KEP-5328).
 
 use crate::event::Event;
 use crate::framework::{Cycle, Filter, Plugin, PreFilter, Rejection};

@@ -42,7 +42,7 @@ impl Plugin for NodeResourcesBalancedAllocation {
         "NodeResourcesBalancedAllocation"
     }
 
-    /// A pod that asks for nothing unbalances nothing; ranking by it would pile such pods on one node.
+    /// Skips pods without requests, because scoring them by balance would put them all on one node.
     fn pre_score<'a>(&'a self, cycle: Cycle<'a>, _feasible: &[&NodeInfo]) -> Option<Box<dyn Score + 'a>> {
         if asks_for_nothing(cycle.pod, &self.resources) {
             return None;
@@ -60,7 +60,7 @@ impl Score for Balance<'_> {
         true
     }
 
-    /// From 50 to 100; 75 where the pod changes nothing.
+    /// Returns a score from 50 to 100, or 75 if the pod does not change the balance.
     fn score(&self, node: &NodeInfo) -> i64 {
         const HALF: i64 = MAX_NODE_SCORE / 2;
         let usages: Vec<Usage> = usages(self.resources, node, &node.requested, &self.pod.requests.exact).collect();
@@ -69,7 +69,7 @@ impl Score for Balance<'_> {
     }
 }
 
-/// 100 less the standard deviation of the shares that are taken, in percent.
+/// Returns 100 minus the standard deviation of the resources' utilization, in percent.
 fn evenness(usages: &[Usage], taken: impl Fn(&Usage) -> i64) -> i64 {
     let share = |usage: &Usage| (taken(usage) as f64 / usage.allocatable as f64).min(1.0);
     let deviation = match usages {

@@ -97,7 +97,7 @@ pub(super) fn validate_shape(field: &str, shape: &[ShapePoint]) -> Result<(), Ar
 struct Fit<'a> {
     pod: &'a PodInfo,
     args: &'a Args,
-    /// By a DeviceClass, on the nodes that have none of it.
+    /// The pod's extended resources that a DeviceClass provides on nodes that have none allocatable.
     served: Vec<&'a str>,
 }
 
@@ -154,7 +154,7 @@ impl Filter for Fit<'_> {
 }
 
 impl Fit<'_> {
-    /// What there is too little of, and whether evicting pods could free enough of it.
+    /// Returns a message for each insufficient resource, and whether preemption could free enough of it.
     fn insufficient(&self, allocatable: &Resources, used: &Resources) -> Vec<(String, bool)> {
         let wanted = &self.pod.requests.exact;
         let is_claimed = |name: &&str| self.served.contains(name) && allocatable.get(name) == 0;
@@ -188,7 +188,7 @@ impl Score for Fullness<'_> {
         for usage in usages(&strategy.resources, node, &node.assumed, &self.pod.requests.assumed) {
             let rate = self.plugin.rate(strategy.kind, &usage);
             sum += rate * usage.weight;
-            // What a shape gives nothing does not pull the mean down.
+            // With RequestedToCapacityRatio, a resource that scores zero is left out of the weighted mean.
             weights += if rate == 0 && strategy.kind == Strategy::RequestedToCapacityRatio { 0 } else { usage.weight };
         }
         match weights {
@@ -218,7 +218,7 @@ impl NodeResourcesFit {
     }
 }
 
-/// The score on the broken line through the points, scaled from 0..10 to 0..100.
+/// Interpolates linearly between the points, and scales the score from 0..10 to 0..100.
 pub(super) fn interpolate(shape: &[ShapePoint], utilization: i64) -> i64 {
     let scale = |score: i64| score * MAX_NODE_SCORE / MAX_SHAPE_SCORE;
     let after = shape.iter().position(|p| utilization <= p.utilization);

@@ -15,7 +15,7 @@ use crate::storage::{Csi, Storage};
 
 pub struct NodeVolumeLimits;
 
-/// Volumes by their drivers; one that is used twice is attached once.
+/// Volume handles by driver. A volume that is used twice is attached once.
 type Attached<'a> = BTreeMap<&'a str, BTreeSet<String>>;
 
 struct Limits<'a> {
@@ -24,7 +24,7 @@ struct Limits<'a> {
     wanted: Attached<'a>,
 }
 
-/// The driver and the handle of the volume that a claim is, or is going to be.
+/// Returns the driver and handle of a PVC's volume, or a placeholder handle if it is unbound.
 fn volume_of<'a>(storage: &'a Storage, pod: &PodInfo, name: &str) -> Option<(&'a str, String)> {
     let claim = storage.claim(pod, name)?;
     if is_bound(claim) {

@@ -33,7 +33,7 @@ enum DefaultingType {
 }
 
 struct PodTopologySpread {
-    /// What holds for pods that state no constraints; selectors are filled in from what owns the pod.
+    /// The constraints for pods that have none. Their selectors come from the pod's Services and owner.
     defaults: Vec<SpreadConstraint>,
     system_defaulted: bool,
 }
@@ -140,7 +140,7 @@ impl SpreadConstraint {
             && (!self.honor_taints || untolerated(&node.taints, &pod.tolerations).is_none())
     }
 
-    /// The pods on the node that belong to the group. Those on their way out do not count.
+    /// Counts the matching pods on the node, except terminating ones.
     fn count(&self, pod: &PodInfo, node: &NodeInfo) -> i64 {
         node.pods.iter().filter(|other| self.covers(pod, other)).count() as i64
     }
@@ -201,7 +201,7 @@ impl Plugin for PodTopologySpread {
             Event::AssignedPodUpdated { old, new } => {
                 (old.labels != new.labels || old.terminating != new.terminating) && (concerns(old) || concerns(new))
             }
-            // It may have been the last of a domain that was empty.
+            // The node may have been the last of an empty domain, which held the minimum at zero.
             Event::NodeDeleted => true,
             _ => event.node_changed(|n| (&n.labels, &n.taints)),
         }

@@ -1,4 +1,4 @@
-//! How full a node would be: shared by NodeResourcesFit and NodeResourcesBalancedAllocation.
+//! Resource utilization, shared by NodeResourcesFit and NodeResourcesBalancedAllocation.
 
 use serde::Deserialize;
 
@@ -9,7 +9,7 @@ use crate::resources::{CPU, EPHEMERAL_STORAGE, MEMORY, Resources};
 
 const MAX_WEIGHT: i64 = 100;
 
-/// `resources[]` of the arguments: what is weighed, and how much.
+/// An entry of the `resources` argument.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ResourceSpec {
@@ -18,7 +18,7 @@ pub struct ResourceSpec {
     pub weight: i64,
 }
 
-/// Go's files cannot tell 0 from nothing.
+/// Treats 0 as the default, because Go writes 0 for an unset weight.
 fn weight<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<i64, D::Error> {
     i64::deserialize(deserializer).map(|weight| if weight == 0 { one() } else { weight })
 }
@@ -31,7 +31,7 @@ pub fn default_resources() -> Vec<ResourceSpec> {
     [CPU, MEMORY].map(|name| ResourceSpec { name: name.into(), weight: 1 }).into()
 }
 
-/// An empty list is as good as none.
+/// Treats an empty list as the default.
 pub fn or_default<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Vec<ResourceSpec>, D::Error> {
     let given = Option::<Vec<ResourceSpec>>::deserialize(deserializer)?;
     Ok(given.filter(|list| !list.is_empty()).unwrap_or_else(default_resources))
@@ -46,16 +46,16 @@ pub fn validate(resources: &[ResourceSpec]) -> Result<(), ArgsError> {
     }
 }
 
-/// One resource of a node with the pod on it.
+/// One resource of a node. `requested` includes the incoming pod.
 pub struct Usage {
     pub requested: i64,
-    /// Without the pod.
+    /// The requests without the incoming pod.
     pub used: i64,
     pub allocatable: i64,
     pub weight: i64,
 }
 
-/// The resources the node has, as they would be used. Extended resources the pod does not ask for are left out.
+/// Returns the usage of each resource that the node has. Extended resources that the pod does not request are omitted.
 pub fn usages<'a>(
     resources: &'a [ResourceSpec],
     node: &'a NodeInfo,

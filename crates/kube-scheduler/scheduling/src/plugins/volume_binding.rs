@@ -1,5 +1,5 @@
-//! VolumeBinding: a pod runs where its volumes can be had. Claims that wait for their first pod do not tell where that is:
-//! they follow it.
+//! VolumeBinding: filters for nodes that can reach a pod's bound PVs, and on which its WaitForFirstConsumer PVCs can be
+//! bound or provisioned.
 
 mod local_room;
 pub(crate) mod scoring;
@@ -37,7 +37,7 @@ struct Args {
     shape: Option<Vec<ShapePoint>>,
 }
 
-/// How long a node is kept for a pod whose claims are being bound.
+/// Returns how long a node stays reserved for a pod whose PVCs are being bound.
 pub fn bind_timeout(args: &Value) -> Result<Duration, ArgsError> {
     bind_timeout_with(Features::DEFAULT, args)
 }
@@ -50,7 +50,7 @@ pub(crate) fn bind_timeout_with(features: Features, args: &Value) -> Result<Dura
     Ok(Duration::from_secs(args.bind_timeout_seconds.unwrap_or(600).into()))
 }
 
-/// Where a volume can be had; `None`: everywhere.
+/// A PV's node affinity, or `None` if every node can reach it.
 type Places = Option<Vec<NodeTerm>>;
 
 struct Needs<'a> {
@@ -60,21 +60,21 @@ struct Needs<'a> {
     local_room: Option<LocalRoom<'a>>,
 }
 
-/// A claim that follows the pod.
+/// An unbound PVC with WaitForFirstConsumer.
 struct Waiting<'a> {
     claim: &'a Arc<PersistentVolumeClaim>,
     selected: Option<&'a str>,
-    /// The pod may have another node than the selected one.
+    /// Whether the pod may run on another node than the PVC's selected one.
     is_shared: bool,
-    /// The volumes that it could have, the best first.
+    /// The existing PVs that it could bind to, the best first.
     free: Vec<(&'a Arc<PersistentVolume>, Places)>,
-    /// The class that a new one can be made by.
+    /// The StorageClass, if a new PV can be provisioned.
     made_by: Option<&'a StorageClass>,
-    /// Where there is room for a new one; `None`: its driver does not say.
+    /// The nodes with enough capacity for a new PV, or `None` if the driver reports no capacity.
     room: Option<Vec<&'a Selector>>,
 }
 
-/// A claim, and the volume that it is to have.
+/// A PVC, and the existing PV to bind it to.
 pub type Match = (Arc<PersistentVolumeClaim>, Arc<PersistentVolume>);
 
 const NONE: &str = "node(s) didn't find available persistent volumes to bind";
@@ -82,17 +82,18 @@ const NONE: &str = "node(s) didn't find available persistent volumes to bind";
 impl<'a> Needs<'a> {
     fn new(storage: &'a Storage, pod: &PodInfo) -> Result<Self, String> {
         let mut needs = Needs { bound: Vec::new(), waiting: Vec::new(), local_room: None };
-        // That one is missing is told before what another waits for.
+        // Report a missing PVC before the problems of other PVCs.
         pod.claims.iter().try_for_each(|name| usable(storage, pod, name).map(drop))?;
         for (_, name) in pod.claims.iter().enumerate().filter(|(at, name)| !pod.claims[..*at].contains(name)) {
             need(storage, pod, usable(storage, pod, name)?, &mut needs)?;
         }
-        // Each takes the smallest that will do, which leaves the most for those after it.
+        // The smallest PVCs go first and take the smallest suitable PV, which leaves the most for the others.
         needs.waiting.sort_by_key(|waiting| bytes(waiting.claim));
         Ok(needs)
     }
 
-    /// No two have the same volume. The claims that have none can have a new one.
+    /// Assigns distinct existing PVs to the unbound PVCs. Fails unless the remaining PVCs can be provisioned on the
+    /// node.
     fn matches(&self, node: &NodeInfo) -> Result<Vec<Match>, &'static str> {
         let mut matches: Vec<Match> = Vec::new();
         for waiting in &self.waiting {
@@ -109,7 +110,7 @@ impl<'a> Needs<'a> {
     }
 }
 
-/// The volumes that a pod's claims get on a node which the filter has let through.
+/// Returns the existing PVs that a pod's PVCs get on a node that passed the filter.
 pub fn matches(storage: &Storage, pod: &PodInfo, node: &NodeInfo) -> Vec<Match> {
     Needs::new(storage, pod).ok().and_then(|needs| needs.matches(node).ok()).unwrap_or_default()
 }
@@ -143,7 +144,7 @@ fn bytes(claim: &PersistentVolumeClaim) -> Option<i64> {
 fn room<'a>(storage: &'a Storage, class: &StorageClass, claim: &PersistentVolumeClaim) -> Option<Vec<&'a Selector>> {
     storage.measured.get(&*class.provisioner)?;
     let bytes = bytes(claim)?;
-    // The volume that is being made may be what has taken the room: then it is enough that the driver has storage there.
+    // A volume that is being provisioned may itself have used up the capacity, so any reported storage there is enough.
     let is_being_made = selected_node(claim).is_some();
     let enough = |capacity: &&Capacity| {
         *capacity.class == *class_of(claim) && (is_being_made || capacity.largest >= Some(bytes))
@@ -190,13 +191,13 @@ impl Plugin for VolumeBinding {
                 *pod.namespace == *namespace && pod.claims.iter().any(|claim| **claim == *name)
             }
             Event::VolumesChanged => true,
-            // A pod that holds a node lets go of one that is cordoned or tainted.
+            // A waiting pod gives up its reserved node if that is cordoned or tainted.
             _ => event.node_changed(|node| (&node.labels, &node.taints, node.unschedulable)),
         }
     }
 }
 
-/// The claim of that name, if the pod may have it.
+/// Returns the PVC of that name, if the pod may use it.
 fn usable<'a>(storage: &'a Storage, pod: &PodInfo, name: &str) -> Result<&'a Arc<PersistentVolumeClaim>, String> {
     let is_ephemeral = pod.own_claims.iter().any(|own| **own == *name);
     let claim = storage.claim(pod, name).ok_or_else(|| match is_ephemeral {
@@ -241,7 +242,7 @@ fn need<'a>(
         .values()
         .filter(|volume| moves::reserves(volume, claim))
         .try_for_each(|volume| check_hold(volume))?;
-    // One that names its volume waits for the binder, not for a pod.
+    // A PVC with a `volumeName` waits for the PV controller, not for a pod.
     let class = storage.classes.get(class_of(claim)).filter(|_| volume_name(claim).is_empty());
     let Some(class) = class.filter(|class| class.volume_binding_mode.as_deref() == Some("WaitForFirstConsumer")) else {
         return Err("pod has unbound immediate PersistentVolumeClaims".to_owned());
@@ -249,12 +250,13 @@ fn need<'a>(
     let (selected, mut free) = (selected_node(claim), candidates(claim, storage.volumes.values()));
     let mut made_by = (class.provisioner != NO_PROVISIONER).then_some(&**class);
     if free.first().is_some_and(|first| claim_ref(first).is_some()) {
-        // It gets the one that is promised to it, and no other.
+        // A pre-bound PV is the only option.
         (free, made_by) = (vec![free[0]], None);
     } else if selected.is_some() && made_by.is_some() {
         free.clear();
     }
-    // A gang cannot send one member ahead to have the volume made: the others wait on their own nodes, which it is hoped to reach.
+    // A gang cannot schedule one member early to provision a shared volume. The others wait on their own nodes, which
+    // the volume is assumed to reach.
     let mut modes = claim.spec.iter().flat_map(|spec| spec.access_modes.iter().flatten());
     let is_shared = pod.group.is_some() && !is_built_in(&class.provisioner) && modes.any(|mode| mode.ends_with("Many"));
     let room = room(storage, class, claim);

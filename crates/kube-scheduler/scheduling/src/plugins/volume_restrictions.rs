@@ -1,4 +1,4 @@
-//! VolumeRestrictions: a claim of mode ReadWriteOncePod is one pod's at a time, and so is, on a node, a disk that is written to.
+//! VolumeRestrictions: only one pod may use a ReadWriteOncePod PVC, and only one pod per node a writable inline disk.
 
 use crate::event::Event;
 use crate::framework::{Cycle, Filter, Plugin, PreFilter, Rejection};
@@ -10,11 +10,11 @@ const IN_USE: &str =
 
 pub struct VolumeRestrictions;
 
-/// The pod's claims that nobody else may have.
+/// The pod's ReadWriteOncePod PVCs.
 struct Exclusive<'a> {
     pod: &'a PodInfo,
     claims: Vec<&'a str>,
-    /// Pods that have one of them, wherever they run.
+    /// The number of other pods that use one of them, on any node.
     users: usize,
 }
 

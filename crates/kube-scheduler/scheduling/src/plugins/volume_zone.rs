@@ -11,17 +11,18 @@ use crate::node::NodeInfo;
 use crate::pod::PodInfo;
 
 const CONFLICT: &str = "node(s) had no available volume zone";
-/// Each with the name it had before.
+/// The topology labels, each with its beta name.
 const LABELS: [(&str, &str); 2] = [
     ("topology.kubernetes.io/zone", "failure-domain.beta.kubernetes.io/zone"),
     ("topology.kubernetes.io/region", "failure-domain.beta.kubernetes.io/region"),
 ];
-/// A volume in several zones names them all.
+/// Separates the zones in the label of a multi-zone volume.
 const SEPARATOR: &str = "__";
 
 pub struct VolumeZone;
 
-/// What the pod's volumes ask of a node: one of the values, by the label's name there or else by its present one.
+/// The label values that the pod's PVs require of a node. Each has the label's name on the PV, and its current name as
+/// a fallback.
 struct Places<'a>(Vec<((&'static str, &'static str), &'a str)>);
 
 fn places(volume: &PersistentVolume) -> impl Iterator<Item = ((&'static str, &'static str), &str)> {
@@ -59,7 +60,7 @@ impl Filter for Places<'_> {
             let here = label(names.0).or_else(|| label(names.1));
             here.is_some_and(|here| values.split(SEPARATOR).any(|value| value == here))
         };
-        // A cluster of one zone need not say so.
+        // A node without topology labels passes, because single-zone clusters need none.
         if !has_any || self.0.iter().all(reaches) { Ok(()) } else { Err(Rejection::unresolvable(CONFLICT)) }
     }
 }

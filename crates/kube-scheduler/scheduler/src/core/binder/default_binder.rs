@@ -1,4 +1,4 @@
-//! DefaultBinder: the pod's subresource `binding`.
+//! DefaultBinder: posts to the pod's `binding` subresource.
 
 use k8s_openapi::api::core::v1 as core;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;

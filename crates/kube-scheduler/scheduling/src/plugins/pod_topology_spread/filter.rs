@@ -8,9 +8,9 @@ use crate::framework::{Cycle, Filter, Kept, Rejection};
 use crate::node::NodeInfo;
 use crate::pod::{PodInfo, SpreadConstraint};
 
-/// The members of the group in every domain, per constraint.
+/// The number of matching pods in each domain, per constraint.
 ///
-/// Invariant: `min` is the least of `counts`; it is brought up to date whenever a count changes.
+/// Invariant: `min` is the minimum of `counts`, and is updated whenever a count changes.
 pub struct Domains<'a> {
     cycle: Cycle<'a>,
     constraints: Vec<SpreadConstraint>,
@@ -21,7 +21,7 @@ pub struct Domains<'a> {
 struct Counts {
     counts: BTreeMap<Box<str>, i64>,
     min: i64,
-    /// 1 if the pod is a member itself.
+    /// 1 if the incoming pod matches the selector itself.
     own: i64,
 }
 
@@ -58,7 +58,8 @@ impl<'a> Domains<'a> {
         Domains { cycle, constraints, domains }
     }
 
-    /// From the counts for a pod just like this one, unless what owns it or selects it has changed.
+    /// Updates the cached counts of an equivalent pod. Returns `None` if the constraints have changed, as default ones
+    /// do with the pod's Services or owner.
     pub fn again(cycle: Cycle<'a>, constraints: &[SpreadConstraint], kept: Kept<'a>) -> Option<Self> {
         let (counted, domains) = *kept.sums.downcast::<(Vec<SpreadConstraint>, Vec<Counts>)>().ok()?;
         if counted != constraints {

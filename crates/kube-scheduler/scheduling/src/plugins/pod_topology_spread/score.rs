@@ -1,4 +1,4 @@
-//! ScheduleAnyway: the fewer members of the group in a node's domains, the better.
+//! ScheduleAnyway: the fewer matching pods in a node's domains, the higher its score.
 
 use std::any::Any;
 use std::collections::{BTreeSet, HashMap};
@@ -10,7 +10,7 @@ use crate::framework::{Cycle, Kept, MAX_NODE_SCORE, Score};
 use crate::node::{HOSTNAME_LABEL, NodeInfo};
 use crate::pod::{PodInfo, SpreadConstraint};
 
-/// The members of the group by domain, for each constraint, wherever they run.
+/// The number of matching pods in each domain, per constraint, across all nodes.
 pub struct Members {
     constraints: Vec<SpreadConstraint>,
     /// Nodes without all topology keys do not count.
@@ -29,7 +29,8 @@ impl Members {
         members
     }
 
-    /// From the counts for a pod just like this one, unless what owns it or selects it has changed.
+    /// Updates the cached counts of an equivalent pod. Returns `None` if the constraints have changed, as default ones
+    /// do with the pod's Services or owner.
     pub fn again(cycle: Cycle<'_>, constraints: &[SpreadConstraint], kept: Kept<'_>) -> Option<Self> {
         let mut members = *kept.sums.downcast::<Members>().ok()?;
         if members.constraints != constraints {
@@ -44,7 +45,8 @@ impl Members {
         Some(members)
     }
 
-    /// Where they all are, if the constraints agree on who they are, as the default ones do.
+    /// Returns the nodes that may have matching pods, if all constraints have the same selector, as the default ones
+    /// do.
     fn hosts<'a>(&self, cycle: Cycle<'a>) -> Option<&'a Hosts> {
         let selector = &self.constraints.first()?.selector;
         let agree = self.constraints.iter().all(|constraint| constraint.selector == *selector);
@@ -77,7 +79,8 @@ pub struct Spread<'a> {
     cycle: Cycle<'a>,
     members: Members,
     hosts: Option<&'a Hosts>,
-    /// One for each constraint. Grows with the number of domains, so that few large domains do not drown many small ones.
+    /// One weight per constraint. It grows with the number of domains, so that a few large domains do not outweigh many
+    /// small ones.
     weights: Vec<f64>,
     /// Feasible nodes that lack a topology key; they score zero.
     ignored: BTreeSet<Arc<str>>,

@@ -25,7 +25,7 @@ fn image<'a>(claim: &PersistentVolumeClaim, class: &'a StorageClass) -> Option<(
 }
 
 impl<'a> LocalRoom<'a> {
-    /// Returns `None` if none of the pod's unbound PVCs needs room. One with a selected node has been given its room.
+    /// Returns `None` if none of the pod's unbound PVCs needs room. One with a selected node is already counted there.
     pub fn new(
         snapshot: &'a Snapshot,
         claims: impl Iterator<Item = (&'a PersistentVolumeClaim, &'a StorageClass)>,
