@@ -3,11 +3,11 @@
 use bytes::{Buf, BufMut};
 
 pub const PAGE_BYTES: usize = 4096;
-/// A page's number, its kind, how many entries it has, and how many pages follow that belong to it.
+/// The page header: the page's ID, its type, its number of entries and its number of overflow pages.
 pub const HEADER_BYTES: usize = 16;
-/// An entry's kind or page, where its key lies, and how long key and value are.
+/// An element: an entry's flags or child page, the offset of its key, and the lengths of its key and value.
 pub const ELEMENT_BYTES: usize = 16;
-/// Of a bucket's value: where its tree begins, and a counter that its users may have.
+/// A bucket's value: its root page and its sequence counter.
 pub const BUCKET_BYTES: usize = 16;
 
 pub const BRANCH: u16 = 0x01;
@@ -47,20 +47,20 @@ impl Header {
     }
 }
 
-/// What a meta page says.
+/// The content of a meta page.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Meta {
     pub page_bytes: u32,
-    /// Where the tree of buckets begins.
+    /// The root page of the tree of buckets.
     pub root: u64,
     pub free: u64,
-    /// The pages there are.
+    /// The number of pages in the file.
     pub pages: u64,
     pub transaction: u64,
 }
 
 impl Meta {
-    /// The page of this transaction's number: odd ones take the second place.
+    /// Encodes the meta page, which is page 0 for an even transaction ID and page 1 for an odd one.
     pub fn page(&self) -> Vec<u8> {
         let mut page = Vec::with_capacity(PAGE_BYTES);
         Header { id: self.transaction % 2, kind: META, count: 0, overflow: 0 }.put(&mut page);

@@ -1,16 +1,16 @@
 //! The file format of bbolt, in which etcd keeps and saves its data: <https://github.com/etcd-io/bbolt>.
 //!
-//! A file is an array of pages. The first two are meta pages, of which the newer intact one counts: it names the page at
-//! which the tree of buckets begins. A bucket is an entry whose value names the page at which its own tree begins. Pages of
-//! a tree either hold entries, sorted by their keys, or the first key and the number of each page below.
+//! A file is an array of pages. The first two are meta pages. The newer intact one is used, and points to the root of
+//! the tree of buckets. A bucket is an entry whose value points to the root of its own tree. Leaf pages hold entries
+//! sorted by key, and branch pages hold the first key and the ID of each child.
 //!
 //! ```text
 //! 0 meta | 1 meta | 2 free pages | 3 entries | 4 entries | 5 keys of 3 and 4 | ... | the buckets
 //! ```
 //!
-//! [`Writer`] writes such a file from front to back, without ever holding it; [`Database`] reads one that is in memory.
+//! [`Writer`] streams such a file without holding it in memory. [`Database`] reads one that is in memory.
 //!
-//! Invariant: nothing here trusts a file. Whatever is read is checked against the file's bounds, and a tree that has loops ends.
+//! Invariant: the reader does not trust the file. Every access is bounds-checked, and a tree with a cycle is an error.
 
 mod error;
 mod format;

@@ -1,11 +1,11 @@
-//! A database as it was when its last transaction ended.
+//! Reads a database as of its last committed transaction.
 
 use bytes::{Buf, Bytes};
 
 use crate::error::Error;
 use crate::format::{BRANCH, BUCKET_BYTES, ELEMENT_BYTES, HEADER_BYTES, Header, IS_BUCKET, LEAF, Meta, PAGE_BYTES};
 
-/// No tree that fits a disk is deeper.
+/// No tree that fits on a disk is deeper.
 const MAX_DEPTH: usize = 32;
 
 #[derive(Debug, Clone)]
@@ -14,20 +14,20 @@ pub struct Database {
     meta: Meta,
 }
 
-/// One entry of a page of entries: its kind, key and value.
+/// An entry of a leaf page: its flags, key and value.
 type Entry = (u32, Bytes, Bytes);
 
 impl Database {
     pub fn open(file: Bytes) -> Result<Database, Error> {
         let first = Meta::parse(&file);
-        // Without the first one its size is not known: the file's maker had the same machine.
+        // If the first meta page is corrupt, the page size is unknown, so assume the usual one.
         let size = first.map_or(PAGE_BYTES, |meta| meta.page_bytes as usize);
         let second = file.get(size..).and_then(Meta::parse);
         let meta = first.into_iter().chain(second).max_by_key(|meta| meta.transaction).ok_or(Error::Foreign)?;
         Ok(Database { file, meta })
     }
 
-    /// The entries of a bucket in the order of their keys; none if there is no such bucket.
+    /// Returns a bucket's entries in key order. A missing bucket has none.
     pub fn bucket(&self, name: &str) -> Result<Vec<(Bytes, Bytes)>, Error> {
         let buckets = self.tree(self.meta.root)?;
         let Some((.., value)) = buckets.into_iter().find(|(kind, key, _)| kind & IS_BUCKET != 0 && key == name) else {
@@ -36,7 +36,7 @@ impl Database {
         let damaged = Error::Damaged { page: self.meta.root };
         let root = value.clone().try_get_u64_le().map_err(|_| damaged)?;
         let entries = if root == 0 {
-            // A small one lies in its own value.
+            // A small bucket is stored inline, in its value.
             let page = value.get(BUCKET_BYTES..).map(|page| value.slice_ref(page)).ok_or(damaged)?;
             entries(&page).ok_or(damaged)?
         } else {
@@ -47,7 +47,7 @@ impl Database {
 
     fn tree(&self, root: u64) -> Result<Vec<Entry>, Error> {
         let mut found = Vec::new();
-        // Each page has one place in one tree.
+        // A valid tree visits each page at most once, so this bounds the walk.
         let mut left = self.meta.pages;
         self.walk(root, MAX_DEPTH, &mut left, &mut found)?;
         Ok(found)
@@ -69,7 +69,7 @@ impl Database {
         Ok(())
     }
 
-    /// With the pages behind it that belong to it.
+    /// Returns a page together with its overflow pages.
     fn page(&self, id: u64) -> Option<Bytes> {
         let size = self.meta.page_bytes as usize;
         let begin = usize::try_from(id).ok()?.checked_mul(size)?;
@@ -80,7 +80,7 @@ impl Database {
     }
 }
 
-/// Each element's fields, and the page from there on: places are told from it.
+/// Returns the rest of the page from each element on, because an element's offsets are relative to it.
 fn elements(page: &Bytes) -> Option<impl Iterator<Item = &[u8]>> {
     let count = usize::from(Header::parse(page)?.count);
     let begins = (HEADER_BYTES..).step_by(ELEMENT_BYTES).take(count);
@@ -98,7 +98,7 @@ fn entries(page: &Bytes) -> Option<Vec<Entry>> {
     elements(page)?.map(entry).collect()
 }
 
-/// The numbers of the pages below.
+/// Returns the IDs of a branch page's children.
 fn children(page: &Bytes) -> Option<Vec<u64>> {
     Some(elements(page)?.map(|element| (&element[ELEMENT_BYTES / 2..]).get_u64_le()).collect())
 }

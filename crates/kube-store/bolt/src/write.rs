@@ -1,7 +1,7 @@
-//! A database written from front to back.
+//! Writes a database sequentially.
 //!
-//! The first pages name the last: so where everything lies is planned from the lengths of keys and values, before any of
-//! them is written.
+//! The first pages point to the last, so the whole layout is planned from the lengths of the keys and values before
+//! anything is written.
 
 use std::ops::Range;
 
@@ -11,12 +11,12 @@ use crate::format::{
     BRANCH, BUCKET_BYTES, ELEMENT_BYTES, FREE, HEADER_BYTES, Header, IS_BUCKET, LEAF, Meta, PAGE_BYTES,
 };
 
-/// Entries share so many pages: with one alone, half of it would be lost to what does not fit any more.
+/// The size of a leaf. With a single page, up to half of it would be wasted when the next entry does not fit.
 const LEAF_BYTES: usize = 4 * PAGE_BYTES;
-/// Two meta pages and that of the free ones.
+/// The first data page, after two meta pages and the freelist.
 const FIRST_PAGE: u64 = 3;
 
-/// What a bucket holds, in the order of its keys.
+/// The entries of a bucket, in key order.
 pub trait Entries {
     fn count(&self) -> usize;
     fn key(&self, n: usize) -> Vec<u8>;
@@ -47,7 +47,7 @@ pub struct Bucket {
     pub entries: Box<dyn Entries + Send>,
 }
 
-/// One page, or several that belong together.
+/// A planned page, including its overflow pages.
 #[derive(Debug)]
 struct Page {
     id: u64,
@@ -58,21 +58,21 @@ struct Page {
 
 #[derive(Debug)]
 enum Holds {
-    /// Entries of a bucket.
+    /// A leaf with these entries of a bucket.
     Entries {
         bucket: usize,
         range: Range<usize>,
     },
-    /// Pages further down, as they were planned.
+    /// A branch with these children, as indexes into the planned pages.
     Children(Range<usize>),
     Buckets,
 }
 
-/// Hands out the file piece by piece.
+/// An iterator over the chunks of the file.
 pub struct Writer {
     buckets: Vec<Bucket>,
     pages: Vec<Page>,
-    /// Where the tree of each bucket begins.
+    /// The root page of each bucket.
     roots: Vec<u64>,
     next: usize,
 }
@@ -106,7 +106,7 @@ impl Writer {
         self.pages.push(Page { id: self.end(), span, holds });
     }
 
-    /// Plans the pages of a bucket, from the entries up to the one page with which its tree begins.
+    /// Plans the pages of a bucket from the leaves up, and returns the ID of its root.
     fn plan_tree(&mut self, bucket: usize) -> u64 {
         let mut level = self.pages.len();
         let entries = &self.buckets[bucket].entries;
@@ -138,7 +138,7 @@ impl Writer {
         }
     }
 
-    /// What lies before the first planned page.
+    /// Encodes the meta pages and the freelist.
     fn begin(&self) -> Vec<u8> {
         let root = self.pages.last().expect("the buckets' page is always there").id;
         let meta = |transaction| Meta { page_bytes: PAGE_BYTES as u32, root, free: 2, pages: self.end(), transaction };
@@ -190,12 +190,13 @@ impl Iterator for Writer {
     }
 }
 
-/// Parts of as many as fit a page of `limit` bytes, or of two that do not, each with the bytes it takes.
+/// Splits items into pages of up to `limit` bytes, and returns each range with its size. A page takes at least two
+/// items, even if they exceed the limit.
 fn parts(all: Range<usize>, limit: usize, bytes: impl Fn(usize) -> usize) -> Vec<(Range<usize>, usize)> {
     let mut parts: Vec<(Range<usize>, usize)> = Vec::new();
     for n in all {
         let more = ELEMENT_BYTES + bytes(n);
-        // With one page below each, however long its key, there would be no end of levels.
+        // With only one child per page, long keys would add levels forever.
         match parts.last_mut().filter(|(range, filled)| range.len() < 2 || filled + more <= limit) {
             Some((range, filled)) => (range.end, *filled) = (n + 1, *filled + more),
             None => parts.push((n..n + 1, HEADER_BYTES + more)),
@@ -204,7 +205,7 @@ fn parts(all: Range<usize>, limit: usize, bytes: impl Fn(usize) -> usize) -> Vec
     parts
 }
 
-/// A page's elements, and behind them what they point at.
+/// A page's elements, followed by the keys and values that they point to.
 struct Elements {
     count: usize,
     elements: Vec<u8>,
@@ -216,7 +217,7 @@ impl Elements {
         Elements { count, elements: Vec::with_capacity(count * ELEMENT_BYTES), data: Vec::new() }
     }
 
-    /// From the element that is written next to what it points at.
+    /// Returns the offset from the next element to its key.
     fn distance(&self) -> u32 {
         small(self.count * ELEMENT_BYTES - self.elements.len() + self.data.len())
     }
@@ -306,7 +307,7 @@ mod tests {
             check(entries.into_iter().map(|(key, length)| (key, vec![1; length])).collect());
         }
 
-        /// It may be wrong; it ends, and touches nothing that is not there.
+        /// Reading may return wrong data, but must terminate and must not panic.
         #[test]
         fn a_damaged_file_does_no_harm(at in 0_usize..10 * PAGE_BYTES, with in any::<[u8; 4]>()) {
             let entries = (0..2_000_u32).map(|n| (n.to_be_bytes().to_vec(), vec![7; 9])).collect();

@@ -1,6 +1,6 @@
 //! Errors of commands and reads.
 
-/// Why a command or a read was refused; nothing has changed then.
+/// The error of a command or a read. A command that fails changes nothing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     #[error("required revision has been compacted")]

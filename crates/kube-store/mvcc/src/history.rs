@@ -1,8 +1,7 @@
-//! What happened, transaction by transaction: the source of every watch.
+//! The history of transactions, from which every watch reads.
 //!
-//! The history holds each transaction from the compacted revision on, so a watcher needs no
-//! queue of its own: it remembers where it is and reads on from there. A slow watcher costs
-//! nothing, and nothing is ever dropped for it.
+//! It holds each transaction since the compact revision, so a watcher needs no queue of its own, only its position. A
+//! slow watcher uses no memory, and no event is dropped for it.
 //!
 //! # Worked example
 //!
@@ -11,11 +10,13 @@
 //! history     [put a] [put b, delete a]    [put c]    [put a]
 //! ```
 //!
-//! Who watches `a` from 2 on, at most one event at a time, reads `put a` and is to go on at 3; then `delete a`, and goes on
-//! at 4; then nothing of 4 and `put a` of 5, and is done at 6. A transaction is never cut in two: who watches everything is
-//! told both changes of 3 at once. `compact(4)` lets go of 2 and 3: nobody begins there any more. Who watched already and is
-//! only about to read 3 does so all the same, for the newest of what was compacted is kept for them; who has fallen further
-//! behind is told that 4 is the first revision there is.
+//! A watcher of `a` from revision 2, with a limit of one event, reads `put a` and continues at 3. It then reads `delete
+//! a` and continues at 4, and finally skips 4, reads `put a` at 5 and is done at 6. A transaction is never split, so a
+//! watcher of all keys gets both changes of 3 together.
+//!
+//! After `compact(4)`, no watch can start at 2 or 3. An existing watcher that is about to read 3 still can, because the
+//! newest compacted transactions are kept for a while. One that is further behind gets an error with the compact
+//! revision 4.
 
 use std::collections::{HashSet, VecDeque};
 use std::ops::Range;
@@ -28,24 +29,24 @@ use crate::filter::Filter;
 use crate::kv::Event;
 use crate::record::{Head as _, StoredEvent};
 
-/// How many events one reading looks at before it lets go of the store again.
+/// The most events that one read scans, which limits how long it holds the store's lock.
 const MAX_SCANNED: usize = 16_384;
-/// What is kept of compacted transactions, for watchers who are about to read them.
+/// The size of the compacted transactions that are kept for watchers that are about to read them.
 const KEPT_BYTES: usize = 16 << 20;
 /// The same limit for events that were written before the previous compaction, which watchers have had time to read.
 const KEPT_OLD_BYTES: usize = 256 << 10;
-/// What an event costs beside its keys and values.
+/// The memory that an event uses in addition to its keys and values.
 const EVENT_OVERHEAD_BYTES: usize = 256;
 
 /// A compressing store also keeps this many bytes of the newest events uncompressed, for watchers to share.
 pub(crate) const RECENT_BYTES: usize = 2 << 20;
 
-/// Where one reading stops; it always gets at least one transaction further.
+/// The limits of one read, which always advances by at least one transaction.
 #[derive(Debug, Clone, Copy)]
 pub struct Limits {
-    /// With so many it is enough.
+    /// The read stops once it has this many events.
     pub events: usize,
-    /// Of keys and values, those before the changes included; not exceeded but by a transaction that alone does.
+    /// The size of keys and values, including previous ones. Only a single large transaction can exceed it.
     pub bytes: usize,
 }
 
@@ -53,7 +54,7 @@ pub struct Limits {
 #[derive(Debug, Clone)]
 pub struct Transaction(Events<Event>);
 
-/// Most have one, which needs no room of its own.
+/// The events of a transaction. Most have only one, which then needs no allocation.
 #[derive(Debug, Clone)]
 enum Events<E> {
     One(E),
@@ -116,32 +117,32 @@ pub struct History {
     recent: VecDeque<Transaction>,
     recent_bytes: usize,
     compacted: i64,
-    /// From here on nothing is missing; not after `compacted`.
+    /// The first revision from which no transaction is missing. It is at most `compacted`.
     oldest: i64,
-    /// What the transactions before `compacted` come to.
+    /// The total size of the transactions before `compacted`.
     kept_bytes: usize,
     /// The newest revision at the time of the last compaction.
     newest_at_compaction: i64,
 }
 
-/// What one reading of the history gave.
+/// The result of one read of the history.
 #[derive(Debug, Default)]
 pub struct Batch {
     /// Matching events, whole transactions only.
     pub events: Vec<Event>,
-    /// Where the next reading begins.
+    /// The revision at which the next read starts.
     pub next: i64,
-    /// Whether the end was reached, of the history or of what was to be read.
+    /// Whether the read reached the end of the history or of the requested revisions.
     pub done: bool,
-    /// How many events were looked at.
+    /// The number of events that were scanned.
     pub scanned: usize,
 }
 
-/// A part of the history, for those who read it together.
+/// Consecutive transactions, for watchers that catch up together.
 #[derive(Debug, Default)]
 pub struct Part {
     pub transactions: Vec<Transaction>,
-    /// Where the next part begins.
+    /// The first revision of the next part.
     pub next: i64,
     /// Whether the end of the history was reached.
     pub done: bool,
@@ -188,7 +189,7 @@ impl History {
         list
     }
 
-    /// Nobody is about to read, and what was compacted is not whole: it was read from a checkpoint.
+    /// Drops all compacted transactions after a load from a checkpoint, where they are incomplete and have no watchers.
     pub(crate) fn forget_compacted(&mut self) {
         self.keep(0);
         self.oldest = self.compacted;
@@ -209,7 +210,7 @@ impl History {
         }
     }
 
-    /// Whether a watch may begin at a revision.
+    /// Fails if a watch cannot start at `revision`, because it is compacted.
     pub fn admit(&self, revision: i64) -> Result<(), Error> {
         self.check(revision, self.compacted)
     }
@@ -221,8 +222,8 @@ impl History {
     /// The index of the first transaction at or after `revision`.
     fn position(&self, revision: i64) -> usize {
         let Some(last) = self.transactions.back() else { return 0 };
-        // Revisions follow each other without a gap but where history was lost to a restart after
-        // a compaction, so counting back from the end nearly always meets the one that is sought.
+        // Revisions are consecutive, except where a restart after a compaction lost history. Counting back from the end
+        // therefore almost always finds the position.
         let from_end = usize::try_from(last.revision() + 1 - revision).unwrap_or(0);
         if let Some(guess) = self.transactions.len().checked_sub(from_end)
             && self.transactions.get(guess).is_none_or(|t| t.revision() == revision)
@@ -244,8 +245,8 @@ impl History {
         places.map(move |at| (&self.transactions[at], at.checked_sub(older).map(|at| &self.recent[at])))
     }
 
-    /// Reads on for one watcher: whole transactions, until a limit or the end is reached, or enough was looked at for one
-    /// go. A compaction since the watch was admitted does not matter to one who has nearly kept up.
+    /// Reads whole transactions for one watcher, until it reaches a limit, the end or `MAX_SCANNED`. A watcher that
+    /// is only slightly behind is not affected by a compaction since it was admitted.
     pub fn read(&self, revisions: Range<i64>, filter: &Filter, limits: Limits) -> Result<Batch, Error> {
         self.read_with(revisions, filter, limits, true)
     }
@@ -284,7 +285,7 @@ impl History {
         Ok(batch)
     }
 
-    /// The next transactions for watchers who read on together, until they have so many events.
+    /// Returns the transactions from `from` on, until they hold at least `events` events.
     pub fn part(&self, from: i64, events: usize) -> Result<Part, Error> {
         self.load_part(from, events, StoredEvent::load)
     }
@@ -316,7 +317,7 @@ mod tests {
     use super::*;
     use crate::kv::KeyValue;
 
-    /// Every write has one, for as long as it is not compacted.
+    /// Every write keeps one in memory until it is compacted.
     #[test]
     fn a_transaction_of_one_event_takes_no_more_than_the_event() {
         assert_eq!(size_of::<Transaction>(), size_of::<Event>());

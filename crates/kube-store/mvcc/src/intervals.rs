@@ -1,5 +1,5 @@
-//! Ranges of keys, and which of them a key is in: a tree in the order of the ranges, each node of which knows where the
-//! furthest of the ranges below it ends.
+//! An interval tree, which finds the key ranges that contain a key. It is ordered by the start of the ranges, and each
+//! node stores the greatest end in its subtree.
 //!
 //! # Worked example
 //!
@@ -9,11 +9,11 @@
 //!        [a, h)        [e, f)
 //! ```
 //!
-//! For the key `g` all of the tree is looked at until a node says otherwise: `[a, h)` has it; `[c, d)` begins before `g`, so
-//! ranges to its right might have it, but the furthest of them ends at `f`, and they are passed over.
+//! A search for the key `g` finds `[a, h)`. `[c, d)` starts before `g`, so ranges to its right could contain the key,
+//! but their greatest end is `f` and they are skipped.
 //!
-//! The tree is a treap: what keeps it flat is a number for each node, drawn by lot, and no number lies above a smaller one.
-//! The lot is a sequence that is the same in every process.
+//! The tree is a treap. Each node has a pseudo-random priority that is at most that of its children, which keeps the
+//! tree balanced. The sequence of priorities is the same in every process.
 
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
@@ -22,7 +22,7 @@ use bytes::Bytes;
 
 use crate::kv::KeyRange;
 
-/// Watchers by the ranges that they watch, each range once.
+/// Watchers by their key range. Equal ranges share a node.
 #[derive(Debug)]
 pub struct Intervals<Id> {
     root: Link<Id>,
@@ -36,20 +36,20 @@ struct Node<Id> {
     span: Span,
     ids: BTreeSet<Id>,
     priority: u64,
-    /// Of this span and all below.
+    /// The greatest end in this subtree.
     furthest: End,
     left: Link<Id>,
     right: Link<Id>,
 }
 
-/// In the order of the tree: by where they begin.
+/// A key range, ordered by its start.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct Span {
     start: Bytes,
     end: End,
 }
 
-/// The first key behind a span.
+/// The exclusive end of a span.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum End {
     At(Bytes),
@@ -107,7 +107,7 @@ impl<Id: Ord> Intervals<Id> {
         Walk { waiting: self.root.as_deref().into_iter().collect(), key: None }.flatten()
     }
 
-    /// Those whose ranges have the key, in no order that means anything.
+    /// Returns the watchers whose ranges contain the key, in no particular order.
     pub fn watching<'a>(&'a self, key: &'a [u8]) -> impl Iterator<Item = &'a Id> {
         Walk { waiting: self.root.as_deref().into_iter().collect(), key: Some(key) }.flatten()
     }
@@ -139,7 +139,7 @@ fn find<'a, Id>(mut link: &'a mut Link<Id>, span: &Span) -> Option<&'a mut Node<
     None
 }
 
-/// What comes before a span that is not there, and what comes after it.
+/// Splits a tree into the nodes before and after `span`, which must not be in it.
 fn split<Id>(link: Link<Id>, span: &Span) -> (Link<Id>, Link<Id>) {
     let Some(mut node) = link else { return (None, None) };
     if node.span < *span {
@@ -155,7 +155,7 @@ fn split<Id>(link: Link<Id>, span: &Span) -> (Link<Id>, Link<Id>) {
     }
 }
 
-/// All of the first comes before all of the second.
+/// Joins two trees. All spans of `left` must precede those of `right`.
 fn merge<Id>(left: Link<Id>, right: Link<Id>) -> Link<Id> {
     match (left, right) {
         (None, one) | (one, None) => one,
@@ -185,7 +185,7 @@ fn cut<Id>(link: &mut Link<Id>, span: &Span) {
     node.look_below();
 }
 
-/// The nodes that have a key, or all.
+/// Iterates over the nodes that contain `key`, or over all nodes.
 struct Walk<'a, Id> {
     waiting: Vec<&'a Node<Id>>,
     key: Option<&'a [u8]>,
@@ -236,7 +236,7 @@ mod tests {
         ]
     }
 
-    /// How deep it goes; no number above a smaller one, and every furthest end right.
+    /// Returns the depth of the tree, and checks its priorities and greatest ends.
     fn depth(link: &Link<u8>) -> usize {
         let Some(node) = link else { return 0 };
         let mut ends = vec![&node.span.end];
@@ -249,7 +249,7 @@ mod tests {
     }
 
     proptest! {
-        /// Against a list.
+        /// Compares the tree with a plain list.
         #[test]
         fn every_range_is_found_that_has_a_key(
             steps in proptest::collection::vec((any::<bool>(), range(), 0..3_u8), 0..200),
@@ -263,7 +263,7 @@ mod tests {
                     intervals.insert(range.clone(), id);
                     list.insert((Span::from(range.clone()), id), range);
                 } else {
-                    // One of those that are there, if there is one.
+                    // Pick an existing range, if there is one.
                     let nth = usize::from(id) * list.len() / 3;
                     let Some((key, range)) = list.iter().nth(nth).map(|(k, r)| (k.clone(), r.clone())) else { continue };
                     intervals.remove(&range, &key.1);

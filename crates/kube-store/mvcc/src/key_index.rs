@@ -1,9 +1,7 @@
-//! The versions of one key, in generations.
+//! The versions of one key, like etcd's `keyIndex`.
 //!
-//! A generation is one life of the key: it begins with a put, grows with every further put
-//! and ends with the tombstone of a deletion; the next put begins a new one. The tombstones
-//! alone tell the generations apart, so all versions lie in one list; and as most keys have
-//! exactly one version, that one needs no list at all.
+//! A generation begins with the put that creates the key, and ends with the tombstone of its deletion. Tombstones
+//! separate the generations, so all versions are in one list. Most keys have exactly one version, which needs no list.
 //!
 //! # Worked example
 //!
@@ -13,17 +11,16 @@
 //! generations:  { 2, 4, 6(t) }   { 8, 10(t) }
 //! ```
 //!
-//! Reading at a revision takes the last version not newer than it, and finds nothing if that
-//! is a tombstone: at 5 the version of revision 4, at 7 nothing, at 9 the version of 8.
+//! A read at a revision takes the last version that is not newer, and finds nothing if that is a tombstone. A read at 5
+//! finds version 4, one at 7 nothing, and one at 9 version 8.
 //!
-//! `compact(c)` lets go of everything that no read at or after `c` can reach: each version
-//! that a newer one not newer than `c` hides, and a tombstone strictly older than `c`. A
-//! tombstone *at* `c` stays, because a watcher may still resume from `c`.
+//! `compact(c)` drops everything that no read at or after `c` can reach: each version that was superseded by `c`, and
+//! tombstones older than `c`. A tombstone *at* `c` stays, because a watcher may still resume from `c`.
 //!
 //! ```text
 //! compact(3):  { 2, 4, 6(t) }   { 8, 10(t) }     2 is what a read at 3 finds
 //! compact(4):  { 4, 6(t) }      { 8, 10(t) }
-//! compact(6):  { 6(t) }         { 8, 10(t) }     nobody reads 6(t), but 6 is watchable
+//! compact(6):  { 6(t) }         { 8, 10(t) }     no read finds 6(t), but a watch can start at 6
 //! compact(7):                   { 8, 10(t) }
 //! compact(10):                  { 10(t) }
 //! compact(11): the index is empty and the key forgotten
@@ -34,8 +31,7 @@ use std::sync::Arc;
 use crate::kv::{KeyValue, Revision};
 use crate::record::Head;
 
-/// All versions of one key that are not compacted, oldest first; empty only before the first
-/// version and after a compaction, and dropped then.
+/// The uncompacted versions of one key, oldest first. The store removes an index that a compaction has emptied.
 #[derive(Debug)]
 pub struct KeyIndex<R = Arc<KeyValue>> {
     versions: Versions<R>,
@@ -53,7 +49,7 @@ enum Versions<R> {
     Many(Vec<Version<R>>),
 }
 
-/// The main revision is the one that the key-value tells.
+/// A version and its sub revision. Its main revision is the `mod_revision` of `kv`.
 #[derive(Debug)]
 struct Version<R> {
     sub: i64,
@@ -116,7 +112,7 @@ impl<R: Head> KeyIndex<R> {
         assert_eq!(revision.main, kv.head().mod_revision, "a version is written under its own revision");
         let version = Version { sub: revision.sub, kv };
         match self.versions.list() {
-            // The first one: a list of one would be allocated only to be taken apart.
+            // Store the first version inline, without allocating a list.
             [] => self.versions = Versions::One(version),
             _ => self.versions.change(|list| list.push(version)),
         }
@@ -126,17 +122,17 @@ impl<R: Head> KeyIndex<R> {
         self.versions.list().last()
     }
 
-    /// Whether the newest version is of a main revision.
+    /// Returns whether the newest version has this main revision.
     pub fn changed_at(&self, main: i64) -> bool {
         self.last().is_some_and(|last| last.main() == main)
     }
 
-    /// The version that lives now.
+    /// Returns the current version, unless the key is deleted.
     pub fn current(&self) -> Option<&R> {
         self.last().map(|v| &v.kv).filter(|kv| !kv.head().is_tombstone())
     }
 
-    /// The version that lived at main revision `at`.
+    /// Returns the version that was current at the main revision `at`.
     pub fn get(&self, at: i64) -> Option<&R> {
         let versions = self.versions.list();
         let next = versions.partition_point(|v| v.main() <= at);
@@ -144,7 +140,7 @@ impl<R: Head> KeyIndex<R> {
         (!found.kv.head().is_tombstone()).then_some(&found.kv)
     }
 
-    /// Forgets what no read or watch at or after `at` needs and hands it to `dropped`.
+    /// Removes the versions that no read or watch at or after `at` needs, and passes them to `dropped`.
     pub fn compact(&mut self, at: i64, mut dropped: impl FnMut(Revision, R)) {
         let versions = self.versions.list();
         let not_newer = versions.partition_point(|v| v.main() <= at);

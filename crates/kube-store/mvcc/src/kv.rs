@@ -1,4 +1,4 @@
-//! The values everything else is made of: revisions, key-values, events, key ranges.
+//! The basic types: revisions, key-values, events and key ranges.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ pub struct KeyValue {
 }
 
 impl KeyValue {
-    /// Of its key and value.
+    /// Returns the size of the key and the value.
     pub fn bytes(&self) -> usize {
         self.key.len() + self.value.len()
     }
@@ -43,7 +43,7 @@ impl KeyValue {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Event {
     pub kv: Arc<KeyValue>,
-    /// The version that lived before the change's transaction, if the key was there.
+    /// The version before the change's transaction, if the key existed.
     pub prev: Option<Arc<KeyValue>>,
 }
 
@@ -52,14 +52,14 @@ impl Event {
         self.kv.is_tombstone()
     }
 
-    /// Of the keys and values of both versions.
+    /// Returns the size of the keys and values of both versions.
     pub fn bytes(&self) -> usize {
         let prev = self.prev.as_ref().map_or(0, |prev| prev.bytes());
         self.kv.bytes() + prev
     }
 }
 
-/// The keys a request speaks of.
+/// The keys that a request refers to.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum KeyRange {
     Single(Bytes),
@@ -70,7 +70,7 @@ pub enum KeyRange {
 }
 
 impl KeyRange {
-    /// As etcd writes ranges: no `range_end` is one key, a zero byte means "to the end".
+    /// Decodes etcd's notation: an empty `range_end` means one key, and a zero byte means all keys from `key` on.
     pub fn from_wire(key: Bytes, range_end: Bytes) -> KeyRange {
         match &range_end[..] {
             [] => KeyRange::Single(key),

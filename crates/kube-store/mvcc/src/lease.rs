@@ -1,8 +1,8 @@
-//! Leases: which exist and what is attached to them ([`Leases`], replicated), and when they
-//! run out ([`Expiry`], in the leader's memory only).
+//! Leases. [`Leases`] holds them with their keys, and is replicated. [`Expiry`] holds their deadlines, and exists only
+//! in the leader's memory.
 //!
-//! The two are apart because renewing must not cost a log entry. Whoever becomes leader
-//! grants every lease again in full: a lease may live longer than its TTL, never shorter.
+//! They are separate because a renewal must not cost a log entry. A new leader gives every lease its full TTL again, so
+//! a lease may live longer than its TTL, but never shorter.
 //!
 //! # Worked example
 //!
@@ -13,7 +13,8 @@
 //! at 18 s   7 has run out: revoked by the log   Leases { }, k is deleted   Expiry { }
 //! ```
 //!
-//! What is put again without the lease, or with another, leaves it: a revocation deletes the keys that are attached then.
+//! A put without the lease, or with another one, detaches the key. A revocation deletes the keys that are attached at
+//! that time.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -23,7 +24,7 @@ use crate::error::Error;
 
 /// etcd's bound: about 285 years.
 pub const MAX_TTL_SECONDS: i64 = 9_000_000_000;
-/// What a lease costs beside the keys that are attached to it.
+/// The size that a lease counts against the quota, without its keys.
 pub const LEASE_BYTES: usize = 300;
 /// Leases with fewer keys, such as those of locks, expire on time after a leader change.
 const MIN_STAGGERED_KEYS: usize = 100;
@@ -77,7 +78,7 @@ impl Leases {
         self.by_id.remove(&id)
     }
 
-    /// Moves a key from the lease of its old version to that of its new one; 0 is none.
+    /// Moves a key from the lease of its old version to that of its new one. 0 means no lease.
     pub(crate) fn reattach(&mut self, key: &Bytes, from: i64, to: i64) {
         if from == to {
             return;
@@ -91,7 +92,7 @@ impl Leases {
     }
 }
 
-/// When each lease runs out, on the caller's monotonic clock.
+/// The deadline of each lease, on the caller's monotonic clock.
 #[derive(Debug, Default)]
 pub struct Expiry {
     deadlines: HashMap<i64, u64>,
@@ -138,8 +139,8 @@ impl Expiry {
         }
     }
 
-    /// Up to `limit` leases that have run out, the longest overdue first. They stay listed
-    /// until removed, so that a revocation that failed is tried again.
+    /// Returns up to `limit` expired leases, earliest deadline first. They stay listed until they are removed, so that
+    /// a failed revocation is retried.
     pub fn expired(&self, now_ms: u64, limit: usize) -> Vec<i64> {
         self.queue.iter().take_while(|(deadline, _)| *deadline <= now_ms).take(limit).map(|(_, id)| *id).collect()
     }
@@ -157,7 +158,7 @@ impl Expiry {
         self.deadlines.get(&id).is_some_and(|deadline| *deadline <= now_ms)
     }
 
-    /// What is left of a lease, in whole seconds, as etcd counts: what is begun does not.
+    /// Returns the remaining TTL, rounded down to whole seconds as in etcd.
     pub fn remaining_seconds(&self, id: i64, now_ms: u64) -> Option<i64> {
         let left_ms = self.deadlines.get(&id)?.saturating_sub(now_ms);
         Some(i64::try_from(left_ms / 1000).unwrap_or(i64::MAX))

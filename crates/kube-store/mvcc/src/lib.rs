@@ -1,17 +1,16 @@
-//! The multi-version key space of the store, as pure state.
+//! The store's multi-version key space, without any IO.
 //!
-//! A [`Store`] maps keys to values through time: every write transaction takes the next
-//! *main* revision, every change within it the next *sub* revision. Past revisions stay
-//! readable, and their events watchable, until a compaction lets go of them.
+//! A [`Store`] keeps the past versions of its keys. Every write transaction gets the next *main* revision, and every
+//! change within it the next *sub* revision. Past revisions can be read and watched until they are compacted.
 //!
 //! Invariants
-//! - No disk, no clock, no threads: time arrives as `now_ms`, and applying the same commands
-//!   in the same order gives the same state on every member.
-//! - Revisions only grow. A transaction that changes nothing takes none.
-//! - A command either applies whole or fails before it has changed anything.
-//! - Keys and values are shared [`bytes::Bytes`]; a reader or a watcher never copies them,
-//!   except for the values that [`Store::compressed`] compresses.
-//! - `compacted <= revision`; everything at or after `compacted` is readable and watchable.
+//! - There is no disk, clock or thread. Time is passed as `now_ms`, and the same commands in the same order give the
+//!   same state on every member.
+//! - Revisions only increase. A transaction that changes nothing gets none.
+//! - A command either applies completely, or fails before it has changed anything.
+//! - Keys and values are shared [`bytes::Bytes`]. Readers and watchers never copy them, except for the values that
+//!   [`Store::compressed`] compresses.
+//! - `compacted <= revision`, and every revision from `compacted` on can be read and watched.
 //!
 //! # Worked example
 //!
@@ -33,7 +32,7 @@
 //! // Nothing is left to delete: that is no change, and takes no revision.
 //! assert_eq!((store.delete_range(&all).deleted, store.revision()), (0, 4));
 //!
-//! // What was is still there to be read, until a compaction.
+//! // Past revisions can be read until they are compacted.
 //! let at = |revision: i64| Range { revision, ..Range::of(KeyRange::all()) };
 //! let value = |store: &Store, revision: i64| {
 //!     let found = store.range(&at(revision))?;

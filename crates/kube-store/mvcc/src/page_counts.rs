@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use crate::kv::KeyRange;
 
-/// How many paged lists are followed at once.
+/// The most paged lists whose counts are remembered.
 const MAX_LISTS: usize = 64;
 
 #[derive(Debug, Default)]

@@ -24,7 +24,7 @@ pub enum Target {
     Value,
 }
 
-/// Limits on a revision; 0 is no limit.
+/// Filters on the create and mod revisions. 0 means no limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Bounds {
     pub min_mod: i64,
@@ -50,19 +50,18 @@ pub struct Range {
     pub keys: KeyRange,
     /// 0 is no limit.
     pub limit: usize,
-    /// 0 is the newest.
+    /// 0 means the latest revision.
     pub revision: i64,
     pub order: Order,
     pub target: Target,
     pub bounds: Bounds,
-    /// Values are wanted by nobody. The versions found are shared, values and all; whoever
-    /// writes them out leaves the values away.
+    /// The caller needs no values. The result may still hold them, so the caller must omit them from its response.
     pub keys_only: bool,
     pub count_only: bool,
 }
 
 impl Range {
-    /// The newest version of these keys, without limit or order.
+    /// Returns a read of these keys at the latest revision, without a limit or an order.
     pub fn of(keys: KeyRange) -> Range {
         Range {
             keys,
@@ -76,8 +75,8 @@ impl Range {
         }
     }
 
-    /// How many versions must be collected before sorting and cutting. One more than the
-    /// limit tells whether there are more.
+    /// Returns how many versions must be collected before sorting and limiting. One more than the limit shows whether
+    /// there are more.
     pub(crate) fn fetch_limit(&self) -> usize {
         let all = self.limit == 0 || self.order != Order::None || self.bounds.any();
         if all { usize::MAX } else { self.limit + 1 }
@@ -107,8 +106,8 @@ impl Range {
         RangeResult { kvs, more, keys_only: self.keys_only, count: found.count, revision: found.revision }
     }
 
-    /// Keys come in ascending order by themselves. A target other than the key without an
-    /// order means ascending, as etcd has it.
+    /// Returns the sort that is needed, given that keys are collected in ascending order. As in etcd, a target other
+    /// than the key without an order means ascending.
     fn effective_order(&self) -> Order {
         match (self.target, self.order) {
             (Target::Key, Order::Ascend) => Order::None,
@@ -155,7 +154,7 @@ pub struct RangeResult {
     pub kvs: Vec<Arc<KeyValue>>,
     pub more: bool,
     pub keys_only: bool,
-    /// Keys in the range at that revision, whatever limit and bounds say.
+    /// The number of keys in the range, ignoring the limit and the bounds.
     pub count: usize,
     /// The store's revision at the time of reading.
     pub revision: i64,

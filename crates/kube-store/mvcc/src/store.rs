@@ -1,4 +1,4 @@
-//! The replicated key space: index, history and leases behind one door.
+//! The replicated key space, which combines the index, the history and the leases.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use crate::page_counts::PageCounts;
 use crate::range::{Found, Range, RangeResult, Selection};
 use crate::record::{Head as _, Record, StoredEvent};
 
-/// What a version costs beside its key and value: its place in index, history and checkpoint.
+/// The size of a version in addition to its key and value, for its entries in the index, history and checkpoint.
 const VERSION_OVERHEAD_BYTES: usize = 256;
 
 #[derive(Debug, Clone, Default)]
@@ -47,12 +47,12 @@ pub struct DeleteResult {
     pub revision: i64,
 }
 
-/// What a checkpoint has to write and to remove to catch up.
+/// The versions that the next checkpoint must write and remove.
 #[derive(Debug, Default)]
 pub struct Changes {
     pub written: Vec<(Revision, Arc<KeyValue>)>,
     pub removed: Vec<Revision>,
-    /// What those written come to, with those among them that were compacted since.
+    /// The total size of the written versions, including those that were compacted since.
     pub written_bytes: usize,
 }
 
@@ -168,8 +168,8 @@ impl Store {
         Ok(())
     }
 
-    /// In a transaction a negative revision is not the newest: it is before the first, and so is gone once anything is.
-    /// Before any compaction -1 is let through, as etcd does.
+    /// In a transaction, a negative revision does not mean the latest, and counts as compacted. As in etcd, -1 is
+    /// accepted before the first compaction.
     pub(crate) fn check_txn_revision(&self, revision: i64) -> Result<(), Error> {
         let oldest = if self.compacted == 0 { -1 } else { self.compacted };
         if revision < 0 && revision < oldest {
@@ -197,7 +197,7 @@ impl Store {
         Selection { range, records: kvs, found: Found { count: known.unwrap_or(count), revision: newest } }
     }
 
-    /// The living versions of a range, by key.
+    /// Returns the current versions of a range, in key order.
     pub(crate) fn current(&self, keys: &KeyRange) -> impl Iterator<Item = &Record> {
         self.index.range::<[u8], _>(keys.bounds()).filter_map(|(_, key)| key.current())
     }
@@ -214,7 +214,7 @@ impl Store {
         Ok(result)
     }
 
-    /// Of its lease first; within a transaction etcd looks for the key first.
+    /// Checks the lease and then the key. In a transaction, etcd checks them in the opposite order.
     fn check_put(&self, put: &Put) -> Result<(), Error> {
         self.check_lease(put)?;
         self.check_kept(put)
@@ -230,7 +230,7 @@ impl Store {
         if known { Ok(()) } else { Err(Error::LeaseNotFound) }
     }
 
-    /// There is something whose value or lease can be kept.
+    /// `ignore_value` and `ignore_lease` require that the key exists.
     fn check_kept(&self, put: &Put) -> Result<(), Error> {
         let keeps = put.ignore_value || put.ignore_lease;
         if keeps && self.current_key(&put.key).is_none() { Err(Error::KeyNotFound) } else { Ok(()) }
@@ -247,7 +247,7 @@ impl Store {
         self.leases.grant(id, ttl_seconds)
     }
 
-    /// Ends a lease and deletes its keys, all in one transaction.
+    /// Revokes a lease and deletes its keys, in one transaction.
     pub fn revoke(&mut self, id: i64) -> Result<(), Error> {
         let lease = self.leases.remove(id).ok_or(Error::LeaseNotFound)?;
         let mut write = self.write();
@@ -258,8 +258,8 @@ impl Store {
         Ok(())
     }
 
-    /// Lets go of history before `at`. Costs as much as was written since the last time, not
-    /// as much as there are keys: only keys that changed up to `at` have anything to drop.
+    /// Drops the history before `at`. The cost depends on the writes since the last compaction and not on the number of
+    /// keys, because only changed keys have versions to drop.
     pub fn compact(&mut self, at: i64) -> Result<(), Error> {
         if at <= self.compacted {
             let compact_revision = self.compacted;
@@ -320,12 +320,12 @@ impl Store {
         std::mem::take(&mut self.changes)
     }
 
-    /// How many records [`Store::take_changes`] would at most name.
+    /// Returns an upper bound of the number of records in the next [`Store::take_changes`].
     pub fn changed(&self) -> usize {
         self.changes.written.len() + self.changes.removed.len() + self.cancelled_changes
     }
 
-    /// How many bytes are kept for it.
+    /// Returns the size of the versions written since the last checkpoint.
     pub fn changed_bytes(&self) -> usize {
         self.changes.written_bytes
     }
@@ -390,7 +390,7 @@ impl Store {
             store.leases.grant(id, ttl_seconds)?;
         }
         let mut events = Vec::new();
-        // Keys that the compaction has something to take from. It has done so before, but for what etcd put off.
+        // Keys with versions to compact. There are some only in etcd's snapshots, whose compaction may be unfinished.
         let mut compactable = Vec::new();
         for (at, record) in records {
             assert!(at.main <= revision, "a record from after the checkpoint");
@@ -438,8 +438,8 @@ impl Store {
         let prev = index.current().cloned();
         let record = next(key, prev.as_ref(), self.packer.as_mut());
         let kv = record.head();
-        // A watcher sees a transaction whole: before it was what was there before all of it. Before a key is created there
-        // is nothing, though the same transaction may have deleted it.
+        // For a watcher, the previous version is the one from before the whole transaction. A newly created key has
+        // none, even if the same transaction deleted it first.
         let seen = match () {
             () if kv.create_revision == at.main && !kv.is_tombstone() => None,
             () if index.changed_at(at.main) => index.get(at.main - 1).cloned(),
@@ -463,14 +463,16 @@ fn cost(kv: &Record) -> usize {
     kv.bytes() + VERSION_OVERHEAD_BYTES
 }
 
-/// What counts for a quota. A deletion counts for nothing: when everything was deleted and compacted there must be room,
-/// though the newest deletions stay until the next compaction. Each follows a version that counts until then.
+/// Returns the size that a version counts against the quota.
+///
+/// Tombstones are free, so that deleting and compacting everything makes room, although the newest tombstones stay
+/// until the next compaction. They are still bounded, because each follows a version that counts until it is compacted.
 fn charge(kv: &Record) -> usize {
     if kv.head().is_tombstone() { 0 } else { cost(kv) }
 }
 
-/// A write transaction under way. Its changes are in the index at once, visible to its own
-/// reads, and become an entry of the history with [`Write::commit`].
+/// A write transaction in progress. Its changes enter the index at once, so that its own reads see them, and enter the
+/// history on [`Write::commit`].
 pub(crate) struct Write<'a> {
     store: &'a mut Store,
     main: i64,
@@ -525,7 +527,7 @@ impl Write<'_> {
         self.push(key, |key, _| KeyValue::tombstone(key, main));
     }
 
-    /// Adds a version and returns the one that lived until then.
+    /// Adds a version, and returns the one that it replaces.
     fn push(&mut self, key: Bytes, next: impl FnOnce(Bytes, Option<&Record>) -> KeyValue) -> Option<Record> {
         let sub = i64::try_from(self.events.len()).expect("fewer changes than i64 can count");
         let (at, key) = (Revision { main: self.main, sub }, Bytes::copy_from_slice(&key));

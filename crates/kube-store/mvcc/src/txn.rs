@@ -1,22 +1,22 @@
-//! Transactions: compares decide between two lists of operations, which may nest.
+//! Transactions, whose comparisons choose between two lists of operations. They can be nested.
 //!
-//! All compares, those of nested transactions too, look at the state before the transaction;
-//! reads inside it see what it has written so far. What could fail is checked along the
-//! chosen path before the first change, so that a transaction applies whole or not at all.
+//! All comparisons, including nested ones, see the state before the transaction. Reads inside it see its earlier
+//! writes. Everything that could fail on the chosen path is checked before the first change, so a transaction is
+//! atomic.
 //!
 //! # Worked example
 //!
-//! `a` was put at revision 2, with the value 1. A transaction asks for version(a) = 1, and then does
+//! `a` was put at revision 2 with the value 1. A transaction compares version(a) = 1, and then runs:
 //!
 //! ```text
 //! put a 2                                sub revision 0
-//! txn  if value(a) = 1 then put b 3      sub revision 1: the compare sees the 1 that was before all
+//! txn  if value(a) = 1 then put b 3      sub revision 1: the compare sees the value before the transaction
 //! get a                                  finds 2, which this transaction has put
 //! delete a                               sub revision 2
 //! ```
 //!
-//! All of it happens at main revision 3, in this order: a watcher is told of three events at 3, a read at 2 still finds
-//! `a` = 1, one at 3 finds `b` alone. Were the lease of the nested put unknown, nothing at all would have happened.
+//! All of it happens at main revision 3, in this order. A watcher gets three events at 3, a read at 2 still finds `a` =
+//! 1, and a read at 3 finds only `b`. If the nested put had an unknown lease, nothing would have changed.
 
 use std::cmp::Ordering;
 
@@ -47,7 +47,7 @@ impl Relation {
     }
 }
 
-/// What of a key is compared, and with what.
+/// The field that is compared, and the operand.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Value {
     Version(i64),
@@ -57,8 +57,8 @@ pub enum Value {
     Value(Bytes),
 }
 
-/// Holds if it holds for every key of the range; an absent key compares as all zeros, except
-/// that no comparison of its value holds.
+/// A comparison, which must hold for every key in the range. A missing key has all fields zero, but any comparison of
+/// its value is false.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Compare {
     pub keys: KeyRange,
@@ -162,7 +162,7 @@ impl Chosen {
         Chosen { succeeded, ops: ops.into_iter().map(choose).collect() }
     }
 
-    /// Fails if any operation would: of all puts first, of any range then, as etcd has it.
+    /// Fails if any operation would. As in etcd, all puts are checked before the ranges.
     fn check(&self, store: &Store) -> Result<(), Error> {
         self.each(&mut |op| if let ChosenOp::Put(put) = op { store.check_txn_put(put) } else { Ok(()) })?;
         self.each(&mut |op| match op {

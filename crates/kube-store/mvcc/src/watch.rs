@@ -9,7 +9,7 @@ use crate::history::Transaction;
 use crate::intervals::Intervals;
 use crate::kv::KeyRange;
 
-/// Watchers by what they watch. Exact keys are found by hash.
+/// Watchers by their key or range. Single keys are in a hash map.
 #[derive(Debug)]
 pub struct Registry<Id> {
     keys: HashMap<Bytes, BTreeSet<Id>>,
@@ -50,7 +50,7 @@ impl<Id: Ord> Registry<Id> {
         self.keys.get(key).into_iter().flatten().chain(self.ranges.watching(key))
     }
 
-    /// Whom these transactions concern, and between which of their revisions.
+    /// Returns the watchers that have events in these transactions, each with the range of those revisions.
     pub fn concerned(&self, transactions: &[Transaction]) -> BTreeMap<Id, Range<i64>>
     where
         Id: Clone,

@@ -12,17 +12,17 @@
 use bytes::Buf;
 
 pub(crate) const HEADER_BYTES: usize = 20;
-/// No batch comes near; a larger length is damage, not a reason to reserve memory.
+/// No batch is nearly this large, so a greater length is treated as corruption and not allocated.
 pub(crate) const MAX_PAYLOAD_BYTES: usize = 256 << 20;
 pub(crate) const MAGIC_BYTES: usize = 4;
-/// What a segment's head is checked with.
+/// The salt of a segment's first frame.
 pub(crate) const NO_SALT: u64 = 0;
 
 pub(crate) fn magic(salt: u64) -> [u8; MAGIC_BYTES] {
     if salt == NO_SALT {
         return *b"CXW2";
     }
-    // Never that of zeros.
+    // Set one bit, so that zeroed space never matches the magic.
     (u32::try_from(salt >> 32).expect("half of it") | 1).to_le_bytes()
 }
 

@@ -1,19 +1,20 @@
 //! The write-ahead log: append-only, checksummed segments, one `fdatasync` per batch.
 //!
 //! Invariants
-//! - [`Wal::append`] returns only after the whole batch is durable; everything in it becomes
-//!   visible after a crash, or nothing of it does.
-//! - The next batch is written only after the last one was synced. So one that is not whole at the
-//!   very end was never acknowledged and is cut off, if all its sectors are as they were written some
-//!   time. Where a sector has changed since, or an intact later batch follows, opening refuses.
-//! - Every segment begins with all it takes to read on from there (metadata, hard state,
-//!   mark), so old segments can be removed whole. A segment appears under its name with its head
-//!   complete: written aside, synced, renamed, its directory synced.
-//! - A segment is written over a file that has its room on disk already: zeros, or a segment
-//!   that is no longer needed. What lies behind its last frame is never taken for a frame.
-//! - After a failed write or sync nothing more is accepted: what the disk holds is unknown.
+//! - [`Wal::append`] returns only after the whole batch is durable. After a crash, a batch is either complete or
+//!   absent.
+//! - A batch is written only after the previous one was synced. An incomplete batch at the very end was therefore never
+//!   acknowledged, and is dropped if all its sectors pass their checksums. If one fails, or an intact batch follows,
+//!   opening fails.
+//! - Every segment begins with the metadata, the hard state and the checkpoint mark, so older segments can be deleted
+//!   whole. A segment gets its name only when that header is durable: it is written under another name, synced and
+//!   renamed, and then the directory is synced.
+//! - A segment overwrites a preallocated file, either zeros or an obsolete segment. The data after its last frame is
+//!   never mistaken for a frame.
+//! - After a failed write or sync, all writes are rejected, because the content of the disk is unknown.
 
-/// A place at which a test may end the process as a power cut would, or make it wait: docs/design/build.md.
+/// A failpoint, at which a test can abort the process to simulate a power failure, or pause it. See
+/// docs/design/build.md.
 macro_rules! failpoint {
     ($name:literal) => {
         fail::fail_point!($name, |_| -> _ { std::process::abort() })

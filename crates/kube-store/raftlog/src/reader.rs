@@ -1,6 +1,6 @@
 //! Reading one segment, frame by frame.
 //!
-//! Behind the last frame lies room: zeros, or what the file held when it was another segment.
+//! The last frame is followed by unused space: zeros, or data from before the file was recycled.
 
 use std::fs::File;
 use std::io::Read as _;
@@ -20,9 +20,9 @@ const CHUNK_BYTES: usize = 256 << 10;
 /// How the frames of a segment ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum End {
-    /// With something else than the next frame.
+    /// The data after the last frame is not the next frame.
     Clean,
-    /// With the next frame's header, but not its payload.
+    /// The next frame has a header, but its payload is incomplete.
     Torn,
 }
 
@@ -32,7 +32,7 @@ pub(crate) struct Reader {
     file_bytes: u64,
     offset: usize,
     salt: u64,
-    /// What the file has had from the start.
+    /// The initial size of the file.
     room: u64,
 }
 
@@ -64,13 +64,13 @@ impl Reader {
         self.salt
     }
 
-    /// Whether the end of the file is missing. No crash takes away what the disk had given.
+    /// Returns whether the file is shorter than it was created. A crash cannot cause that, so it is corruption.
     pub fn is_cut_off(&self) -> bool {
         self.file_bytes < self.room
     }
 
-    /// Hands every record to `visit`, frame by frame; `next` is the number the first frame
-    /// must carry, and is moved on.
+    /// Passes every record to `visit`. `next` is the expected number of the first frame, and is advanced for each
+    /// frame.
     pub fn read(
         &mut self,
         next: &mut u64,
@@ -103,25 +103,25 @@ impl Reader {
         Ok(())
     }
 
-    /// That of a frame with one of these numbers, if there is one.
+    /// Returns the frame header at `at`, if there is one with one of these numbers.
     fn header(&self, at: usize, numbers: RangeInclusive<u64>) -> Option<Header> {
         Header::parse(&self.segment.payload[at..], self.salt).filter(|header| numbers.contains(&header.number))
     }
 
-    /// What a frame carries, if it is intact.
+    /// Returns a frame's payload, if its checksum matches.
     fn payload(&self, at: usize, header: &Header) -> Option<&[u8]> {
         let payload = self.segment.payload[at + HEADER_BYTES..].get(..header.len)?;
         header.admits(payload, self.salt).then_some(payload)
     }
 
-    /// Whether what lies where the frame `next` would was written whole, and has changed since. A frame that a crash cut short
-    /// consists of intact sectors, old ones and new ones.
+    /// Returns whether a sector at the position of the frame `next` is corrupt. A torn write does not count, because it
+    /// leaves a mix of old and new sectors that are all intact.
     pub fn next_is_damaged(&self, next: u64) -> bool {
         let length = self.header(self.offset, next..=next).map_or(0, |header| header.len);
         self.segment.is_damaged(self.offset, HEADER_BYTES + length)
     }
 
-    /// Whether an intact frame numbered `after` or later lies anywhere behind the frames that were read.
+    /// Returns whether an intact frame numbered `after` or higher follows anywhere after the frames that were read.
     pub fn frame_follows(&self, after: u64) -> bool {
         let magic = frame::magic(self.salt);
         let finder = memchr::memmem::Finder::new(&magic);
@@ -131,7 +131,7 @@ impl Reader {
         starts.any(|at| self.header(at, after..=u64::MAX).is_some_and(|header| self.payload(at, &header).is_some()))
     }
 
-    /// The end of the frames, from where its block begins.
+    /// Returns the used part of the last block.
     pub fn last_block(&self) -> &[u8] {
         &self.segment.payload[tail::block_begin(self.offset)..self.offset]
     }
@@ -141,8 +141,8 @@ impl Reader {
     }
 }
 
-/// The number of the first batch of a segment. Segments appear under their names with their
-/// first batch complete, so one without is damaged.
+/// Returns the number of a segment's first batch. A segment is named only once that batch is durable, so its absence is
+/// corruption.
 pub(crate) fn first_batch(path: &Path) -> Result<u64, Error> {
     let mut sector = Vec::new();
     let file = File::open(path).map_err(io_error("open", path))?;

@@ -1,10 +1,10 @@
-//! What a batch is made of, and how it lies in the file.
+//! The records in a batch, and their encoding.
 
 use bytes::{Buf, BufMut, Bytes};
-// Numbers of seven bits a byte, as in protobuf: most are small.
+// Numbers are protobuf varints, because most are small.
 use prost::encoding::{decode_varint, encode_varint};
 
-/// One Raft log entry; `kind` and `context` are the caller's.
+/// One Raft log entry. The WAL does not interpret `kind` and `context`.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Entry {
     pub index: u64,
@@ -14,7 +14,7 @@ pub struct Entry {
     pub data: Bytes,
 }
 
-/// What Raft must not forget beside its entries.
+/// Raft's persistent state, apart from its entries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct HardState {
     pub term: u64,
@@ -22,7 +22,7 @@ pub struct HardState {
     pub commit: u64,
 }
 
-/// Everything up to this entry is in a durable checkpoint.
+/// The last entry that a durable checkpoint includes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Mark {
     pub index: u64,
@@ -31,12 +31,12 @@ pub struct Mark {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Record {
-    /// Whose log this is; the caller's bytes, written once and carried along.
+    /// The caller's bytes that identify the log. They are set once, and repeated in every segment.
     Metadata(Bytes),
     HardState(HardState),
     Mark(Mark),
     Entry(Entry),
-    /// Heads a segment: the last entry written before it.
+    /// In a segment's header: the index of the last entry before the segment.
     Position(u64),
     /// The first record of a segment: the salt of its later frames, and the file's initial size, which reveals a
     /// truncated file.

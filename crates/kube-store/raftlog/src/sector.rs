@@ -7,30 +7,30 @@
 
 use bytes::Buf;
 
-/// No disk writes less at once.
+/// The smallest unit that any disk writes atomically.
 const SECTOR: usize = 512;
 const CHECK: usize = 4;
-/// What a sector carries.
+/// The payload bytes per sector.
 pub(crate) const PAYLOAD: usize = SECTOR - CHECK;
 /// CRC-32 of a payload of zeros.
 const OF_ZEROS: u32 = 0x0fbb_6d54;
 
-/// Of room that was never written to it is zero, as all else there.
+/// Returns a sector's checksum. It is zero for a payload of zeros, so that space that was never written is valid.
 fn check(payload: &[u8]) -> [u8; CHECK] {
     (crc32fast::hash(payload) ^ OF_ZEROS).to_le_bytes()
 }
 
-/// The payload that fits into so many bytes of a file.
+/// Returns the payload capacity of a file of this size.
 pub(crate) const fn capacity(bytes: usize) -> usize {
     bytes / SECTOR * PAYLOAD
 }
 
-/// Where in the file that byte of the payload lies.
+/// Converts an offset in the payload to an offset in the file.
 pub(crate) fn position(at: usize) -> u64 {
     u64::try_from(at / PAYLOAD * SECTOR + at % PAYLOAD).expect("usize fits u64")
 }
 
-/// Fills `sectors` with what is in `bytes`, and with zeros behind that.
+/// Fills `sectors` with `bytes` and their checksums, padded with zeros.
 pub(crate) fn seal(mut bytes: impl Buf, sectors: &mut [u8]) {
     for sector in sectors.as_chunks_mut::<SECTOR>().0 {
         let (payload, mark) = sector.split_at_mut(PAYLOAD);
@@ -42,7 +42,7 @@ pub(crate) fn seal(mut bytes: impl Buf, sectors: &mut [u8]) {
     assert!(!bytes.has_remaining(), "the sectors have room for all");
 }
 
-/// A file's payload.
+/// A file's payload, without the sector checksums.
 #[derive(Debug, Default)]
 pub(crate) struct Opened {
     pub payload: Vec<u8>,
@@ -61,7 +61,7 @@ impl Opened {
         }
     }
 
-    /// Whether a sector is damaged that holds some of `length` bytes from `at`.
+    /// Returns whether any sector that holds the `length` bytes at `at` is corrupt.
     pub fn is_damaged(&self, at: usize, length: usize) -> bool {
         let held = at / PAYLOAD..(at + length).div_ceil(PAYLOAD);
         self.damaged.iter().any(|sector| held.contains(sector))

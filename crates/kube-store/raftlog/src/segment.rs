@@ -1,4 +1,4 @@
-//! A segment's name, and how one begins.
+//! Naming, listing and creating segments.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -9,14 +9,15 @@ use crate::record::Record;
 use crate::tail::Tail;
 
 const SUFFIX: &str = ".wal";
-/// Of an empty file with the number of the newest segment: nothing else would tell that this one is gone.
+/// The suffix of an empty marker file that is named after the newest segment. Only this reveals that the newest segment
+/// was deleted.
 const NEWEST_SUFFIX: &str = ".newest";
 
 pub(crate) fn path(dir: &Path, number: u64) -> PathBuf {
     dir.join(format!("{number:016x}{SUFFIX}"))
 }
 
-/// In order.
+/// Returns the sorted numbers of the files with this suffix.
 fn numbers(dir: &Path, suffix: &str) -> Result<Vec<u64>, Error> {
     let mut numbers = Vec::new();
     for entry in std::fs::read_dir(dir).map_err(io_error("list", dir))? {
@@ -29,7 +30,7 @@ fn numbers(dir: &Path, suffix: &str) -> Result<Vec<u64>, Error> {
     Ok(numbers)
 }
 
-/// The numbers of the segments in a directory, in order, without a gap and up to the newest.
+/// Returns the sorted numbers of the segments in a directory. Fails if one is missing, including the newest.
 pub(crate) fn list(dir: &Path) -> Result<Vec<u64>, Error> {
     let newest = numbers(dir, NEWEST_SUFFIX)?.pop().unwrap_or_default();
     let numbers = numbers(dir, SUFFIX)?;
@@ -45,7 +46,7 @@ pub(crate) fn list(dir: &Path) -> Result<Vec<u64>, Error> {
     Ok(numbers)
 }
 
-/// Writes a segment's head, its frame `batch`, over a spare and gives that the segment's name once it is durable.
+/// Writes a segment's header as frame number `batch` over a spare file, and renames the file once that is durable.
 pub(crate) fn begin(dir: &Path, number: u64, batch: u64, head: &[Record], spare: &Path) -> Result<Tail, Error> {
     let salt = rand::random_range(frame::NO_SALT + 1..=u64::MAX);
     let bytes = fs::metadata(spare).map_err(io_error("stat", spare))?.len();
@@ -64,7 +65,8 @@ pub(crate) fn begin(dir: &Path, number: u64, batch: u64, head: &[Record], spare:
     Ok(tail)
 }
 
-/// Makes a segment's name durable, and then notes it. The note need not be: an older one refuses nothing.
+/// Makes a segment's name durable, and then updates the marker. The marker is not synced, because an outdated one
+/// causes no error.
 pub(crate) fn note_newest(dir: &Path, number: u64) -> Result<(), Error> {
     sync_dir(dir)?;
     let note = |number: u64| dir.join(format!("{number:016x}{NEWEST_SUFFIX}"));

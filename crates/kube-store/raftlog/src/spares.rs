@@ -18,25 +18,25 @@ use crate::reserve;
 use crate::tail::BLOCK;
 
 const SUFFIX: &str = "spare";
-/// Of files of zeros: never of the same name as a segment that is no longer needed.
+/// The suffix of zero-filled files, whose names must not collide with those of recycled segments.
 const ZEROS_SUFFIX: &str = "zeros.spare";
-/// Of files being written; whatever is found under such a name was never used.
+/// The suffix of files that are still being written, and so were never used.
 const TEMPORARY_SUFFIX: &str = "tmp";
-/// More are given back to the file system.
+/// The most spare files that are kept. Further obsolete segments are deleted.
 const KEPT: usize = 4;
 static ZEROS: [u8; 64 << 10] = [0; 64 << 10];
 
 #[derive(Debug)]
 pub(crate) struct Spares {
     dir: PathBuf,
-    /// The bytes of each.
+    /// The size of each file.
     room: u64,
     files: Vec<PathBuf>,
     filling: Option<JoinHandle<Result<PathBuf, Error>>>,
 }
 
 impl Spares {
-    /// Those that are there. Whatever has another size, or was never completed, is removed.
+    /// Finds the existing spare files, and removes those that have the wrong size or are incomplete.
     pub fn open(dir: &Path, segment_bytes: u64) -> Result<Spares, Error> {
         let room = segment_bytes.next_multiple_of(BLOCK);
         let mut files = Vec::new();
@@ -52,23 +52,23 @@ impl Spares {
         Ok(Spares { dir: dir.to_owned(), room, files, filling: None })
     }
 
-    /// Has one written in the background if there is none.
+    /// Starts writing a spare file in the background, if there is none.
     pub fn prepare(&mut self, number: u64) {
         if self.files.is_empty() && self.filling.is_none() {
             let (dir, bytes) = (self.dir.clone(), self.room);
             let fill = move || fill(&dir, number, bytes);
-            // Without a thread it is written when it is needed.
+            // If no thread can be started, the file is written when it is needed.
             self.filling = thread::Builder::new().name("log-room".to_owned()).spawn(fill).ok();
         }
     }
 
-    /// One for the segment `number`; waits for it to be written if need be.
+    /// Returns a spare file for the segment `number`, and waits for it to be written if necessary.
     pub fn take(&mut self, number: u64) -> Result<PathBuf, Error> {
         if let Some(path) = self.files.pop() {
             return Ok(path);
         }
         match self.filling.take() {
-            // Whoever has no room for it then may have it now.
+            // Try again after a failure, because the disk may have room now.
             Some(filling) => filling.join().unwrap_or(Err(Error::Failed)).or_else(|_| self.fill(number)),
             None => self.fill(number),
         }
@@ -78,7 +78,7 @@ impl Spares {
         fill(&self.dir, number, self.room)
     }
 
-    /// Takes a segment that nobody needs any more.
+    /// Recycles or deletes an obsolete segment.
     pub fn give(&mut self, segment: &Path) -> Result<(), Error> {
         let spare = segment.with_extension(SUFFIX);
         if self.files.len() >= KEPT || self.files.contains(&spare) || !fits(segment, self.room)? {
@@ -91,7 +91,7 @@ impl Spares {
 }
 
 impl Drop for Spares {
-    /// Nobody writes into the directory any more.
+    /// Waits for the background thread, so that nothing writes to the directory afterward.
     fn drop(&mut self) {
         if let Some(filling) = self.filling.take() {
             let _ = filling.join();
@@ -99,13 +99,13 @@ impl Drop for Spares {
     }
 }
 
-/// A batch that is larger than a segment makes its file larger, too.
+/// Returns whether a file can be reused. An oversized batch may have made it larger than a segment.
 fn fits(path: &Path, room: u64) -> Result<bool, Error> {
     let length = fs::metadata(path).map_err(io_error("stat", path))?.len();
     Ok((room..=2 * room).contains(&length))
 }
 
-/// Writes a file of zeros and gives it a spare's name once they are durable.
+/// Writes a file of zeros, and renames it to a spare once it is durable.
 fn fill(dir: &Path, number: u64, bytes: u64) -> Result<PathBuf, Error> {
     let path = dir.join(format!("{number:016x}.{ZEROS_SUFFIX}"));
     let aside = path.with_extension(TEMPORARY_SUFFIX);
@@ -118,7 +118,7 @@ fn fill(dir: &Path, number: u64, bytes: u64) -> Result<PathBuf, Error> {
         .and_then(|()| write_zeros(&aside, bytes))
         .and_then(|()| fs::rename(&aside, &path).map_err(io_error("rename", &aside)));
     if filled.is_err() {
-        // On a full disk half a file is in the way of everybody.
+        // On a full disk, a partial file would waste the remaining space.
         let _ = fs::remove_file(&aside);
     }
     filled.map(|()| path)
@@ -133,12 +133,12 @@ fn write_zeros(path: &Path, bytes: u64) -> Result<(), Error> {
         left -= zeros.len();
     }
     file.sync_all().map_err(io_error("sync", path))?;
-    // Nobody will read them; should they stay in the page cache all the same, that only takes memory.
+    // The zeros are never read. If this fails, they only use page cache.
     let _ = posix_fadvise(&file, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED);
     Ok(())
 }
 
-/// Reserves room in one piece.
+/// Allocates the file's space with one call, so that it is contiguous.
 pub(crate) fn allocate(file: &File, path: &Path, bytes: u64) -> Result<(), Error> {
     // On a full disk, XFS refuses to allocate even blocks that the file has.
     if file.metadata().is_ok_and(|found| found.len().min(found.blocks() * 512) >= bytes) {
@@ -146,7 +146,7 @@ pub(crate) fn allocate(file: &File, path: &Path, bytes: u64) -> Result<(), Error
     }
     let length = i64::try_from(bytes).expect("segments are far smaller");
     match fallocate(file, FallocateFlags::empty(), 0, length) {
-        // A file system that cannot: the log works, only slower.
+        // Without `fallocate`, the WAL still works, but is slower.
         Err(Errno::EOPNOTSUPP) => Ok(()),
         allocated => allocated.map_err(|errno| io_error("allocate disk space for", path)(errno.into())),
     }
@@ -161,7 +161,7 @@ mod tests {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let mut spares = Spares::open(dir.path(), 4096).expect("an empty directory");
         spares.prepare(3);
-        // Taken while the zeros for it were written, and needed no longer.
+        // The segment used another spare while its zeros were being written, and is now obsolete.
         let segment = dir.path().join("0000000000000003.wal");
         fs::rename(spares.fill(9).expect("a healthy disk"), &segment).expect("renamable");
         spares.give(&segment).expect("a healthy disk");

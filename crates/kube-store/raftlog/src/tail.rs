@@ -17,10 +17,10 @@ use nix::fcntl::OFlag;
 use crate::error::{Error, io_error};
 use crate::sector;
 
-/// No disk asks for more when it is written to directly.
+/// The alignment for `O_DIRECT`, which is enough for any common disk.
 pub(crate) const BLOCK: u64 = 4096;
 const BLOCK_LEN: usize = 4096;
-/// What a block carries.
+/// The payload bytes per block.
 const BLOCK_PAYLOAD: usize = sector::capacity(BLOCK_LEN);
 
 /// Returns how large a buffer may stay after writing a frame of this size, so that it shrinks once a burst is over.
@@ -34,15 +34,15 @@ pub(crate) struct Tail {
     file: File,
     direct: bool,
     salt: u64,
-    /// Where the next frame goes, in the payload.
+    /// The payload offset of the next frame.
     length: usize,
-    /// What lies before it in its block.
+    /// The used part of the block in which the next frame starts.
     begun: Vec<u8>,
     blocks: Blocks,
 }
 
 impl Tail {
-    /// The tail of a segment whose frames take `length` bytes, the last of which are `begun`, from where a block begins.
+    /// Opens a segment whose frames take `length` bytes. `begun` is the used part of their last block.
     pub fn open(path: PathBuf, salt: u64, length: usize, begun: &[u8]) -> Result<Tail, Error> {
         let (file, direct) = match open_with(&path, OFlag::O_DIRECT) {
             Err(error) if error.kind() == io::ErrorKind::InvalidInput => (open_with(&path, OFlag::empty()), false),
@@ -89,7 +89,7 @@ impl Tail {
         let at = sector::position(block_begin(self.length));
         let blocks = self.blocks.fill(&self.begun, frame);
         match self.file.write_all_at(blocks, at) {
-            // A file system that says only now that it has no direct writes, or for larger blocks only.
+            // Some file systems reject `O_DIRECT` only on a write, or require larger blocks.
             Err(error) if self.direct && error.kind() == io::ErrorKind::InvalidInput => {
                 self.file = open_with(&self.path, OFlag::empty())?;
                 self.direct = false;
@@ -106,7 +106,7 @@ impl Tail {
     }
 }
 
-/// Where the payload of the block begins that holds the byte at `length`.
+/// Returns the payload offset of the block that holds the byte at `length`.
 pub(crate) fn block_begin(length: usize) -> usize {
     length - length % BLOCK_PAYLOAD
 }
@@ -115,11 +115,11 @@ fn open_with(path: &Path, flags: OFlag) -> io::Result<File> {
     OpenOptions::new().write(true).custom_flags(flags.bits()).open(path)
 }
 
-/// A buffer of whole blocks that lies in memory where a block may.
+/// A block-aligned buffer of whole blocks.
 #[derive(Debug, Default)]
 struct Blocks {
     bytes: Vec<u8>,
-    /// Where the first block begins.
+    /// The offset of the first aligned byte.
     first: usize,
 }
 
@@ -127,7 +127,7 @@ impl Blocks {
     fn fill(&mut self, begun: &[u8], frame: &[u8]) -> &[u8] {
         let length = (begun.len() + frame.len()).div_ceil(BLOCK_PAYLOAD) * BLOCK_LEN;
         if self.bytes.len() < self.first + length {
-            // Not grown but made: growing would move what is of no use any more.
+            // Allocate a new buffer, because growing this one would copy content that is no longer needed.
             self.bytes = vec![0; length + BLOCK_LEN];
             self.first = self.bytes.as_ptr().align_offset(BLOCK_LEN);
         }

@@ -1,4 +1,4 @@
-//! The log as its owner sees it: create, open, append, cut.
+//! The public interface of the WAL: create, open, append and truncate.
 
 use std::collections::VecDeque;
 use std::fs;
@@ -17,7 +17,7 @@ use crate::tail::{Tail, kept_buffer_bytes};
 
 #[derive(Debug, Clone, Copy)]
 pub struct Options {
-    /// The room a segment has; a batch that does not fit begins the next one.
+    /// The size of a segment. A batch that does not fit starts the next one.
     pub segment_bytes: u64,
 }
 
@@ -27,7 +27,7 @@ impl Default for Options {
     }
 }
 
-/// What a log held when it was opened.
+/// The content of a log when it was opened.
 #[derive(Debug, Default)]
 pub struct Recovered {
     pub metadata: Bytes,
@@ -67,13 +67,13 @@ impl Wal {
         Ok(dir.is_dir() && !segment::list(dir)?.is_empty())
     }
 
-    /// Begins a log in a directory that holds none. `mark` is where it begins: zero for a new
-    /// cluster, the snapshot's last entry for a restored member.
+    /// Creates a log in a directory that has none. It starts after `mark`, which for a restored member is the
+    /// snapshot's last entry.
     pub fn create(dir: &Path, metadata: Bytes, mark: Mark, options: Options) -> Result<Wal, Error> {
         fs::create_dir_all(dir).map_err(io_error("create", dir))?;
         assert!(segment::list(dir)?.is_empty(), "a log is created once");
         if let Some(parent) = dir.parent() {
-            // A name alone lies where the process works.
+            // A bare name is relative to the working directory.
             sync_dir(if parent.as_os_str().is_empty() { Path::new(".") } else { parent })?;
         }
         let head = [
@@ -103,8 +103,8 @@ impl Wal {
         })
     }
 
-    /// Opens a log and returns what lies behind the checkpoint, which ends at entry
-    /// `checkpoint`. What a torn tail left is written over; other damage is refused.
+    /// Opens a log, and returns its entries after the index `checkpoint`. A torn write at the end is overwritten. Any
+    /// other corruption is an error.
     pub fn open(dir: &Path, checkpoint: u64, options: Options) -> Result<(Wal, Recovered), Error> {
         Wal::open_applying(dir, checkpoint, options, &mut |_| false)
     }
@@ -138,7 +138,7 @@ impl Wal {
         }
         let tail = Tail::open(path, reader.salt(), reader.offset(), reader.last_block())?;
         spares::allocate(tail.file(), tail.path(), options.segment_bytes)?;
-        // Who began it may have been ended right then.
+        // A crash may have happened between creating the segment and updating the marker.
         segment::note_newest(dir, last)?;
         spares.prepare(last + 1);
         let wal = Wal {
@@ -189,7 +189,7 @@ impl Wal {
         written
     }
 
-    /// What was appended since the log was opened.
+    /// Returns the number of bytes appended since the log was opened.
     pub fn appended_bytes(&self) -> u64 {
         self.appended_bytes
     }
@@ -217,7 +217,7 @@ impl Wal {
         if self.tail.length() + self.buf.len() <= room { Ok(()) } else { self.begin_segment() }
     }
 
-    /// The next segment, whose head holds all it takes to read on from there.
+    /// Starts the next segment, whose header makes it readable without the earlier ones.
     fn begin_segment(&mut self) -> Result<(), Error> {
         let number = self.segments.back().expect("there is always one").number + 1;
         let head = [
@@ -234,8 +234,8 @@ impl Wal {
         Ok(())
     }
 
-    /// Begins anew behind a durable checkpoint that came from elsewhere: what was written so far is part of it, or
-    /// never happened.
+    /// Resets the log to continue after a durable snapshot from the leader. All earlier entries are either in the
+    /// snapshot or were never committed.
     pub fn jump(&mut self, mark: Mark) -> Result<(), Error> {
         if self.failed {
             return Err(Error::Failed);
@@ -262,8 +262,8 @@ impl Wal {
         Ok(())
     }
 
-    /// Notes that a durable checkpoint holds everything up to `mark`, and removes the
-    /// segments that hold nothing else. Returns how many went.
+    /// Records that a durable checkpoint holds all entries up to `mark`, and removes the segments that hold no later
+    /// ones. Returns how many it removed.
     pub fn cut(&mut self, mark: Mark) -> Result<usize, Error> {
         assert!(mark.index <= self.last_index, "a checkpoint of the future");
         assert!(mark.index >= self.mark.index, "checkpoints only go forward");
@@ -287,7 +287,7 @@ impl Wal {
 
 const MISMATCH: &str = "checksum mismatch";
 
-/// Collects what the segments say, oldest first.
+/// Accumulates the records of the segments, oldest first.
 struct Replay {
     checkpoint: u64,
     next_batch: u64,
@@ -295,7 +295,7 @@ struct Replay {
     /// The last entry before the segment being read.
     after_index: u64,
     recovered: Recovered,
-    /// Whether nothing was read yet: only then may entries be missing before.
+    /// Whether no segment was read yet. Only the first may start at any index.
     oldest: bool,
 }
 
@@ -311,14 +311,14 @@ impl Replay {
         }
     }
 
-    /// Reads a segment up to where the one behind it goes on.
+    /// Reads a closed segment, and checks that the segment `behind` continues it.
     fn closed(&mut self, path: PathBuf, behind: &Path) -> Result<(), Error> {
         let (reader, _) = self.read(path)?;
-        // What was never completed was never followed by a segment.
+        // A segment is closed only after a complete batch, so a missing one is corruption.
         if self.next_batch == reader::first_batch(behind)? { Ok(()) } else { Err(reader.damaged(MISMATCH)) }
     }
 
-    /// Reads the newest segment, which may end torn.
+    /// Reads the newest segment, which may end in a torn write.
     fn newest(&mut self, path: &Path) -> Result<Reader, Error> {
         let (reader, end) = self.read(path.to_owned())?;
         if reader.next_is_damaged(self.next_batch) || reader.frame_follows(self.next_batch) {
@@ -339,7 +339,7 @@ impl Replay {
         let mut next = self.next_batch;
         let end = reader.read(&mut next, |record| self.record(record))?;
         self.next_batch = next;
-        // A segment appears under its name with its head complete.
+        // A segment is named only once its header is durable.
         if reader.offset() == 0 {
             return Err(reader.damaged(MISMATCH));
         }
@@ -361,7 +361,7 @@ impl Replay {
                     return Err("its first index does not follow the previous segment");
                 }
                 if !follows {
-                    // The log began anew behind a checkpoint; the segments before were about to go.
+                    // The log was reset after a snapshot, and the earlier segments were about to be removed.
                     self.recovered.entries.clear();
                 }
                 self.last_index = index;
@@ -372,8 +372,7 @@ impl Replay {
         Ok(())
     }
 
-    /// A later entry with the same index replaces the earlier one and all behind it: a new
-    /// leader's log won.
+    /// An entry replaces an earlier one with the same index and all after it, as when a new leader overwrites the log.
     fn entry(&mut self, entry: Entry) -> Result<(), &'static str> {
         if entry.index > self.last_index + 1 {
             return Err("entries are missing");

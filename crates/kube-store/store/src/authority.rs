@@ -1,11 +1,13 @@
-//! What etcd's clients up to 3.4 call the server they want: the whole URL of the endpoint, `http://127.0.0.1:2379`,
-//! where HTTP/2 wants an authority. Go's server takes it, a strict one resets the stream. Of a connection's first
-//! request (later ones refer to its header fields) the scheme is blotted out before anyone parses it.
+//! Rewrites the invalid `:authority` header that etcd clients up to 3.4 send.
+//!
+//! They send the whole URL of the endpoint, such as `http://127.0.0.1:2379`. Go's server accepts that, but a strict
+//! server resets the stream. This module replaces the scheme in a connection's first request before it is parsed. Later
+//! requests refer to that header through HPACK's table.
 //!
 //! Invariants
-//! - No length changes, encoded or not: `httpx--127.0.0.1:2379` is an authority, takes as many bits in HPACK's code, and
-//!   both sides' tables stay equal.
-//! - Nothing but the first HEADERS frame is touched or held back, and that only until it is complete.
+//! - No length changes, Huffman-coded or not. `httpx--127.0.0.1:2379` is a valid authority with the same number of
+//!   bits, so the HPACK tables of both sides keep the same size.
+//! - Only the first HEADERS frame is changed or buffered, and only until it is complete.
 
 use std::io;
 use std::pin::Pin;
@@ -17,21 +19,21 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 const PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 const FRAME_HEADER: usize = 9;
 const HEADERS: u8 = 1;
-/// A first request with more than this in one frame is not held back.
+/// A first HEADERS frame that is larger than this passes through unchanged.
 const MAX_HELD: usize = 32 << 10;
 const READ: usize = 4 << 10;
 
-/// A literal that is added to the table, its name the first of the static table: `:authority`.
+/// HPACK's prefix for a literal with incremental indexing whose name is static table entry 1, `:authority`.
 const AUTHORITY: u8 = 0x41;
 const CODED: u8 = 0x80;
-/// `http://` in HPACK's code of [`BITS`] bits, and `httpx--`, which has as many.
+/// The length of both `http://` and `httpx--` in HPACK's Huffman code.
 const BITS: u32 = 41;
 const URL: u64 = code(&[(0x27, 6), (0x09, 5), (0x09, 5), (0x2b, 6), (0x5c, 7), (0x18, 6), (0x18, 6)]);
 const NAME: u64 = code(&[(0x27, 6), (0x09, 5), (0x09, 5), (0x2b, 6), (0x79, 7), (0x16, 6), (0x16, 6)]);
 const PLAIN_URL: &[u8; 7] = b"http://";
 const PLAIN_NAME: &[u8; 7] = b"httpx--";
 
-/// The codes one after another, from the highest bit on.
+/// Concatenates Huffman codes, given as `(code, length)`, starting at the highest bit.
 const fn code(codes: &[(u64, u32)]) -> u64 {
     let (mut bits, mut used, mut n) = (0, 0, 0);
     while n < codes.len() {
@@ -44,16 +46,16 @@ const fn code(codes: &[(u64, u32)]) -> u64 {
     bits
 }
 
-/// A plaintext connection to a server.
+/// The server's side of a plaintext connection, with the `:authority` of its first request rewritten.
 pub struct Authority<T> {
     inner: T,
-    /// Read and not handed on. Empty and unused once the first request is through.
+    /// Bytes that were read but not passed on yet. Unused after the first request.
     held: BytesMut,
-    /// Of what is held: may be handed on.
+    /// The number of bytes at the start of `held` that may be passed on.
     clear: usize,
-    /// Of what HTTP/2 begins with: has come.
+    /// The number of bytes of the HTTP/2 preface that have arrived.
     preface: usize,
-    /// Bytes to pass by before the next frame begins.
+    /// The number of bytes until the next frame begins.
     skip: usize,
     done: bool,
 }
@@ -63,12 +65,12 @@ impl<T: AsyncRead + Unpin> Authority<T> {
         Authority { inner, held: BytesMut::new(), clear: 0, preface: 0, skip: 0, done: false }
     }
 
-    /// Marks as clear what may be handed on.
+    /// Parses the held bytes, and advances `clear` over those that may be passed on.
     fn look(&mut self) {
         let begun = self.held[self.clear..].iter().zip(&PREFACE[self.preface..]).take_while(|(a, b)| a == b).count();
         self.preface += begun;
         self.clear += begun;
-        // What begins in another way is not HTTP/2.
+        // A connection without the preface is not HTTP/2.
         self.done |= self.preface < PREFACE.len() && self.clear < self.held.len();
         while !self.done && self.preface == PREFACE.len() {
             let passed = self.skip.min(self.held.len() - self.clear);
@@ -124,7 +126,7 @@ impl<T: AsyncRead + Unpin> AsyncRead for Authority<T> {
             this.held.extend_from_slice(read.filled());
             this.look();
             if read.filled().is_empty() {
-                // The end: what is held is all there is.
+                // End of stream: pass on whatever is held.
                 this.done = true;
                 this.clear = this.held.len();
             }
@@ -178,7 +180,7 @@ mod tests {
         frame
     }
 
-    /// What is read of a connection on which this was sent in pieces of so many bytes.
+    /// Returns what the server reads if `sent` arrives in chunks of `piece` bytes.
     async fn through(sent: &[u8], piece: usize) -> Vec<u8> {
         let (mut client, server) = duplex(1 << 20);
         for piece in sent.chunks(piece) {
@@ -193,7 +195,7 @@ mod tests {
     fn connection(authority: &[u8]) -> Vec<u8> {
         let literal = [&[AUTHORITY, authority.len() as u8], authority].concat();
         let request = frame(HEADERS, &[&[0x83, 0x86], &literal[..], &[0x40, 1, b'a', 1, b'b']].concat());
-        // The same bytes elsewhere are somebody's data.
+        // The same bytes in other frames must not be changed.
         [&PREFACE[..], &frame(4, &[0; 6])[..], &request, &frame(0, &literal), &frame(HEADERS, &literal)].concat()
     }
 

@@ -1,15 +1,15 @@
-//! What `etcdctl snapshot save` saves: the whole state as a database that etcd reads, and how one is read back, etcd's own
-//! included.
+//! Writes and reads the files of `etcdctl snapshot save`: the whole state as a bbolt database that etcd can restore.
+//! Files that etcd wrote can be read too.
 //!
 //! ```text
 //! key         revision "_" sub-revision ["t"] -> KeyValue; the "t" marks a deletion
 //! lease       id -> Lease
-//! meta        how far log and compaction have come
+//! meta        the applied index and the compact revision
 //! alarm, auth, authRoles, authUsers
 //! ```
 //!
-//! Behind the database, whose length is a multiple of 512, lies its SHA-256. Members and cluster are not in it: whoever
-//! restores it founds another cluster.
+//! The database, whose length is a multiple of 512, is followed by its SHA-256. It holds no members and no cluster ID,
+//! because a restore bootstraps a new cluster.
 
 use anyhow::{Context, Result, bail, ensure};
 use bolt::{Bucket, Database, Entries};
@@ -23,13 +23,13 @@ use crate::pb::{authpb, etcdserverpb, kvraft, mvccpb};
 use crate::state::{FOUNDED, State};
 
 const HASH_BYTES: usize = 32;
-/// etcd's tools tell by it whether a file has a hash.
+/// etcd's tools use the file's length modulo this to tell whether it ends in a hash.
 const UNIT_BYTES: usize = 512;
 const TOMBSTONE: u8 = b't';
-/// Buckets that etcd looks for, and that say nothing here.
+/// Buckets that etcd requires, and that are left empty.
 const EMPTY: [&str; 3] = ["cluster", "members", "members_removed"];
 
-/// Writes a database and its hash piece by piece; holds the records, not their encoding.
+/// Encodes a database and its hash in chunks. It holds the records, but never the whole encoding.
 pub struct Writer {
     pages: bolt::Writer,
     hasher: Option<Sha256>,
@@ -37,7 +37,7 @@ pub struct Writer {
 }
 
 impl Writer {
-    /// From [`State::head`] and the store's records, taken together.
+    /// `head`, from [`State::head`], and `records` must be of the same revision.
     pub fn new(head: &kvraft::Head, records: Vec<(Revision, Record)>) -> Writer {
         let mut buckets = vec![Bucket { name: "key", entries: Box::new(Records(records)) }];
         buckets.extend(small_buckets(head).map(|(name, mut entries)| {
@@ -49,7 +49,7 @@ impl Writer {
         Writer { pages, hasher: Some(Sha256::new()), remaining }
     }
 
-    /// What is still to come after the pieces handed out so far.
+    /// Returns the number of bytes that have not been produced yet.
     pub fn remaining(&self) -> u64 {
         self.remaining
     }
@@ -137,7 +137,8 @@ fn small_buckets(head: &kvraft::Head) -> impl Iterator<Item = (&'static str, Pla
     buckets.into_iter().chain(EMPTY.map(|name| (name, Vec::new())))
 }
 
-/// A snapshot, and what tells it from others. One that was copied from etcd's data directory has no hash.
+/// Returns the state in a snapshot, and the hash that identifies it. A file that was copied from etcd's data directory
+/// has no trailing hash.
 pub fn read(file: &Bytes, skip_hash_check: bool) -> Result<(State, [u8; HASH_BYTES])> {
     let hashed = file.len() % UNIT_BYTES == HASH_BYTES;
     let (database, hash) = file.split_at(file.len() - if hashed { HASH_BYTES } else { 0 });
@@ -164,7 +165,7 @@ fn state(database: &Database) -> Result<State> {
     let records: Vec<(Revision, KeyValue)> = records.collect::<Result<_>>()?;
     let newest = records.last().map_or(0, |(revision, _)| revision.main);
     let head = kvraft::Head {
-        // A log that begins where a new cluster's does would be taken for one.
+        // At the index of a new cluster, the restored log would be mistaken for a new cluster's.
         applied_index: number("consistent_index").max(FOUNDED.index + 1),
         applied_term: number("term").max(FOUNDED.term),
         revision: newest.max(compacted).max(mvcc::Store::default().revision()),
@@ -177,7 +178,7 @@ fn state(database: &Database) -> Result<State> {
     Ok(State::restore(head, records)?)
 }
 
-/// A key's revision, and whether it marks a deletion.
+/// Decodes a bbolt key into its revision and whether it is a tombstone.
 fn revision(key: &[u8]) -> Option<(Revision, bool)> {
     let (mut numbers, mark) = key.split_at_checked(17)?;
     let (main, between, sub) = (numbers.get_i64(), numbers.get_u8(), numbers.get_i64());

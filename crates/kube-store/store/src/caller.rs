@@ -1,6 +1,7 @@
-//! Whether who calls the peers' port may be a member, beside what the handshake has verified: by the name in its certificate,
-//! and by the addresses and DNS names there, one of which must be where it calls from. A certificate without any is good
-//! everywhere, as with etcd.
+//! Checks the certificate of a peer, after the TLS handshake has verified its chain.
+//!
+//! The common name must match `--peer-cert-allowed-cn`, and one of the IP or DNS SANs must match the address that the
+//! peer connects from. As in etcd, a certificate without SANs is accepted from any address.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -10,22 +11,22 @@ use hickory_resolver::{ResolverBuilder, TokioResolver};
 use rustls::pki_types::CertificateDer;
 use x509_parser::extensions::GeneralName;
 
-/// The name in a client's certificate, which the handshake has verified.
+/// The common name of a verified client certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CommonName(pub Arc<str>);
 
 pub fn common_name(certificate: &CertificateDer<'_>) -> Option<CommonName> {
     let (_, certificate) = x509_parser::parse_x509_certificate(certificate).ok()?;
-    // Of several the last one, as in Go.
+    // If there are several common names, Go uses the last.
     let name = certificate.subject().iter_common_name().last()?.as_str().ok()?;
     (!name.is_empty()).then(|| CommonName(name.into()))
 }
 
 #[derive(Debug, Clone, Default)]
 pub struct Members {
-    /// Nobody else is served.
+    /// The common name that peers must have (`--peer-cert-allowed-cn`).
     pub only: Option<Arc<str>>,
-    /// Certificates are good wherever they are shown.
+    /// Skips the check of SANs against the peer's address.
     pub from_anywhere: bool,
 }
 
@@ -65,7 +66,8 @@ fn places(certificate: &CertificateDer<'_>) -> Option<(Vec<IpAddr>, Vec<String>)
     Some((addresses, names))
 }
 
-/// Whether an address has one of the names, or one of the names leads to it. `*.x` is any name below `x`.
+/// Returns whether a reverse or forward DNS lookup connects the address to one of the names. `*.x` matches any name
+/// below `x`.
 async fn is_called(from: IpAddr, names: &[String]) -> bool {
     if names.is_empty() {
         return false;
@@ -81,7 +83,7 @@ async fn is_called(from: IpAddr, names: &[String]) -> bool {
         }
         false
     };
-    // Neither waits for the other: there are resolvers that answer one of them only.
+    // The lookups run concurrently, because some resolvers answer only one of them.
     tokio::select! {
         true = reverse => true,
         true = forward => true,
@@ -93,7 +95,7 @@ fn covers(name: &str, called: &str) -> bool {
     name.strip_prefix('*').map_or(name == called, |below| called.ends_with(below))
 }
 
-/// All that the hosts file, or else DNS, calls an address: a pod behind two services has two names.
+/// Returns all names of an address, from the hosts file or else DNS. A pod behind two Services has two names.
 async fn names_of(address: IpAddr) -> Vec<String> {
     let Ok(resolver) = TokioResolver::builder_tokio().and_then(ResolverBuilder::build) else { return Vec::new() };
     let Ok(found) = resolver.reverse_lookup(address).await else { return Vec::new() };

@@ -1,4 +1,4 @@
-//! Automatic compaction: keeps the history of a time, or of a number of revisions.
+//! Automatic compaction, which retains history for a period of time or for a number of revisions.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -13,10 +13,10 @@ use crate::pb::kvraft::command::Op;
 use crate::raft_node::Handle;
 use crate::shared::Shared;
 
-/// How often a limit on revisions is looked at; etcd's interval.
+/// The interval of compactions in `revision` mode, as in etcd.
 const REVISION_INTERVAL: Duration = Duration::from_secs(300);
-/// A limit on time is looked at as often as that time passes, and every hour at least; samples are taken so many times as
-/// often. So it is in etcd.
+/// In `periodic` mode, the interval of compactions is the retention, up to this limit. The revision is sampled
+/// [`SAMPLES`] times per interval. etcd does the same.
 const MAX_INTERVAL: Duration = Duration::from_secs(3_600);
 const SAMPLES: u32 = 10;
 
@@ -50,7 +50,7 @@ async fn periodic(keep: Duration, shared: &Shared, node: &Handle) {
     }
 }
 
-/// The revisions of the time that is kept, so far apart as they are taken.
+/// Periodic samples of the current revision, covering the retention period.
 struct Samples {
     keep: Duration,
     taken: VecDeque<(Instant, i64)>,
@@ -62,7 +62,8 @@ impl Samples {
         Samples { keep, taken: VecDeque::new(), compacted: now }
     }
 
-    /// Takes one; what is to be compacted now, and again until it is: the newest that is old enough.
+    /// Records a sample. If a compaction is due, returns the newest sampled revision that is older than the retention.
+    /// It stays due until `compacted` is updated.
     fn take(&mut self, now: Instant, revision: i64) -> Option<i64> {
         self.taken.push_back((now, revision));
         let is_old = |(taken, _): &(Instant, i64)| now.duration_since(*taken) >= self.keep;
@@ -74,7 +75,7 @@ impl Samples {
     }
 }
 
-/// Whether it is compacted now. Whoever does not lead leaves it to the leader.
+/// Returns whether the store is now compacted to `revision`. Only the leader compacts.
 async fn compact(revision: i64, shared: &Shared, node: &Handle) -> bool {
     if shared.status.leader() != shared.member_id {
         return false;
@@ -98,7 +99,7 @@ async fn compact(revision: i64, shared: &Shared, node: &Handle) -> bool {
 mod tests {
     use super::*;
 
-    /// Revisions are as many as minutes have passed; who leads from some minute on compacts.
+    /// Simulates one revision per minute on a member that becomes the leader at minute `leads_from`.
     fn compactions(keep_minutes: u64, minutes: u64, leads_from: u64) -> Vec<(u64, i64)> {
         let (begun, minute) = (Instant::now(), Duration::from_secs(60));
         let mut samples = Samples::new(minute * u32::try_from(keep_minutes).expect("few"), begun);

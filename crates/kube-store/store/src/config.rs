@@ -292,21 +292,20 @@ pub struct Endpoint {
     pub tls: bool,
 }
 
-/// Everything checked.
+/// The validated configuration.
 #[derive(Debug, Clone)]
 pub struct Config {
     pub name: String,
     pub data_dir: PathBuf,
-    /// Where the log lies.
     pub wal_dir: PathBuf,
     pub clients: Vec<Endpoint>,
     pub peers: Vec<Endpoint>,
     pub peer_tls: Option<Tls>,
-    /// Names and peer URLs of all members, this one among them; of one who is a member already perhaps none.
+    /// The names and peer URLs of all members, including this one. May be empty if this member already has a WAL.
     pub initial_cluster: Vec<(String, Vec<String>)>,
-    /// The cluster is there, and this member joins it.
+    /// This member joins an existing cluster.
     pub joins: bool,
-    /// Those who were members beside this one are none any more.
+    /// Removes all other members from the cluster at startup.
     pub force_new_cluster: bool,
     pub tick: Duration,
     pub election_ticks: usize,
@@ -317,7 +316,7 @@ pub struct Config {
     pub cluster_token: String,
     pub tls: Option<Tls>,
     pub tls_policy: Policy,
-    /// Who may call as a member.
+    /// The requirements for peer certificates.
     pub callers: Members,
     pub tuning: Tuning,
     pub compaction: Compaction,
@@ -357,7 +356,7 @@ impl Settings {
         let data_dir = self.data_dir.clone().unwrap_or_else(|| PathBuf::from(format!("{}.etcd", self.name)));
         let wal_dir = self.wal_dir.clone().unwrap_or_else(|| data_dir.join("member/wal"));
         let initial_cluster = match cluster::initial(&self.name, &self.initial_cluster, &advertise_peer_urls) {
-            // Of no account to one who is a member already.
+            // `--initial-cluster` is irrelevant once the member has a WAL.
             Err(_) if Wal::exists(&wal_dir)? => Vec::new(),
             members => members?,
         };
@@ -368,7 +367,7 @@ impl Settings {
         };
         let clients = endpoints("listen-client-urls", &self.listen_client_urls, tls.is_some(), "")?;
         ensure!(!clients.is_empty(), "--listen-client-urls must contain at least one URL");
-        // Told of an address at which nobody listens, clients would look for this member there.
+        // Otherwise the default URL would be advertised, on which this member does not listen.
         let known = self.advertise_client_urls.is_some() || self.listen_client_urls == DEFAULT_CLIENT_URL;
         ensure!(known, "--advertise-client-urls is required when --listen-client-urls is set explicitly");
         let advertised = self.advertise_client_urls.as_deref().unwrap_or(DEFAULT_CLIENT_URL);
@@ -420,7 +419,6 @@ impl Settings {
             cluster_token: self.initial_cluster_token,
             max_txn_ops: self.max_txn_ops,
             max_request_bytes: self.max_request_bytes,
-            // As etcd has it.
             catchup_entries: self.snapshot_catchup_entries,
             snapshot_count: if self.snapshot_count == 0 { DEFAULT_SNAPSHOT_COUNT } else { self.snapshot_count },
         })
@@ -456,7 +454,7 @@ impl Settings {
         })
     }
 
-    /// A heartbeat per tick; the election timeout in ticks.
+    /// Returns the length of a Raft tick, which is one heartbeat interval, and the election timeout in ticks.
     fn ticks(&self) -> Result<(Duration, usize)> {
         let (heartbeat, election) = (self.heartbeat_interval, self.election_timeout);
         ensure!(heartbeat > 0, "--heartbeat-interval must be at least 1 (milliseconds)");
@@ -469,7 +467,7 @@ impl Settings {
         Ok((Duration::from_millis(heartbeat), ticks))
     }
 
-    /// Whether a feature is enabled; other features than this one there are not.
+    /// Returns whether `feature` is enabled in `--feature-gates`. Any other gate is an error.
     fn is_enabled(&self, feature: &'static str) -> Result<bool> {
         let gates = daemon::gates::Gates::parse(&self.feature_gates, &[feature]);
         Ok(gates.map_err(|error| anyhow::anyhow!("--feature-gates: {error}"))?.is_on(feature))
@@ -506,7 +504,7 @@ fn parse_url(flag: &str, text: &str) -> Result<Url> {
     Ok(url)
 }
 
-/// Said in so many words: a parsed URL does not tell its scheme's own port from none.
+/// Returns whether the URL has an explicit port. A parsed URL does not distinguish its scheme's default port from none.
 pub fn has_port(url: &str) -> bool {
     let port = url.trim_end_matches('/').rsplit_once(':').map_or("", |(_, port)| port);
     port.parse::<u16>().is_ok()
@@ -532,8 +530,7 @@ fn endpoints(flag: &str, text: &str, have_tls: bool, prefix: &str) -> Result<Vec
     Ok(all)
 }
 
-/// A name may stand for several addresses; `localhost` for one per family, of which the first
-/// is enough.
+/// Resolves a host to a single address, preferring IPv4. `localhost`, for example, has one address per IP family.
 fn resolve(host: &str, port: u16) -> Result<Vec<SocketAddr>> {
     let bare = host.trim_start_matches('[').trim_end_matches(']');
     if let Ok(ip) = bare.parse::<IpAddr>() {

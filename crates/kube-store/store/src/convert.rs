@@ -1,4 +1,4 @@
-//! Between the wire's messages and the key space's types. Moves and reference counts only.
+//! Conversions between etcd's protobuf messages and the types of `mvcc`. Keys and values are never copied.
 
 use std::sync::Arc;
 
@@ -10,12 +10,12 @@ use crate::pb::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion
 use crate::pb::etcdserverpb::range_request::{SortOrder, SortTarget};
 use crate::pb::mvccpb;
 
-/// A header that tells the revision; who answers is filled in when the answer leaves.
+/// Returns a header with only the revision. The other fields are filled in when the response is sent.
 pub fn revision_header(revision: i64) -> Option<pb::ResponseHeader> {
     Some(pb::ResponseHeader { revision, ..pb::ResponseHeader::default() })
 }
 
-/// As etcd tells it: before the first compaction less than any revision.
+/// Returns the compact revision as etcd reports it, which is -1 before the first compaction.
 pub fn compact_revision(compacted: i64) -> i64 {
     if compacted == 0 { -1 } else { compacted }
 }
@@ -124,8 +124,10 @@ pub fn delete_response(result: &mvcc::DeleteResult) -> pb::DeleteRangeResponse {
     }
 }
 
-/// None if it holds whatever is there. What etcd does not know how to compare holds for it, but for the value of a key that
-/// is not there; and what it does not know to look at is equal.
+/// Returns `None` if the comparison is always true.
+///
+/// As in etcd, an unknown operator is true, except on the value of a missing key, and an unknown target compares as
+/// equal.
 fn compare(c: pb::Compare) -> Option<Compare> {
     match (CompareResult::try_from(c.result), CompareTarget::try_from(c.target)) {
         (Err(_), Ok(CompareTarget::Value)) => {
@@ -139,7 +141,7 @@ fn compare(c: pb::Compare) -> Option<Compare> {
 
 fn known_compare(c: pb::Compare) -> Compare {
     if CompareTarget::try_from(c.target).is_err() {
-        // Only equality is left through, which is no key's.
+        // An unknown target compares as equal, so any other operator is false. No key has a version below zero.
         let value = Value::Version(0);
         return Compare { keys: KeyRange::from_wire(c.key, c.range_end), relation: Relation::Less, value };
     }
@@ -149,7 +151,7 @@ fn known_compare(c: pb::Compare) -> Compare {
         CompareResult::Greater => Relation::Greater,
         CompareResult::Less => Relation::Less,
     };
-    // A target without its value, or with another's, compares with zero.
+    // If the operand is missing or belongs to another target, the comparison is with zero.
     let value = match (c.target(), c.target_union) {
         (CompareTarget::Version, Some(TargetUnion::Version(v))) => Value::Version(v),
         (CompareTarget::Create, Some(TargetUnion::CreateRevision(v))) => Value::Create(v),
@@ -188,7 +190,7 @@ pub fn txn_response(result: &mvcc::TxnResult) -> pb::TxnResponse {
     pb::TxnResponse { header: revision_header(result.revision), ..nested_response(result) }
 }
 
-/// As etcd leaves it: without a revision.
+/// As in etcd, the header of a nested transaction has no revision.
 fn nested_response(result: &mvcc::TxnResult) -> pb::TxnResponse {
     use pb::response_op::Response;
     let response = |result: &OpResult| {
@@ -211,7 +213,7 @@ fn nested_response(result: &mvcc::TxnResult) -> pb::TxnResponse {
 mod tests {
     use super::*;
 
-    /// What a newer client may ask that this store does not know.
+    /// A newer client may send a target that this store does not know.
     #[test]
     fn a_target_that_is_not_known_is_equal() {
         for (result, holds) in [(0, true), (1, false), (2, false), (3, false), (9, true)] {

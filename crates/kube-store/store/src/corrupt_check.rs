@@ -1,4 +1,4 @@
-//! Whether the other members have what this one has: asked before it serves, if its flags want it.
+//! The initial corruption check, which compares this member's hash with its peers' before it serves clients.
 
 use std::time::Duration;
 
@@ -8,10 +8,11 @@ use tokio::time::timeout;
 use crate::pb::etcdserverpb::HashKvResponse;
 use crate::service::{self, Context};
 
-/// Who does not answer in time is not compared with.
+/// A peer that does not answer within this time is skipped.
 const TIMEOUT: Duration = Duration::from_secs(7);
 
-/// Members that are away, behind, or compacted elsewhere cannot be compared with; that is said.
+/// Fails if a peer's hash differs. Peers that are unreachable, behind, or compacted to another revision are skipped
+/// with a warning.
 pub async fn run(context: &Context) -> Result<()> {
     let shared = &context.shared;
     let own = service::hash(shared, 0).await?;

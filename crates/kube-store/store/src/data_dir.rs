@@ -1,15 +1,15 @@
-//! The data directory: opened by one process, log and checkpoint brought together.
+//! The data directory: locks it, opens the WAL and the checkpoint, and checks that they match.
 //!
 //! ```text
 //! <data-dir>/member/lock
-//! <data-dir>/member/wal/          the log, the authority; `--wal-dir` puts it elsewhere
-//!                   wal/incarnations  which log this is, and which the peers have
-//! <data-dir>/member/checkpoint/   the state as of some entry of it
-//! <data-dir>/member/founding      while both are made; what is there without the other then is of no account
-//! <data-dir>/member/restoring     while both are made from a snapshot; what is there then is of no use
+//! <data-dir>/member/wal/              the WAL, which is the source of truth; `--wal-dir` puts it elsewhere
+//! <data-dir>/member/wal/incarnations  the incarnation numbers of this WAL and of the peers' WALs
+//! <data-dir>/member/checkpoint/       the state as of one entry of the WAL
+//! <data-dir>/member/founding          marks a bootstrap in progress, during which a checkpoint may lack its WAL
+//! <data-dir>/member/restoring         marks a restore in progress, during which the directory is unusable
 //! ```
 //!
-//! Neither is made anew without the other: whatever is missing held what clients were promised.
+//! A lost WAL or checkpoint is not recreated beside the other, because it held acknowledged writes.
 
 use std::fs::{self, DirBuilder, File, TryLockError};
 use std::os::unix::fs::DirBuilderExt;
@@ -40,12 +40,12 @@ pub struct Opened {
     pub wal: Wal,
     pub recovered: Recovered,
     pub checkpoint: Box<dyn Checkpoint>,
-    /// Peers beside those in the state: of one who joins, everybody.
+    /// The peers of a joining member, whose state lists no members yet. Empty otherwise.
     pub peers: Vec<pb::Member>,
 }
 
-/// Opens what is there; else founds a cluster with the members named in the flags, or begins as one who joins.
-/// `found` asks a cluster that is there for its members, if one is to be joined.
+/// Opens the data directory. If it is empty, bootstraps a cluster with the members in the flags, or joins one. `found`
+/// returns the members of the existing cluster, or `None` to bootstrap.
 pub async fn open<F: Future<Output = Result<Option<MembersResponse>>>>(
     config: &Config,
     _locks: &Locks,
@@ -86,14 +86,14 @@ pub async fn open<F: Future<Output = Result<Option<MembersResponse>>>>(
         founding.end()?;
         return Ok(opened);
     }
-    // It was interrupted at its very end.
+    // A bootstrap may have been interrupted just before it removed its marker.
     founding.end()?;
-    // A founder's log that was never cut has everything, also without its checkpoint.
+    // If a bootstrap member's log was never truncated, it holds everything, even without a checkpoint.
     let applied = saved.as_ref().map_or(FOUNDED, |state| state.applied);
     let mut apply = |entry: &raftlog::Entry| saved.as_mut().is_some_and(|state| raft_node::replay(state, entry));
     let (mut wal, mut recovered) = Wal::open_applying(&wal_dir, applied.index, Options::default(), &mut apply)?;
     if wal.last_index() < applied.index {
-        // Else a snapshot's checkpoint was written, and the log not begun anew behind it yet.
+        // This is valid only after a crash between installing a snapshot's checkpoint and resetting the log.
         ensure!(
             checkpoint.is_installed()?,
             "the WAL in {} is corrupt: it ends at entry {}, but the checkpoint is at entry {}. To recover, remove the \
@@ -121,7 +121,7 @@ pub async fn open<F: Future<Output = Result<Option<MembersResponse>>>>(
     Ok(Opened { member_id, state, wal, recovered, checkpoint: Box::new(checkpoint), peers })
 }
 
-/// The checkpoint of the beginning comes first: a log without one would be of a member that knows nobody.
+/// Writes the first checkpoint and then the WAL. With a WAL but no checkpoint, the member would know no peers.
 fn begin(
     config: &Config,
     mut checkpoint: Box<dyn Checkpoint>,
@@ -154,7 +154,8 @@ fn founded(config: &Config) -> Beginning {
     Beginning { state: State::founded(bootstrap.clone()), bootstrap, peers: Vec::new() }
 }
 
-/// Knows nobody yet, and lets itself be told; but whom to answer it must know.
+/// A joining member starts with an empty state, which the leader's snapshot replaces. It needs the list of peers to
+/// answer the leader until then.
 fn joined(config: &Config, found: MembersResponse) -> Result<Beginning> {
     let own = |m: &&pb::Member| m.peer_ur_ls.iter().any(|url| config.advertise_peer_urls.contains(url));
     let member_id =
@@ -167,9 +168,11 @@ fn joined(config: &Config, found: MembersResponse) -> Result<Beginning> {
     })
 }
 
-/// Founds a cluster that begins with a snapshot's state. Every member restores the same snapshot under the same flags
-/// but its own name. It is another cluster than the one that was saved, and its members are others: if that still
-/// runs, nobody of it listens to them, who have forgotten what was promised since.
+/// Bootstraps a cluster from a snapshot. Every member restores the same snapshot with the same flags, except for its
+/// name.
+///
+/// The cluster and its members get new IDs. If the original cluster still runs, it therefore rejects the restored
+/// members, which lack the writes that were acknowledged after the snapshot.
 pub fn restore(config: &Config, snapshot: &Path, skip_hash_check: bool, bump_revision: i64) -> Result<()> {
     let bytes = Bytes::from(fs::read(snapshot).with_context(|| format!("cannot read {}", snapshot.display()))?);
     let read = backup::read(&bytes, skip_hash_check);
@@ -200,7 +203,7 @@ pub fn restore(config: &Config, snapshot: &Path, skip_hash_check: bool, bump_rev
     Ok(())
 }
 
-/// The same keys at a later revision, of which no history is left.
+/// Returns the same keys with the revision increased, and compacted to that revision.
 fn bumped(state: &State, by: i64) -> Result<State> {
     let mut head = state.head();
     head.revision = head.revision.checked_add(by).context("--bump-revision is too large")?;
@@ -213,10 +216,10 @@ fn create(member: &Path) -> Result<()> {
     created.with_context(|| format!("cannot create the data directory {}", member.display()))
 }
 
-/// Of the data directory, and of the log's where that lies elsewhere.
+/// The lock files of the data directory, and of the WAL directory if that is elsewhere.
 pub type Locks = (File, Option<File>);
 
-/// Keeps others out for as long as they are held.
+/// Locks the directories against other processes until the result is dropped.
 pub fn lock(config: &Config) -> Result<Locks> {
     let member = config.data_dir.join("member");
     create(&member)?;
@@ -240,7 +243,7 @@ fn lock_dir(dir: &Path) -> Result<File> {
     }
 }
 
-/// Marks that log and checkpoint are being made.
+/// A marker file that exists while the WAL and the checkpoint are being created.
 struct Unfinished(PathBuf);
 
 impl Unfinished {
@@ -253,13 +256,14 @@ impl Unfinished {
         sync_dir(self.0.parent().expect("it lies in the data directory"))
     }
 
-    /// A mark that comes back after a power cut does no harm: both are there.
+    /// The removal is not synced. A marker that reappears after a power failure is harmless, because both files exist.
     fn end(&self) -> Result<()> {
         remove(&self.0)
     }
 }
 
-/// etcd keeps its data in the same place, in other files: beside them an empty cluster would be founded.
+/// Fails if the directory holds etcd's data. etcd uses other file names, so an empty cluster would be bootstrapped
+/// beside it.
 fn refuse_etcds(member: &Path) -> Result<()> {
     let snap = member.join("snap");
     let there = snap.try_exists().with_context(|| format!("cannot check whether {} exists", snap.display()))?;
@@ -272,14 +276,14 @@ fn refuse_etcds(member: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Ids are derived, not drawn: members that are told of each other by their URLs agree on
-/// them without having talked. `origin` is what the cluster begins with.
+/// Derives the IDs from the peer URLs, so that members with the same `--initial-cluster` agree on them without
+/// communicating. `origin` is the hash of the restored snapshot, or empty.
 fn bootstrap(config: &Config, origin: &[u8]) -> Bootstrap {
     let member = |(name, urls): &(String, Vec<String>)| {
         let mut peer_ur_ls = urls.clone();
         peer_ur_ls.sort();
         let id = members::id(&[peer_ur_ls.concat().as_bytes(), config.cluster_token.as_bytes(), origin]);
-        // A member is known by name once it has come up and said so; a lone one has.
+        // A member gets its name when it starts and publishes it. The only member of a cluster has it at once.
         let alone = config.initial_cluster.len() == 1;
         let name = if alone { name.clone() } else { String::new() };
         let client_ur_ls = if alone { config.advertise_client_urls.clone() } else { Vec::new() };

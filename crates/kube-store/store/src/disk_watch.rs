@@ -1,4 +1,4 @@
-//! Says that the disk hangs while it does: the thread that waits for it cannot.
+//! Logs a warning while a disk write is stalled, which the blocked thread cannot do itself.
 
 use std::convert::Infallible;
 use std::time::Duration;

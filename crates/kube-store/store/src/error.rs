@@ -1,4 +1,4 @@
-//! Why a request is refused, with the codes and words etcd's clients look for.
+//! Request errors, with the gRPC codes and messages that etcd's clients match.
 
 use tonic::{Code, Status};
 
@@ -56,7 +56,8 @@ pub enum Refusal {
     TooManyLearners,
     #[error("etcdserver: re-configuration failed due to not enough started members")]
     NotEnoughStarted,
-    /// The leader had another change of members to finish. This one is void, and is asked for again; no client hears of it.
+    /// The leader dropped this membership change because another one was pending. It is retried, so no client sees this
+    /// error.
     #[error("etcdserver: another membership change is in progress")]
     ChangeUnderWay,
     #[error("etcdserver: unhealthy cluster")]

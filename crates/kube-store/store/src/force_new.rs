@@ -1,8 +1,8 @@
-//! `--force-new-cluster`: a member goes on alone with what it has, when a quorum of the others is lost for good.
+//! `--force-new-cluster`: makes this member a single-member cluster after a permanent loss of quorum.
 //!
-//! All of its log counts as committed: what a quorum had, this member need not know to be so. Behind it the log says that the
-//! others were removed. Applied as ever, that leaves a cluster of one, with its id and its members' as they were. Only what
-//! removes this member itself is passed over: perhaps nobody ever agreed to it, and there would be nobody left.
+//! The whole log is treated as committed, because this member may not have learned of every commit. Entries that remove
+//! all other members are then appended and applied as usual, so the cluster and the member keep their IDs. Entries that
+//! remove this member are blanked: they may never have been committed, and no member would be left.
 
 use std::collections::BTreeSet;
 
@@ -20,7 +20,8 @@ use crate::pb::kvraft::{ConfChange, MemberChange};
 use crate::raft_node::{leave_joint_entry, member_change_entry, to_log};
 use crate::state::State;
 
-/// What is written is what `recovered` says afterwards; nothing if this member is alone already.
+/// Appends the removal of all other members to both the WAL and `recovered`. Does nothing if there are no other
+/// members.
 pub fn go_on_alone(wal: &mut Wal, recovered: &mut Recovered, state: &State, member_id: u64) -> Result<()> {
     ensure!(!state.is_gone(member_id), "--force-new-cluster: this member was permanently removed from its cluster");
     let known = known(recovered, state)?;
@@ -45,14 +46,14 @@ pub fn go_on_alone(wal: &mut Wal, recovered: &mut Recovered, state: &State, memb
     let commit = entries.last().map_or(before.0, |e| e.index);
     let hard_state = HardState { term, commit, ..recovered.hard_state };
     recovered.entries.extend(entries);
-    // What is written anew takes the place of what was there.
+    // Rewritten entries replace those with the same index.
     let records = recovered.entries[anew..].iter().cloned().map(Record::Entry);
     wal.append(&records.chain([Record::HardState(hard_state)]).collect::<Vec<_>>())?;
     recovered.hard_state = hard_state;
     Ok(())
 }
 
-/// Everyone who is a member by the checkpoint, or may have become one since.
+/// Returns the members in the checkpoint, and all that appear in later membership changes.
 fn known(recovered: &Recovered, state: &State) -> Result<BTreeSet<u64>> {
     let mut known: BTreeSet<u64> = state.members.keys().copied().collect();
     for entry in &recovered.entries {
@@ -68,7 +69,7 @@ fn change_of(entry: &raftlog::Entry) -> Result<ConfChange> {
     ConfChange::decode(entry.data.clone()).context("malformed membership change in the Raft log")
 }
 
-/// Empties the entries that would remove this member. Returns where the first of them is, or the end.
+/// Blanks the entries that would remove this member. Returns the position of the first, or the length if there is none.
 fn stay(entries: &mut [raftlog::Entry], member_id: u64) -> Result<usize> {
     let removes = |single: &Single| single.node_id == member_id && single.change_type() == Type::RemoveNode;
     let mut first = entries.len();
@@ -82,7 +83,8 @@ fn stay(entries: &mut [raftlog::Entry], member_id: u64) -> Result<usize> {
     Ok(first)
 }
 
-/// Steps that do not fit the members there are by then change nothing.
+/// Returns entries that leave any joint configuration, promote this member and remove the others. Those that do not
+/// apply to the membership at that point have no effect.
 fn alone(member_id: u64, others: &[u64]) -> Vec<raftlog::Entry> {
     let step = |kind: Kind, id: u64| {
         let member = Some(pb::Member { id, ..pb::Member::default() });
@@ -110,7 +112,7 @@ mod tests {
         member_change_entry(Op::MemberChange(change))
     }
 
-    /// It had asked to be removed, and nobody was there to agree.
+    /// The member had proposed its own removal, but there was no quorum to commit it.
     #[test]
     fn its_own_removal_is_passed_over() {
         let dir = tempfile::tempdir().expect("a temporary directory");

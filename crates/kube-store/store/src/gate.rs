@@ -1,5 +1,4 @@
-//! What stands between the wire and the rights: whether credentials are looked at, the tokens
-//! of this member, and the hashing of passwords.
+//! This member's authentication state: whether credentials are checked, its tokens, and password hashing.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,14 +11,14 @@ use crate::auth::{self, Effect, Error};
 use crate::error::Refusal;
 use crate::token::{Config, Tokens};
 
-/// Hashes under way; each takes a processor for tens of milliseconds.
+/// The limit of concurrent bcrypt operations. Each takes tens of milliseconds of CPU time.
 const MAX_HASHES: usize = 4;
-/// What is longer bcrypt would cut off.
+/// bcrypt would truncate a longer password.
 const MAX_PASSWORD_BYTES: usize = 72;
 
 pub struct Gate {
-    /// Follows the state. Rights are judged by the state; this spares looking at credentials
-    /// that nobody needs.
+    /// A copy of the replicated setting, used only to skip parsing credentials. Authorization uses the replicated
+    /// state.
     enabled: AtomicBool,
     pub tokens: Tokens,
     passwords: Passwords,
@@ -35,8 +34,8 @@ impl Gate {
         self.enabled.load(Ordering::Relaxed)
     }
 
-    /// The state was read from a checkpoint or replaced by a snapshot. Which tokens were
-    /// voided in the entries in between is not known: their holders authenticate again.
+    /// Resets to a state that was loaded from a checkpoint or a snapshot. The skipped entries may have invalidated
+    /// tokens, so all simple tokens are dropped and their holders must authenticate again.
     pub fn adopt(&self, auth: &auth::Store) {
         self.set_enabled(auth.enabled());
         if let Tokens::Simple(tokens) = &self.tokens {
@@ -48,7 +47,7 @@ impl Gate {
         self.enabled.store(enabled, Ordering::Relaxed);
     }
 
-    /// Called in the order of the log, while the state cannot be read.
+    /// Applies the effect of an auth change. Called in log order, while the state's write lock is held.
     pub fn follow(&self, effect: &Effect) {
         match (effect, &self.tokens) {
             (Effect::Enabled, _) => self.set_enabled(true),
@@ -61,7 +60,7 @@ impl Gate {
             (Effect::Assigned { token, user }, Tokens::Simple(tokens)) => {
                 tokens.assign(token.clone(), user.clone(), Instant::now());
             }
-            // Signed tokens are void by the revision they carry.
+            // A JWT carries its auth revision, which invalidates it.
             (Effect::None, _) | (Effect::Voided(_) | Effect::Assigned { .. }, Tokens::Jwt(_)) => {}
         }
     }
@@ -88,7 +87,7 @@ struct Passwords {
 }
 
 impl Passwords {
-    /// Away from the threads that serve requests, and a few at a time.
+    /// Runs `hashing` on a blocking thread, at most [`MAX_HASHES`] at a time.
     async fn run<T: Send + 'static>(&self, hashing: impl FnOnce() -> T + Send + 'static) -> Result<T, Status> {
         let permit = self.permits.clone().acquire_owned().await.map_err(|_| Refusal::Stopped)?;
         let done = tokio::task::spawn_blocking(move || {

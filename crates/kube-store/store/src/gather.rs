@@ -1,13 +1,13 @@
-//! Gathers what a connection writes within a moment into one system call.
+//! Coalesces a connection's small writes into one system call.
 //!
-//! HTTP/2 flushes after every frame of some size: a system call per answer. Here a flush is put off until the connection
-//! reads again, by when it has written all that it had. It wakes itself for that.
+//! HTTP/2 flushes after every frame of a certain size, which costs a system call per response. Here a flush is deferred
+//! until the connection next reads, by when it has written all that it had. The flush wakes the task to cause that
+//! read.
 //!
 //! Invariants
-//! - Bytes that are held back have a wake-up on the way, or the peer does not read: nothing is
-//!   held while the connection sleeps.
-//! - Whoever drives the connection reads whenever polled, as HTTP/2 does.
-//! - No more is held than [`MAX_HELD_BYTES`]; what is large goes straight through.
+//! - While bytes are buffered, either a wake-up is pending or the socket is full. An idle connection buffers nothing.
+//! - The connection's task must read whenever it is polled, as HTTP/2 does.
+//! - At most [`MAX_HELD_BYTES`] are buffered. Large writes bypass the buffer.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -19,14 +19,14 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use crate::metrics::Traffic;
 
 const MAX_HELD_BYTES: usize = 64 << 10;
-/// Writes from here on are not copied.
+/// Writes of at least this size bypass the buffer.
 const LARGE_BYTES: usize = 16 << 10;
 
 pub struct Gather<T> {
     inner: T,
     traffic: Traffic,
     held: BytesMut,
-    /// A flush was asked for and put off.
+    /// A flush was requested and deferred.
     due: bool,
 }
 
@@ -35,7 +35,7 @@ impl<T: AsyncWrite + Unpin> Gather<T> {
         Gather { inner, traffic, held: BytesMut::new(), due: false }
     }
 
-    /// Writes and flushes what is held.
+    /// Writes and flushes the buffer.
     fn release(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         while !self.held.is_empty() {
             let written = ready!(Pin::new(&mut self.inner).poll_write(cx, &self.held))?;
@@ -53,7 +53,7 @@ impl<T: AsyncWrite + Unpin> Gather<T> {
 impl<T: AsyncRead + AsyncWrite + Unpin> AsyncRead for Gather<T> {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         if self.due {
-            // Who is woken when there is room again comes by here.
+            // If the socket is full, the task is woken when it becomes writable, and gets here again.
             let _ = self.release(cx)?;
         }
         let before = buf.filled().len();
@@ -94,7 +94,7 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for Gather<T> {
         true
     }
 
-    /// What is held counts as flushed: it will be.
+    /// Reports success for buffered bytes, which the next read flushes.
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         if self.held.is_empty() {
             return Pin::new(&mut self.inner).poll_flush(cx);
@@ -119,7 +119,7 @@ mod tests {
 
     use super::*;
 
-    /// Remembers single writes, and takes no more than it has room for.
+    /// Records each write, and accepts only as many bytes as it has room for.
     struct Socket {
         writes: Vec<Vec<u8>>,
         room: usize,
@@ -183,7 +183,7 @@ mod tests {
             matches!(written, Poll::Ready(Ok(n)) if n == bytes.len())
         }
 
-        /// As a woken connection does; whether a wake-up had been asked for since the last time.
+        /// Polls as a woken connection does. Returns whether a wake-up was requested since the last call.
         fn turn(&mut self) -> bool {
             let woken = self.wakes.0.swap(0, Ordering::Relaxed) > 0;
             assert!(self.poll(|g, cx| g.poll_read(cx, &mut ReadBuf::new(&mut [0; 8]))).is_pending());

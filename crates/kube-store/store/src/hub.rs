@@ -1,8 +1,8 @@
 //! Wakes watchers. A change marks the watches it concerns, per stream, with the revision it
 //! happened at; the stream's task then reads the history from there.
 //!
-//! There is no queue of events: what is marked is bounded by the number of watches, a slow
-//! stream delays nobody, and nothing can be dropped.
+//! There is no queue of events. The number of marks is bounded by the number of watches, a slow stream delays no other,
+//! and no event can be dropped.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -38,7 +38,7 @@ impl Stream {
         }
     }
 
-    /// Whether nothing was marked: then the stream is to be woken.
+    /// Returns true if this is the stream's first mark, in which case the caller must wake it.
     fn set_mark(&self, watch: i64, revision: i64) -> bool {
         let mut marked = self.marked.lock();
         let first = marked.is_empty();
@@ -62,7 +62,7 @@ struct Watcher {
     watch: i64,
 }
 
-/// By the stream that it is, not by what has been marked of it.
+/// Orders by the stream's address and the watch ID, which do not change.
 impl Ord for Watcher {
     fn cmp(&self, other: &Self) -> Ordering {
         let key = |watcher: &Watcher| (Arc::as_ptr(&watcher.stream), watcher.watch);
@@ -90,7 +90,7 @@ pub struct Hub {
     published: AtomicI64,
     watchers: AtomicUsize,
     streams: AtomicUsize,
-    /// However many streams look through the history, half the processors are left to others.
+    /// Limits concurrent history scans to half of the CPUs.
     turns: Semaphore,
 }
 
@@ -118,7 +118,8 @@ impl Hub {
         self.watchers.fetch_sub(1, Relaxed);
     }
 
-    /// Called in the order of the log, after the state holds the changes. Whose watches are marked now is to be woken.
+    /// Marks the watches that the transactions affect, and returns their streams for the caller to wake. Called in log
+    /// order, after the changes were applied to the state.
     pub fn publish(&self, transactions: &[Transaction], revision: i64) -> Unaware {
         let registry = self.registry.lock();
         let events = transactions.iter().flat_map(|t| t.events().iter().map(|event| (&event.kv.key, t.revision())));
@@ -127,7 +128,7 @@ impl Hub {
         Unaware(unaware)
     }
 
-    /// The state went on to this revision in one step, by a snapshot: every watch looks for itself what concerns it.
+    /// Marks every watch after a snapshot has advanced the state to `revision`, because the changed keys are unknown.
     pub fn jump(&self, revision: i64) {
         let registry = self.registry.lock();
         let from = self.published() + 1;
@@ -137,12 +138,12 @@ impl Hub {
         Unaware(unaware).wake();
     }
 
-    /// Every watch that something up to this revision concerns has been marked.
+    /// Returns the revision up to which all affected watches have been marked.
     pub fn published(&self) -> i64 {
         self.published.load(Acquire)
     }
 
-    /// To look through a part of the history.
+    /// Waits for a permit to scan a part of the history.
     pub async fn turn(&self) -> SemaphorePermit<'_> {
         self.turns.acquire().await.expect("it is never closed")
     }
@@ -164,18 +165,18 @@ impl Hub {
     }
 }
 
-/// The streams that are to be woken.
+/// Marks the watchers, and returns the streams that must be woken.
 fn mark<'a>(watchers: impl Iterator<Item = (&'a Watcher, i64)>) -> Vec<Arc<Stream>> {
     let unaware = watchers.filter(|(watcher, revision)| watcher.stream.set_mark(watcher.watch, *revision));
     unaware.map(|(watcher, _)| watcher.stream.clone()).collect()
 }
 
-/// Streams that do not know yet that something of theirs is marked.
+/// Streams that have new marks and have not been woken yet.
 #[must_use = "nobody else wakes them"]
 pub struct Unaware(Vec<Arc<Stream>>);
 
 impl Unaware {
-    /// Those of a connection one after the other, so that what they write leaves together.
+    /// Wakes the streams grouped by connection, so that their responses share a write.
     pub fn wake(mut self) {
         self.0.sort_by_key(|stream| stream.connection);
         for stream in self.0 {

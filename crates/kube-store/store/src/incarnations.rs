@@ -1,11 +1,11 @@
-//! Which log stands behind a member's id.
+//! Detects a member that lost its WAL and came back with the same ID.
 //!
-//! Ids follow from URLs: a member whose log was lost would come back as itself, and has forgotten whom it voted
-//! for and what it acknowledged. With one who was away meanwhile it would be a quorum without what the two had not seen.
-//! So every log has a number, drawn at its first start, that lies beside it. A member says its own with every call to a peer,
-//! and remembers which one each peer had when it was first heard from.
+//! IDs are derived from URLs, so such a member keeps its ID but has forgotten its votes and acknowledgements. Together
+//! with a member that was down, it could form a quorum that lacks committed entries. So every WAL has a random
+//! incarnation number, which is created at the first start and stored beside it. A member sends its number with every
+//! peer request, and remembers the first number that it saw from each peer.
 //!
-//! Invariant: a number is on the disk before it is said, and before anything that came with it is used.
+//! Invariant: a number is on disk before it is sent, and before any request that carried it is processed.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -20,7 +20,8 @@ use crate::fileutil::{remove, sync_dir};
 
 const FILE: &str = "incarnations";
 
-/// Without a file, as by default, nothing is said and nobody can be remembered.
+/// The incarnation numbers of this member and its peers. The default value has no file, and neither sends nor remembers
+/// numbers.
 #[derive(Debug, Default)]
 pub struct Incarnations {
     path: PathBuf,
@@ -30,11 +31,11 @@ pub struct Incarnations {
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 struct Record {
     own: u64,
-    /// By member: as many as the cluster has ever had.
+    /// Numbers by member ID, including those of removed members.
     peers: BTreeMap<u64, u64>,
 }
 
-/// Draws a number if there is none: the log is new.
+/// Loads the numbers, and creates this member's if the WAL is new.
 pub fn open(wal_dir: &Path) -> Result<Incarnations> {
     let path = wal_dir.join(FILE);
     let record: Record = match fs::read(&path) {
@@ -54,13 +55,14 @@ pub fn open(wal_dir: &Path) -> Result<Incarnations> {
     Ok(Incarnations { path, record: Mutex::new(record) })
 }
 
-/// Before a log is begun where another one was: the number stood for that. Lasts once the directory is synced.
+/// Deletes the numbers of an earlier WAL before a new one is created. The deletion is durable once the directory is
+/// synced.
 pub fn forget(wal_dir: &Path) -> Result<()> {
     remove(&wal_dir.join(FILE))
 }
 
 impl Incarnations {
-    /// None where there is no data directory.
+    /// Returns this member's number, or `None` without a data directory.
     pub fn own(&self) -> Option<u64> {
         Some(self.record.lock().own).filter(|own| *own != 0)
     }
@@ -69,8 +71,8 @@ impl Incarnations {
         self.record.lock().peers.get(&peer).copied()
     }
 
-    /// Whether a peer has the data directory that it had when it was first heard from. If that is now, it is remembered:
-    /// a sync of the disk, once for each peer.
+    /// Returns whether `number` is the one that the peer first sent. A peer's first number is stored, which costs one
+    /// sync per peer.
     pub fn is_same(&self, peer: u64, number: u64) -> Result<bool> {
         let mut record = self.record.lock();
         if let Some(known) = record.peers.get(&peer) {
@@ -84,7 +86,7 @@ impl Incarnations {
     }
 }
 
-/// Whole or not at all.
+/// Replaces the file atomically.
 fn write(path: &Path, record: &Record) -> Result<()> {
     let new = path.with_extension("new");
     let bytes = serde_json::to_vec(record).expect("it holds numbers only");

@@ -1,15 +1,17 @@
-//! Tells those who asked for it that there is no leader: requests at once, streams after a while, because to open them
-//! again costs more than to wait for an election. Writes of others wait as long.
+//! Detects a prolonged absence of a leader, for clients that require one (`hasleader` metadata).
+//!
+//! Their new requests fail at once. Their streams fail only after a delay, because reopening them costs more than
+//! waiting for an election. Writes of other clients wait for a leader for the same time.
 
 use std::convert::Infallible;
 use std::time::Duration;
 
 use crate::shared::Shared;
 
-/// In election timeouts; etcd's measure.
+/// The number of election timeouts without a leader after which streams fail, as in etcd.
 pub const PATIENCE: u32 = 3;
 
-/// Looks once per election timeout, for as long as it is driven.
+/// Checks for a leader once per election timeout, until dropped.
 pub async fn run(shared: &Shared, election_timeout: Duration) -> Infallible {
     let mut looks = tokio::time::interval(election_timeout);
     let mut without = 0;
@@ -23,13 +25,13 @@ pub async fn run(shared: &Shared, election_timeout: Duration) -> Infallible {
     }
 }
 
-/// Returns once there has been no leader for too long; never, if nobody asked.
+/// Returns once there has been no leader for too long. Never returns unless the client `asked` for a leader.
 pub async fn lost(shared: &Shared, asked: bool) {
     if !asked {
         return std::future::pending().await;
     }
     let mut leaderless = shared.leaderless.subscribe();
-    // The sender lives as long as what it is a part of.
+    // The sender is part of `shared`, so it cannot be dropped here.
     if leaderless.wait_for(|lost| *lost).await.is_err() {
         std::future::pending().await
     }

@@ -19,7 +19,7 @@ use mvcc::{Expiry, Leases};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-/// How many leases one round ends; the rest follow in the next.
+/// The most leases that are revoked in one round. The rest follow in the next.
 pub const MAX_REVOKED_PER_ROUND: usize = 500;
 /// How long to wait before a revocation that failed is tried again.
 pub const RETRY: Duration = Duration::from_millis(500);
@@ -28,21 +28,21 @@ pub const RETRY: Duration = Duration::from_millis(500);
 pub enum KeptAlive {
     Renewed,
     RunOut,
-    /// Another member leads.
+    /// This member is not the leader.
     Elsewhere,
 }
 
 #[derive(Debug)]
 pub struct Lessor {
     origin: Instant,
-    /// The time of a simulation.
+    /// The simulated clock, if one is set.
     #[cfg(test)]
     simulated_ms: std::sync::OnceLock<std::sync::atomic::AtomicU64>,
     leading: Mutex<Option<Leading>>,
     changed: Notify,
 }
 
-/// What a leader knows.
+/// The lease state that only the leader has.
 #[derive(Debug)]
 struct Leading {
     expiry: Expiry,
@@ -50,7 +50,7 @@ struct Leading {
     sure_from_ms: u64,
     /// No other member can become the leader, and revoke a lease, before this time.
     sure_until_ms: u64,
-    /// Others may have applied, and answered, what this member has not applied yet.
+    /// Some committed entries are not applied here yet, although other members may have applied and answered them.
     behind: bool,
 }
 
@@ -67,7 +67,7 @@ impl Default for Lessor {
 }
 
 impl Lessor {
-    /// From now on time passes only by being told here.
+    /// Sets the simulated clock, which replaces the real one from then on.
     #[cfg(test)]
     pub fn set_now_ms(&self, now: u64) {
         self.simulated_ms.get_or_init(Default::default).store(now, std::sync::atomic::Ordering::Relaxed);
@@ -81,7 +81,7 @@ impl Lessor {
         u64::try_from(self.origin.elapsed().as_millis()).unwrap_or(u64::MAX)
     }
 
-    /// This member leads now: every lease counts in full from here on.
+    /// Starts tracking deadlines when this member becomes the leader. Every lease gets its full TTL.
     pub fn promote(&self, leases: &Leases) {
         let now = self.now_ms();
         let expiry = Expiry::promote(leases, now);
@@ -89,7 +89,7 @@ impl Lessor {
         self.changed.notify_one();
     }
 
-    /// Another member leads: it decides when leases end.
+    /// Stops tracking deadlines when this member is no longer the leader.
     pub fn demote(&self) {
         *self.leading.lock() = None;
     }
@@ -101,8 +101,8 @@ impl Lessor {
         }
     }
 
-    /// Whether this member has yet to apply something that it knows to be committed: its own disk may be the slowest.
-    /// Told before anyone else learns from this member what is committed.
+    /// Records whether this member has committed entries that it has not applied, as when its disk is the slowest. Must
+    /// be called before any other member learns the commit index from this one.
     pub fn set_behind(&self, behind: bool) {
         if let Some(leading) = self.leading.lock().as_mut() {
             leading.behind = behind;
@@ -125,7 +125,7 @@ impl Lessor {
         }
     }
 
-    /// Leases, those first that run out soonest. Who does not lead knows only how long they live.
+    /// Returns the lease IDs, ordered by deadline. A follower knows no deadlines, and orders by TTL.
     pub fn by_expiry(&self, leases: &Leases) -> Vec<i64> {
         let leading = self.leading.lock();
         let deadline = |id| leading.as_ref().and_then(|leading| leading.expiry.deadline_ms(id));
@@ -134,20 +134,20 @@ impl Lessor {
         sorted.into_iter().map(|(_, _, id)| id).collect()
     }
 
-    /// Granted or renewed.
+    /// Sets the deadline of a lease that was granted or renewed.
     pub fn renew(&self, id: i64, ttl_seconds: i64) {
         let now = self.now_ms();
         if let Some(Leading { expiry, .. }) = self.leading.lock().as_mut() {
             let before = expiry.next_deadline_ms();
             expiry.renew(id, ttl_seconds, now);
-            // A later deadline needs no waking: the sleeper looks again when it wakes.
+            // Only an earlier deadline needs a wake-up, because [`Lessor::expired`] checks again after each sleep.
             if before.is_none_or(|before| expiry.next_deadline_ms() < Some(before)) {
                 self.changed.notify_one();
             }
         }
     }
 
-    /// Renews a lease that somebody keeps alive. One that has run out is being ended, and cannot be had back.
+    /// Renews a lease for a keep-alive request. An expired lease is about to be revoked, and cannot be renewed.
     pub fn keep_alive(&self, id: i64, ttl_seconds: i64) -> KeptAlive {
         let now = self.now_ms();
         match self.leading.lock().as_mut() {
@@ -159,7 +159,8 @@ impl Lessor {
     /// Like [`Lessor::keep_alive`], if a confirmation can be reused. Otherwise returns `None`, and the caller must
     /// contact a quorum. The caller must hold the state's lock, so that no entry is applied meanwhile.
     pub fn keep_alive_if_sure(&self, id: i64, ttl_seconds: i64) -> Option<KeptAlive> {
-        // Read under the lock: a process that sleeps between the two is not sure any more.
+        // Read the clock after taking the lock, so that a pause in between cannot make an outdated confirmation look
+        // valid.
         let mut leading = self.leading.lock();
         let now = self.now_ms();
         let leading = leading.as_mut().filter(|leading| now < leading.sure_until_ms && !leading.behind)?;
@@ -177,14 +178,14 @@ impl Lessor {
         self.leading.lock().as_ref()?.expiry.remaining_seconds(id, now)
     }
 
-    /// Those that have run out by now, if this member leads.
+    /// Returns the expired leases, or none if this member is not the leader.
     pub fn expired_now(&self) -> Vec<i64> {
         let now = self.now_ms();
         let leading = self.leading.lock();
         leading.as_ref().map(|leading| leading.expiry.expired(now, MAX_REVOKED_PER_ROUND)).unwrap_or_default()
     }
 
-    /// Waits until leases have run out and names them. They are named again until revoked.
+    /// Waits until some leases have expired, and returns them. They are returned again until they are revoked.
     pub async fn expired(&self) -> Vec<i64> {
         loop {
             let changed = self.changed.notified();
@@ -209,7 +210,7 @@ impl Leading {
         if self.expiry.has_run_out(id, now) {
             return KeptAlive::RunOut;
         }
-        // The deadline moves back: the sleeper looks again when it wakes.
+        // The deadline only moves later, so no wake-up is needed.
         self.expiry.renew(id, ttl_seconds, now);
         KeptAlive::Renewed
     }

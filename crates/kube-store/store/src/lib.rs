@@ -1,19 +1,17 @@
-//! An embedded Raft key-value store that speaks etcd v3.
+//! An embedded Raft key-value store that serves the etcd v3 API.
 //!
-//! A request's way: a [`service`] validates it, the [`raft_node`] puts it through the log
-//! and applies it to the [`state`], the [`hub`] wakes the watchers it concerns.
+//! A [`service`] validates a request, the [`raft_node`] replicates it through the log and applies it to the [`state`],
+//! and the [`hub`] wakes the affected watchers.
 //!
 //! Invariants
-//! - Acknowledged means durable: an answer to a write leaves after its entry was synced on a
-//!   quorum and applied.
-//! - The log is the authority. A checkpoint happens whole or not at all, and the log is cut
-//!   only behind one that is durable.
-//! - A linearizable read sees every write that was answered before it came, and waits for no
-//!   disk.
-//! - What a client may do is decided by the users and roles as of the entry that does it.
-//! - A watch sees every event once, in order, whole transactions at a time.
+//! - A write is acknowledged only after its entry was synced on a quorum and applied.
+//! - The log is the source of truth. A checkpoint is atomic, and the log is truncated only up to a durable checkpoint.
+//! - A linearizable read sees every write that was acknowledged before it arrived, and waits for no disk.
+//! - A command is authorized against the users and roles as of its log entry.
+//! - A watch sees every event once, in order, in whole transactions.
 
-/// A place at which a test may end the process as a power cut would, or make it wait: docs/design/build.md.
+/// A failpoint, at which a test can abort the process to simulate a power failure, or pause it. See
+/// docs/design/build.md.
 macro_rules! failpoint {
     ($name:literal) => {
         fail::fail_point!($name, |_| -> _ { std::process::abort() })

@@ -1,19 +1,20 @@
-//! `kube-store`: flags, telemetry, run until told to stop.
+//! The `kube-store` binary.
 
 use clap::{CommandFactory as _, Parser};
 use daemon::flags::Validatable;
 use nix::sys::stat::Mode;
 use store::config::{Command, Flags, check_environment, unrecognized, with_environment};
 
-// Requests are allocated by the runtime's threads and freed by the raft thread, at which glibc's
-// allocator is slow: docs/design/build.md.
+// Requests are allocated by the runtime's threads and freed by the Raft thread, a pattern at which glibc's allocator is
+// slow. See docs/design/build.md.
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 fn main() -> anyhow::Result<()> {
     #[cfg(feature = "failpoints")]
     let _failpoints = fail::FailScenario::setup();
-    // Files hold everybody's secrets, and may lie in a directory that all may read: the root of a disk for the log.
+    // The files hold Secrets, and their directory may be world-readable, for example if the WAL is at the root of a
+    // disk.
     nix::sys::stat::umask(Mode::S_IRWXG | Mode::S_IRWXO);
     let variable = |name: &str| std::env::var_os(name);
     let (line, used) = with_environment(std::env::args_os(), variable);

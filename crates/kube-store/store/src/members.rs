@@ -1,7 +1,7 @@
-//! Who is a member: the rules by which members are added, promoted, changed and removed.
+//! The rules for adding, promoting and removing members.
 //!
-//! A change is checked twice: where it is asked for, so that the asker is told why not, and where it is applied, alike on
-//! every member, because another one may have come first.
+//! A change is checked twice. The member that receives the request checks it to report errors to the client. Every
+//! member checks it again when it is applied, because another change may have been committed first.
 
 use raft::prelude::{ConfChangeSingle, ConfChangeV2};
 use sha2::{Digest, Sha256};
@@ -10,23 +10,23 @@ use crate::error::Refusal;
 use crate::pb::kvraft::{ConfChange, MemberChange, conf_change, member_change::Kind};
 use crate::state::State;
 
-/// etcd's bound, with its reason: a learner costs the leader a snapshot.
+/// etcd's limit. Each learner costs the leader a snapshot.
 const MAX_LEARNERS: usize = 1;
 
-/// Never zero: zero is nobody.
+/// Derives an ID from a hash of `parts`. It is never zero, which Raft uses for "no member".
 pub fn id(parts: &[&[u8]]) -> u64 {
     let hash = Sha256::digest(parts.concat());
     let first = hash.first_chunk().expect("a hash has 32 bytes");
     u64::from_be_bytes(*first).max(1)
 }
 
-/// What a change is made of.
+/// Returns the single steps of a change.
 fn steps(change: &MemberChange) -> impl Iterator<Item = &MemberChange> {
     std::iter::once(change).chain(&change.and)
 }
 
-/// The change of Raft's configuration that goes with a change of members. Several steps are one change: Raft goes through
-/// a joint configuration, and leaves it by itself.
+/// Returns the Raft configuration change for a membership change. With several steps, Raft enters a joint configuration
+/// and leaves it automatically.
 pub fn conf_change(change: &MemberChange) -> ConfChange {
     let single = |step: &MemberChange| {
         let learner = step.member.as_ref().is_some_and(|m| m.is_learner);
@@ -40,12 +40,12 @@ pub fn conf_change(change: &MemberChange) -> ConfChange {
     ConfChange { changes: steps(change).map(single).collect(), ..ConfChange::default() }
 }
 
-/// Whether a change lets a member go.
+/// Returns whether a change removes the member `id`.
 pub fn removes(change: &MemberChange, id: u64) -> bool {
     steps(change).any(|step| step.kind() == Kind::Remove && step.member.as_ref().is_some_and(|m| m.id == id))
 }
 
-/// For Raft, whose own type it is.
+/// Converts a configuration change to raft-rs's type.
 pub fn to_raft(change: &ConfChange) -> ConfChangeV2 {
     let single = |c: &conf_change::Single| ConfChangeSingle { change_type: c.change_type, node_id: c.node_id };
     ConfChangeV2 {
@@ -55,7 +55,7 @@ pub fn to_raft(change: &ConfChange) -> ConfChangeV2 {
     }
 }
 
-/// Whether a change fits the members there are: each step those that the steps before it leave.
+/// Validates a change against the current members. Each step is checked against the result of the steps before it.
 pub fn check(state: &State, change: &MemberChange) -> Result<(), Refusal> {
     if change.and.is_empty() {
         return check_step(state, change);
@@ -93,7 +93,7 @@ fn check_step(state: &State, change: &MemberChange) -> Result<(), Refusal> {
     }
 }
 
-/// Carries out a change that was checked.
+/// Applies a change that has passed [`check`].
 pub fn apply(state: &mut State, change: &MemberChange) {
     steps(change).for_each(|step| apply_step(state, step));
 }
@@ -115,8 +115,8 @@ fn apply_step(state: &mut State, change: &MemberChange) {
     }
 }
 
-/// Whether a change would leave the cluster without a quorum of members that have ever been up (a member says its name
-/// when it first comes up).
+/// Fails if a change would leave the cluster without a quorum of started members. A member has started once it has
+/// published its name.
 pub fn keeps_quorum(state: &State, change: &MemberChange) -> Result<(), Refusal> {
     let id = change.member.as_ref().map_or(0, |m| m.id);
     let voters = state.members.values().filter(|m| !m.is_learner && (change.kind() != Kind::Remove || m.id != id));

@@ -43,7 +43,7 @@ impl Durations {
 #[derive(Debug, Default)]
 pub struct Gauges {
     pub syncs: Durations,
-    /// What is under way on the disk of the log, and on that of the checkpoint.
+    /// The operations in progress on the WAL's disk and on the checkpoint's disk.
     pub log_disk: UnderWay,
     pub checkpoint_disk: UnderWay,
     pub checkpoints: Durations,
@@ -56,7 +56,7 @@ pub struct Gauges {
     pub defragmentation_pending: AtomicBool,
     pub snapshots: Durations,
     pub promotions: Counter,
-    /// Snapshots of the leader that are being written down.
+    /// The number of snapshots from the leader that are being written to disk.
     pub installing: AtomicU64,
     pub clients: Traffic,
     pub operations: Operations,
@@ -72,14 +72,14 @@ pub struct Gauges {
     log_bytes: AtomicU64,
 }
 
-/// What goes over the connections of a port, in both directions.
+/// The bytes received and sent on a port.
 #[derive(Debug, Default, Clone)]
 pub struct Traffic {
     pub received: Counter,
     pub sent: Counter,
 }
 
-/// What was done to keys.
+/// Counts of key-value operations.
 #[derive(Debug, Default)]
 pub struct Operations {
     pub ranges: Counter,
@@ -88,7 +88,7 @@ pub struct Operations {
     pub txns: Counter,
 }
 
-/// What became of leases.
+/// Counts of lease events.
 #[derive(Debug, Default)]
 pub struct Leases {
     pub granted: Counter,
@@ -98,7 +98,7 @@ pub struct Leases {
 }
 
 impl Operations {
-    /// Of those that a transaction did each counts, and the transaction if there were several.
+    /// Counts each operation of a transaction, and the transaction itself if it had more than one.
     pub fn count_txn(&self, txn: &pb::TxnResponse) {
         if self.count_nested(txn) > 1 {
             self.txns.inc();
@@ -121,7 +121,7 @@ impl Operations {
     }
 }
 
-/// Something that a disk is given to do, and how long it may take.
+/// The disk operation in progress, if any: its start, and the duration after which it counts as stalled.
 #[derive(Debug, Default)]
 pub struct UnderWay(Mutex<Option<(Instant, Duration)>>);
 
@@ -133,7 +133,7 @@ impl UnderWay {
         done
     }
 
-    /// For how long it has been under way, if that is too long.
+    /// Returns how long the operation has run, if it is stalled.
     fn overdue(&self) -> Option<Duration> {
         let (since, may_take) = (*self.0.lock())?;
         Some(since.elapsed()).filter(|took| *took >= may_take)
@@ -141,13 +141,13 @@ impl UnderWay {
 }
 
 impl Gauges {
-    /// What it does not write and for how long, if the disk hangs.
+    /// If a disk write is stalled, returns whether it is for the log or the checkpoint, and how long it has run.
     pub fn disk_hung(&self) -> Option<(&'static str, Duration)> {
         let disks = [("log", &self.log_disk), ("checkpoint", &self.checkpoint_disk)];
         disks.into_iter().find_map(|(what, disk)| Some((what, disk.overdue()?)))
     }
 
-    /// What an entry of the log did.
+    /// Counts the operations of an applied entry.
     pub fn count_outcome(&self, outcome: &Outcome) {
         let counter = match outcome {
             Outcome::Txn(txn) => return self.operations.count_txn(txn),
@@ -160,7 +160,8 @@ impl Gauges {
         counter.inc();
     }
 
-    /// Refused for what the request asks is no failure of the cluster.
+    /// Counts a proposal that failed because of the cluster's state. Errors that the request itself caused are not
+    /// counted.
     pub fn count_proposal(&self, answer: &Result<Outcome, Refusal>) {
         use Refusal::{LeaderTransferTimedOut, NoLeader, Stopped, TimedOut, TooManyRequests};
         let failed = [LeaderTransferTimedOut, NoLeader, Stopped, TimedOut, TooManyRequests];

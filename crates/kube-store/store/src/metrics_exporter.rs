@@ -61,7 +61,7 @@ pub fn register(registry: &mut Registry, shared: Arc<Shared>, quota_bytes: u64) 
     registry.register_collector(Box::new(Scrape { shared, quota_bytes }));
 }
 
-/// Names without `_total`, which is added where they are printed.
+/// Returns the counters. Their names omit `_total`, which the encoder appends.
 fn counters(gauges: &Gauges) -> [(&'static str, &'static str, &Counter); 15] {
     let Gauges { clients, operations, leases, .. } = gauges;
     [
@@ -102,7 +102,7 @@ impl std::fmt::Debug for Scrape {
     }
 }
 
-/// Name, help and value of every gauge that is read off the state.
+/// The name, help text and value of a gauge that is computed from the state.
 type Gauge = (&'static str, &'static str, i64);
 
 impl Scrape {
@@ -166,7 +166,7 @@ impl Scrape {
         self.shared.state.read().members.get(&self.shared.member_id).is_some_and(|member| member.is_learner)
     }
 
-    /// Facts that are told by a label: name, help, label and its value.
+    /// Returns the info metrics, as name, help text, label and label value.
     fn labels(&self) -> [(&'static str, &'static str, &'static str, String); 3] {
         let cluster = CLUSTER_VERSION.rsplit_once('.').map_or(CLUSTER_VERSION, |(minor, _)| minor);
         [
@@ -211,7 +211,7 @@ impl Scrape {
             (
                 "etcd_mvcc_db_total_size_in_bytes",
                 "Total size of the underlying database physically allocated in bytes",
-                // What is yet to be in a checkpoint counts for the quota as well.
+                // Data that is not in a checkpoint yet also counts against the quota.
                 signed(self.shared.gauges.disk_bytes()).max(in_use),
             ),
             (
@@ -230,7 +230,7 @@ impl Collector for Scrape {
             gauge.encode(encoder.encode_descriptor(name, help, None, gauge.metric_type())?)?;
         }
         for (name, help, counter) in self.bare_counters() {
-            // A gauge's sample gets no suffix.
+            // Encode it as a gauge, so that the name gets no `_total` suffix.
             let sample = ConstGauge::new(signed(counter.get()));
             sample.encode(encoder.encode_descriptor(name, help, None, counter.metric_type())?)?;
         }

@@ -1,13 +1,14 @@
-//! One task for a connection and all calls on it: docs/design/store.md.
+//! Runs a connection and all of its calls in one task. See docs/design/store.md.
 //!
 //! The streams of an HTTP/2 connection share one lock and one socket. As separate tasks, calls would contend for that
 //! lock, and each would wake the connection for a single response. Here the task reads all available requests and polls
 //! the calls that are ready, so a batch's responses leave in one write. This limits a connection to one CPU.
 //!
 //! Invariants
-//! - What a call does here takes about as long as to receive or send its bytes. Anything longer goes [`aside`].
-//! - Calls and connection wake each other without the runtime hearing of it: it would wake another thread for nothing.
-//! - Other tasks have their turn after [`MAX_TURNS`].
+//! - A call's work on this task takes about as long as receiving or sending its bytes. Longer work uses [`aside`].
+//! - The calls and the connection wake each other without involving the runtime, which would wake another thread
+//!   needlessly.
+//! - The task yields after [`MAX_TURNS`] rounds.
 
 use std::future::poll_fn;
 use std::panic::{AssertUnwindSafe, resume_unwind};
@@ -25,37 +26,37 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::error::Refusal;
 use crate::wakes::Wakes;
 
-/// To read, to write and to flush take one each.
+/// The most rounds per poll. Reading, writing and flushing take one round each.
 const MAX_TURNS: usize = 4;
 
 type Call = BoxFuture<'static, ()>;
 
-/// Takes the calls that a connection has accepted.
+/// Collects the calls that a connection has accepted.
 #[derive(Clone, Default)]
 pub struct Executor(Arc<Mutex<Vec<Call>>>);
 
 impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for Executor {
     fn execute(&self, call: F) {
-        // A panic has been reported by then, and ends no more than its call.
+        // A panic has already been logged, and must end only this call.
         self.0.lock().push(Box::pin(AssertUnwindSafe(call).catch_unwind().map(drop)));
     }
 }
 
 impl Executor {
-    /// Runs a connection that hands its calls to this executor, and the calls.
+    /// Runs a connection that uses this executor, together with its calls.
     pub async fn run<T>(self, connection: impl Future<Output = T>) -> T {
         let mut connection = pin!(connection);
         let mut turns = Turns { accepted: self, calls: FuturesUnordered::new(), wakes: [Wakes::new(), Wakes::new()] };
         let ended = poll_fn(|cx| turns.poll(connection.as_mut(), cx)).await;
         if !turns.calls.is_empty() {
-            // They have yet to read what came last, and to find the connection gone.
+            // The remaining calls must still read their last messages and see that the connection is closed.
             tokio::spawn(turns.calls.collect::<()>());
         }
         ended
     }
 }
 
-/// Does work of unknown length on a task of its own, while the connection goes on.
+/// Runs work that may take long in a separate task, so that the connection is not blocked.
 pub async fn aside<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, Refusal> + Send + 'static,
 ) -> Result<T, Refusal> {
@@ -69,7 +70,7 @@ pub async fn aside<T: Send + 'static>(
 struct Turns {
     accepted: Executor,
     calls: FuturesUnordered<Call>,
-    /// Of the connection, and of the calls.
+    /// The wake-ups of the connection and of the calls, in that order.
     wakes: [Wakes; 2],
 }
 
@@ -87,8 +88,8 @@ impl Turns {
                 }
             }
             if of_calls.take() || self.calls.len() > before {
-                // The runtime's budget is meant for one call. These are bounded by what has been read and by the room
-                // to write, neither of which grows before the connection's next turn.
+                // Tokio's cooperative budget is sized for a single call. The work here is bounded by the data already
+                // read and the room to write, and neither grows until the connection is polled again.
                 let _ = unconstrained(self.calls.by_ref().collect::<()>()).poll_unpin(&mut of_calls.context());
             }
         }
@@ -109,14 +110,14 @@ mod tests {
 
     const DEADLINE: Duration = Duration::from_secs(30);
 
-    /// Hands a call over, as a connection does, and returns its answer.
+    /// Submits a call as a connection does, and returns its result.
     fn call<T: Send + 'static>(to: &Executor, call: impl Future<Output = T> + Send + 'static) -> oneshot::Receiver<T> {
         let (answer, answered) = oneshot::channel();
         to.execute(call.map(|done| drop(answer.send(done))));
         answered
     }
 
-    /// What a poll returns, and whether the task was woken since the one before.
+    /// Returns the result of a poll, and whether the task was woken since the previous one.
     fn poll<F: Future>(task: &Wakes, running: Pin<&mut F>) -> (Poll<F::Output>, bool) {
         task.take();
         (running.poll(&mut task.context()), task.take())

@@ -1,5 +1,5 @@
-//! A member that has come up tells the cluster its name, by which the others know that it has begun, and where its clients
-//! find it.
+//! Publishes this member's name and client URLs to the cluster at startup. The name also tells the other members that
+//! this one has started.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::pb::kvraft::command::Op;
 use crate::peer;
 use crate::service::Context;
 
-/// Between two tries to find the cluster's quorum.
+/// The delay between attempts to reach a quorum.
 const RETRY: Duration = Duration::from_millis(200);
 
 /// Waits until the log is applied, and for a quorum.
@@ -42,7 +42,8 @@ pub async fn publish(config: &Config, context: &Context) -> Result<()> {
     }
 }
 
-/// Of a member that founds a cluster. One that joins has compared its clock, and one that has a name has begun.
+/// Compares clocks on the first start of a bootstrap member. A joining member has already done so, and a member with a
+/// name has started before.
 async fn check_clocks(config: &Config, context: &Context) -> Result<()> {
     let members = context.shared.state.read().member_list();
     let begins = members.iter().any(|m| m.id == context.shared.member_id && m.name.is_empty());

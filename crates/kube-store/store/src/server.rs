@@ -1,6 +1,7 @@
-//! The ports for clients and peers: TLS where the URL says so, HTTP/2 tuned for few connections that carry
-//! thousands of watches and small transactions, HTTP/1 for those who ask how a member does. Nothing but the way to the service lies between HTTP/2 and gRPC:
-//! layers that every request would pass through cost more than a small read.
+//! The listeners for clients and peers. They use TLS for https URLs, HTTP/2 tuned for a few connections with thousands
+//! of watches and small transactions, and HTTP/1 for health checks.
+//!
+//! There is no middleware between HTTP/2 and the gRPC services, because it would cost more than a small read does.
 
 use std::convert::Infallible;
 use std::fmt::Display;
@@ -33,29 +34,31 @@ use crate::gather::Gather;
 use crate::metrics::Traffic;
 use crate::multiplex::Executor;
 
-/// Of all listeners of a port; those that come on top are let go at once.
+/// The connection limit across all listeners of a port. Further connections are closed at once.
 const MAX_CONNECTIONS: usize = 16_384;
-/// Open files that no client may take: the log, the checkpoint, the peers and who asks for metrics need theirs.
+/// File descriptors that are kept from clients, for the WAL, the checkpoint, peers and metrics scrapes.
 const RESERVED_FILES: u64 = 150;
-/// More than the members of any cluster need.
+/// The connection limit of the peer port, which is more than any cluster needs.
 pub const PEER_CONNECTIONS: usize = 48;
 const MIN_CONNECTIONS: u64 = 16;
-/// A peer that does not finish its handshake is let go after this.
+/// A connection that has not finished its handshake within this time is closed.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
-/// What a client may send unread, per stream and in all: a full request fits. A connection with many small requests unread
-/// is ended by the HTTP/2 library, at half of what a connection may hold, each counting at least 256 bytes: a stream of
-/// small ones that is not read for a while must not come to that.
+/// The flow-control windows per stream and per connection. A request of the default maximum size fits.
+///
+/// h2 closes a connection whose unread frames exceed half of the connection window, counting each as at least 256
+/// bytes. The connection window is large so that a stream of small requests that is briefly unread does not reach that
+/// limit.
 const STREAM_WINDOW_BYTES: u32 = 2 << 20;
 const CONNECTION_WINDOW_BYTES: u32 = 32 << 20;
 const MAX_FRAME_BYTES: u32 = 64 << 10;
-/// Ever made, whatever the port.
+/// Counts connections on all ports, to assign their IDs.
 static CONNECTIONS: AtomicU64 = AtomicU64::new(0);
-/// Requests on a connection that a client has given up before they were looked at: a store that was held up for a moment
-/// finds all of them at once. A client that gives up more at once is let go.
+/// The most streams that a client may reset before they are accepted. A connection with more is closed. It is high
+/// because a store that was briefly stalled sees all canceled requests at once.
 const MAX_GIVEN_UP: usize = 16_384;
-/// The code with which the transport refuses long messages.
+/// The gRPC code with which tonic rejects oversized messages.
 const OUT_OF_RANGE: &str = "11";
-/// How long clients' requests under way may take once the server drains.
+/// How long client requests in flight may take once the server drains.
 const PATIENCE: Duration = Duration::from_secs(5);
 
 pub struct Listener {
@@ -64,25 +67,25 @@ pub struct Listener {
     pub names: Names,
 }
 
-/// What the common names in verified certificates mean.
+/// How the common name of a verified client certificate is used.
 #[derive(Debug, Clone)]
 pub enum Names {
     Nothing,
-    /// Whoever has no token is the user of this name.
+    /// It is the user name of requests without a token.
     Users,
-    /// They may say who is a member.
+    /// It is checked against the requirements for peers.
     Members(Members),
 }
 
-/// What a connection may be used for, how long it may be silent, and how long it may stay.
+/// The stream limit and the timeouts of connections.
 #[derive(Debug, Clone, Copy)]
 pub struct Tuning {
-    /// Every watch may be a stream of its own.
+    /// This is high because each watch may use its own stream.
     pub max_streams: u32,
-    /// A connection without traffic is tried after the first and given up after the second.
+    /// An idle connection is pinged after this interval, and closed if no reply arrives within `keepalive_timeout`.
     pub keepalive_interval: Option<Duration>,
     pub keepalive_timeout: Duration,
-    /// How long requests under way may take once the server drains.
+    /// How long requests in flight may take once the server drains.
     pub patience: Duration,
 }
 
@@ -97,19 +100,18 @@ impl Default for Tuning {
     }
 }
 
-/// The answer to one request.
+/// The future of a response.
 pub type Reply = Pin<Box<dyn Future<Output = Result<http::Response<Body>, Infallible>> + Send>>;
 
-/// What answers the requests of a port.
+/// The request handlers of a port.
 pub trait Routes: Send + Sync + 'static {
     fn route(&self, request: http::Request<Incoming>) -> Reply;
 
-    /// Whether a call of this path goes on after its first answer, or without any.
+    /// Returns whether the path belongs to a streaming method.
     fn is_stream(&self, path: &str) -> bool;
 }
 
-/// A message beyond the limit is refused by the transport, which says so in words and with a code of its own; clients
-/// know Go's.
+/// Replaces tonic's error for an oversized message with grpc-go's, which clients recognize.
 fn restate(response: http::Response<Body>) -> http::Response<Body> {
     let headers = response.headers();
     if headers.get(Status::GRPC_STATUS).is_some_and(|code| code == OUT_OF_RANGE)
@@ -120,7 +122,7 @@ fn restate(response: http::Response<Body>) -> http::Response<Body> {
     response
 }
 
-/// What clients are told instead, if a message was refused for its length.
+/// Returns grpc-go's status if `status` is tonic's error for an oversized message.
 pub fn too_large(status: &Status) -> Option<Status> {
     let lengths = status.message().strip_prefix("Error, decoded message length too large: found ")?;
     let (found, limit) = lengths.strip_suffix(" bytes")?.split_once(" bytes, the limit is: ")?;
@@ -131,7 +133,7 @@ pub fn larger_than(found: impl Display, limit: impl Display) -> Status {
     Status::resource_exhausted(format!("grpc: received message larger than max ({found} vs. {limit})"))
 }
 
-/// To a request for a service that there is not.
+/// Returns the response for an unknown service.
 pub fn unknown(request: &http::Request<Incoming>) -> Reply {
     let service = request.uri().path().trim_start_matches('/').split('/').next().unwrap_or_default();
     let status = Status::unimplemented(format!("unknown service {service}"));
@@ -142,7 +144,7 @@ pub fn refuse(status: Status) -> Reply {
     Box::pin(std::future::ready(Ok(status.into_http())))
 }
 
-/// Serves until `drain` is cancelled and what was under way has ended.
+/// Serves until `drain` is cancelled and the requests in flight have ended.
 pub async fn serve(
     listeners: Vec<Listener>,
     routes: impl Routes,
@@ -164,7 +166,7 @@ pub async fn serve(
     Ok(())
 }
 
-/// How many files this process may have open, as many as it can be granted.
+/// Raises the soft limit of open files to the hard limit, and returns the limit in effect.
 fn open_files() -> u64 {
     let Ok((soft, hard)) = getrlimit(Resource::RLIMIT_NOFILE) else { return RESERVED_FILES };
     match setrlimit(Resource::RLIMIT_NOFILE, hard, hard) {
@@ -173,7 +175,7 @@ fn open_files() -> u64 {
     }
 }
 
-/// How many connections clients may have; asks for as many open files as there are to be had.
+/// Raises the limit of open files, and returns the number of client connections that it allows.
 pub fn client_connections() -> usize {
     max_connections(open_files())
 }
@@ -183,7 +185,7 @@ fn max_connections(open_files: u64) -> usize {
     usize::try_from(left).map_or(MAX_CONNECTIONS, |left| left.min(MAX_CONNECTIONS))
 }
 
-/// What all connections of a port share.
+/// The state that all connections of a port share.
 #[derive(Clone)]
 struct Server {
     traffic: Traffic,
@@ -205,7 +207,7 @@ async fn accept(
             accepted = listener.accept() => accepted,
         };
         let Ok((stream, peer)) = stream else {
-            // Out of file descriptors, most likely: give others time to close theirs.
+            // The process is probably out of file descriptors, so wait for some to be closed.
             tokio::time::sleep(Duration::from_millis(50)).await;
             continue;
         };
@@ -231,7 +233,7 @@ async fn accept(
     }
 }
 
-/// Answers what comes on a connection, until either side ends it.
+/// Serves requests on a connection until either side closes it.
 async fn converse(Connection { io, name }: Connection, routes: Arc<impl Routes>, server: Server) {
     let Server { tuning, drain, .. } = server;
     let id = ConnectionId(CONNECTIONS.fetch_add(1, Ordering::Relaxed));
@@ -261,7 +263,7 @@ async fn converse(Connection { io, name }: Connection, routes: Arc<impl Routes>,
         .keep_alive_timeout(tuning.keepalive_timeout);
     let serving = async {
         let mut serving = pin!(builder.serve_connection(TokioIo::new(io), service));
-        // One of its own: to look at a token takes its lock.
+        // Use a child token, because polling the shared one would contend for its lock.
         let drain = drain.child_token();
         tokio::select! {
             ended = serving.as_mut() => ended,
@@ -309,14 +311,14 @@ async fn handshake(
     }
 }
 
-/// Which connection a call that goes on came by.
+/// Identifies the connection of a streaming call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct ConnectionId(u64);
 
 trait Io: AsyncRead + AsyncWrite + Send {}
 impl<T: AsyncRead + AsyncWrite + Send> Io for T {}
 
-/// A connection with its handshake behind it.
+/// A connection that has completed its handshake.
 struct Connection {
     io: Pin<Box<dyn Io>>,
     name: Option<CommonName>,
@@ -361,7 +363,7 @@ mod tests {
         }
     }
 
-    /// One client that does not end its call, nor its connection.
+    /// The client neither ends its call nor closes its connection.
     #[tokio::test]
     async fn a_port_is_as_patient_as_it_was_told() {
         const GET_ROOT: &[u8] =

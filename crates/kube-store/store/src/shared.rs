@@ -1,4 +1,4 @@
-//! What the raft thread, the services and the side port share.
+//! The state that the Raft thread, the services and the HTTP endpoints share.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -24,7 +24,7 @@ pub struct Shared {
     pub gate: Gate,
     pub status: Status,
     pub gauges: Arc<Gauges>,
-    /// Whether there has been no leader for so long that who asked for one is told.
+    /// Whether there has been no leader for so long that streams which require one must fail.
     pub leaderless: watch::Sender<bool>,
 }
 
@@ -44,13 +44,13 @@ impl Shared {
         }
     }
 
-    /// The header of an answer that was given at `revision`.
+    /// Returns the header of a response at `revision`.
     pub fn header(&self, revision: i64) -> pb::ResponseHeader {
         let (cluster_id, member_id) = (self.cluster_id, self.member_id);
         pb::ResponseHeader { cluster_id, member_id, revision, raft_term: self.status.term() }
     }
 
-    /// Completes a header that so far tells the revision only.
+    /// Fills in a header that has only the revision.
     pub fn complete(&self, header: &mut Option<pb::ResponseHeader>) {
         *header = Some(self.header(header.as_ref().map_or(0, |h| h.revision)));
     }
@@ -86,7 +86,7 @@ fn renewal(kept: KeptAlive, ttl: i64) -> Result<i64, Refusal> {
     }
 }
 
-/// Raft's view of the world, as of the last time it was driven.
+/// The status of the Raft node, as of its last iteration.
 #[derive(Debug, Default)]
 pub struct Status {
     term: AtomicU64,
@@ -96,14 +96,14 @@ pub struct Status {
     pending: AtomicUsize,
     leader_changes: AtomicU64,
     voter: AtomicBool,
-    /// From the cluster, for good.
+    /// This member was permanently removed from the cluster.
     removed: AtomicBool,
-    /// Nobody else could know of more than is applied here.
+    /// This member is the only voter, and its applied state is the latest.
     alone: AtomicBool,
     failed: AtomicBool,
-    /// Nothing is taken into the log until a checkpoint is done.
+    /// Proposals are paused until a checkpoint finishes.
     held: AtomicBool,
-    /// Whether the last one who asked for its health could not have read.
+    /// The linearizable read of the last health check failed.
     unreadable: AtomicBool,
 }
 
@@ -132,7 +132,7 @@ impl Status {
         self.alone.store(alone, Ordering::Release);
     }
 
-    /// Whether a read of the state as it is now sees every write that was answered before.
+    /// Returns whether a local read is linearizable without a ReadIndex request.
     pub fn is_alone(&self) -> bool {
         self.alone.load(Ordering::Acquire)
     }
@@ -149,7 +149,7 @@ impl Status {
         self.failed.store(true, Ordering::Relaxed);
     }
 
-    /// Whether that is new.
+    /// Returns whether the value changed.
     pub fn set_held(&self, held: bool) -> bool {
         self.held.swap(held, Ordering::Relaxed) != held
     }

@@ -1,4 +1,4 @@
-//! What is served beside gRPC, on the client port and on that for metrics: health, metrics, the version.
+//! The HTTP endpoints on the client and metrics ports: health, metrics and version.
 
 use std::sync::Arc;
 
@@ -38,14 +38,14 @@ pub fn pages(shared: &Arc<Shared>, quota_bytes: u64) -> Health {
     health
 }
 
-/// Has who asks whether a member is well wait until it has read as clients do.
+/// Makes `/health` and `/readyz` run a linearizable read before they respond.
 pub fn read_first(health: &Health, shared: &Arc<Shared>, node: Handle) {
     let shared = shared.clone();
     health.prepare(move |path, query| {
         let reads = matches!(path, "/health" | "/readyz") && !asks(query, ("serializable", "true"));
         let (shared, node) = (shared.clone(), node.clone());
         Box::pin(async move {
-            // Without a leader there is nothing to wait for.
+            // Without a leader, the check fails anyway.
             if reads && shared.status.leader() != 0 {
                 shared.status.set_readable(node.read_index().await.is_ok());
             }
@@ -57,8 +57,8 @@ fn asks(query: &str, pair: (&str, &str)) -> bool {
     url::form_urlencoded::parse(query.as_bytes()).any(|(k, v)| (&*k, &*v) == pair)
 }
 
-/// Why a member is not well. The query may ask to leave alarms out of it, as `exclude=NOSPACE`, and whether it can read
-/// what the quorum has, as `serializable=true`.
+/// Returns why the member is unhealthy. In the query, `exclude=NOSPACE` ignores that alarm, and `serializable=true`
+/// skips the checks that need a quorum or a working disk.
 fn unhealthy(shared: &Shared, query: &str) -> Option<&'static str> {
     let serializable = asks(query, ("serializable", "true"));
     if shared.status.failed() {
@@ -70,7 +70,7 @@ fn unhealthy(shared: &Shared, query: &str) -> Option<&'static str> {
     if !shared.status.is_readable() && !serializable {
         return Some("QGET ERROR:etcdserver: request timed out");
     }
-    // Reads wait for no disk; writes would.
+    // The read does not detect a stalled disk, which blocks only writes.
     if !serializable && shared.gauges.disk_hung().is_some() {
         return Some("DISK HANGS");
     }

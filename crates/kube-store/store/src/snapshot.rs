@@ -1,4 +1,4 @@
-//! A snapshot on its way to a peer: the whole state as of one entry.
+//! The encoding of a Raft snapshot for a peer: the whole state as of one entry.
 //!
 //! ```text
 //! head  record  record ...  0  sha256 of all before
@@ -17,10 +17,9 @@ use crate::pb::kvraft;
 use crate::state::State;
 
 const HASH_BYTES: usize = 32;
-/// Bytes per piece.
 const CHUNK_BYTES: usize = 32 << 10;
 
-/// Writes a snapshot piece by piece; holds the records, not their encoding.
+/// Encodes a snapshot in chunks. It holds the records, but never the whole encoding.
 pub struct Writer {
     records: std::vec::IntoIter<(Revision, Record)>,
     buf: BytesMut,
@@ -33,7 +32,7 @@ fn record((at, kv): &(Revision, Record)) -> kvraft::Record {
 }
 
 impl Writer {
-    /// From [`State::head`] and the store's records, taken together.
+    /// `head`, from [`State::head`], and `records` must be of the same revision.
     pub fn new(head: &kvraft::Head, records: Vec<(Revision, Record)>) -> Writer {
         let mut buf = BytesMut::new();
         head.encode_length_delimited(&mut buf).expect("a growing buffer has room");
@@ -68,10 +67,10 @@ impl Iterator for Writer {
     }
 }
 
-/// Takes a snapshot in as it comes; holds the records, not their encoding.
+/// Decodes a snapshot as it arrives. It holds the records, but never the whole encoding.
 #[derive(Default)]
 pub struct Reader {
-    /// What was received and not understood yet; its last bytes may be the checksum.
+    /// Bytes that are not decoded yet. The last ones may be the checksum.
     buf: BytesMut,
     hasher: Sha256,
     head: Option<kvraft::Head>,
@@ -86,14 +85,15 @@ impl Reader {
         Ok(())
     }
 
-    /// Counts in bytes that were understood.
+    /// Removes decoded bytes from the buffer, and adds them to the checksum.
     fn consume(&mut self, len: usize) -> BytesMut {
         let part = self.buf.split_to(len);
         self.hasher.update(&part);
         part
     }
 
-    /// One message, if it is here whole, and the checksum's length beyond it, so that the checksum is never mistaken.
+    /// Decodes one message if it is complete and followed by at least the checksum's length, so that the checksum is
+    /// never read as a message.
     fn message(&mut self) -> Result<bool> {
         let mut ahead = &self.buf[..];
         if ahead.len() < HASH_BYTES {
@@ -117,7 +117,7 @@ impl Reader {
         }
         let record = kvraft::Record::decode(message).context("a snapshot record is malformed")?;
         let kv = convert::key_value_from_wire(record.kv.context("a snapshot record is empty")?);
-        // The piece that it came in is not kept for it.
+        // Copy the key and the value, so that they do not keep the chunk alive.
         let kv = KeyValue { key: Bytes::copy_from_slice(&kv.key), value: Bytes::copy_from_slice(&kv.value), ..kv };
         self.records.push((Revision { main: record.main, sub: record.sub }, kv));
         Ok(true)

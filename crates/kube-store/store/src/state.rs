@@ -1,7 +1,6 @@
-//! The replicated state: the key space, the members, the alarms and who may do what, changed by commands of
-//! the log and by nothing else.
+//! The replicated state machine: keys, members, alarms, users and roles. Only commands from the log change it.
 //!
-//! Applying is deterministic: no clock, no randomness, no configuration of this member.
+//! Applying is deterministic. It uses no clock, no randomness and none of this member's configuration.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,8 +14,8 @@ use crate::error::Refusal;
 use crate::pb::etcdserverpb as pb;
 use crate::pb::kvraft::{self, command::Op};
 
-/// Leases shorter than this could not be renewed through a change of leaders; etcd's bound
-/// with its default election timeout.
+/// A shorter lease could not be renewed across a leader change. This is etcd's minimum with its default election
+/// timeout.
 const MIN_LEASE_TTL_SECONDS: i64 = 2;
 
 /// The last log entry that the state contains.
@@ -26,8 +25,8 @@ pub struct Applied {
     pub term: u64,
 }
 
-/// The log of a new cluster begins behind this entry, so that one who joins, with nothing, always lags too far behind
-/// for entries and is sent a snapshot: who the founders are is in no entry.
+/// The log of a new cluster starts after this entry. A joining member, whose log is empty, is therefore always sent a
+/// snapshot. It needs one, because no entry records the initial members.
 pub const FOUNDED: Applied = Applied { index: 1, term: 1 };
 
 #[derive(Debug, Default)]
@@ -35,7 +34,7 @@ pub struct State {
     pub cluster_id: u64,
     pub kv: mvcc::Store,
     pub members: BTreeMap<u64, pb::Member>,
-    /// Ids that may not come back.
+    /// The IDs of removed members, which cannot be added again.
     pub removed: BTreeSet<u64>,
     /// Member and alarm type.
     pub alarms: BTreeSet<(u64, i32)>,
@@ -44,7 +43,7 @@ pub struct State {
     pub applied: Applied,
 }
 
-/// What a command answered.
+/// The result of a command.
 #[derive(Debug)]
 pub enum Outcome {
     Put(pb::PutResponse),
@@ -60,7 +59,7 @@ pub enum Outcome {
 }
 
 impl State {
-    /// The state every founding member begins with.
+    /// Returns the initial state of a bootstrap member.
     pub fn founded(bootstrap: kvraft::Bootstrap) -> State {
         let members: BTreeMap<_, _> = bootstrap.members.into_iter().map(|m| (m.id, m)).collect();
         let voters = members.values().filter(|m| !m.is_learner).map(|m| m.id).collect();
@@ -78,8 +77,8 @@ impl State {
         self.members.values().cloned().collect()
     }
 
-    /// Whether a member was removed for good. One that was removed jointly has a voice until the joint configuration is
-    /// left.
+    /// Returns whether a member's removal is complete. In a joint configuration, a removed member still votes until
+    /// Raft leaves that configuration.
     pub fn is_gone(&self, id: u64) -> bool {
         self.removed.contains(&id) && !self.conf.voters_outgoing.contains(&id)
     }
@@ -99,7 +98,7 @@ impl State {
         if taken { Err(Refusal::PeerUrlExists) } else { Ok(()) }
     }
 
-    /// Applies a command if whoever asks may do what it does.
+    /// Authorizes and applies a command.
     pub fn apply(&mut self, op: Op) -> Result<Outcome, Refusal> {
         let (asker, op) = auth::attribution(op);
         self.check_whole(&op)?;
@@ -133,12 +132,13 @@ impl State {
                 known.peer_ur_ls = member.peer_ur_ls;
                 Outcome::Members(self.member_list())
             }
-            // Such a command is the context of a change of Raft's configuration, which is applied with Raft.
+            // A membership change is valid only as the context of a Raft configuration change, which the Raft node
+            // applies.
             Op::MemberChange(_) => return Err(Refusal::MemberNotFound),
         })
     }
 
-    /// Members that differ go on differing: until the alarm is taken back nothing is written.
+    /// Rejects writes while the CORRUPT alarm is raised, because members with different data would diverge further.
     fn check_whole(&self, op: &Op) -> Result<(), Refusal> {
         let writes = match op {
             Op::Put(_) | Op::DeleteRange(_) | Op::Txn(_) | Op::Compaction(_) => true,
@@ -149,7 +149,8 @@ impl State {
         if writes && self.is_raised(pb::AlarmType::Corrupt) { Err(Refusal::Corrupt) } else { Ok(()) }
     }
 
-    /// Who raised the alarm may have been told of the last writes before; those behind it come too late.
+    /// Rejects writes that follow a NOSPACE alarm in the log. They may have passed the quota check before the alarm was
+    /// applied.
     fn check_space(&self, op: &Op) -> Result<(), Refusal> {
         if !self.is_raised(pb::AlarmType::Nospace) {
             return Ok(());
@@ -161,8 +162,8 @@ impl State {
         }
     }
 
-    /// Whether an asker may do what a command does. [`State::apply`] asks by itself; changes of Raft's configuration
-    /// are not applied by it.
+    /// Checks that `asker` may run a command. [`State::apply`] does this itself, but it does not apply Raft
+    /// configuration changes.
     pub fn authorize(&self, asker: &Asker, op: &Op) -> Result<(), auth::Error> {
         let guard = self.auth.guard(asker);
         let leases = self.kv.leases();
@@ -172,11 +173,11 @@ impl State {
             Op::Txn(r) => guard.txn(r, leases),
             Op::LeaseGrant(_) => guard.identified(),
             Op::LeaseRevoke(r) => guard.write_attached(leases.get(r.id)),
-            // The history is everybody's, and an alarm stops everybody.
+            // Compactions and alarms affect all users.
             Op::Compaction(_) | Op::Alarm(_) => guard.admin(),
             Op::MemberUpdate(_) | Op::MemberChange(_) => guard.admin(),
             Op::Auth(change) => change.change.as_ref().map_or(Ok(()), |change| guard.change(change)),
-            // What members say of themselves.
+            // Members publish their own attributes.
             Op::Publish(_) | Op::Attributed(_) => Ok(()),
         }
     }
@@ -191,7 +192,7 @@ impl State {
     }
 
     fn compact(&mut self, r: &pb::CompactionRequest) -> Result<Outcome, Refusal> {
-        // Nothing lies before the first revision; to compact there is to compact nothing.
+        // Compacting to revision 0 before any other compaction is a no-op.
         if r.revision != 0 || self.kv.compacted() != 0 {
             self.kv.compact(r.revision)?;
         }
@@ -209,7 +210,7 @@ impl State {
         use pb::alarm_request::AlarmAction;
         let named = (r.member_id, r.alarm);
         let found: Vec<(u64, i32)> = match r.action() {
-            // Whose it is does not matter.
+            // The request's member ID is ignored.
             AlarmAction::Get => self.alarms.iter().filter(|(_, a)| r.alarm == 0 || r.alarm == *a).copied().collect(),
             AlarmAction::Activate if r.alarm == 0 => Vec::new(),
             AlarmAction::Activate => {
@@ -227,7 +228,7 @@ impl State {
         self.alarms.iter().any(|(_, raised)| *raised == i32::from(alarm))
     }
 
-    /// Everything but the records, for a checkpoint or a snapshot.
+    /// Returns everything except the records, for a checkpoint or a snapshot.
     pub fn head(&self) -> kvraft::Head {
         let leases = self.kv.leases().iter().map(|(id, lease)| kvraft::Lease { id, ttl: lease.ttl_seconds });
         let alarms =
@@ -285,7 +286,7 @@ impl State {
     }
 }
 
-/// What a transaction may add, the way that adds more.
+/// Returns the most bytes that either branch of a transaction can add.
 pub fn put_bytes(r: &pb::TxnRequest) -> usize {
     use pb::request_op::Request;
     let bytes = |op: &pb::RequestOp| match &op.request {
@@ -297,7 +298,7 @@ pub fn put_bytes(r: &pb::TxnRequest) -> usize {
     success.max(failure)
 }
 
-/// Raft's configuration as a head keeps it.
+/// Returns the Raft configuration that is stored in a head.
 pub fn conf_of(head: &kvraft::Head) -> ConfState {
     ConfState {
         voters: head.voters.clone(),
@@ -308,9 +309,8 @@ pub fn conf_of(head: &kvraft::Head) -> ConfState {
     }
 }
 
-/// A request's keys and values are slices of the network buffer or the log entry they came
-/// in. What stays in the store is copied out once, so that a small key does not keep a large
-/// buffer alive.
+/// Copies a key or value that will be stored. It is a slice of a network buffer or a log entry, which a small key would
+/// otherwise keep alive.
 fn own(bytes: &mut Bytes) {
     *bytes = Bytes::copy_from_slice(bytes);
 }
@@ -355,7 +355,7 @@ mod tests {
         state
     }
 
-    /// What nobody, ann and root are answered, each on a store of its own. A member may always.
+    /// Checks the results for an anonymous client, ann and root, each on a fresh store. A member is always permitted.
     fn check(op: &Op, nobody: Result<(), Error>, ann: Result<(), Error>) {
         let asker =
             |user: &str, state: &State| Asker::User(Caller { user: user.to_owned(), revision: state.auth.revision() });
@@ -452,7 +452,7 @@ mod tests {
         }
     }
 
-    /// As etcd has it: who disarms names each member.
+    /// As in etcd, disarming must name each member.
     #[test]
     fn an_alarm_is_a_members() {
         use pb::alarm_request::AlarmAction::{Activate, Deactivate, Get};

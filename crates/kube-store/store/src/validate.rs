@@ -1,4 +1,4 @@
-//! What can be told about a request without looking at the store.
+//! Validation of requests that needs no access to the store.
 
 use std::collections::HashSet;
 
@@ -9,7 +9,7 @@ use crate::error::Refusal;
 use crate::pb::etcdserverpb as pb;
 use crate::pb::etcdserverpb::request_op::Request;
 
-/// Nesting deeper than this is refused: decoding goes a hundred messages deep, and the log puts some more around it.
+/// The deepest nesting of transactions. prost decodes at most 100 nested messages, and a log entry adds a few levels.
 const MAX_TXN_DEPTH: usize = 44;
 
 pub fn range(r: &pb::RangeRequest) -> Result<(), Refusal> {
@@ -45,8 +45,8 @@ pub fn txn(r: &pb::TxnRequest, max_ops: usize) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// The bound holds for a transaction with all that it nests: each level takes its longest
-/// list off what is left for the next.
+/// Checks the limit on operations across nested transactions. Each level subtracts its longest list from the limit of
+/// the next.
 fn txn_ops(r: &pb::TxnRequest, max_ops: usize, depth: usize) -> Result<(), Refusal> {
     let longest = r.compare.len().max(r.success.len()).max(r.failure.len());
     let left = max_ops.checked_sub(longest).ok_or(Refusal::TooManyOps)?;
@@ -66,7 +66,7 @@ fn txn_ops(r: &pb::TxnRequest, max_ops: usize, depth: usize) -> Result<(), Refus
     Ok(())
 }
 
-/// What a list of operations may write.
+/// The keys that a list of operations may put or delete.
 #[derive(Default)]
 struct Written {
     puts: HashSet<Bytes>,
@@ -79,14 +79,15 @@ impl Written {
     }
 }
 
-/// Refuses a list that could write one key twice, whichever branches its nested
-/// transactions take. Two branches of the same transaction may write the same key.
+/// Rejects a list that could write one key twice, whichever branches its nested transactions take. The two branches of
+/// one transaction may write the same key.
 fn written(ops: &[pb::RequestOp]) -> Result<Written, Refusal> {
     let mut all = Written::default();
     for op in ops {
         if let Some(Request::RequestDeleteRange(r)) = &op.request {
             match KeyRange::from_wire(r.key.clone(), r.range_end.clone()) {
-                // etcd finds no key in it here, so that a transaction may empty the store and fill it again.
+                // etcd treats an open-ended range as empty in this check, so a transaction may delete all keys and put
+                // new ones.
                 KeyRange::From(_) => {}
                 range => all.deletes.push(range),
             }
@@ -170,7 +171,7 @@ mod tests {
         check(vec![txn_op(two(), vec![])], Ok(()));
     }
 
-    /// What is let in can be read back from the log.
+    /// Every accepted request must be decodable from the log.
     #[test]
     fn the_deepest_transaction_is_decoded_as_an_entry() {
         let nested = |depth: usize| {

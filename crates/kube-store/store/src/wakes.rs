@@ -1,4 +1,4 @@
-//! The wake-ups of one part of a task, so that the part is polled only when it has something to do.
+//! Records the wake-ups of one future within a task, so that the future is polled only after it was woken.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -28,28 +28,28 @@ impl Wake for Flag {
 }
 
 impl Wakes {
-    /// With a first one.
+    /// Starts in the woken state, so that the future gets its first poll.
     pub fn new() -> Wakes {
         let flag = Arc::new(Flag { woken: AtomicBool::new(true), task: AtomicWaker::new() });
         Wakes { waker: flag.clone().into(), flag }
     }
 
-    /// To poll the part with.
+    /// Returns the context with which to poll the future.
     pub fn context(&self) -> Context<'_> {
         Context::from_waker(&self.waker)
     }
 
-    /// From now on the task does not hear of them.
+    /// Stops forwarding wake-ups to the task.
     pub fn keep(&self) {
         self.flag.task.take();
     }
 
-    /// Whether there was one since this was last asked.
+    /// Returns whether there was a wake-up since the last call.
     pub fn take(&self) -> bool {
         self.flag.woken.swap(false, Ordering::AcqRel)
     }
 
-    /// Those to come, and one that was not taken.
+    /// Forwards future wake-ups to `task`, and wakes it now if one is pending.
     pub fn pass_on(&self, task: &Waker) {
         self.flag.task.register(task);
         if self.flag.woken.load(Ordering::Acquire) {

@@ -1,4 +1,4 @@
-//! Changes of the users and roles.
+//! Applies changes to the users and roles.
 
 use std::collections::BTreeSet;
 
@@ -11,15 +11,14 @@ use crate::pb::authpb::permission::Type;
 use crate::pb::etcdserverpb as pb;
 use crate::pb::kvraft::{self, auth_change::Change};
 
-/// What a change means beyond the users and roles: for tokens, and for whether credentials
-/// are looked at.
+/// The effect of a change on tokens, and on whether credentials are checked.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Effect {
     None,
     Enabled,
-    /// All tokens are void.
+    /// Authentication was disabled, which invalidates all tokens.
     Disabled,
-    /// The tokens of this user are void.
+    /// The tokens of this user are invalidated.
     Voided(String),
     /// The token identifies the user.
     Assigned {
@@ -29,7 +28,7 @@ pub enum Effect {
 }
 
 impl Store {
-    /// Applies the change that stands at `index` in the log, whole or not at all.
+    /// Atomically applies the change that is at `index` in the log.
     pub fn apply(&mut self, change: Change, index: u64) -> Result<Effect, Error> {
         let before = self.revision;
         let effect = match change {
@@ -55,7 +54,7 @@ impl Store {
         Effect::None
     }
 
-    /// Enabling twice is no mistake. The revision stays: who could identify before, still can.
+    /// Enabling twice is not an error. The auth revision does not change, so existing tokens stay valid.
     fn enable(&mut self) -> Result<Effect, Error> {
         if self.enabled {
             return Ok(Effect::None);
@@ -185,8 +184,8 @@ impl Store {
         }
     }
 
-    /// The password was right at the revision the request names; since then it may have
-    /// become another.
+    /// Assigns a token. The password was verified at the request's auth revision, so the request fails if that is
+    /// outdated.
     fn authenticate(&self, r: kvraft::Authenticate, index: u64) -> Result<Effect, Error> {
         self.password_hash(&r.user)?;
         if r.revision != self.revision {
@@ -196,7 +195,7 @@ impl Store {
     }
 }
 
-/// What stays is copied out of the buffer it came in.
+/// Copies bytes that will be stored, so that they do not keep the request's buffer alive.
 fn own(bytes: &Bytes) -> Bytes {
     Bytes::copy_from_slice(bytes)
 }

@@ -1,4 +1,4 @@
-//! What one asker may do, at one state of the users and roles.
+//! Permission checks for one principal, against one state of the users and roles.
 
 use bytes::Bytes;
 use mvcc::{KeyRange, Lease, Leases};
@@ -17,7 +17,7 @@ pub struct Guard<'a> {
 }
 
 impl<'a> Guard<'a> {
-    /// Who is to be judged; nobody if there is nothing to judge.
+    /// Returns the user to check, or `None` if authentication is disabled or the principal is a member.
     fn caller(&self) -> Result<Option<&'a Caller>, Error> {
         match self.asker {
             _ if !self.store.enabled => Ok(None),
@@ -31,7 +31,7 @@ impl<'a> Guard<'a> {
         self.store.users.get(&caller.user)
     }
 
-    /// What limits the asker; nothing if they may do everything.
+    /// Returns the principal's permissions, or `None` if it is unrestricted.
     fn limits(&self) -> Result<Option<&'a Rights>, Error> {
         let Some(caller) = self.caller()? else {
             return Ok(None);
@@ -43,13 +43,13 @@ impl<'a> Guard<'a> {
         Ok((!user.is_root()).then_some(&user.rights))
     }
 
-    /// Any user will do.
+    /// Requires any authenticated user.
     pub fn identified(&self) -> Result<(), Error> {
         self.caller().map(|_| ())
     }
 
-    /// Only who has the role `root`. Identified when does not matter: otherwise a signed token
-    /// would be good for a single change.
+    /// Requires the role `root`. The caller's auth revision is not checked, because otherwise a JWT would be valid for
+    /// only one auth change.
     pub fn admin(&self) -> Result<(), Error> {
         let Some(caller) = self.caller()? else {
             return Ok(());
@@ -85,17 +85,17 @@ impl<'a> Guard<'a> {
         self.judge(|rights| may_txn(rights, r, leases))
     }
 
-    /// To attach to a lease or to end it is to decide over its keys.
+    /// Requires write access to all keys of a lease, as attaching to it or revoking it does.
     pub fn write_attached(&self, lease: Option<&Lease>) -> Result<(), Error> {
         self.judge(|rights| attached(lease).all(|key| rights.may_write(&key)))
     }
 
-    /// To be told a lease's keys is to read them.
+    /// Requires read access to all keys of a lease, as listing them does.
     pub fn read_attached(&self, lease: Option<&Lease>) -> Result<(), Error> {
         self.judge(|rights| attached(lease).all(|key| rights.may_read(&key)))
     }
 
-    /// The users and roles are the administrator's; to identify is everybody's.
+    /// Anyone may authenticate. All other auth changes require the role `root`.
     pub fn change(&self, change: &Change) -> Result<(), Error> {
         match change {
             Change::Authenticate(_) => Ok(()),
@@ -103,7 +103,7 @@ impl<'a> Guard<'a> {
         }
     }
 
-    /// Of themselves everybody may know.
+    /// Users may read their own record. Other records require the role `root`.
     pub fn user_get(&self, name: &str) -> Result<(), Error> {
         match self.caller()? {
             Some(caller) if caller.user == name => Ok(()),
@@ -129,7 +129,7 @@ fn may_range(rights: &Rights, r: &pb::RangeRequest) -> bool {
     rights.may_read(&keys(&r.key, &r.range_end))
 }
 
-/// The value that is replaced is read, and a lease takes with it all keys attached.
+/// `prev_kv` also requires read access, and a lease requires write access to all keys that are attached to it.
 fn may_put(rights: &Rights, r: &pb::PutRequest, leases: &Leases) -> bool {
     let key = KeyRange::Single(r.key.clone());
     rights.may_write(&key)
@@ -142,7 +142,7 @@ fn may_delete(rights: &Rights, r: &pb::DeleteRangeRequest) -> bool {
     rights.may_write(&keys) && (!r.prev_kv || rights.may_read(&keys))
 }
 
-/// Everything the transaction could do, whichever branches it takes.
+/// Checks the comparisons and the operations of both branches.
 fn may_txn(rights: &Rights, r: &pb::TxnRequest, leases: &Leases) -> bool {
     let may = |op: &pb::RequestOp| match &op.request {
         Some(Request::RequestRange(r)) => may_range(rights, r),

@@ -1,21 +1,21 @@
-//! Who may do what: users, their roles, the permissions of the roles.
+//! Authorization: users, their roles, and the permissions of the roles.
 //!
 //! ```text
 //! user "ann" --- role "reader" --- read       ["app/", "app0")
 //!            \-- role "writer" --- read-write  "app/lock"
 //! ```
 //!
-//! A user's permissions are merged into one set of disjoint ranges per right, so that a range
-//! is permitted when the roles cover it together, none of them alone.
+//! A user's permissions are merged into one set of disjoint ranges for reading and one for writing. A range is
+//! therefore permitted if the roles cover it together, even if no single role does.
 //!
 //! Invariants
-//! - No clock, no randomness, no hashing, no IO: passwords arrive hashed, tokens are assigned
-//!   and forgotten elsewhere. The same changes in the same order give the same rights on every
-//!   member, and rights are decided where a command is applied.
-//! - Every change takes the next revision. Who was identified at an earlier one is asked to
-//!   identify again before it may touch a key.
-//! - While authentication is enabled there is a user `root` with the role `root`.
-//! - While it is disabled everybody may do everything.
+//! - This module uses no clock, randomness, hashing or IO. Passwords arrive hashed, and tokens are managed elsewhere.
+//!   The same changes in the same order give the same permissions on every member, and permissions are checked when a
+//!   command is applied.
+//! - Every change increments the auth revision. A user who authenticated at an earlier revision must authenticate again
+//!   before accessing a key.
+//! - While authentication is enabled, there is a user `root` with the role `root`.
+//! - While it is disabled, every request is allowed.
 
 mod change;
 mod guard;
@@ -30,10 +30,10 @@ use crate::pb::kvraft;
 use crate::pb::kvraft::attributed::By;
 use crate::pb::kvraft::command::Op;
 
-/// The user who may do everything, and the role that makes one so.
+/// The name of the superuser, and of the role that grants all permissions.
 pub const ROOT: &str = "root";
 
-/// Why authentication or authorization refused.
+/// An authentication or authorization failure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     #[error("etcdserver: root user does not exist")]
@@ -72,17 +72,17 @@ pub enum Error {
     OldRevision,
 }
 
-/// Who asks.
+/// The sender of a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Asker {
-    /// Nobody said who they are: all there is while authentication is disabled.
+    /// A client without credentials. All clients are anonymous while authentication is disabled.
     Nobody,
     User(Caller),
-    /// A member of the cluster, for the cluster's own sake.
+    /// A cluster member that acts on its own behalf, for example to expire a lease.
     Member,
 }
 
-/// A user, as of the revision at which they were identified.
+/// A user, and the auth revision at which the user was authenticated.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Caller {
     pub user: String,
@@ -90,7 +90,7 @@ pub struct Caller {
 }
 
 impl Asker {
-    /// A command as it goes into the log.
+    /// Wraps a command with this principal, for the Raft log.
     pub fn sign(self, op: Op) -> Op {
         let by = match self {
             Asker::Nobody => return op,
@@ -102,7 +102,7 @@ impl Asker {
     }
 }
 
-/// Takes apart what [`Asker::sign`] put together.
+/// Splits a command from [`Asker::sign`] into its principal and its operation.
 pub fn attribution(op: Op) -> (Asker, Op) {
     let Op::Attributed(attributed) = op else {
         return (Asker::Nobody, op);
@@ -116,7 +116,7 @@ pub fn attribution(op: Op) -> (Asker, Op) {
     (asker, inner.expect("whoever decoded the command looked inside"))
 }
 
-/// The command itself, whoever asked for it; nothing if this version does not know it.
+/// Returns the operation without its principal, or `None` if this version does not know the operation.
 pub fn attributed(op: &Op) -> Option<&Op> {
     match op {
         Op::Attributed(attributed) => attributed.command.as_ref()?.op.as_ref(),

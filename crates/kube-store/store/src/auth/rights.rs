@@ -5,14 +5,14 @@ use mvcc::KeyRange;
 
 use crate::pb::authpb::permission::Type;
 
-/// Where a range of keys ends. The order is that of what they let in.
+/// The end of a key range. A greater value includes more keys.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum End {
     Before(Bytes),
     Open,
 }
 
-/// Disjoint ranges that do not touch, by their start.
+/// Disjoint, non-adjacent key ranges, sorted by their start.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct Ranges(Vec<(Bytes, End)>);
 
@@ -40,7 +40,7 @@ impl Ranges {
     }
 }
 
-/// A single key is the range up to its successor, the key with a zero byte behind it.
+/// Returns the start and end of a range. A single key ends at its successor, which is the key followed by a zero byte.
 fn span(keys: &KeyRange) -> (Bytes, End) {
     let start = keys.start().clone();
     let end = match keys {
@@ -89,8 +89,7 @@ impl Rights {
     }
 }
 
-/// Whether a permission can be given for this range: it names a key, and does not end before
-/// it begins.
+/// Returns whether a permission can be granted for this range: it has a key, and does not end before it begins.
 pub fn is_valid(key: &[u8], range_end: &[u8]) -> bool {
     !key.is_empty() && (matches!(range_end, [] | [0]) || key < range_end)
 }
@@ -103,7 +102,8 @@ mod tests {
         KeyRange::from_wire(Bytes::copy_from_slice(key.as_bytes()), Bytes::copy_from_slice(end.as_bytes()))
     }
 
-    /// Permissions as `key`, `range_end`; what they cover together; what they do not.
+    /// Checks that `permissions`, as `(key, range_end)`, together cover the ranges `inside` and none of those
+    /// `outside`.
     fn check(permissions: &[(&str, &str)], inside: &[(&str, &str)], outside: &[(&str, &str)]) {
         let ranges: Vec<KeyRange> = permissions.iter().map(|(key, end)| keys(key, end)).collect();
         let rights = Rights::merge(ranges.iter().map(|range| (range, Type::Read)));

@@ -10,17 +10,17 @@ use super::rights::Rights;
 use super::{Asker, Error, ROOT};
 use crate::pb::{authpb, kvraft};
 
-/// The first revision; zero would be nobody's.
+/// The first auth revision. Zero is reserved for "no revision".
 const FIRST_REVISION: u64 = 1;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct User {
-    /// As bcrypt writes hashes; empty is no password that could be right.
+    /// The bcrypt hash of the password. An empty string matches no password.
     pub password: String,
-    /// Known by a certificate only.
+    /// The user can authenticate only with a client certificate.
     pub no_password: bool,
     pub roles: BTreeSet<String>,
-    /// What the roles permit together.
+    /// The merged permissions of all roles.
     pub rights: Rights,
 }
 
@@ -30,7 +30,7 @@ impl User {
     }
 }
 
-/// The kind of each permission, by key and end as they were given.
+/// The type of each permission, by the key and range end with which it was granted.
 pub(super) type Role = BTreeMap<(Bytes, Bytes), authpb::permission::Type>;
 
 #[derive(Debug, PartialEq, Eq)]
@@ -56,13 +56,12 @@ impl Store {
         self.revision
     }
 
-    /// What `asker` may do now.
+    /// Returns the permission checks for `asker`.
     pub fn guard<'a>(&'a self, asker: &'a Asker) -> Guard<'a> {
         Guard { store: self, asker }
     }
 
-    /// The hash to check a user's password against. Whether the user is unknown or has no
-    /// password is not told.
+    /// Returns the user's password hash. The error does not reveal whether the user is unknown or has no password.
     pub fn password_hash(&self, user: &str) -> Result<String, Error> {
         if !self.enabled {
             return Err(Error::NotEnabled);
@@ -84,7 +83,7 @@ impl Store {
         Ok(user.roles.iter().cloned().collect())
     }
 
-    /// The permissions of a role. Those of `root` are given by its name.
+    /// Returns the permissions of a role. Those of `root` are implicit.
     pub fn permissions_of(&self, role: &str) -> Result<Vec<authpb::Permission>, Error> {
         let permissions = self.roles.get(role).ok_or(Error::RoleNotFound)?;
         if role == ROOT {
@@ -98,7 +97,7 @@ impl Store {
         Ok(to_wire(permissions))
     }
 
-    /// Merges a user's permissions anew.
+    /// Recomputes a user's merged permissions.
     pub(super) fn refresh(&mut self, user: &str) {
         let Some(user) = self.users.get_mut(user) else {
             return;
@@ -132,7 +131,8 @@ impl Store {
         }
     }
 
-    /// A head without this part was written before there was any.
+    /// Restores the users and roles from a checkpoint. `head` is `None` in checkpoints that predate authentication
+    /// support.
     pub fn restore(head: Option<kvraft::Auth>) -> Store {
         let Some(head) = head else {
             return Store::default();

@@ -17,12 +17,13 @@ use redb::{Builder, Database, Durability, WriteTransaction};
 
 use super::file::Storage;
 
-/// Pages that were read, and at most half of it those that are to be written.
+/// The size of redb's page cache. At most half of it holds dirty pages.
 const CACHE_BYTES: usize = 4 << 20;
-/// Of entries, in one step: with what the engine adds still far less than may wait to be written.
+/// The size of the entries in one transaction. With redb's overhead, it stays well below the cache's room for dirty
+/// pages.
 pub const STEP_BYTES: usize = 512 << 10;
 
-/// How long each transaction of the process's engines took to commit, with any sync, in etcd's buckets.
+/// The commit duration of every redb transaction in this process, including any sync, with etcd's buckets.
 pub static COMMIT_SECONDS: LazyLock<Histogram> = LazyLock::new(|| Histogram::new(exponential_buckets(0.001, 2.0, 14)));
 
 pub struct Engine {
@@ -30,7 +31,7 @@ pub struct Engine {
     open: OnceCell<Open>,
     /// The file and its directory. Absent with the simulated disks of tests.
     file: Option<(File, PathBuf)>,
-    /// Steps were taken since the last that was durable.
+    /// There are non-durable commits since the last durable one.
     halfway: bool,
     /// This process made the last commit, so redb can open the file again without walking it.
     has_committed: bool,
@@ -105,12 +106,12 @@ impl Engine {
         self.open.take().inspect(|open| open.is_frozen.store(true, Ordering::Relaxed)).is_some()
     }
 
-    /// A part of what [`Engine::finish`] makes durable.
+    /// Runs a non-durable transaction, which [`Engine::finish`] later makes durable.
     pub fn step<T>(&mut self, body: impl FnOnce(&WriteTransaction) -> Result<T>) -> Result<T> {
         self.write(Durability::None, body)
     }
 
-    /// The last part: with it, all of them are on the disk.
+    /// Runs the last transaction of a checkpoint, and makes it and all earlier ones durable.
     pub fn finish<T>(&mut self, body: impl FnOnce(&WriteTransaction) -> Result<T>) -> Result<T> {
         let done = self.write(Durability::Immediate, body)?;
         (self.halfway, self.has_committed) = (false, true);

@@ -1,7 +1,7 @@
-//! The engine's file, read ahead.
+//! redb's storage backend: a file with read-ahead.
 //!
-//! To open it the engine reads all of it, and then again to load what is in it: a page at a time, and mostly from front to back.
-//! A system call for each would take a fifth of the time that a start takes.
+//! redb reads the whole file to open it, and again to load it, one page at a time and mostly in order. One system call
+//! per page would take a fifth of the startup time.
 
 use std::fs::File;
 use std::io;
@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use raftlog::reserve;
 use redb::{BackendError, StorageBackend};
 
-/// Read at once. More would cost those who need only the next page more than it saves the others.
+/// The read-ahead size. A larger one would slow down random reads more than it speeds up sequential ones.
 const AHEAD_BYTES: usize = 32 << 10;
 /// Syncing more at once would delay the log's syncs on the same disk, and so every write.
 const MAX_UNSYNCED_BYTES: usize = 16 << 20;
@@ -29,12 +29,12 @@ pub struct Storage {
     is_frozen: Arc<AtomicBool>,
 }
 
-/// A part of the file, as it is.
+/// The read-ahead buffer: an up-to-date copy of a part of the file.
 #[derive(Debug, Default)]
 struct Ahead {
     begin: u64,
     bytes: Vec<u8>,
-    /// Where the last reading began.
+    /// The offset of the last read.
     last: u64,
 }
 
@@ -149,7 +149,7 @@ mod tests {
                     storage.write(range.start as u64, &expected[range]).expect("writable");
                     continue;
                 }
-                // One page after the other, as the engine does.
+                // Read one page at a time, as redb does.
                 for at in range.step_by(PAGE) {
                     let mut found = [0; PAGE];
                     storage.read(at as u64, &mut found).expect("readable");

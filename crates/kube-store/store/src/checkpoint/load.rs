@@ -15,14 +15,14 @@ use super::redb::{HEAD, META, RECORDS, entry_bytes};
 use crate::pb::kvraft;
 use crate::state::State;
 
-/// Handed over at once, so that the threads seldom wait for each other.
+/// The number of records that the reader thread passes on at once, so that the threads seldom wait for each other.
 const BATCH: usize = 512;
-/// What may be read ahead.
+/// The number of batches that the reader thread may be ahead.
 const BATCHES: usize = 8;
 
 type Batch = Vec<(Revision, KeyValue)>;
 
-/// The state, and the bytes of the records' entries; none if nothing was ever saved.
+/// Returns the state and the total size of its entries, or `None` if no checkpoint was ever saved.
 pub fn load(db: &Database) -> Result<Option<(State, u64)>> {
     let Some(head) = head(db)? else { return Ok(None) };
     let read = db.begin_read().context("cannot read the checkpoint")?;
@@ -31,13 +31,13 @@ pub fn load(db: &Database) -> Result<Option<(State, u64)>> {
         let (batches, read) = sync_channel(BATCHES);
         let reader = scope.spawn(|| read_all(&records, batches));
         let state = State::restore(head, read.into_iter().flatten());
-        // What could not be read is missing from the state.
+        // After a read error, the state is incomplete.
         let bytes = reader.join().unwrap_or_else(|panicked| panic::resume_unwind(panicked))?;
         Ok(Some((state?, bytes)))
     })
 }
 
-/// None if nothing was ever saved.
+/// Returns the checkpoint's head, or `None` if no checkpoint was ever saved.
 pub fn head(db: &Database) -> Result<Option<kvraft::Head>> {
     let read = db.begin_read().context("cannot read the checkpoint")?;
     let meta = match read.open_table(META) {
@@ -48,7 +48,7 @@ pub fn head(db: &Database) -> Result<Option<kvraft::Head>> {
     kvraft::Head::decode(head.value()).context("the checkpoint is corrupt: cannot decode its header").map(Some)
 }
 
-/// Returns the bytes of the entries.
+/// Sends all records to `batches`, and returns the total size of their entries.
 fn read_all(records: &ReadOnlyTable<Key, &'static [u8]>, batches: SyncSender<Batch>) -> Result<u64> {
     let (mut read, mut bytes) = (0, 0);
     let mut joiner = Joiner::default();
@@ -59,7 +59,7 @@ fn read_all(records: &ReadOnlyTable<Key, &'static [u8]>, batches: SyncSender<Bat
         bytes += entry_bytes(piece.value());
         batch.extend(joiner.join(key.value(), piece.value())?);
         if batch.len() == BATCH && batches.send(mem::replace(&mut batch, Vec::with_capacity(BATCH))).is_err() {
-            // The state could not be made; whoever makes it says why.
+            // The receiver failed to build the state, and reports that error itself.
             return Ok(bytes);
         }
     }

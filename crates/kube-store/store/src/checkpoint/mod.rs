@@ -1,15 +1,14 @@
-//! Checkpoints: the state on disk as of one log entry, so that the log behind it can go.
+//! Checkpoints: the state on disk as of one log entry, so that the log up to that entry can be truncated.
 //!
-//! A checkpoint is incremental: it writes what changed since the last one, removes what a
-//! compaction let go of and records the applied index, all made durable by one commit of the engine.
-//! So a crash at any point leaves the last checkpoint or the new one, never a mixture, and the
-//! log still holds everything behind either.
+//! A checkpoint is incremental. It writes what changed since the last one, removes compacted records and stores the
+//! applied index, and one commit makes all of that durable. A crash at any point therefore leaves either the previous
+//! checkpoint or the new one, and the log still holds all entries after either.
 //!
 //! Invariants
 //! - `save` and `replace` return after the engine has synced its file.
-//! - A damaged file is refused when it is opened, not believed.
-//! - After each `tidy`, the file is at most [`redb::MAX_SPACE_PERCENT`] of its peak content, plus a
-//!   constant. The peak counts as at most twice the current content. A disk without room for a copy is the exception.
+//! - Opening a corrupt file fails.
+//! - After each `tidy`, the file is at most [`redb::MAX_SPACE_PERCENT`] of its peak content, plus a constant. The peak
+//!   counts as at most twice the current content. A disk without room for a copy is the exception.
 
 mod engine;
 mod file;
@@ -28,17 +27,16 @@ pub use self::redb::Redb;
 use crate::pb::kvraft;
 use crate::state::State;
 
-/// Where checkpoints are kept. One implementation serves at a time; the trait is the seam at
-/// which another engine would be put in.
+/// The storage engine for checkpoints.
 pub trait Checkpoint: Send {
-    /// The last complete checkpoint, if there ever was one.
+    /// Loads the last complete checkpoint, if there is one.
     fn load(&mut self) -> Result<Option<State>>;
-    /// Whether the last one was a snapshot from another member, behind which the log had to begin anew.
+    /// Returns whether the last checkpoint is a snapshot from the leader, after which the log had to be reset.
     fn is_installed(&self) -> Result<bool>;
-    /// Brings the checkpoint up to date; returns once that is durable. Whatever was written
-    /// must be newer than everything saved before.
+    /// Durably applies `changes` to the checkpoint. The written revisions must be newer than all that were saved
+    /// before.
     fn save(&mut self, head: &kvraft::Head, changes: Unsaved) -> Result<()>;
-    /// Puts another state in the place of all that was saved; returns once that is durable.
+    /// Durably replaces the whole checkpoint.
     fn replace(&mut self, head: &kvraft::Head, records: &[(Revision, Record)]) -> Result<()>;
     /// Rewrites the file if too much of it is unused, which delays the next checkpoint. Unless a
     /// user requested it, space that new writes are likely to reuse is kept.

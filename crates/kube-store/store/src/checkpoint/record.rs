@@ -1,9 +1,9 @@
-//! How records lie in the engine: as messages, cut into pieces.
+//! The layout of records in redb: protobuf messages, split into pieces.
 //!
-//! The engine's pages are 4 KiB, a page holds whole entries only, and an entry that does not
-//! fit gets a power of two of pages: objects of 2 KiB would take twice their size. So a record
-//! is cut into pieces of which eight fill a page. All pieces but the last have
-//! [`PIECE_BYTES`]; the last has fewer, so it is known without looking at what follows.
+//! redb's pages are 4 KiB and hold only whole entries, and an entry that does not fit gets a power of two of pages.
+//! Objects of 2 KiB would therefore take twice their size. So a record is split into pieces, eight of which fill a
+//! page. Every piece but the last has [`PIECE_BYTES`]. The last is shorter, so it can be recognized without reading
+//! ahead.
 //!
 //! ```text
 //! (revision, 0)  [ 489 bytes ]
@@ -16,14 +16,14 @@ use mvcc::{KeyValue, Revision};
 use prost::bytes::Bytes;
 use prost::encoding::{WireType, bytes, decode_key, decode_varint, int64};
 
-/// An eighth of a page, without what the engine adds to an entry.
+/// An eighth of a page, less redb's overhead per entry.
 pub const PIECE_BYTES: usize = 489;
 
-/// Main and sub revision and the piece's number: sorts as the revisions were taken.
+/// The main revision, the sub revision and the number of the piece. Keys sort in revision order.
 pub type Key = (i64, i64, u32);
 
-/// Encodes in place of what `buf` held. The same message as etcd's `KeyValue`, written from
-/// borrowed fields: cloning the value would cost it an allocation that stays as long as it does.
+/// Replaces the content of `buf` with the record, encoded as etcd's `KeyValue`. It encodes from borrowed fields,
+/// because cloning the value's `Bytes` would allocate a reference count that lives as long as the value.
 pub fn encode(kv: &KeyValue, buf: &mut Vec<u8>) {
     buf.clear();
     bytes::encode(1, &kv.key, buf);
@@ -58,14 +58,14 @@ fn take<'a>(encoded: &mut &'a [u8]) -> Result<&'a [u8]> {
     Ok(taken)
 }
 
-/// Cuts an encoded record. There is always a piece shorter than the others, at the end.
+/// Splits an encoded record into pieces. The last piece is always shorter than the others.
 pub fn pieces(revision: Revision, encoded: &[u8]) -> impl Iterator<Item = (Key, &[u8])> {
     let (full, last) = encoded.as_chunks::<PIECE_BYTES>();
     let number = (0_u32..).map(move |n| (revision.main, revision.sub, n));
     number.zip(full.iter().map(|piece| &piece[..]).chain([last]))
 }
 
-/// Puts pieces together again; keeps one record at a time.
+/// Reassembles records from their pieces, one record at a time.
 #[derive(Default)]
 pub struct Joiner {
     encoded: Vec<u8>,

@@ -1,9 +1,8 @@
 //! The checkpoint in one file of redb, a copy-on-write B-tree.
 //!
-//! Records lie in the order of their revisions, so a checkpoint only ever appends and removes:
-//! appended pages are packed full, removed ones are free for the next checkpoint. What stays
-//! sparse or unused beyond a bound is given back by writing what is kept into a new file that
-//! then takes the old one's name.
+//! Records are stored in revision order, so a checkpoint only appends and removes. Appended pages are packed full, and
+//! the next checkpoint can reuse removed ones. If too much space is unused, the live records are copied to a new file,
+//! which then replaces the old one.
 //!
 //! ```text
 //! <dir>/state.redb       the checkpoint
@@ -34,14 +33,14 @@ use super::scan::scan;
 use crate::pb::kvraft;
 use crate::state::State;
 
-/// Removed in one step: about as many pages are read as stay in the engine's cache.
+/// The number of revisions removed per transaction, chosen so that the pages that it reads fit in redb's cache.
 const REMOVED_PER_STEP: usize = 200;
-/// Removed revisions this close to each other are removed in one walk over what lies between.
+/// Revisions that are at most this far apart are removed in one range scan.
 const MAX_GAP: i64 = 16;
-/// A file is rewritten when it exceeds this share of the entries that it needs room for, plus the constant.
+/// A file is rewritten when it exceeds this percentage of the space that its entries need, plus [`KEPT_SPACE_BYTES`].
 pub const MAX_SPACE_PERCENT: u64 = 150;
 const KEPT_SPACE_BYTES: u64 = 16 << 20;
-/// What the engine adds to each entry: the key and where the value ends.
+/// redb's overhead per entry: the key and the value's end offset.
 const ENTRY_OVERHEAD_BYTES: usize = size_of::<(i64, i64, u32)>();
 const WRITING: &str = "cannot write the checkpoint";
 
@@ -52,7 +51,7 @@ pub(super) const HEAD: &str = "head";
 pub struct Redb {
     path: PathBuf,
     engine: Engine,
-    /// What the entries of the records take without any waste.
+    /// The total size of the records' entries, without unused space.
     entry_bytes: u64,
     /// The highest `entry_bytes` since the file was last rewritten.
     peak_bytes: u64,
@@ -93,7 +92,7 @@ impl Redb {
         Ok(Redb { path: PathBuf::new(), engine, entry_bytes: 0, peak_bytes: 0, scanned })
     }
 
-    /// Writes what is kept into a new file and lets it take the old one's place. Returns false if the disk has no room.
+    /// Copies the live entries to a new file, which replaces the old one. Returns false if the disk has no room.
     fn rewrite(&mut self) -> Result<bool> {
         if !reserve::has_room(&self.path, self.entry_bytes * MAX_SPACE_PERCENT / 100 + KEPT_SPACE_BYTES) {
             return Ok(false);
@@ -173,7 +172,7 @@ impl Checkpoint for Redb {
         self.engine.suspend()
     }
 
-    /// What the file occupies: it is sparse beyond the pages that were ever used.
+    /// Counts allocated blocks, because the file is sparse beyond the pages that were ever used.
     fn size_on_disk(&self) -> u64 {
         fs::metadata(&self.path).map_or(0, |file| file.blocks() * 512)
     }
@@ -181,7 +180,7 @@ impl Checkpoint for Redb {
 
 fn finish(engine: &mut Engine, head: &kvraft::Head) -> Result<()> {
     let last = engine.finish(|transaction| {
-        // What loads looks for both tables.
+        // Loading requires both tables to exist.
         transaction.open_table(RECORDS)?;
         transaction.open_table(META)?.insert(HEAD, &head.encode_to_vec()[..])?;
         Ok(())
@@ -189,7 +188,7 @@ fn finish(engine: &mut Engine, head: &kvraft::Head) -> Result<()> {
     last.context(WRITING)
 }
 
-/// Returns the bytes of the entries.
+/// Appends records, and returns the total size of their entries.
 fn append(engine: &mut Engine, written: &[(Revision, Record)]) -> Result<u64> {
     let mut bytes = 0;
     for records in by_bytes(written) {
@@ -198,7 +197,7 @@ fn append(engine: &mut Engine, written: &[(Revision, Record)]) -> Result<u64> {
     Ok(bytes)
 }
 
-/// Parts of about [`STEP_BYTES`].
+/// Splits records into chunks of about [`STEP_BYTES`].
 fn by_bytes(written: &[(Revision, Record)]) -> impl Iterator<Item = &[(Revision, Record)]> {
     let mut bytes = 0;
     written.chunk_by(move |(_, kv), _| {
@@ -225,7 +224,7 @@ fn append_all(transaction: &WriteTransaction, written: &[(Revision, Record)]) ->
     Ok(bytes)
 }
 
-/// Takes revisions in order. Returns the bytes of the entries that went.
+/// Removes revisions, which must be sorted, and returns the total size of their entries.
 fn remove(engine: &mut Engine, removed: &[Revision]) -> Result<u64> {
     let mut bytes = 0;
     for part in removed.chunks(REMOVED_PER_STEP) {
@@ -236,8 +235,8 @@ fn remove(engine: &mut Engine, removed: &[Revision]) -> Result<u64> {
     Ok(bytes)
 }
 
-/// Reads what is about to be written anew. A page that is read while a step goes on takes the
-/// place of one that the step has written, which then is written twice.
+/// Loads the pages that a removal will rewrite into the cache. A page that is first read during the transaction would
+/// evict a dirty page, which would then be written twice.
 fn read_ahead(db: &Database, removed: &[Revision]) -> Result<()> {
     let records = db.begin_read()?.open_table(RECORDS)?;
     for run in runs(removed) {
@@ -264,7 +263,7 @@ fn runs(removed: &[Revision]) -> impl Iterator<Item = &[Revision]> {
     removed.chunk_by(|a, b| b.main - a.main <= MAX_GAP)
 }
 
-/// The keys from the first to the last of them.
+/// Returns the range of keys from the first to the last revision of `run`.
 fn pieces_of(run: &[Revision]) -> RangeInclusive<Key> {
     let (first, last) = (run[0], run[run.len() - 1]);
     (first.main, first.sub, 0)..=(last.main, last.sub, u32::MAX)
@@ -289,7 +288,7 @@ fn copy(from: &Database, to: &mut Engine) -> Result<()> {
     })
 }
 
-/// Copies as much as a step takes.
+/// Copies about [`STEP_BYTES`] of entries.
 fn copy_some(entries: &mut Peekable<Range<'_, Key, &'static [u8]>>, to: &WriteTransaction) -> Result<()> {
     let mut records = to.open_table(RECORDS)?;
     let mut end = records.upper_bound_mut(Bound::<Key>::Unbounded)?;
@@ -306,8 +305,8 @@ fn copy_some(entries: &mut Peekable<Range<'_, Key, &'static [u8]>>, to: &WriteTr
     Ok(())
 }
 
-/// Gives a complete, synced file the name under which it is found. So the file of that name is
-/// complete at any time; one that was just being created could not be opened.
+/// Renames a complete, synced file to the checkpoint's path. The file at that path is therefore always complete, which
+/// matters because redb cannot open a partly created file.
 fn take_place(engine: Engine, aside: &Path, path: &Path) -> Result<Engine> {
     failpoint!("checkpoint-before-rename");
     fs::rename(aside, path).with_context(|| format!("cannot rename {}", aside.display()))?;

@@ -1,10 +1,10 @@
-//! `--initial-cluster`: who is to be a member, by name and peer URLs.
+//! Parses `--initial-cluster` into member names and peer URLs.
 
 use anyhow::{Context, Result, ensure};
 
 use super::{parse_url, split};
 
-/// A name may stand several times, once per URL. Without the flag the member is alone.
+/// A name is repeated for each of its URLs. Without the flag, this member is the only one.
 pub fn initial(name: &str, text: &str, own_urls: &[String]) -> Result<Vec<(String, Vec<String>)>> {
     let mut members: Vec<(String, Vec<String>)> = Vec::new();
     if text.is_empty() {

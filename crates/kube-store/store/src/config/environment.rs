@@ -1,6 +1,7 @@
-//! Flags from the environment, as etcd takes them: `ETCD_DATA_DIR` is `--data-dir`, and what is on the command line
-//! counts more. `etcdctl member add` prints the settings of the new member in this form. There a flag may begin with a single
-//! dash, as in all of Go's programs.
+//! Reads flags from the environment, as etcd does: `ETCD_DATA_DIR` is `--data-dir`, and the command line takes
+//! precedence. `etcdctl member add` prints the settings of a new member in this form.
+//!
+//! On the command line, a flag may also begin with a single dash, as in Go programs.
 
 use std::ffi::{OsStr, OsString};
 
@@ -9,10 +10,10 @@ use clap::{Arg, CommandFactory};
 use super::{Flags, foreign};
 
 pub(super) const PREFIX: &str = "ETCD_";
-/// Of the program, not of the store.
+/// Flags that are not read from the environment.
 const OTHERS: [&str; 2] = ["help", "version"];
 
-/// The command line with what the environment adds to it, and the names of the variables that were used.
+/// Returns the command line with the flags from the environment added, and the names of the variables that were used.
 pub fn with_environment(
     line: impl IntoIterator<Item = OsString>,
     variable: impl Fn(&str) -> Option<OsString>,
@@ -33,14 +34,15 @@ pub fn with_environment(
         let Some(value) = variable(&name).filter(|value| !given && !value.is_empty()) else { continue };
         let mut word = OsString::from(format!("--{flag}="));
         word.push(value);
-        // Before a subcommand.
+        // Insert it at the front, before any subcommand.
         line.insert(1.min(line.len()), word);
         used.push(name);
     }
     (line, used)
 }
 
-/// Variables that look like etcd's and are none of it, nor of kube-store. Kubernetes sets some of its own in every container.
+/// Returns the `ETCD_` variables that match no flag of etcd or kube-store. They are not an error, because Kubernetes
+/// sets such variables for Services in every container.
 pub fn unrecognized(variables: impl Iterator<Item = String>) -> Vec<String> {
     let command = Flags::command();
     let known: Vec<String> = command.get_arguments().flat_map(names).map(foreign::variable_of).collect();
@@ -54,7 +56,7 @@ pub(super) fn names(argument: &Arg) -> Vec<&str> {
     argument.get_long().into_iter().chain(argument.get_all_aliases().into_iter().flatten()).collect()
 }
 
-/// A setting that has no default is unset by giving it nothing.
+/// Returns whether `word` is `--flag=` for a flag without a default, which means that the flag is unset.
 fn unsets(word: &OsStr, argument: &Arg) -> bool {
     let flag = word.to_str().and_then(|word| word.strip_suffix('=')).map(|flag| flag.trim_start_matches('-'));
     let has_value = argument.get_action().takes_values() && argument.get_default_values().is_empty();

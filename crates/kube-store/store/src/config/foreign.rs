@@ -1,4 +1,4 @@
-//! What etcd's configurations have and what asks for nothing here: taken as long as it asks for no more.
+//! etcd's flags that kube-store does not implement. They are accepted only with values that request no behavior.
 
 use std::ffi::OsString;
 
@@ -12,7 +12,7 @@ use super::{Settings, split};
 const LOGGERS: [&str; 2] = ["zap", "capnslog"];
 const NOTHING: &[&str] = &[""];
 const ANY: &[&str] = &[];
-/// Flags of etcd's that are none here, and with which values they ask for nothing; none are named where it is any.
+/// Each unsupported flag, with the values that are accepted and ignored. An empty list accepts any value.
 const FOREIGN: [(&str, &[&str]); 44] = [
     ("auto-tls", NO),
     ("backend-batch-interval", ANY),
@@ -68,7 +68,7 @@ pub(super) fn asks_for_nothing(name: &str, value: &str) -> bool {
     known.is_some_and(|(_, values)| values.is_empty() || values.contains(&value))
 }
 
-/// A command line without what asks for nothing on it.
+/// Removes the unsupported flags that have an accepted value from a command line.
 pub(super) fn strip(line: Vec<OsString>) -> Vec<OsString> {
     let mut kept = Vec::with_capacity(line.len());
     let mut words = line.into_iter().peekable();
@@ -78,7 +78,7 @@ pub(super) fn strip(line: Vec<OsString>) -> Vec<OsString> {
             Some(Ok((name, value))) => asks_for_nothing(name, value),
             Some(Err(name)) => {
                 let given = words.next_if(|value| value.to_str().is_some_and(|value| asks_for_nothing(name, value)));
-                // Alone it says yes.
+                // A boolean flag without a value means true.
                 given.is_some() || FOREIGN.contains(&(name, YES))
             }
             None => false,
@@ -90,8 +90,8 @@ pub(super) fn strip(line: Vec<OsString>) -> Vec<OsString> {
     kept
 }
 
-/// What etcd would be asked for by the environment, and cannot be had here, is not passed over in silence: who may connect, or
-/// which cluster is joined, could be another.
+/// Fails if an environment variable requests an unsupported etcd feature. Ignoring it could change who may connect, or
+/// which cluster the member joins.
 pub fn check_environment(variable: impl Fn(&str) -> Option<OsString>) -> Result<()> {
     for (flag, _) in FOREIGN {
         let name = variable_of(flag);

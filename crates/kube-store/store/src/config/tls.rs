@@ -1,4 +1,4 @@
-//! Certificates, and which TLS is spoken.
+//! TLS settings: certificates, versions and cipher suites.
 
 use std::path::PathBuf;
 
@@ -15,15 +15,15 @@ pub struct FileTls {
     pub key_file: Option<PathBuf>,
     pub trusted_ca_file: Option<PathBuf>,
     pub client_cert_auth: Option<bool>,
-    /// Certificates that sign themselves; there are none.
+    /// etcd's self-signed certificates, which are not supported.
     auto_tls: Option<bool>,
-    /// Of members only.
+    /// Valid only for peers.
     pub allowed_cn: Option<String>,
     pub skip_client_san_verification: Option<bool>,
 }
 
 impl FileTls {
-    /// What is empty is not set.
+    /// Rejects `auto-tls`, and treats empty values as unset.
     pub fn check(self, section: &str) -> Result<FileTls> {
         ensure!(self.auto_tls != Some(true), "{section}: auto-tls is not supported; set cert-file and key-file");
         let set = |file: Option<PathBuf>| file.filter(|file| !file.as_os_str().is_empty());
@@ -41,17 +41,17 @@ impl FileTls {
 pub struct Tls {
     pub cert: PathBuf,
     pub key: PathBuf,
-    /// Callers' certificates are verified, as etcd takes this for a wish to do so.
+    /// If set, client certificates are required and verified, as in etcd.
     pub ca: Option<PathBuf>,
-    /// And the names in them are users'.
+    /// The common name of a client certificate is the name of a user.
     pub client_cert_auth: bool,
-    /// Certificates that their authority has revoked.
+    /// The certificate revocation list.
     pub crl: Option<PathBuf>,
 }
 
 type File<'a> = &'a Option<PathBuf>;
 
-/// `prefix` is what the flags of the peers' side begin with.
+/// Validates the TLS flags of one port. `prefix` is `peer-` for the peer port, and empty for the client port.
 fn checked(prefix: &str, files: [File; 3], (crl_flag, crl): (&str, File), auth: bool) -> Result<Option<Tls>> {
     let ([cert, key, ca], client_cert_auth) = (files, auth);
     ensure!(ca.is_some() || crl.is_none(), "--{crl_flag} needs --{prefix}trusted-ca-file");
@@ -74,7 +74,7 @@ pub fn of_clients(settings: &Settings) -> Result<Option<Tls>> {
     checked("", files, ("client-crl-file", &settings.client_crl_file), settings.client_cert_auth)
 }
 
-/// Certificates that no URL of the peers asks for are of no use, and need nobody to verify others'.
+/// Returns the peer TLS settings. If no peer URL uses https, a certificate without a CA is accepted and ignored.
 pub fn of_peers(settings: &Settings) -> Result<Option<Tls>> {
     let files = [&settings.peer_cert_file, &settings.peer_key_file, &settings.peer_trusted_ca_file];
     let tls = checked("peer-", files, ("peer-crl-file", &settings.peer_crl_file), settings.peer_client_cert_auth)?;

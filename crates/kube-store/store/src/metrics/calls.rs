@@ -1,4 +1,5 @@
-//! Calls by gRPC, counted as grpc-go's middleware does: begun and ended apart, so that the difference is what is under way.
+//! gRPC metrics, as grpc-go's middleware reports them. Started and handled calls are counted separately, so their
+//! difference is the number in flight.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -15,7 +16,7 @@ use tonic::{Code, Status};
 
 use super::Gauges;
 
-/// All methods of all services: each is told of before it is ever called.
+/// All methods of all services, so that their series exist before the first call.
 const METHODS: [(&str, &[&str]); 8] = [
     ("etcdserverpb.KV", &["Range", "Put", "DeleteRange", "Txn", "Compact"]),
     ("etcdserverpb.Watch", &["Watch"]),
@@ -51,11 +52,11 @@ const METHODS: [(&str, &[&str]); 8] = [
     ("v3lockpb.Lock", &["Lock", "Unlock"]),
 ];
 
-/// Of clients that do not say.
+/// The `client_api_version` label of clients that send no version.
 const UNKNOWN: &str = "unknown";
 const MAX_VERSION_BYTES: usize = 16;
 
-/// The kind of a method that answers more than once; all others are unary.
+/// Returns the `grpc_type` label of a method.
 fn kind(method: &str) -> &'static str {
     match method {
         "Watch" | "LeaseKeepAlive" => "bidi_stream",
@@ -79,7 +80,7 @@ struct Handled {
     grpc_type: &'static str,
 }
 
-/// Who asks, by the version that it says of itself, and whether for a stream.
+/// The labels of `etcd_server_client_requests`: the client's API version, and whether the call is a stream.
 type Client = [(&'static str, String); 2];
 
 fn client(version: &str, kind: &str) -> Client {
@@ -89,26 +90,27 @@ fn client(version: &str, kind: &str) -> Client {
 #[derive(Debug)]
 struct Counters {
     started: Counter,
-    /// Of one that is asked once, which is then.
+    /// Counts the request when the call starts. `None` for bidirectional streams, whose messages are counted as they
+    /// arrive.
     received: Option<Counter>,
-    /// By clients that do not say who they are.
+    /// Counts calls from clients that send no version.
     anonymous: Counter,
     kind: &'static str,
     sent: Counter,
     handled_well: Counter,
-    /// Other endings are looked up when they happen.
+    /// The counters for error codes are looked up when they occur.
     handled: Family<Handled, Counter>,
     method: Method,
 }
 
-/// A call that has not been answered. Dropped as it is, it was given up.
+/// A call in flight. If it is dropped without a response, it counts as canceled.
 pub struct Call {
     counters: Arc<Counters>,
     code: Code,
 }
 
 impl Call {
-    /// A refusal has its status among the headers.
+    /// Records the status of the response. An error has its status in the headers.
     pub fn answered(mut self, headers: &HeaderMap) {
         self.code = headers.get(Status::GRPC_STATUS).map_or(Code::Ok, |code| Code::from_bytes(code.as_bytes()));
     }
@@ -120,7 +122,7 @@ impl Drop for Call {
         if self.code != Code::Ok {
             handled.get_or_create(&Handled::new(method.grpc_service, method.grpc_method, self.code)).inc();
         } else if method.grpc_type == "unary" {
-            // Others go on, as `Counted`.
+            // A successful stream is still open, and [`Counted`] records its end.
             sent.inc();
             handled_well.inc();
         }
@@ -130,7 +132,7 @@ impl Drop for Call {
 #[derive(Debug)]
 pub struct Calls {
     started: Family<Method, Counter>,
-    /// What is counted of a call, by the path of its request.
+    /// The counters of each method, by request path.
     by_path: HashMap<String, Arc<Counters>>,
     received: Family<Method, Counter>,
     sent: Family<Method, Counter>,
@@ -213,7 +215,7 @@ impl Calls {
         Some(Call { counters, code: Code::Cancelled })
     }
 
-    /// Another message of a call that is asked more than once.
+    /// Counts a message that was received on a bidirectional stream.
     pub fn asked(&self, grpc_service: &'static str, grpc_method: &'static str) {
         let labels = Method { grpc_method, grpc_service, grpc_type: kind(grpc_method) };
         self.received.get_or_create(&labels).inc();
@@ -237,21 +239,21 @@ impl Handled {
     }
 }
 
-/// What a client says of itself, if that is a version: each is kept for good.
+/// Returns the client's version if it is well formed. Each distinct value creates a series that is never removed.
 fn version(value: &HeaderValue) -> Option<&str> {
     let version = value.to_str().ok()?;
     let is_version = version.len() <= MAX_VERSION_BYTES && version.bytes().all(|b| b.is_ascii_digit() || b == b'.');
     is_version.then_some(version)
 }
 
-/// A call that is answered again and again; it has ended when its answers have.
+/// A response stream that counts its messages, and counts the call as handled when it is dropped.
 pub struct Counted<S> {
     answers: S,
     gauges: Arc<Gauges>,
     sent: Counter,
     service: &'static str,
     method: &'static str,
-    /// Of one that nobody waits for any more.
+    /// The status to record. It is `Cancelled` until the stream ends or fails.
     code: Code,
 }
 

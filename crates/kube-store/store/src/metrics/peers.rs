@@ -1,4 +1,4 @@
-//! What members send each other.
+//! Metrics of the traffic between members.
 
 use std::fmt::Debug;
 
@@ -8,7 +8,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
 
-/// A label and its value.
+/// Label names and their values.
 type By<const LABELS: usize> = [(&'static str, String); LABELS];
 
 /// etcd's buckets for round trips, from 0.1 ms to 3.3 s.
@@ -40,7 +40,7 @@ pub struct PeerTraffic {
     round_trips: RoundTrips,
 }
 
-/// Of the link to one peer.
+/// The metrics of the link to one peer.
 #[derive(Debug, Clone)]
 pub struct ToPeer {
     pub sent_bytes: Counter,
@@ -92,7 +92,7 @@ impl PeerTraffic {
         }
     }
 
-    /// Bytes that have come from a peer.
+    /// Returns the counter of bytes received from a peer.
     pub fn from(&self, peer: u64) -> Counter {
         self.received.get_or_create(&[("From", id(peer))]).clone()
     }

@@ -1,4 +1,4 @@
-//! Calls to one peer, each introduced.
+//! The gRPC client for one peer. Every request carries this member's identity.
 
 use futures::Stream;
 use tonic::transport::Channel;
@@ -35,7 +35,7 @@ impl PeerClient {
         self.client.members(Empty {}).await.map(Response::into_inner)
     }
 
-    /// The lease's TTL as the leader has it, renewed.
+    /// Renews a lease on the leader, and returns its TTL.
     pub async fn renew(&mut self, id: i64) -> Result<RenewResponse, Status> {
         self.client.renew(self.hello.introduce(RenewRequest { id }, self.to)).await.map(Response::into_inner)
     }

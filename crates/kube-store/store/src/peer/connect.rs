@@ -1,4 +1,4 @@
-//! Connections to peers: TLS with this member's certificate where the URL says so.
+//! Connections to peers. An https URL uses TLS with this member's certificate.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -20,7 +20,7 @@ use super::link::MAX_BATCH_BYTES;
 use crate::config::Config;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// A peer that is gone without a word is noticed by this.
+/// The interval of keepalive pings, which detect a peer that vanished without closing the connection.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(5);
 const WINDOW_BYTES: u32 = 8 << 20;
@@ -28,7 +28,8 @@ const WINDOW_BYTES: u32 = 8 << 20;
 #[derive(Clone)]
 pub struct Connector {
     tls: Option<Arc<ClientConfig>>,
-    /// Where this member listens and is known. Peers want to be called from an address of its certificate, which routes need not choose.
+    /// This member's peer addresses, used as source addresses. Peers require a source address that is in the
+    /// certificate, and the routing table may choose another.
     own: Arc<[IpAddr]>,
 }
 
@@ -43,7 +44,7 @@ impl Connector {
         Connector { tls, own: own.filter(|ip| !ip.is_loopback() && !ip.is_unspecified()).collect() }
     }
 
-    /// Connects when it is first used, and again when the connection is lost; to one of the URLs after the other.
+    /// Returns a channel that connects on first use and reconnects after a failure, trying the URLs in turn.
     pub fn channel(&self, urls: &[String]) -> Channel {
         let endpoint = Endpoint::from_static("http://peer")
             .connect_timeout(CONNECT_TIMEOUT)
@@ -58,7 +59,7 @@ impl Connector {
     }
 }
 
-/// What the channel asks for a connection.
+/// The connector of a channel.
 #[derive(Clone)]
 struct Dial {
     with: Connector,
@@ -86,7 +87,7 @@ impl tower::Service<Uri> for Dial {
     }
 }
 
-/// Among several addresses of a family, the routes choose.
+/// Binds to this member's address if it has exactly one in the target's IP family. Otherwise the routing table chooses.
 async fn connect(host: &str, port: u16, own: &[IpAddr]) -> io::Result<TcpStream> {
     let Ok(to) = host.parse::<IpAddr>() else { return TcpStream::connect((host, port)).await };
     let socket = if to.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;

@@ -1,4 +1,4 @@
-//! Who calls whom: in the metadata of every call between members, and checked at the other end.
+//! The metadata that identifies the sender and the receiver of every peer request, and its validation.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -9,24 +9,24 @@ use tonic::{Code, Request, Status};
 
 use crate::incarnations::Incarnations;
 
-/// A difference of clocks that is said; it does no harm to the data, but to what people make of logs and certificates.
+/// A larger clock difference is logged. It does not harm the data, but it confuses logs and certificate validity.
 const MAX_CLOCK_SKEW_MS: u64 = 1_000;
 const CLUSTER: &str = "cluster-id";
 const FROM: &str = "member-from";
 const TO: &str = "member-to";
 const CLOCK: &str = "clock-ms";
-/// Which data directory the caller has, and which the one who is called had when the caller first heard from it.
+/// The sender's incarnation number, and the one that the sender first saw from the receiver.
 const INCARNATION_FROM: &str = "incarnation-from";
 const INCARNATION_TO: &str = "incarnation-to";
-/// That the clocks differ is said so often.
+/// The minimum interval between warnings about clock skew.
 const SAY_AGAIN_MS: u64 = 10_000;
-/// etcd's words, which are what people search for.
+/// etcd's error messages, which operators search for.
 const CLUSTER_MISMATCH: &str = "cluster ID mismatch";
 pub const REMOVED: &str = "the member has been permanently removed from the cluster";
 const REPLACED: &str = "the member's data directory is not the one that it had, so it has forgotten what it acknowledged: \
                         remove the member, and add it again";
 
-/// This member, as it introduces itself.
+/// This member's identity in peer requests.
 #[derive(Debug, Clone, Default)]
 pub struct Hello {
     pub cluster_id: u64,
@@ -34,7 +34,7 @@ pub struct Hello {
     pub incarnations: Arc<Incarnations>,
 }
 
-/// Whether the one who called is refused for good.
+/// Returns whether the error means that the sender is permanently rejected.
 pub fn is_final(refusal: &Status) -> bool {
     refusal.code() == Code::PermissionDenied && [REMOVED, REPLACED].contains(&refusal.message())
 }
@@ -62,7 +62,7 @@ impl Hello {
         request
     }
 
-    /// Who calls, if it is one of this cluster who means this member.
+    /// Returns the sender's ID, if the sender belongs to this cluster and addressed this member.
     pub fn check(&self, metadata: &MetadataMap, removed: impl Fn(u64) -> bool) -> Result<u64, Status> {
         let (Some(cluster), Some(from), Some(to)) =
             (number(metadata, CLUSTER), number(metadata, FROM), number(metadata, TO))
@@ -88,11 +88,11 @@ impl Hello {
         Ok(from)
     }
 
-    /// Members of versions that do not say any are heard.
+    /// Requests without incarnation numbers, which older versions send, are accepted.
     fn check_incarnations(&self, from: u64, metadata: &MetadataMap) -> Result<(), Status> {
         let (own, meant) = (self.incarnations.own(), number(metadata, INCARNATION_TO));
         if meant.is_some() && meant != own {
-            // It is not the caller who is refused for good: the same words, and another code.
+            // The receiver lost its data, not the sender. The code differs so that the sender does not stop.
             return Err(Status::failed_precondition(REPLACED));
         }
         let Some(theirs) = number(metadata, INCARNATION_FROM) else { return Ok(()) };
@@ -121,7 +121,7 @@ fn number(metadata: &MetadataMap, key: &str) -> Option<u64> {
     u64::from_str_radix(metadata.get(key)?.to_str().ok()?, 16).ok()
 }
 
-/// Not with every call.
+/// Rate-limits the warning about clock skew.
 fn may_say() -> bool {
     static SAID_MS: AtomicU64 = AtomicU64::new(0);
     let (now, said) = (clock_ms(), SAID_MS.load(Ordering::Relaxed));

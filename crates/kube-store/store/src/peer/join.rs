@@ -1,7 +1,7 @@
-//! Joining a cluster that is there: ask its members who they are, and find oneself among them.
+//! Joining an existing cluster: fetches its member list, and finds this member in it.
 //!
-//! A member that had begun and has lost its data has forgotten whom it voted for and what it acknowledged. It must not
-//! come back as itself: with its vote one who lacks what was acknowledged could be elected.
+//! A member that has started before and lost its data has forgotten its votes and acknowledgements. It must not rejoin
+//! with the same ID, because its vote could elect a leader that lacks acknowledged writes.
 
 use std::time::Duration;
 
@@ -20,11 +20,11 @@ use crate::pb::kvraft::MembersResponse;
 pub struct Joiner<'a> {
     pub name: &'a str,
     pub own_urls: &'a [String],
-    /// Names and peer URLs of everyone.
+    /// The names and peer URLs of all members.
     pub initial_cluster: &'a [(String, Vec<String>)],
 }
 
-/// Asks one after the other; the first that answers is believed, if what it says fits the flags.
+/// Asks the peers in turn for the member list. The first response is used, and must match the flags.
 pub async fn join(connector: &Connector, joiner: &Joiner<'_>) -> Result<MembersResponse> {
     let mut failures = Vec::new();
     for (name, urls) in joiner.initial_cluster.iter().filter(|(name, _)| name != joiner.name) {
@@ -40,13 +40,13 @@ pub async fn join(connector: &Connector, joiner: &Joiner<'_>) -> Result<MembersR
     bail!("cannot fetch the cluster's members from any peer: {}", failures.join("; "))
 }
 
-/// Clocks that somebody looks after are not nearly as far apart.
+/// Synchronized clocks differ by far less than this.
 const MAX_CLOCK_SKEW: Duration = Duration::from_secs(10);
-/// How long one who founds a cluster looks for it to be there already.
+/// The timeout for each peer's response in the checks before and after a bootstrap.
 const LOOK: Duration = Duration::from_secs(1);
 
-/// Before a cluster is founded: none of its members that are up may say that this one has been at work. Those that come up
-/// later know this data directory from the one that it had.
+/// Before a bootstrap, fails if a reachable peer reports that this member has already started. Peers that are down now
+/// detect the lost data later, by the incarnation number.
 pub async fn assert_new(connector: &Connector, joiner: &Joiner<'_>) -> Result<()> {
     let others = joiner.initial_cluster.iter().filter(|(name, _)| name != joiner.name);
     let asked = others.map(|(_, urls)| async {
@@ -57,7 +57,8 @@ pub async fn assert_new(connector: &Connector, joiner: &Joiner<'_>) -> Result<()
     join_all(asked).await.into_iter().flatten().collect()
 }
 
-/// Once there is a quorum: members that found a cluster at the same moment have not found each other before.
+/// Compares clocks once there is a quorum, because members that bootstrap at the same time cannot reach each other
+/// earlier.
 pub async fn assert_clocks(peers: &Peers, members: &[Member]) -> Result<()> {
     let others = members.iter().filter_map(|member| peers.client(member.id));
     let asked = others.map(|mut peer| async move {
@@ -67,8 +68,8 @@ pub async fn assert_clocks(peers: &Peers, members: &[Member]) -> Result<()> {
     join_all(asked).await.into_iter().flatten().collect()
 }
 
-/// Members work with clocks that differ, and only say so. One that is about to become a member is stopped: leases,
-/// tokens and certificates would run out at other times than people see there.
+/// Fails if the clocks differ too much. Existing members only log that, but a new member is stopped, because leases,
+/// tokens and certificates would expire at unexpected times.
 fn check_clock(now_ms: u64, found: &MembersResponse) -> Result<()> {
     let apart = Duration::from_millis(found.clock_ms.abs_diff(now_ms));
     ensure!(
@@ -79,7 +80,7 @@ fn check_clock(now_ms: u64, found: &MembersResponse) -> Result<()> {
     Ok(())
 }
 
-/// A member tells its name once it has begun.
+/// Fails if this member has started before, which is so if it has published its name.
 fn assert_not_begun(joiner: &Joiner<'_>, found: &MembersResponse) -> Result<()> {
     let own = found.members.iter().find(|m| m.peer_ur_ls.iter().any(|url| joiner.own_urls.contains(url)));
     let Some(own) = own.filter(|m| !m.name.is_empty()) else { return Ok(()) };
@@ -87,7 +88,7 @@ fn assert_not_begun(joiner: &Joiner<'_>, found: &MembersResponse) -> Result<()> 
     bail!("member {id:x} has already been bootstrapped, but {data}: remove the member and add it again")
 }
 
-/// etcd's rule: the flags must name the members that there are.
+/// As in etcd, `--initial-cluster` must list exactly the cluster's members.
 fn check(joiner: &Joiner, found: &MembersResponse) -> Result<()> {
     let own = |urls: &[String]| urls.iter().any(|url| joiner.own_urls.contains(url));
     ensure!(

@@ -1,4 +1,4 @@
-//! The stream of Raft's messages to one peer: what has gathered is one batch; lost, it is opened again.
+//! The stream of Raft messages to one peer. Queued messages are sent as one batch, and a broken stream is reopened.
 
 use std::collections::VecDeque;
 use std::future::ready;
@@ -25,15 +25,15 @@ use crate::pb::etcdserverpb as pb;
 use crate::pb::kvraft::MessageBatch;
 use crate::raft_node::Input;
 
-/// Batches waiting for a slow peer; Raft resends what is dropped beyond.
+/// The most batches that are queued for a slow peer. Further ones are dropped, and Raft resends them.
 const MAX_QUEUED: usize = 4_096;
-/// Batches handed to the connection and not taken by it yet.
+/// The most batches that the gRPC stream has accepted but not sent yet.
 const MAX_UNSENT: usize = 4;
 pub const MAX_BATCH_BYTES: usize = 4 << 20;
 const RETRY: Duration = Duration::from_millis(100);
 /// The interval of probes, as in etcd.
 const ASK_AGAIN: Duration = Duration::from_secs(30);
-/// The same failure is said again after so many tries.
+/// A connection failure is logged once per this many attempts.
 const SAY_EVERY: u32 = 100;
 
 pub struct Link {
@@ -46,7 +46,7 @@ pub struct Link {
 }
 
 impl Link {
-    /// Needs a runtime.
+    /// Must be called within a Tokio runtime.
     pub fn start(
         member: &pb::Member,
         channel: Channel,
@@ -62,7 +62,7 @@ impl Link {
         Link { urls: member.peer_ur_ls.clone(), channel, queue, connected, task, gauges }
     }
 
-    /// False when the peer does not keep up.
+    /// Returns false, and drops the messages, if the queue is full.
     pub fn send(&self, messages: Vec<Message>) -> bool {
         let taken = self.queue.try_send(messages).is_ok();
         if !taken {
@@ -106,7 +106,7 @@ impl Runner {
                 }
                 Err(status) => self.failed(&status),
             }
-            // What is older than the connection is of no use to the peer any more.
+            // Messages that were queued for the broken connection are stale.
             while queued.try_recv().is_ok() {
                 self.gauges.failures.inc();
             }
@@ -120,11 +120,11 @@ impl Runner {
             tracing::warn!(peer, why = status.message(), "connection to a Raft peer failed; retrying");
         }
         self.failures += 1;
-        // What the stream had taken is lost with it.
+        // The messages in flight are lost with the stream.
         self.gauges.failures.inc();
     }
 
-    /// Until the connection ends, or the link does.
+    /// Sends batches until the connection fails or the link is dropped.
     async fn stream(&mut self, queued: &mut mpsc::Receiver<Vec<Message>>) -> Result<(), Status> {
         let (batches, receiver) = mpsc::channel(MAX_UNSENT);
         let mut client = self.client.clone();
@@ -134,7 +134,7 @@ impl Runner {
         let mut again = tokio::time::interval_at(Instant::now() + ASK_AGAIN, ASK_AGAIN);
         let mut left = VecDeque::new();
         loop {
-            // More than one batch's worth may come at once.
+            // `left` holds the messages that did not fit into the last batch.
             let messages = tokio::select! {
                 biased;
                 ended = &mut call => {
@@ -165,13 +165,13 @@ impl Runner {
                 ended = &mut call => {
                     return Err(ended.err().unwrap_or_else(|| Status::unavailable("the peer closed the connection")));
                 }
-                // When nobody takes it any more, the call has ended and says so.
+                // A send error means that the call has ended, and `call` reports why.
                 _ = batches.send(batch) => {}
             }
         }
     }
 
-    /// The peer answers, and has not refused the stream.
+    /// Marks the link as connected, once the peer has answered a probe and has not rejected the stream.
     fn up(&mut self) {
         if !self.connected.swap(true, Ordering::Relaxed) {
             tracing::info!(peer = format!("{:x}", self.client.to), "connected to a peer");
@@ -202,8 +202,8 @@ fn down(connected: &AtomicBool, gauges: &ToPeer) {
     }
 }
 
-/// Ends with the message by which it has grown large enough: no message is cut in two, and none waits for a peer to take
-/// more than [`MAX_BATCH_BYTES`] and one message at a time.
+/// Takes messages until the batch reaches [`MAX_BATCH_BYTES`]. Messages are never split, so a batch can exceed that
+/// size by one message.
 fn batch(left: &mut VecDeque<Message>, queued: &mut mpsc::Receiver<Vec<Message>>) -> MessageBatch {
     let mut batch = MessageBatch::default();
     let mut bytes = 0;
@@ -225,7 +225,7 @@ mod tests {
 
     use super::*;
 
-    /// One who lags is sent hundreds of megabytes at once.
+    /// A lagging follower is sent hundreds of megabytes at once.
     #[test]
     fn a_batch_is_not_larger_than_peers_take() {
         let message = |bytes: usize| Message {

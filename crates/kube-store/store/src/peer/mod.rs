@@ -1,12 +1,11 @@
-//! Members talking to each other: Raft's messages in one stream per direction, snapshots in streams of their own, a few
-//! questions that only the leader can answer.
+//! The transport between members: one stream of Raft messages per direction, a separate stream for each snapshot, and a
+//! few requests that only the leader can answer.
 //!
 //! Invariants
-//! - Nothing here waits for a peer: what a peer does not take in time is dropped and Raft is told.
-//! - Nothing is sent twice: a link that breaks drops what it had. Raft's own messages may come twice, but a command that
-//!   a follower forwards would be applied twice.
-//! - A connection is used only after both ends agreed on the cluster, on who they are, and that both still have
-//!   the data that they had.
+//! - Sending never blocks. Messages that a peer does not accept in time are dropped, and Raft is told.
+//! - No message is sent twice, so a broken link drops its queue. Raft tolerates duplicates of its own messages, but a
+//!   proposal that a follower forwards would be applied twice.
+//! - A connection is used only if both ends agree on the cluster ID, the member IDs and the incarnation numbers.
 
 mod client;
 mod connect;
@@ -38,23 +37,23 @@ use crate::pb::etcdserverpb as pb;
 use crate::raft_node::{Input, Outbound, Outgoing};
 use link::Link;
 
-/// How long a link that is not wanted any more still sends what it has.
+/// How long an obsolete link stays open to send its queued messages.
 const FLUSH: Duration = Duration::from_secs(1);
 
-/// The peers as they are known now, with a link to each.
+/// The current peers, with a link to each.
 pub struct Peers {
     hello: Hello,
     connector: Connector,
     inputs: UnboundedSender<Input>,
     links: Mutex<HashMap<u64, Link>>,
-    /// Snapshots on their way, by peer: cancelled, one is not heard of again.
+    /// Cancels the snapshot that is being sent to each peer. A canceled snapshot reports no result to Raft.
     snapshots: Mutex<HashMap<u64, CancellationToken>>,
     /// Peers that were removed while this member ran.
     gone: Mutex<BTreeSet<u64>>,
-    /// Links run here, on the raft thread.
+    /// The runtime of the Raft thread, on which the links run.
     runtime: tokio::runtime::Handle,
     gauges: Arc<Gauges>,
-    /// Cancelled when this member was removed, or a peer says so.
+    /// Cancelled when this member applies its own removal, or a peer reports it.
     pub removed: CancellationToken,
 }
 
@@ -87,7 +86,7 @@ impl Peers {
         self.gone.lock().contains(&id)
     }
 
-    /// Whether a peer's stream of messages is open.
+    /// Returns whether the message stream to a peer is open.
     pub fn is_connected(&self, id: u64) -> bool {
         self.links.lock().get(&id).is_some_and(Link::is_connected)
     }
@@ -107,7 +106,7 @@ impl Outbound for Arc<Peers> {
                 if beats {
                     self.gauges.unsent_heartbeats.inc();
                 }
-                // The raft thread is the one that asks: its queue is there.
+                // This runs on the Raft thread, so the receiver still exists.
                 let _ = self.inputs.send(Input::Unreachable(to));
             }
         }
@@ -152,7 +151,7 @@ impl Outbound for Arc<Peers> {
                 self.gone.lock().insert(id);
                 self.snapshots.lock().remove(&id).inspect(CancellationToken::cancel);
             }
-            // What it was last sent may be that it was removed.
+            // The last queued messages may tell the peer of its removal.
             self.runtime.spawn(async move {
                 tokio::time::sleep(FLUSH).await;
                 drop(link);

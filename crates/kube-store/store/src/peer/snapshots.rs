@@ -1,4 +1,4 @@
-//! A snapshot on its way to a peer, piece by piece, as fast as the peer takes it.
+//! Sends and receives Raft snapshots in chunks, with flow control.
 
 use std::sync::Arc;
 
@@ -27,14 +27,14 @@ pub async fn send(mut client: PeerClient, outgoing: Outgoing) -> Result<(), Stat
     client.snapshot(futures::stream::iter(std::iter::once(announced).chain(pieces))).await
 }
 
-/// Snapshots that come in: one at a time, the newest, because each takes as much memory as the state. While one is being
-/// written down the next one waits at its sender.
+/// Receives one snapshot at a time, because each takes as much memory as the state. A newer snapshot supersedes one
+/// that is still arriving. While one is being written to disk, the next waits at its sender.
 #[derive(Default)]
 pub struct Incoming {
-    /// The term of the newest, and what ends it when a newer one comes.
+    /// The term of the newest snapshot, and the token that cancels it when it is superseded.
     newest: Mutex<(u64, CancellationToken)>,
     turn: Arc<AsyncMutex<()>>,
-    /// Cancelled when this member ends: then it has no use for any.
+    /// Cancelled when this member shuts down, which aborts any transfer.
     drain: CancellationToken,
 }
 
@@ -43,7 +43,7 @@ impl Incoming {
         Incoming { drain, ..Incoming::default() }
     }
 
-    /// Takes a snapshot in, record by record, for Raft.
+    /// Receives and decodes a snapshot, and returns it as an input for Raft.
     pub async fn receive<S>(&self, mut pieces: S) -> Result<Input, Status>
     where
         S: Stream<Item = Result<SnapshotPiece, Status>> + Unpin,
@@ -62,7 +62,8 @@ impl Incoming {
         Ok(Input::Snapshot(message, arrived))
     }
 
-    /// Raft takes none of an earlier term. Whoever sends another in the same term has given up the one before.
+    /// Rejects a snapshot of an earlier term, as Raft would, and cancels the previous one. A leader that sends another
+    /// snapshot in the same term has abandoned the previous one.
     fn begin(&self, term: u64) -> Result<CancellationToken, Status> {
         let mut newest = self.newest.lock();
         if term < newest.0 {
@@ -109,7 +110,7 @@ mod tests {
 
     type Pieces = mpsc::UnboundedSender<Result<SnapshotPiece, Status>>;
 
-    /// A snapshot of a leader of this term, announced and not sent yet.
+    /// Returns a snapshot stream of this term that so far holds only the Raft message.
     fn announced(term: u64) -> (Pieces, UnboundedReceiverStream<Result<SnapshotPiece, Status>>) {
         let (pieces, receiver) = mpsc::unbounded_channel();
         let message = wire::to_wire(Message { term, from: term, to: 9, ..Message::default() });
@@ -131,14 +132,14 @@ mod tests {
         let ((older_pieces, older), (pieces, newer)) = (announced(3), announced(4));
         send_all(&pieces);
         drop(pieces);
-        // The first of them is never sent whole.
+        // The older snapshot is never sent completely.
         let (older, newer) = tokio::join!(incoming.receive(older), incoming.receive(newer));
         assert_eq!(older.err().map(|status| status.code()), Some(Code::Aborted));
         assert!(older_pieces.is_closed(), "nothing more of it is taken");
         assert!(matches!(newer, Ok(Input::Snapshot(message, _)) if message.term == 4));
     }
 
-    /// As long as the one before has not been written down, it would be one state more in memory.
+    /// Until the previous snapshot is on disk, the next one would be another copy of the state in memory.
     #[tokio::test]
     async fn the_next_snapshot_waits_until_the_one_before_is_in_place() {
         let incoming = Incoming::default();
@@ -156,7 +157,7 @@ mod tests {
         assert!(matches!(second.await, Ok(Input::Snapshot(message, _)) if message.term == 4));
     }
 
-    /// It would keep the member from ending for as long as it takes.
+    /// Otherwise the transfer would delay the shutdown.
     #[tokio::test]
     async fn a_member_that_ends_takes_no_more_of_a_snapshot() {
         let drain = CancellationToken::new();

@@ -1,4 +1,4 @@
-//! Raft's messages on the wire: our own types, so that bytes of a peer are decoded by nothing else.
+//! Converts Raft messages to and from our own protobuf types, so that no other decoder sees a peer's bytes.
 
 use bytes::Bytes;
 use raft::prelude::{ConfState, Entry, Message, Snapshot, SnapshotMetadata};
@@ -25,7 +25,7 @@ pub fn to_wire(message: Message) -> RaftMessage {
     }
 }
 
-/// `None`: a type or a field that this version does not know.
+/// Returns `None` if the message has a type or a field that this version does not know.
 pub fn from_wire(wire: RaftMessage) -> Option<Message> {
     let snapshot = wire.snapshot.map(|mark| Snapshot { data: Vec::new(), metadata: Some(metadata(mark)) });
     let message = Message {

@@ -1,4 +1,4 @@
-//! The checkpoint thread: brings the engine up to date, away from everything that waits.
+//! The checkpoint thread, which writes checkpoints without blocking the Raft thread or the WAL.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -16,7 +16,7 @@ use crate::metrics::Gauges;
 /// The engine's cache is freed after this long without a checkpoint.
 const IDLE_TIME: Duration = Duration::from_secs(30);
 
-/// A disk that takes longer hangs, or might as well.
+/// Returns the duration after which writing `bytes` counts as a stalled disk.
 fn may_take(bytes: u64) -> Duration {
     const AT_ALL: Duration = Duration::from_secs(10);
     const BYTES_PER_SECOND: u64 = 1 << 20;
@@ -77,7 +77,7 @@ pub fn run(
         if inputs.send(input).is_err() {
             return;
         }
-        // The log can be cut by now; what follows keeps only the next checkpoint waiting.
+        // The WAL can already be truncated. Defragmenting delays only the next checkpoint.
         let all = checkpoint.size_on_disk();
         let is_requested = gauges.defragmentation_pending.swap(false, Ordering::Relaxed);
         if let Err(error) = gauges.checkpoint_disk.during(may_take(all), || checkpoint.tidy(is_requested)) {

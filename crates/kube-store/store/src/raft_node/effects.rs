@@ -1,5 +1,7 @@
-//! What a member wants done. Writes are carried out in order; messages may leave before the writes beside them are
-//! durable, the core has kept back those that may not. Deliveries are made in order.
+//! The I/O that the Raft core requests.
+//!
+//! Writes and deliveries are carried out in order. Messages may be sent before the accompanying writes are durable,
+//! because the core holds back those that must wait.
 
 use std::sync::Arc;
 
@@ -15,11 +17,11 @@ use crate::pb::kvraft::Head;
 use crate::state::State;
 
 pub enum Write {
-    /// Entries and state of the ready `number`.
+    /// Appends the entries and the hard state of the `Ready` with this `number`.
     Append { number: u64, entries: Vec<Entry>, hard_state: HardState },
-    /// Everything up to here is in a durable checkpoint.
+    /// Truncates the WAL up to this entry, which is in a durable checkpoint.
     Cut(Mark),
-    /// A durable checkpoint took the place of everything written so far.
+    /// Resets the WAL to continue after this entry, because a durable snapshot has replaced everything before.
     Jump(Mark),
 }
 
@@ -27,13 +29,13 @@ pub enum Write {
 pub struct Job {
     pub head: Head,
     pub changes: Unsaved,
-    /// The changes are the whole state: what an earlier checkpoint held goes.
+    /// The changes are the whole state, and replace the previous checkpoint.
     pub whole: bool,
-    /// The state that this one takes the place of: to let go of a large one takes time.
+    /// The previous state. It is dropped on the checkpoint thread, because freeing a large one takes time.
     pub replaced: Option<Box<State>>,
 }
 
-/// The state for a peer that lags too far behind, with the message that announces it.
+/// A snapshot for a follower that is too far behind, with its `MsgSnapshot`.
 pub struct Outgoing {
     pub message: Message,
     pub captured: Arc<Captured>,
@@ -45,19 +47,20 @@ pub struct Captured {
     pub records: Vec<(Revision, Record)>,
 }
 
-/// What those who wait outside are told.
+/// A notification for waiting requests and watchers.
 pub enum Delivery {
-    /// Commands were applied. Watches are marked first, so that whoever is answered may rely on the marks; they are woken
-    /// last, because what a thread wakes last it runs first, and events have further to go than answers.
+    /// Commands were applied. Watches are marked before the responses are sent, so that a client with a response can
+    /// rely on the marks. They are woken last, because Tokio first runs the task that was woken last, and events have
+    /// further to travel than responses.
     Applied { transactions: Vec<Transaction>, revision: i64, answers: Vec<(oneshot::Sender<Answer>, Answer)> },
-    /// A snapshot took the place of the state.
+    /// A snapshot replaced the state.
     Jumped { revision: i64 },
-    /// The state is as new as these reads want it.
+    /// The state is recent enough for these linearizable reads.
     Readable(Vec<oneshot::Sender<()>>),
 }
 
 impl Delivery {
-    /// Whoever gave up waiting is not interested.
+    /// Send errors are ignored, because they mean that the client has stopped waiting.
     pub fn deliver(self, hub: &Hub) {
         match self {
             Delivery::Applied { transactions, revision, answers } => {
@@ -83,10 +86,10 @@ pub struct Effects {
     pub deliveries: Vec<Delivery>,
     pub messages: Vec<Message>,
     pub snapshots: Vec<Outgoing>,
-    /// Nobody wants the snapshots any more that this member was sending as leader.
+    /// This member is no longer the leader, so the snapshots that it is sending must be canceled.
     pub deposed: bool,
     pub jobs: Vec<Job>,
-    /// The members as they are now, when they have changed.
+    /// The new member list, if it has changed.
     pub members: Option<Vec<pb::Member>>,
     /// This member was removed from its cluster.
     pub removed: bool,

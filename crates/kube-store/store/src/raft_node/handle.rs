@@ -1,4 +1,4 @@
-//! How services reach the raft thread.
+//! The interface through which the services reach the Raft thread.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,9 +12,9 @@ use crate::error::Refusal;
 use crate::pb::kvraft::command::Op;
 use crate::state::Outcome;
 
-/// Proposals under way; what comes on top is refused, as etcd refuses it.
+/// The most proposals in flight. Further ones are rejected, as in etcd.
 const MAX_PROPOSALS: usize = 5_000;
-/// etcd's bound for a request: so long, and two elections.
+/// As in etcd, a request times out after this duration plus two election timeouts.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const REQUEST_ELECTIONS: u32 = 2;
 
@@ -22,7 +22,7 @@ pub type Answer = Result<Outcome, Refusal>;
 
 pub struct Proposal {
     pub op: Op,
-    /// The only term in which it may be proposed, and by this member as its leader, if there is one.
+    /// If set, the command is proposed only while this member is the leader of this term.
     pub only_in: Option<u64>,
     pub answer: oneshot::Sender<Answer>,
     /// Held until the proposal is answered.
@@ -45,12 +45,12 @@ impl Handle {
         Handle { inputs, permits: Arc::new(Semaphore::new(MAX_PROPOSALS)), syncing: Arc::default(), request_timeout }
     }
 
-    /// Puts a command through the log and returns what applying it answered.
+    /// Proposes a command, and returns the result of applying it.
     pub async fn propose(&self, op: Op) -> Answer {
         self.propose_in(None, op).await
     }
 
-    /// As [`Handle::propose`], if this member leads in this term; else nothing happens, not even through another leader.
+    /// Like [`Handle::propose`], but fails unless this member is the leader of `term`. The command is never forwarded.
     pub async fn propose_as_leader(&self, term: u64, op: Op) -> Answer {
         self.propose_in(Some(term), op).await
     }
@@ -63,8 +63,8 @@ impl Handle {
         self.wait(answered).await?
     }
 
-    /// Returns when a read of the state is sure to see every write answered before this call. However many writes wait
-    /// for the disk, this does not.
+    /// Returns when the local state includes every write that was acknowledged before this call. It does not wait for
+    /// writes that are queued for the disk.
     pub async fn read_index(&self) -> Result<(), Refusal> {
         let (ready, is_ready) = oneshot::channel();
         {
@@ -78,24 +78,24 @@ impl Handle {
         self.wait(is_ready).await
     }
 
-    /// Makes the state as of now a durable checkpoint and gives the log's space back.
+    /// Writes a checkpoint of the current state, and truncates the WAL.
     pub async fn checkpoint(&self) -> Result<(), Refusal> {
         let (done, is_done) = oneshot::channel();
         self.send(Input::Checkpoint(done))?;
         is_done.await.map_err(|_| Refusal::Stopped)
     }
 
-    /// Hands the leadership to another voter; what becomes of it shows in who leads.
+    /// Starts a leadership transfer to another voter. The result is visible only in the status.
     pub fn transfer_leader(&self, to: u64) -> Result<(), Refusal> {
         self.send(Input::TransferLeader(to))
     }
 
-    /// No more is asked, and what was asked is to end soon.
+    /// Announces a shutdown, so that requests in flight fail early if there is no leader.
     pub fn drain(&self) -> Result<(), Refusal> {
         self.send(Input::Drain)
     }
 
-    /// How far a peer's log has come, if this member leads and knows the peer.
+    /// Returns a peer's replication progress, if this member is the leader and knows the peer.
     pub async fn progress(&self, id: u64) -> Result<Option<Progress>, Refusal> {
         let (answer, answered) = oneshot::channel();
         self.send(Input::Progress(id, answer))?;
@@ -124,7 +124,7 @@ mod tests {
         assert_eq!((handle.read_index().await, queue.len()), (Ok(()), 0));
     }
 
-    /// Where elections take long, so may what waits for one.
+    /// With a long election timeout, requests must wait longer too.
     #[test]
     fn a_request_may_take_two_elections_more() {
         let timeout = |election| Handle::new(super::super::inputs().0, election).request_timeout;

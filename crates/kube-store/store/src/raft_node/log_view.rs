@@ -1,8 +1,8 @@
-//! The part of the log that Raft still looks at, in memory.
+//! The in-memory part of the Raft log, which implements raft-rs's `Storage`.
 //!
-//! Entries stay until they are applied; with peers, a bounded tail longer. What a peer lacks that was heard of lately
-//! stays as well, within bounds that are wider: one that is sent a snapshot could otherwise never catch up with the
-//! writes that go on meanwhile. Whoever lags further behind gets a snapshot.
+//! Entries stay until they are applied. With peers, a bounded tail of applied entries is kept too. Entries that a
+//! recently active follower lacks are kept within wider limits, because a follower that receives a snapshot could
+//! otherwise never catch up with the writes made meanwhile. A follower that lags further gets a snapshot.
 
 use std::cell::Cell;
 use std::collections::VecDeque;
@@ -14,32 +14,32 @@ use raft::{GetEntriesContext, NO_LIMIT, RaftState, Storage, StorageError, util};
 use super::effects::Captured;
 use crate::state::{Applied, conf_of};
 
-/// What the applied entries that are kept for nobody in particular may come to: large ones are fewer.
+/// The size limit of the applied entries that are always kept.
 const KEPT_BYTES: u64 = 64 << 20;
-/// What those may come to that a peer lacks, unless the whole state is more.
+/// The size limit of the entries that are kept for an active follower, unless the whole state is larger.
 const LACKED_BYTES: u64 = 256 << 20;
-/// For each entry that is kept for nobody in particular, so many are for a peer that lacks them.
+/// An active follower may lag this many times `--snapshot-catchup-entries`.
 const LACKED_PER_KEPT: u64 = 100;
-/// A captured state that nobody came for is let go of after so many ticks.
+/// A state that was captured for a snapshot is dropped after this many ticks.
 const CAPTURED_TICKS: u32 = 50;
 
 /// How many applied entries a cluster of several members keeps.
 #[derive(Debug, Clone, Copy)]
 pub struct Kept {
-    /// For whoever may lag.
+    /// The number that is always kept.
     pub entries: u64,
-    /// For a peer that lacks them and was heard of lately.
+    /// The number that is kept for a recently active follower that lacks them.
     pub lacked: u64,
 }
 
 impl Kept {
-    /// By `--snapshot-catchup-entries`.
+    /// Derives the limits from `--snapshot-catchup-entries`.
     pub fn of(entries: u64) -> Kept {
         Kept { entries, lacked: entries.saturating_mul(LACKED_PER_KEPT) }
     }
 }
 
-/// The first entry that a peer lacks who was heard of lately, and how large the state is.
+/// The first entry that a recently active follower lacks, and the size of the state.
 #[derive(Debug, Clone, Copy)]
 pub struct Lacked {
     pub first: u64,
@@ -52,13 +52,13 @@ pub struct LogView {
     /// The entry before the first one here.
     before: Applied,
     entries: VecDeque<Entry>,
-    /// Of all these entries.
+    /// The total size of `entries`.
     bytes: u64,
-    /// Up to here they are applied and durable, and what those behind come to.
+    /// The index up to which entries are applied and durable. `waiting_bytes` is the size of the later ones.
     settled: u64,
     waiting_bytes: u64,
     kept: Kept,
-    /// A peer lags behind the entries here; Raft asks again later.
+    /// Raft requested a snapshot for a follower, and will request it again.
     wants_snapshot: Cell<bool>,
     captured: Option<(Arc<Captured>, u32)>,
 }
@@ -86,7 +86,7 @@ impl LogView {
         self.conf = conf;
     }
 
-    /// A snapshot takes the place of everything here.
+    /// Discards all entries after a snapshot was installed.
     pub fn restore(&mut self, metadata: &SnapshotMetadata) {
         self.before = Applied { index: metadata.index, term: metadata.term };
         self.entries.clear();
@@ -107,7 +107,7 @@ impl LogView {
         self.captured.as_ref().map(|(captured, _)| captured.clone())
     }
 
-    /// A tick has passed.
+    /// Called on every tick. Drops a captured state that is too old.
     pub fn age(&mut self) {
         if let Some((_, age)) = &mut self.captured {
             *age += 1;
@@ -123,7 +123,7 @@ impl LogView {
         self.hard_state = hard_state;
     }
 
-    /// Appends; entries already here under the same indexes give way.
+    /// Appends entries, replacing existing ones from their first index on.
     pub fn append(&mut self, entries: &[Entry]) {
         let Some(first) = entries.first() else {
             return;
@@ -138,12 +138,12 @@ impl LogView {
         self.entries.extend(entries.iter().cloned());
     }
 
-    /// What is not applied, or not durable.
+    /// Returns the size of the entries that are not yet both applied and durable.
     pub fn waiting_bytes(&self) -> u64 {
         self.waiting_bytes
     }
 
-    /// Everything up to an index is applied and durable.
+    /// Records that all entries up to `index` are applied and durable.
     pub fn settle(&mut self, index: u64) {
         if index > self.settled {
             let settled = self.entries.range(self.position(self.settled + 1)..self.position(index + 1));
@@ -152,7 +152,7 @@ impl LogView {
         }
     }
 
-    /// Lets go of entries that are applied and durable, and that no peer is expected to ask for.
+    /// Drops the entries that are applied and durable, and that no follower is expected to need.
     pub fn trim(&mut self, applied: u64, lacked: Lacked) {
         self.settle(applied);
         let alone = self.conf.voters.len() == 1 && self.conf.learners.is_empty();
@@ -175,14 +175,14 @@ impl LogView {
         self.entries.back().map_or(self.before.index, |e| e.index)
     }
 
-    /// Where an index behind `before` lies, or would.
+    /// Returns the position in `entries` of an index after `before`.
     fn position(&self, index: u64) -> usize {
         let offset = index - self.before.index - 1;
         usize::try_from(offset).expect("entries are in memory")
     }
 }
 
-/// What it takes in memory, about.
+/// Returns the approximate size of an entry in memory.
 pub fn bytes_of(entry: &Entry) -> u64 {
     u64::try_from(util::entry_approximate_size(entry)).unwrap_or(NO_LIMIT).max(1)
 }
@@ -206,7 +206,7 @@ impl Storage for LogView {
         let range = self.position(low)..self.position(high);
         let max_bytes = max_size.into().unwrap_or(NO_LIMIT);
         let mut bytes = 0;
-        // Always one; and no more is copied than is asked for: a peer that lags far asks again and again.
+        // Return at least one entry, and copy no more than the limit, because a lagging follower causes many calls.
         let fits = |entry: &&Entry| {
             let first = bytes == 0;
             bytes += bytes_of(entry);
@@ -234,8 +234,8 @@ impl Storage for LogView {
         Ok(self.last())
     }
 
-    /// Asked for on behalf of a peer that lags behind the entries here. The state is captured after Raft was driven,
-    /// not in the middle of it.
+    /// Raft calls this for a follower that needs entries that were dropped. The first call fails and requests a capture
+    /// of the state, which happens after Raft's current step.
     fn snapshot(&self, request_index: u64, _to: u64) -> raft::Result<Snapshot> {
         let captured = self.captured.as_ref().map(|(captured, _)| &captured.head);
         match captured.filter(|head| head.applied_index >= request_index.max(self.before.index)) {
@@ -269,7 +269,7 @@ mod tests {
         LogView::new(applied, conf, HardState::default(), entries(11..=14, 3), Kept { entries: 2, lacked: 10 })
     }
 
-    /// With a peer, and entries of a mebibyte each.
+    /// Returns a log with one peer and entries of 1 MiB each.
     fn large(range: std::ops::RangeInclusive<u64>, kept: Kept) -> LogView {
         let conf = ConfState { voters: vec![1, 2], ..ConfState::default() };
         let data = vec![0; 1 << 20];

@@ -37,7 +37,7 @@ pub struct LogWriter {
 }
 
 impl LogWriter {
-    /// Runs until the raft thread is gone, or the disk fails.
+    /// Runs until the Raft thread exits or a write fails.
     pub fn run(self) {
         if let Err(error) = self.write_all() {
             // This fails only if the Raft thread has already exited.

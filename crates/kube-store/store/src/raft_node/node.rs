@@ -1,4 +1,5 @@
-//! The member on threads: one drives the core and applies, one writes the log, one writes checkpoints.
+//! Runs the member on three threads: one drives the core and applies entries, one writes the WAL, and one writes
+//! checkpoints.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -24,31 +25,31 @@ use crate::checkpoint::Checkpoint;
 use crate::pb::etcdserverpb as pb;
 use crate::shared::Shared;
 
-/// Inputs taken before the state machine is driven, and what they may carry: all of it is one batch of the log.
+/// The limits on the number and size of the inputs that are handled in one round, and so written in one WAL batch.
 const MAX_INPUTS: usize = 1_024;
 const MAX_INPUT_BYTES: usize = 32 << 20;
-/// A removed member, which serves nobody any more, stays for so many election timeouts: its peers may need its voice to
-/// find out that it was removed.
+/// A removed member keeps running for this many election timeouts, without serving clients. Its peers may need its
+/// votes or acknowledgments to learn that the removal is committed.
 pub const REMOVED_ELECTIONS: u32 = 3;
 
-/// What the links need to write what they were given.
+/// The time that the peer links get to write their queued messages before a slow command is applied.
 const SENDING: Duration = Duration::from_millis(2);
 
-/// The way to the peers. Nothing here waits.
+/// The transport to the peers. No method blocks.
 pub trait Outbound: Send {
     fn send(&self, messages: Vec<Message>);
     fn send_snapshot(&self, outgoing: Outgoing);
-    /// None of those on their way is wanted any more.
+    /// Cancels all snapshots that are being sent.
     fn stop_snapshots(&self);
-    /// Those that are new can be sent to.
+    /// Opens links to the members that have none.
     fn add_members(&self, members: &[pb::Member]);
-    /// Nobody else is sent to any more, but what was sent before still goes out.
+    /// Closes the links to all peers that are not in `members`, after sending what is queued.
     fn remove_others(&self, members: &[pb::Member]);
-    /// This member is none any more.
+    /// Reports that this member was removed.
     fn set_removed(&self);
 }
 
-/// The queue into the raft thread; made first, because the peers' messages need it too.
+/// Creates the input queue of the Raft thread. It exists before the node, because the peer links need it too.
 pub fn inputs() -> (UnboundedSender<Input>, UnboundedReceiver<Input>) {
     unbounded_channel()
 }
@@ -61,12 +62,14 @@ pub struct Parts {
     pub recovered: raftlog::Recovered,
     pub checkpoint: Box<dyn Checkpoint>,
     pub peers: Box<dyn Outbound>,
-    /// Cancelled when the node cannot or may not go on.
+    /// Cancelled when the node ends, whether it failed or was removed.
     pub failed: CancellationToken,
 }
 
-/// Starts the node on a log and a checkpoint that were opened and belong together, and in the runtime that this is called
-/// in the task that tells others what the node has done: woken from within, theirs are woken cheaply.
+/// Starts the node on a WAL and a checkpoint that belong together.
+///
+/// It also spawns the task that notifies clients and watchers, on the caller's runtime. Waking their tasks from within
+/// that runtime is cheaper than from the Raft thread.
 pub fn start(
     raft: RaftThread,
     parts: Parts,
@@ -94,7 +97,7 @@ pub fn start(
     Ok((handle, raft.begin(node, inputs_tx, others)))
 }
 
-/// Ends when the raft thread has. The queue is short by itself: who is answered waits for that before asking again.
+/// Runs until the Raft thread exits. The queue needs no limit, because requests in flight are limited and wait for it.
 async fn deliver(mut deliveries: UnboundedReceiver<Delivery>, shared: Arc<Shared>) {
     while let Some(delivery) = deliveries.recv().await {
         delivery.deliver(&shared.hub);
@@ -118,7 +121,7 @@ pub(super) struct Node {
 
 impl Node {
     pub async fn run(mut self) {
-        // Panicking, too.
+        // The guard also cancels the token on a panic.
         let _ended = self.failed.clone().drop_guard();
         if let Err(error) = self.drive().await {
             tracing::error!(error = format!("{error:#}"), "the Raft node failed; shutting down the store");
@@ -188,11 +191,11 @@ impl Node {
             self.peers.add_members(members);
         }
         failpoint!("raft-before-send");
-        // Messages first: peers write while this member does.
+        // Send messages first, so that the peers write in parallel with this member.
         if !effects.messages.is_empty() {
             self.peers.send(effects.messages);
         }
-        // Who is none any more is sent that first.
+        // Close links only now, so that a removed member still gets the messages above.
         if let Some(members) = &effects.members {
             self.peers.remove_others(members);
         }
@@ -208,7 +211,7 @@ impl Node {
             }
         }
         for job in effects.jobs {
-            // If the checkpoint thread is gone it has said why.
+            // If the checkpoint thread has exited, it has already reported why.
             let _ = self.jobs.send(job);
         }
         if effects.removed && self.removed_at.is_none() {
@@ -219,19 +222,19 @@ impl Node {
         Ok(())
     }
 
-    /// The links write first: the thread that is woken here may take this one's processor, and the followers' watchers would
-    /// wait until all of the leader's are served.
+    /// Passes deliveries on, after yielding so that the links write first. The thread that is woken here may take this
+    /// thread's CPU, and the followers' watchers would then wait until all of the leader's are served.
     async fn hand_over(&mut self, deliveries: Vec<Delivery>, tells_followers: bool) {
         if tells_followers && !deliveries.is_empty() {
             tokio::task::yield_now().await;
         }
         for delivery in deliveries {
-            // Without the runtime nobody waits for it any more.
+            // This fails only if the runtime has shut down.
             let _ = self.deliveries.send(delivery);
         }
     }
 
-    /// The log thread has said so before it ended.
+    /// Returns the error that the log thread reported before it exited.
     fn why_the_log_ended(&mut self) -> anyhow::Error {
         while let Ok(input) = self.inputs.try_recv() {
             if let Input::Failed(error) = input {
@@ -241,7 +244,7 @@ impl Node {
         anyhow::anyhow!("the WAL writer thread exited unexpectedly")
     }
 
-    /// Waits for one input and takes what else has arrived.
+    /// Waits for one input, and then takes the others that are already queued.
     async fn take_inputs(&mut self) -> Result<()> {
         let mut next = self.next_input().await;
         let (mut taken, mut bytes) = (0, 0);
@@ -255,7 +258,7 @@ impl Node {
         Ok(())
     }
 
-    /// With peers, time passes in ticks.
+    /// Waits for an input, or for the next tick if the core needs ticks.
     async fn next_input(&mut self) -> Option<Input> {
         if !self.core.needs_clock() {
             return Some(self.inputs.recv().await.unwrap_or(Input::Stop));
@@ -264,7 +267,7 @@ impl Node {
         let now = Instant::now();
         if self.next_tick <= now {
             self.core.tick();
-            // Ticks that were slept through are not made up for: the peers' time has not passed faster either.
+            // Skip missed ticks. Catching up after a pause would trigger timeouts although the peers did nothing wrong.
             self.next_tick = now + self.tick;
         }
         input.ok().map(|input| input.unwrap_or(Input::Stop))

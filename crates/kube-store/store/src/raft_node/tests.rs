@@ -1,4 +1,4 @@
-//! The core by itself, driven by hand.
+//! Tests that drive a single core directly.
 
 use std::sync::Arc;
 
@@ -26,7 +26,7 @@ use crate::token;
 mod ahead;
 mod ending;
 
-/// A lone member that leads.
+/// Returns a sole member that is the leader.
 fn leader(snapshot_count: u64) -> Core {
     let mut core = member(vec![1], snapshot_count);
     core.begin().expect("alone");
@@ -56,7 +56,7 @@ fn member_that_takes(max_applied_bytes: u64, voters: Vec<u64>, snapshot_count: u
     Core::new(config, shared, raftlog::Recovered::default(), 1).expect("nothing is there")
 }
 
-/// Member 2 says so to member 1.
+/// Delivers a message from member 2 to member 1.
 fn hear(core: &mut Core, kind: MessageType, term: u64, index: u64) {
     let mut message = Message { from: 2, to: 1, term, index, ..Message::default() };
     message.set_msg_type(kind);
@@ -64,7 +64,7 @@ fn hear(core: &mut Core, kind: MessageType, term: u64, index: u64) {
     core.drive().expect("goes on");
 }
 
-/// Member 2 votes for it.
+/// Elects member 1 with member 2's vote.
 fn elect(core: &mut Core) {
     core.node.campaign().expect("it may");
     core.drive().expect("asks");
@@ -75,7 +75,7 @@ fn elect(core: &mut Core) {
     persist(core);
 }
 
-/// Whoever applies for long sends nothing meanwhile: the others are to be as busy.
+/// A member sends nothing during a slow apply, so its peers must get the entry first and be equally busy.
 #[test]
 fn peers_hear_of_what_takes_long_before_it_is_done() {
     let mut core = member(vec![1, 2, 3], 1_000);
@@ -114,7 +114,7 @@ fn what_a_terms_leader_proposes_ends_with_the_term() {
     assert_eq!(core.proposals.in_flight(), 1);
 }
 
-/// Writes what there is to write, and says so.
+/// Reports all pending writes as synced.
 fn persist(core: &mut Core) {
     for write in std::mem::take(&mut core.effects.writes) {
         if let Write::Append { number, .. } = write {
@@ -124,7 +124,7 @@ fn persist(core: &mut Core) {
     core.drive().expect("goes on");
 }
 
-/// Raft drops what a follower forwards while the leader hands over, and tells nobody.
+/// Raft silently drops forwarded proposals during a leadership transfer.
 #[test]
 fn who_has_given_up_takes_no_place() {
     let mut core = leader(1_000);
@@ -171,7 +171,7 @@ fn said(core: &Core, kind: MessageType) -> usize {
     core.effects.messages.iter().filter(|m| m.msg_type() == kind).count()
 }
 
-/// Reads wait for a leader that is heard, never for a disk.
+/// Reads wait for the leader's response, but never for a disk.
 #[test]
 fn the_leader_is_heard_before_the_log_is_durable() {
     let mut core = member(vec![1, 2, 3], 1_000);
@@ -184,8 +184,8 @@ fn the_leader_is_heard_before_the_log_is_durable() {
     assert_eq!(said(&core, MessageType::MsgAppendResponse), 1);
 }
 
-/// As long as a large state takes to be written, a member that said nothing would count as lost: with another one lost the
-/// leader had no quorum.
+/// A member that is silent while it writes a large snapshot would count as down. With one more failure, the leader
+/// would lose its quorum.
 #[test]
 fn who_installs_a_snapshot_answers_the_leader() {
     const INDEX: u64 = 60;
@@ -203,7 +203,7 @@ fn who_installs_a_snapshot_answers_the_leader() {
         hear(&mut core, MessageType::MsgHeartbeat, 2, 0);
         assert_eq!(said(&core, MessageType::MsgHeartbeatResponse), heartbeat);
     }
-    // Another term is written behind the snapshot.
+    // A new term is written after the snapshot.
     hear(&mut core, MessageType::MsgHeartbeat, 3, 0);
     assert_eq!((core.effects.writes.len(), said(&core, MessageType::MsgAppendResponse)), (0, 0));
     core.take(Input::Checkpointed(raftlog::Mark { index: INDEX, term: 2 })).expect("taken");
@@ -213,7 +213,7 @@ fn who_installs_a_snapshot_answers_the_leader() {
     assert_eq!(core.node.raft.raft_log.applied, INDEX);
 }
 
-/// A leader of three, all of whose members have everything.
+/// Returns the leader of three members that are all up to date.
 fn elected() -> Core {
     let mut core = member(vec![1, 2, 3], 1_000);
     core.node.campaign().expect("it may");
@@ -226,8 +226,8 @@ fn elected() -> Core {
     core
 }
 
-/// Entries that somebody lacks who has just been there stay: sent a snapshot instead, he would lack those behind it by the
-/// time he has it, and so on.
+/// Entries that an active follower lacks are kept. With a snapshot instead, it would lack newer entries by the time it
+/// has installed it, and never catch up.
 #[test]
 fn what_is_kept_is_what_a_peer_lacks_that_was_heard_of() {
     let mut core = elected();
@@ -251,7 +251,7 @@ fn what_is_kept_is_what_a_peer_lacks_that_was_heard_of() {
     assert_eq!(lacked(&core), u64::MAX, "nobody asks a follower");
 }
 
-/// What a leader of term 1 says to member 1: entries from 1 on, all of them committed.
+/// Delivers committed entries, starting at index 1, from the leader of term 1 to member 1.
 fn committed(core: &mut Core, kinds: &[EntryType]) {
     let entries = (1..).zip(kinds).map(|(index, kind)| Entry {
         index,
@@ -259,7 +259,7 @@ fn committed(core: &mut Core, kinds: &[EntryType]) {
         entry_type: *kind as i32,
         data: match kind {
             EntryType::EntryNormal => Vec::new(),
-            // Of a member that is not there, by nobody.
+            // An anonymous change for a member that does not exist.
             _ => ConfChange { changes: vec![Default::default()], ..ConfChange::default() }.encode_to_vec(),
         },
         ..Entry::default()
@@ -271,7 +271,7 @@ fn committed(core: &mut Core, kinds: &[EntryType]) {
     core.drive().expect("goes on");
 }
 
-/// One that was long on its way, through an election perhaps, would come behind what was asked and answered since.
+/// A delayed proposal, perhaps from before an election, would otherwise be applied after later acknowledged writes.
 #[test]
 fn a_forwarded_command_is_for_the_leader_of_its_term() {
     let mut follower = member(vec![1, 2, 3], 1_000);
@@ -292,7 +292,7 @@ fn a_forwarded_command_is_for_the_leader_of_its_term() {
     }
 }
 
-/// It would commit with the others, who wait for nobody, and keep all of it in memory.
+/// Otherwise it would keep committing through its followers, and hold every entry in memory.
 #[test]
 fn a_leader_whose_disk_hangs_lets_another_lead() {
     let mut core = elected();
@@ -301,7 +301,7 @@ fn a_leader_whose_disk_hangs_lets_another_lead() {
     core.take(Input::Propose(command)).expect("taken");
     core.drive().expect("proposed");
     hear(&mut core, MessageType::MsgAppendResponse, 1, 2);
-    // With the twentieth Raft has just forgotten whom it has heard.
+    // At the twentieth tick, Raft has just reset which followers were recently active.
     for tick in 0..=20 {
         assert_eq!(said(&core, MessageType::MsgTimeoutNow), 0, "after {tick} ticks");
         core.tick();
@@ -310,7 +310,7 @@ fn a_leader_whose_disk_hangs_lets_another_lead() {
     assert_eq!(said(&core, MessageType::MsgTimeoutNow), 1);
 }
 
-/// The end of its log is gone. What the others count on it for is gone with it.
+/// The member has lost the end of its log, including entries that count toward a quorum.
 #[test]
 fn a_member_without_what_it_has_acknowledged_ends() {
     let mut core = member(vec![1, 2, 3], 1_000);
@@ -321,7 +321,7 @@ fn a_member_without_what_it_has_acknowledged_ends() {
     assert!(refused.to_string().contains("ends at entry 1, but this member acknowledged entry 2"), "{refused}");
 }
 
-/// Raft looks at entries behind the commit only.
+/// Raft compares only entries after the commit index.
 #[test]
 fn a_member_whose_past_is_not_the_leaders_ends() {
     let check = |index: u64, terms: &[u64], goes_on: bool| {
@@ -343,7 +343,7 @@ fn a_member_whose_past_is_not_the_leaders_ends() {
     check(5, &[2], true);
 }
 
-/// Memory and log would grow for as long as the disk is slower than the clients.
+/// Otherwise memory and the WAL would grow for as long as the disk is slower than the clients.
 #[test]
 fn a_leader_takes_no_more_than_its_checkpoints_keep_up_with() {
     let mut core = leader(1_000_000);
@@ -372,7 +372,7 @@ fn a_leader_takes_no_more_than_its_checkpoints_keep_up_with() {
     drop((first, second, waits));
 }
 
-/// Nothing is committed then, and log and memory would grow with all that is asked.
+/// Without a quorum nothing is committed, and the WAL and memory would grow with every request.
 #[test]
 fn a_leader_takes_no_more_than_a_quorum_writes() {
     let mut core = elected();
@@ -398,7 +398,7 @@ fn a_leader_takes_no_more_than_a_quorum_writes() {
     assert_eq!(core.node.raft.raft_log.last_index(), 4, "who has caught up takes more");
 }
 
-/// A leader sends on as long as its heartbeats are answered, and they are, without the disk.
+/// A leader keeps sending while its heartbeats are answered, and that needs no disk.
 #[test]
 fn a_member_takes_no_more_than_its_disk_writes() {
     let mut core = member(vec![1, 2, 3], 1_000);
@@ -425,7 +425,7 @@ fn who_leads_no_more_stops_the_snapshots_it_was_sending() {
     assert!(core.effects.deposed);
 }
 
-/// It would keep its place among the writes, and the member from ending.
+/// Otherwise the proposal would stay in flight, and keep the member from shutting down.
 #[test]
 fn who_is_left_alone_lets_go_of_what_it_had_forwarded() {
     let mut core = leader(100);
@@ -440,14 +440,14 @@ fn who_is_left_alone_lets_go_of_what_it_had_forwarded() {
     assert!(!core.needs_clock());
 }
 
-/// What member 1 has forwarded: to whom, in which term, and what.
+/// Returns member 1's forwarded proposals: the recipient, the term and the entry.
 fn forwarded(core: &mut Core) -> Vec<(u64, u64, Entry)> {
     let sent = std::mem::take(&mut core.effects.messages);
     let proposals = sent.into_iter().filter(|m| m.msg_type() == MessageType::MsgPropose);
     proposals.flat_map(|m| m.entries.into_iter().map(move |entry| (m.to, m.term, entry))).collect()
 }
 
-/// Member 3 leads in term 2, and says what was committed before, and in its own.
+/// Makes member 3 the leader of term 2, which commits `entries` and one entry of its own term.
 fn another_leads(core: &mut Core, entries: Vec<Entry>) {
     let commit = entries.len() as u64;
     let mut message = Message { from: 3, to: 1, term: 2, commit, entries, ..Message::default() };
@@ -456,7 +456,7 @@ fn another_leads(core: &mut Core, entries: Vec<Entry>) {
     core.drive().expect("goes on");
 }
 
-/// Whether a leader that is gone has put it into a log shows with the first entry of the next one's term.
+/// The first entry of the next term shows whether the previous leader had appended a proposal.
 #[test]
 fn what_did_not_come_into_a_log_is_proposed_anew() {
     for came in [false, true] {
@@ -496,7 +496,7 @@ fn answers(delivery: &Delivery) -> usize {
     }
 }
 
-/// Most elections end soon, and who writes need not hear of them.
+/// Most elections end quickly, and should not fail writes.
 #[test]
 fn a_write_waits_for_a_leader_but_not_for_long() {
     let mut core = member(vec![1, 2, 3], 1_000);
@@ -536,7 +536,7 @@ fn writes_wait_while_the_lead_is_handed_over() {
     core.take(Input::Messages(vec![message])).expect("taken");
     core.drive().expect("goes on");
     assert_eq!(core.node.raft.raft_log.last_index(), 1);
-    // Member 2 does not take it.
+    // Member 2 never completes the transfer.
     while core.node.raft.lead_transferee.is_some() {
         core.tick();
     }
@@ -544,7 +544,7 @@ fn writes_wait_while_the_lead_is_handed_over() {
     assert_eq!(core.node.raft.raft_log.last_index(), 3);
 }
 
-/// Here: after a snapshot another was sent for nothing, and whoever had written at the peer meanwhile was told "timed out".
+/// Past bug: a needless second snapshot followed the first, and writes through that follower timed out.
 #[test]
 fn what_a_peer_had_before_its_snapshot_is_behind_it() {
     let mut core = elected();

@@ -1,4 +1,4 @@
-//! The node's threads, from before there is a node until the process ends.
+//! Starts and stops the node's threads. The Raft thread starts before the node exists, and ends after it.
 
 use std::sync::mpsc::channel;
 use std::thread::{self, JoinHandle};
@@ -12,8 +12,8 @@ use tokio_util::sync::CancellationToken;
 use super::input::Input;
 use super::node::Node;
 
-/// Runs the node and everything that speaks with peers: between a peer's message and Raft no thread has to be woken. What
-/// takes long has no place here.
+/// The thread that runs the node and all peer connections, so that a peer's message reaches Raft without a thread
+/// wake-up. Nothing slow may run on it.
 pub struct RaftThread {
     pub runtime: Handle,
     node: oneshot::Sender<Node>,
@@ -33,10 +33,10 @@ impl RaftThread {
             let _ = runtimes.send(built);
             let Ok(runtime) = runtime else { return };
             runtime.block_on(async {
-                // Without a node nothing was started.
+                // Startup failed before the node was created.
                 let Ok(node) = given.await else { return };
                 node.run().await;
-                // Peers are still answered.
+                // Keep the runtime running, so that peer requests are still served.
                 closing.cancelled().await;
             });
         })?;
@@ -45,7 +45,7 @@ impl RaftThread {
     }
 
     pub(super) fn begin(self, node: Node, inputs: UnboundedSender<Input>, others: Vec<JoinHandle<()>>) -> Threads {
-        // Should the thread have ended, everything that is asked of it finds out.
+        // If the thread has exited, every request to the node fails.
         let _ = self.node.send(node);
         Threads { inputs, others, raft: Closing { closed: self.closed, thread: self.thread } }
     }
@@ -59,16 +59,16 @@ pub(super) fn spawn(name: &str, body: impl FnOnce() + Send + 'static) -> Result<
 /// The node's threads, to be stopped and waited for.
 pub struct Threads {
     inputs: UnboundedSender<Input>,
-    /// They end when the node does.
+    /// The log and checkpoint threads, which exit when the node does.
     others: Vec<JoinHandle<()>>,
     raft: Closing,
 }
 
 impl Threads {
-    /// Answers what is under way, writes a last checkpoint and ends the node; peers are served until that is closed, too.
-    /// Blocks.
+    /// Blocks until the node has answered the requests in flight, written a last checkpoint and ended. Peers are served
+    /// until the result is closed.
     pub fn stop(self) -> Closing {
-        // A node that has failed is gone already.
+        // This fails only if the node has already stopped.
         let _ = self.inputs.send(Input::Stop);
         drop(self.inputs);
         self.others.into_iter().for_each(join);
@@ -76,14 +76,14 @@ impl Threads {
     }
 }
 
-/// A raft thread without a node.
+/// The Raft thread after its node has ended.
 pub struct Closing {
     closed: CancellationToken,
     thread: JoinHandle<()>,
 }
 
 impl Closing {
-    /// Blocks, for a moment.
+    /// Stops the thread, and briefly blocks until it has exited.
     pub fn close(self) {
         self.closed.cancel();
         join(self.thread);

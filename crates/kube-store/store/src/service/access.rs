@@ -1,4 +1,4 @@
-//! Who sent a request: by its token, or else by the client's certificate.
+//! Authenticates requests, by their token or else by the client certificate.
 
 use std::time::Instant;
 
@@ -10,10 +10,10 @@ use crate::caller::CommonName;
 use crate::error::Refusal;
 use crate::token::{Simple, Tokens};
 
-/// Where clients put their token; the first is what etcd's own do.
+/// The metadata keys that may hold a token. etcd's own clients use the first.
 const TOKEN_FIELDS: [&str; 2] = ["token", "authorization"];
 
-/// What a client showed with a request or with the opening of a stream.
+/// The credentials of a request, or of the request that opened a stream.
 #[derive(Debug, Clone, Default)]
 pub struct Credentials {
     token: Option<String>,
@@ -36,13 +36,14 @@ fn common_name(extensions: &Extensions) -> Option<CommonName> {
 }
 
 impl Context {
-    /// Lets a request in: tells who sent it.
+    /// Authenticates a request. Fails on a learner.
     pub async fn admit<T>(&self, request: Request<T>) -> Result<(Asker, T), Refusal> {
         self.check_voter()?;
         self.admit_to_learner(request).await
     }
 
-    /// As [`Context::admit`], for what a learner answers as well. While authentication is disabled nobody asks.
+    /// Like [`Context::admit`], for requests that a learner also serves. While authentication is disabled, every
+    /// request is anonymous.
     pub async fn admit_to_learner<T>(&self, request: Request<T>) -> Result<(Asker, T), Refusal> {
         if !self.shared.gate.enabled() {
             return Ok((Asker::Nobody, request.into_inner()));
@@ -51,14 +52,14 @@ impl Context {
         Ok((asker, request.into_inner()))
     }
 
-    /// Lets a request in that only who has the role `root` may make.
+    /// Authenticates a request that requires the role `root`.
     pub async fn admit_admin<T>(&self, request: Request<T>) -> Result<(Asker, T), Refusal> {
         let (asker, request) = self.admit(request).await?;
         self.shared.state.read().auth.guard(&asker).admin()?;
         Ok((asker, request))
     }
 
-    /// As [`Context::admit`], for what comes by a stream that is open already.
+    /// Authenticates credentials. Used directly for messages on a stream that is already open.
     pub async fn identify(&self, credentials: &Credentials) -> Result<Asker, Refusal> {
         if !self.shared.gate.enabled() {
             return Ok(Asker::Nobody);
@@ -82,7 +83,7 @@ impl Context {
         if let Some(user) = tokens.user(token, Instant::now()) {
             return Ok(self.caller(user));
         }
-        // Another member may have given it out in an entry that this one has not applied yet.
+        // Another member may have issued the token in an entry that this one has not applied yet.
         let index = Simple::index(token).ok_or(Error::InvalidToken)?;
         if index > self.shared.state.read().applied.index {
             self.node.read_index().await?;

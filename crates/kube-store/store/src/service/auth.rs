@@ -1,4 +1,4 @@
-//! Users, roles, tokens.
+//! The Auth service: users, roles and tokens.
 
 use tonic::{Request, Response, Status};
 
@@ -11,7 +11,7 @@ use crate::pb::kvraft::{self, auth_change::Change, command::Op as Command};
 use crate::state::{Outcome, State};
 use crate::token::{Simple, Tokens};
 
-/// How often a password is checked anew because users or roles changed meanwhile.
+/// The most times that a password is verified if users or roles keep changing meanwhile.
 const MAX_ATTEMPTS: usize = 10;
 
 pub struct Auth(pub Context);
@@ -19,7 +19,7 @@ pub struct Auth(pub Context);
 type Header = Option<pb::ResponseHeader>;
 
 impl Auth {
-    /// Puts a change through the log.
+    /// Proposes an auth change and waits for it to be applied.
     async fn change<T>(&self, r: Request<T>, change: impl FnOnce(T) -> Change) -> Result<Header, Status> {
         let (asker, r) = self.0.admit(r).await?;
         let change = kvraft::AuthChange { change: Some(change(r)) };
@@ -29,7 +29,7 @@ impl Auth {
         }
     }
 
-    /// Reads the newest users and roles, if the asker may.
+    /// Runs a linearizable read of the users and roles, if the principal is permitted to.
     async fn read<T, A>(
         &self,
         r: Request<T>,
@@ -64,7 +64,7 @@ impl Auth {
         Err(Error::OldRevision.into())
     }
 
-    /// Gives out a token for a password that was right at `revision`, on every member.
+    /// Issues a token that every member accepts, for a password that was verified at the auth `revision`.
     async fn assign(&self, user: &str, revision: u64) -> Result<String, Refusal> {
         let authenticate = kvraft::Authenticate { user: user.to_owned(), token: Simple::draw(), revision };
         let change = kvraft::AuthChange { change: Some(Change::Authenticate(authenticate)) };
@@ -85,7 +85,7 @@ impl Auth {
         self.change(r, Change::UserAdd).await
     }
 
-    /// An empty password makes one that nothing equals.
+    /// An empty password is stored as a hash that no password matches.
     async fn user_change_password(&self, mut r: Request<pb::AuthUserChangePasswordRequest>) -> Result<Header, Status> {
         let password = std::mem::take(&mut r.get_mut().password);
         let hashed = if password.is_empty() { String::new() } else { self.hash(&r, password).await? };
@@ -93,7 +93,7 @@ impl Auth {
         self.change(r, Change::UserChangePassword).await
     }
 
-    /// Hashes for who is going to be permitted: others could keep the processors busy.
+    /// Hashes a password only for an authorized request, so that other clients cannot keep the CPUs busy.
     async fn hash<T>(&self, r: &Request<T>, password: String) -> Result<String, Status> {
         let asker = self.0.identify(&Credentials::of(r)).await?;
         self.0.read_index().await?;

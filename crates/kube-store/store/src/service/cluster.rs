@@ -1,4 +1,5 @@
-//! Who is a member, and changing it: checked here, so that the asker learns why not, then put through the log.
+//! The Cluster service. A membership change is validated here, so that the client gets a precise error, and then
+//! proposed.
 
 use std::time::Duration;
 
@@ -15,9 +16,9 @@ use crate::pb::kvraft::command::Op;
 use crate::pb::kvraft::{MemberChange, member_change::Kind};
 use crate::state::Outcome;
 
-/// A learner may be promoted when it has nine tenths of the leader's log; etcd's measure.
+/// As in etcd, a learner can be promoted once it has nine tenths of the leader's log.
 const READY_TENTHS: u64 = 9;
-/// Between two tries of a change of members, each of which leaves an entry in the log.
+/// The delay between attempts of a membership change. Each attempt leaves an entry in the log.
 const TURN_PAUSE: Duration = Duration::from_millis(20);
 
 pub struct Cluster(pub Context);
@@ -26,7 +27,7 @@ type Members = Vec<pb::Member>;
 
 impl Cluster {
     async fn list(&self, r: Request<pb::MemberListRequest>) -> Result<pb::MemberListResponse, Status> {
-        // Whoever they are: etcdctl asks for the members before it says who it is.
+        // This needs no credentials, because etcdctl lists the members before it authenticates.
         self.0.check_voter()?;
         let r = r.into_inner();
         if r.linearizable {
@@ -77,7 +78,7 @@ impl Cluster {
     }
 }
 
-/// At the leader, who knows how far the learner has come.
+/// Promotes a learner. Must run on the leader, which knows the learner's progress.
 pub async fn promote(context: &Context, asker: Asker, id: u64) -> Result<Members, Refusal> {
     let member = pb::Member { id, ..pb::Member::default() };
     members::check(&context.shared.state.read(), &wanted(Kind::Promote, member.clone()))?;
@@ -94,7 +95,8 @@ fn wanted(kind: Kind, member: pb::Member) -> MemberChange {
     MemberChange { kind: kind.into(), member: Some(member), ..MemberChange::default() }
 }
 
-/// One that comes while the leader is busy with another waits for its turn, and is checked against what that one has made.
+/// Proposes a membership change. While another one is pending, it is retried, and validated against the new membership
+/// each time.
 async fn change(context: &Context, asker: Asker, kind: Kind, member: pb::Member) -> Result<Members, Refusal> {
     let wanted = wanted(kind, member);
     let in_turn = async {
@@ -122,7 +124,8 @@ async fn try_change(context: &Context, asker: Asker, wanted: MemberChange) -> Re
     Ok(listed(context.propose(asker, Op::MemberChange(wanted)).await?))
 }
 
-/// Adding or removing a voter while others are away could leave nobody to decide anything. Who is away itself may go.
+/// Returns false if adding or removing a voter while others are unreachable could lose the quorum. An unreachable
+/// member can always be removed.
 fn is_healthy(context: &Context, wanted: &MemberChange) -> bool {
     let id = wanted.member.as_ref().map_or(0, |m| m.id);
     let is_voter = wanted.member.as_ref().is_some_and(|m| !m.is_learner);
@@ -147,7 +150,7 @@ fn listed(outcome: Outcome) -> Members {
     }
 }
 
-/// Of a scheme, a host and a port, and nothing behind them.
+/// Returns whether the URL consists of exactly a scheme, a host and a port.
 fn is_peer_url(url: &str) -> bool {
     let plain = |u: Url| matches!(u.scheme(), "http" | "https") && u.has_host() && u.path() == "/";
     Url::parse(url).is_ok_and(plain) && !url.ends_with('/') && has_port(url)

@@ -1,4 +1,4 @@
-//! Elections: the first in line leads, and what it says is the value of its key.
+//! The Election service. The oldest candidate in the wait queue is the leader, and its key holds the proclaimed value.
 
 use std::pin::Pin;
 
@@ -19,7 +19,7 @@ use crate::pb::etcdserverpb::request_op::Request as Op;
 use crate::pb::v3electionpb as pb;
 
 const SERVICE: &str = "v3electionpb.Election";
-/// Proclamations that an observer has not read.
+/// The most proclamations that are buffered for an observer.
 const MAX_UNSENT: usize = 16;
 
 pub struct Election(pub Context);
@@ -97,7 +97,7 @@ fn observed(context: &Context, kv: &KeyValue, revision: i64) -> pb::LeaderRespon
     pb::LeaderResponse { header: Some(context.shared.header(revision)), kv: Some(convert::key_value(kv)) }
 }
 
-/// Tells one client of every proclamation of every leader, in order.
+/// Sends every proclamation of every leader to one client, in order.
 struct Observer {
     context: Context,
     queue: Queue,
@@ -105,13 +105,13 @@ struct Observer {
 }
 
 impl Observer {
-    /// Until something fails; the client's going ends it from outside.
+    /// Runs until an error occurs. The caller drops it when the client disconnects.
     async fn run(&self) -> Result<(), Status> {
         loop {
             let (leader, at) = match self.queue.first().await? {
                 (Some(leader), at) => (leader, at),
                 (None, at) => match self.first_after(at).await {
-                    // What happened meanwhile is compacted: looks again.
+                    // The events in between were compacted, so look up the leader again.
                     Err(Refusal::Compacted) => continue,
                     found => found?,
                 },
@@ -131,7 +131,7 @@ impl Observer {
         self.said.send(Ok(observed(&self.context, leader, at))).await.is_ok()
     }
 
-    /// The first that comes after a revision at which there was none.
+    /// Waits for the first candidate after the revision `at`, at which there was none.
     async fn first_after(&self, at: i64) -> Result<(std::sync::Arc<KeyValue>, i64), Refusal> {
         let mut places = self.queue.follow(at + 1);
         loop {
@@ -142,7 +142,8 @@ impl Observer {
         }
     }
 
-    /// Tells what a leader says after a revision, until it leads no more. Whether the client still listens.
+    /// Sends the leader's proclamations after the revision `at`, until its key is deleted. Returns whether the client
+    /// is still connected.
     async fn follow(&self, leader: &KeyValue, at: i64) -> Result<bool, Refusal> {
         let mut words = Follow::new(&self.context, KeyRange::Single(leader.key.clone()), at + 1);
         loop {

@@ -1,4 +1,4 @@
-//! Keys and values.
+//! The KV service.
 
 use std::sync::Arc;
 
@@ -21,15 +21,15 @@ use crate::{convert, validate};
 
 pub const SERVICE: &str = "etcdserverpb.KV";
 
-/// What etcd puts around a request in its log and counts with it: a header with the request's number, and the tag and
-/// the length of a request as large as the limit.
+/// The overhead that etcd adds to a request in its log and counts against the size limit: a header with the request ID,
+/// and the tag and length of a request of the maximum size.
 const ENVELOPE_BYTES: usize = 18;
 
 pub struct Kv(pub Context);
 
 impl Kv {
     pub fn route(self: Arc<Self>, request: http::Request<Incoming>) -> Reply {
-        // A macro, as no bound can say that the future of a method is `Send`.
+        // This is a macro because no trait bound can require that a method's future is `Send`.
         macro_rules! call {
             ($method:ident) => {
                 Box::pin(async move {
@@ -52,7 +52,8 @@ impl Kv {
         }
     }
 
-    /// Single keys are read at once; a scan may take long, however short its answer.
+    /// Reads single keys inline, and runs a scan in a separate task, because it may take long even if its response is
+    /// small.
     async fn read<T: Send + 'static>(
         &self,
         scans: bool,
@@ -186,8 +187,8 @@ fn reads_only(r: &pb::TxnRequest) -> bool {
     })
 }
 
-/// Whether no read of it asks for the newest state. A transaction without reads compares
-/// with the newest.
+/// Returns whether the transaction needs no linearizable read. One without range requests always needs one, for its
+/// comparisons.
 fn serializable(r: &pb::TxnRequest) -> bool {
     let local = ops(r).all(|op| match op {
         Op::RequestRange(r) => r.serializable,
@@ -197,7 +198,7 @@ fn serializable(r: &pb::TxnRequest) -> bool {
     local && ops(r).next().is_some()
 }
 
-/// Whether it looks at ranges of keys, and not only at single ones.
+/// Returns whether the transaction reads key ranges, and not only single keys.
 fn scans(r: &pb::TxnRequest) -> bool {
     r.compare.iter().any(|compare| !compare.range_end.is_empty())
         || ops(r).any(|op| match op {

@@ -1,4 +1,4 @@
-//! Leases: granted and ended through the log, renewed in memory.
+//! The Lease service. Grants and revocations go through the log, and renewals stay in the leader's memory.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use crate::state::Outcome;
 const SERVICE: &str = "etcdserverpb.Lease";
 /// What etcd answers as the TTL of a lease that does not exist.
 const NO_LEASE_TTL: i64 = -1;
-/// A leader that takes longer may be none any more.
+/// The timeout of a request that is forwarded to the leader. A slower one may have lost its leadership.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(1);
 const RETRY: Duration = Duration::from_millis(50);
 
@@ -51,7 +51,7 @@ impl Lease {
     ) -> Result<pb::LeaseTimeToLiveResponse, Status> {
         let (asker, r) = self.0.admit(r).await?;
         self.0.read_index().await?;
-        // Only the leader knows when a lease ends.
+        // Only the leader knows the deadlines.
         let remaining = match self.0.leading_peer()? {
             None => self.0.shared.lessor.remaining_seconds(r.id),
             Some(mut leader) => {
@@ -93,15 +93,15 @@ impl Lease {
     }
 }
 
-/// A lease lives through an election and a half: else nobody could renew it in time.
+/// The minimum TTL is 1.5 election timeouts, so that a lease can be renewed in time after an election.
 fn min_ttl_seconds(election_timeout: Duration) -> i64 {
     let seconds = (election_timeout * 3 / 2).as_secs_f64().ceil();
-    // A float that is too large becomes the largest number there is.
+    // The cast saturates.
     seconds as i64
 }
 
 impl Context {
-    /// One without an id is given one.
+    /// Grants a lease, with a generated ID if the request has none.
     pub async fn grant(&self, asker: Asker, mut r: pb::LeaseGrantRequest) -> Result<pb::LeaseGrantResponse, Refusal> {
         let _room = self.check_space(mvcc::LEASE_BYTES).await?;
         r.ttl = r.ttl.max(min_ttl_seconds(self.limits.election_timeout));
@@ -119,8 +119,8 @@ impl Context {
     }
 }
 
-/// A lease that is gone is answered with no TTL, not with an error: the stream serves others.
-/// Whoever knows the id may, as with etcd: a token that has run out is no reason for a lease to end.
+/// Renews a lease. A missing lease gets a TTL of 0 instead of an error, because the stream also serves other leases. As
+/// in etcd, this needs no permission, so that an expired token does not end a lease.
 async fn renew(context: &Context, id: i64) -> Result<pb::LeaseKeepAliveResponse, Status> {
     let deadline = Instant::now() + context.node.request_timeout;
     let ttl = loop {
@@ -142,13 +142,13 @@ async fn renew_at_leader(context: &Context, id: i64) -> Result<i64, Status> {
     Ok(renewed.map_err(|_| Refusal::TimedOut)??.ttl)
 }
 
-/// Renews a lease at this member, which leads; 0 if there is no such lease. One that is past its deadline is not
-/// renewed but waited for.
+/// Renews a lease on this member, which is the leader, and returns its TTL, or 0 if it does not exist. An expired lease
+/// is not renewed: the caller retries until it has been revoked.
 pub async fn keep_alive(context: &Context, id: i64) -> Result<i64, Refusal> {
     let ttl = match context.shared.renew_if_sure(id) {
         Some(renewed) => renewed?,
         None => {
-            // Another may lead by now, without this member knowing, and have ended the lease.
+            // This member may have been deposed without knowing it, and the new leader may have revoked the lease.
             context.node.read_index().await?;
             context.shared.renew_here(id)?
         }
@@ -159,7 +159,7 @@ pub async fn keep_alive(context: &Context, id: i64) -> Result<i64, Refusal> {
     Ok(ttl)
 }
 
-/// Why a stream of renewals is ended from this side.
+/// Waits until the server must end a keep-alive stream, and returns the reason.
 async fn ending(context: Context, requires_leader: bool) -> Refusal {
     tokio::select! {
         () = context.drain.cancelled() => Refusal::Stopped,
@@ -199,7 +199,7 @@ impl pb::lease_server::Lease for Lease {
                 renew(&context, r.id).await
             }
         });
-        // Either the client has no more, or there is a reason to end; that is an error, after which nothing is sent.
+        // The stream ends when the client stops sending, or with an error from the server, after which nothing is sent.
         let answers = renewed.map(Some).chain(stream::once(ready(None)));
         let reason = stream::once(ending).map(|why| Some(Err(why.into())));
         let all = stream::select(answers, reason).take_while(|answer| ready(answer.is_some())).filter_map(ready);

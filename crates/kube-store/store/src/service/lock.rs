@@ -1,4 +1,4 @@
-//! Locks: the first in line has it.
+//! The Lock service. The oldest waiter in the wait queue holds the lock.
 
 use bytes::Bytes;
 use tonic::{Request, Response, Status};

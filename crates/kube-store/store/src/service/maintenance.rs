@@ -1,4 +1,4 @@
-//! Status, alarms, hashes, snapshots.
+//! The Maintenance service: status, alarms, hashes and snapshots.
 
 use std::pin::Pin;
 use std::time::{Duration, Instant};
@@ -21,7 +21,7 @@ use crate::shared::Shared;
 use crate::state::Outcome;
 
 const SERVICE: &str = "etcdserverpb.Maintenance";
-/// How long a transfer of the leadership may take; Raft itself gives up after one election timeout.
+/// The timeout of a leadership transfer, in election timeouts. Raft itself aborts the transfer after one.
 const TRANSFER_ELECTIONS: u32 = 2;
 const TRANSFER_POLL: Duration = Duration::from_millis(5);
 const STORAGE_VERSION: &str = "3.6.0";
@@ -77,8 +77,8 @@ impl Maintenance {
         Ok(response)
     }
 
-    /// Waits for what was written before, where that can be known: not at a learner, and not without a quorum. What such a
-    /// member has may be all that is left, and is worth saving then.
+    /// Waits until earlier writes are applied, if possible. On a learner or without a quorum it returns anyway, because
+    /// this member's data may be all that is left to save.
     async fn catch_up(&self) {
         let status = &self.0.shared.status;
         if !status.is_voter() || status.leader() == 0 {
@@ -89,7 +89,7 @@ impl Maintenance {
         }
     }
 
-    /// Returns once the other member leads.
+    /// Transfers the leadership, and returns once `target` is the leader.
     async fn move_to(&self, target: u64) -> Result<(), Refusal> {
         let shared = &self.0.shared;
         if shared.status.leader() != shared.member_id {
@@ -115,7 +115,7 @@ impl Maintenance {
     }
 }
 
-/// A checksum over every record up to a revision; equal on members with equal data. At revision 0 the newest.
+/// Returns a checksum of all records up to `revision`, or the latest for 0. It is equal on members with equal data.
 pub async fn hash(shared: &Shared, revision: i64) -> Result<pb::HashKvResponse, Status> {
     let (records, now, compact_revision) = {
         let state = shared.state.read();
@@ -151,7 +151,7 @@ impl pb::maintenance_server::Maintenance for Maintenance {
         self.alarm(r).await.map(Response::new)
     }
 
-    /// Whoever may connect may ask, as with etcd: tools look for the leader by it before they log in.
+    /// As in etcd, this needs no credentials, because tools use it to find the leader before they authenticate.
     async fn status(&self, _: Request<pb::StatusRequest>) -> Result<Response<pb::StatusResponse>, Status> {
         Ok(Response::new(self.status()))
     }
@@ -171,7 +171,7 @@ impl pb::maintenance_server::Maintenance for Maintenance {
         let start = Instant::now();
         let pb::HashKvResponse { header, hash, .. } = hash(&self.0.shared, 0).await?;
         self.0.shared.gauges.hashes.observe(start.elapsed());
-        // Of the bucket's name, too: what is empty has a hash as well.
+        // Include the bucket's name, so that an empty store also has a non-zero hash.
         let hash = crc32fast::hash(&[&b"key"[..], &hash.to_be_bytes()].concat());
         Ok(Response::new(pb::HashResponse { header, hash }))
     }
@@ -208,7 +208,7 @@ impl pb::maintenance_server::Maintenance for Maintenance {
     }
 }
 
-/// An older etcd cannot take over a running member: its way back is a snapshot.
+/// Rejects a downgrade. An older etcd cannot take over a running member, and must restore a snapshot instead.
 fn no_downgrade(action: DowngradeAction, version: &str) -> Refusal {
     let numbers: Vec<_> = version.split('.').map(str::parse::<u32>).collect();
     match action {

@@ -1,4 +1,4 @@
-//! The gRPC services: validate, ask the node, put the header on the answer.
+//! The gRPC services. Each validates a request, passes it to the Raft node, and adds the header to the response.
 
 mod access;
 mod auth;
@@ -50,7 +50,7 @@ use crate::raft_node::{Answer, Handle};
 use crate::server::{self, Reply, Routes};
 use crate::shared::Shared;
 
-/// The bounds that every service keeps.
+/// The configured limits of the services.
 #[derive(Debug, Clone, Copy)]
 pub struct Limits {
     pub max_txn_ops: usize,
@@ -74,22 +74,22 @@ impl From<&Config> for Limits {
     }
 }
 
-/// What every service holds.
+/// The state that all services share.
 #[derive(Clone)]
 pub struct Context {
     pub shared: Arc<Shared>,
     pub node: Handle,
     pub limits: Limits,
-    /// Cancelled when the server drains: streams end.
+    /// Cancelled when the server drains, which ends all streams.
     pub drain: CancellationToken,
     pub peers: Arc<Peers>,
     pub room: Arc<Room>,
-    /// What is served beside gRPC.
+    /// The HTTP endpoints on the client port.
     pub pages: Health,
 }
 
 impl Context {
-    /// A call that is answered by a stream ends with it.
+    /// Wraps a response stream so that the metrics count the call as handled when the stream ends.
     fn answer_stream<T, S: Stream<Item = Result<T, Status>> + Unpin>(
         &self,
         service: &'static str,
@@ -99,7 +99,8 @@ impl Context {
         Ok(Response::new(Counted::new(answer?, self.shared.gauges.clone(), service, method)))
     }
 
-    /// A learner has no say, and may lag behind: it answers no more than what is asked of itself.
+    /// Fails on a learner or a removed member. A learner may lag behind, so it serves only requests about its own
+    /// state.
     fn check_voter(&self) -> Result<(), Refusal> {
         let status = &self.shared.status;
         match (status.is_voter(), status.is_removed()) {
@@ -109,7 +110,7 @@ impl Context {
         }
     }
 
-    /// Puts a command through the log, to be applied if the asker may do what it does.
+    /// Proposes a command, which is authorized for `asker` when it is applied.
     async fn propose(&self, asker: Asker, op: Op) -> Answer {
         self.check_voter()?;
         let answer = self.node.propose(asker.sign(op)).await;
@@ -119,7 +120,7 @@ impl Context {
 
     async fn read_index(&self) -> Result<(), Refusal> {
         self.check_voter()?;
-        // Without anybody to ask, the way to the raft thread and back is most of a read.
+        // A sole voter needs no ReadIndex, and the round trip to the Raft thread would dominate the cost of the read.
         if self.shared.status.is_alone() {
             return Ok(());
         }
@@ -128,7 +129,7 @@ impl Context {
         read
     }
 
-    /// The leader, when it is another member.
+    /// Returns a client for the leader, or `None` if this member is the leader.
     fn leading_peer(&self) -> Result<Option<PeerClient>, Refusal> {
         match self.shared.status.leader() {
             0 => Err(Refusal::NoLeader),
@@ -138,14 +139,14 @@ impl Context {
     }
 }
 
-/// How clients ask to be refused where there is no leader.
+/// The metadata key with which a client asks for an error if there is no leader.
 const REQUIRE_LEADER: &str = "hasleader";
 
 fn requires_leader(headers: &http::HeaderMap) -> bool {
     headers.get(REQUIRE_LEADER).is_some_and(|value| value == "true")
 }
 
-/// The services by their names.
+/// Routes requests on the client port by service name.
 struct Port {
     shared: Arc<Shared>,
     kv: Arc<kv::Kv>,
@@ -181,7 +182,7 @@ impl Port {
 impl Routes for Port {
     fn route(&self, request: http::Request<Incoming>) -> Reply {
         if !is_grpc(&request) {
-            // Whoever may connect may know.
+            // The HTTP endpoints need no authorization beyond the TLS handshake.
             let pages = self.pages.clone();
             return Box::pin(async move { Ok(pages.answer(&request, true).await.map(Body::new)) });
         }
@@ -199,15 +200,15 @@ impl Routes for Port {
     }
 }
 
-/// A browser sends no such request for a web page without asking first.
+/// A browser does not send this content type without a CORS preflight, so a web page cannot call the API.
 fn is_grpc(request: &http::Request<Incoming>) -> bool {
     let kind = request.headers().get(CONTENT_TYPE);
     request.version() == http::Version::HTTP_2
         && kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"))
 }
 
-/// What the client port answers. Requests a little over the limit are read, so that they are refused with etcd's words
-/// and not with the transport's.
+/// Returns the routes of the client port. Requests slightly over the size limit are read, so that they fail with etcd's
+/// error message instead of the transport's.
 pub fn routes(context: &Context) -> impl Routes + use<> {
     let max = context.limits.max_request_bytes + GRPC_OVERHEAD_BYTES;
     Port {
@@ -220,7 +221,7 @@ pub fn routes(context: &Context) -> impl Routes + use<> {
         maintenance: MaintenanceServer::new(maintenance::Maintenance(context.clone())).max_decoding_message_size(max),
         lock: LockServer::new(lock::Lock(context.clone())).max_decoding_message_size(max),
         election: ElectionServer::new(election::Election(context.clone())).max_decoding_message_size(max),
-        // A member opens its port when it serves.
+        // This always reports SERVING, because the port is served only once the member is ready.
         health: HealthServer::new(HealthService::from_health_reporter(HealthReporter::new())),
         pages: context.pages.clone(),
     }

@@ -28,11 +28,12 @@ use crate::raft_node::{Input, MAX_PROPOSAL_BYTES};
 use crate::server::{Reply, Routes};
 use crate::shared::Shared;
 
-/// A batch is not ended in the middle of a message, and a message holds at least one entry, however large; beside it
-/// there may be as much as is proposed at once.
+/// The limit of a peer message. A batch can exceed its own limit by one message, and a message holds at least one entry
+/// of any size, in addition to a full batch of proposals.
 const MAX_DECODED_BYTES: usize = MAX_BATCH_BYTES + MAX_PROPOSAL_BYTES + 2 * MAX_REQUEST_BYTES;
 
-/// Peers are listened to until `ended` is cancelled, after the node has: what is under way needs their answers.
+/// Returns the routes of the peer port. They serve until `ended` is cancelled, which happens after the Raft node has
+/// stopped, because requests in flight need the peers' responses.
 pub fn peer_routes(
     hello: Hello,
     context: &Context,
@@ -48,7 +49,7 @@ struct Port(PeerServer<Service>);
 
 impl Routes for Port {
     fn route(&self, request: http::Request<hyper::body::Incoming>) -> Reply {
-        // It answers for other services that it has no such method, which is as good.
+        // Requests for other services get UNIMPLEMENTED, which is the right code too.
         self.0.clone().call(request)
     }
 
@@ -114,7 +115,7 @@ impl Peer for Service {
         Ok(Response::new(Empty {}))
     }
 
-    /// The caller may not know the cluster yet.
+    /// The sender is not checked, because a joining member does not know the cluster ID yet.
     async fn members(&self, _: Request<Empty>) -> Result<Response<MembersResponse>, Status> {
         let state = self.shared.state.read();
         let members = state.member_list();
@@ -143,7 +144,7 @@ impl Peer for Service {
     async fn promote(&self, r: Request<PromoteRequest>) -> Result<Response<MembersResponse>, Status> {
         self.check(r.metadata())?;
         self.leads()?;
-        // The member that was asked has looked at who asks.
+        // The member that forwarded the request has authorized it.
         let members = promote(&self.context, Asker::Member, r.get_ref().id).await?;
         Ok(Response::new(MembersResponse { cluster_id: self.shared.cluster_id, members, clock_ms: clock_ms() }))
     }

@@ -1,6 +1,8 @@
-//! Room under the quota for requests that come at once. Whether a request adds what it carries shows when it is applied: one
-//! whose comparison fails adds nothing. So nobody is refused for what others have asked and not been answered: who finds
-//! no room beside them waits until they are done, and is judged by what is stored.
+//! Reserves space under the storage quota for concurrent writes.
+//!
+//! Whether a request adds data is known only when it is applied, because a failed comparison adds nothing. So a request
+//! is never rejected because of other requests in flight. If it does not fit beside them, it waits until they finish,
+//! and is then checked against the stored size.
 
 use std::sync::Arc;
 
@@ -15,14 +17,14 @@ use crate::pb::kvraft::command::Op;
 
 #[derive(Debug, Default)]
 pub struct Room {
-    /// What the requests under way may add.
+    /// The bytes that are reserved by requests in flight.
     taken: Mutex<usize>,
     freed: Notify,
-    /// Of those who wait for room one after the other looks.
+    /// Makes waiting requests check for space one at a time, in order.
     turn: tokio::sync::Mutex<()>,
 }
 
-/// Stands for bytes until the state has them, or nobody will.
+/// A reservation, held until the request has been applied or has failed.
 #[derive(Debug)]
 pub struct Taken {
     room: Arc<Room>,
@@ -39,7 +41,7 @@ impl Drop for Taken {
 #[derive(Debug)]
 enum Answer {
     Fits(Taken),
-    /// Beside those under way it does not.
+    /// The request does not fit beside those in flight, and must wait for them.
     Later,
     Never,
 }
@@ -57,7 +59,8 @@ impl Room {
 }
 
 impl Context {
-    /// Refuses writes when the quota is used up. The first to notice raises the alarm.
+    /// Reserves space for a write, or fails if the quota is exhausted. The first request that exceeds it raises the
+    /// NOSPACE alarm.
     pub(super) async fn check_space(&self, bytes: usize) -> Result<Taken, Refusal> {
         match self.take_room(bytes)? {
             Answer::Fits(taken) => Ok(taken),
@@ -82,7 +85,7 @@ impl Context {
 
     fn take_room(&self, bytes: usize) -> Result<Answer, Refusal> {
         let state = self.shared.state.read();
-        // Whoever makes room is refused for the first, and is to know it.
+        // CORRUPT is reported first, because freeing space would not help while it is raised.
         for (alarm, refusal) in [(pb::AlarmType::Corrupt, Refusal::Corrupt), (pb::AlarmType::Nospace, Refusal::NoSpace)]
         {
             if state.is_raised(alarm) {

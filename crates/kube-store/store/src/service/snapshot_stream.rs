@@ -1,4 +1,4 @@
-//! A snapshot as a stream: encoded as fast as the client reads it, never whole in memory.
+//! Streams a snapshot, encoding it as the client reads, so that it is never in memory as a whole.
 
 use std::future::ready;
 use std::time::Instant;

@@ -1,5 +1,8 @@
-//! Turns by age: whoever puts a key below a name waits until no older key is left there. Locks and elections are made
-//! of it, in the same keys as by the recipes of etcd's clients, so that both may take part in one queue.
+//! The wait queue behind locks and elections: a key waits until all keys of its prefix with a lower create revision are
+//! deleted.
+//!
+//! The keys are those of the `concurrency` package in etcd's client, so that its users and these services can share a
+//! queue.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,28 +22,28 @@ use crate::pb::etcdserverpb::request_op::Request;
 use crate::pb::etcdserverpb::response_op::Response as Done;
 use crate::server::ConnectionId;
 
-/// For how long a place is kept if nobody said by which lease.
+/// The TTL of the lease that is granted for a request without one.
 const SESSION_TTL_SECONDS: i64 = 60;
 const LEAVE_RETRY: Duration = Duration::from_millis(500);
-/// One reading of what happened to a key.
+/// The limits of one read of the history.
 const LIMITS: mvcc::Limits = mvcc::Limits { events: 100, bytes: 1 << 20 };
-/// The one watch of each stream here.
+/// The ID of the only watch on an internal stream.
 const WATCH: i64 = 0;
 
-/// All that stand in line under one name.
+/// The waiters for one lock or election name.
 pub struct Queue {
     context: Context,
     asker: Asker,
     prefix: Bytes,
 }
 
-/// A place in the line: its key, and since when it is there.
+/// A waiter's key in the queue, and its create revision.
 #[derive(Debug, Clone)]
 pub struct Place {
     pub key: Bytes,
     pub revision: i64,
     pub lease: i64,
-    /// What was there already is told by its value.
+    /// The key's value, if the key already existed.
     pub taken: Option<Bytes>,
     pub header: Option<pb::ResponseHeader>,
 }
@@ -63,7 +66,8 @@ impl Queue {
         Ok(self.context.shared.state.read().auth.guard(&self.asker).read(&self.keys())?)
     }
 
-    /// As of now: who has waited was identified before other users and roles changed, which is no reason to refuse them.
+    /// Checks permissions at the current auth revision. Users and roles may have changed during the wait, and that
+    /// alone must not fail the request.
     fn check_still_readable(&self) -> Result<(), Refusal> {
         let state = self.context.shared.state.read();
         let asker = match &self.asker {
@@ -73,7 +77,7 @@ impl Queue {
         Ok(state.auth.guard(&asker).read(&self.keys())?)
     }
 
-    /// Takes a place, or finds the one that the lease has.
+    /// Creates the lease's key in the queue, or finds the existing one.
     pub async fn join(&self, lease: i64, value: Bytes) -> Result<Place, Status> {
         self.check_readable()?;
         let lease = self.context.session(&self.asker, lease).await?;
@@ -94,13 +98,13 @@ impl Queue {
         Ok(Place { key, revision, lease, taken, header: joined.header })
     }
 
-    /// Returns when the place is the first. If the waiting ends in any other way the place is given up.
+    /// Returns when the waiter is first in the queue. If the wait fails or is canceled, its key is deleted.
     pub async fn turn(self, place: &Place) -> Result<pb::ResponseHeader, Status> {
         let mut waiting = Waiting { queue: Some(self), place: place.clone() };
         let queue = waiting.queue.as_ref().expect("not given up yet");
         queue.wait(place).await?;
         queue.check_still_readable()?;
-        // What is known here may be old: the place may have ended with its lease meanwhile.
+        // The local state may be stale, and the waiter's lease may have expired meanwhile.
         queue.context.read_index().await?;
         let (first, at) = queue.find(KeyRange::Single(place.key.clone()), Bounds::default(), Order::None)?;
         if first.is_none_or(|kv| kv.create_revision != place.revision) {
@@ -111,12 +115,13 @@ impl Queue {
         Ok(header)
     }
 
-    /// The state here holds the place, so it holds, or held, whatever is older.
+    /// Waits until all older keys are deleted. The local state suffices: it holds the waiter's key, so it has seen
+    /// every older one.
     async fn wait(&self, place: &Place) -> Result<(), Refusal> {
         let older = Bounds { max_create: place.revision - 1, ..Bounds::default() };
         while let (Some(before), at) = self.find(self.keys(), older, Order::Descend)? {
             match self.gone(before.key.clone(), at).await {
-                // It happened just now, and is compacted already: looks again.
+                // If the event was already compacted, look at the keys again.
                 Ok(()) | Err(Refusal::Compacted) => {}
                 Err(refusal) => return Err(refusal),
             }
@@ -124,14 +129,14 @@ impl Queue {
         Ok(())
     }
 
-    /// Returns when a key that was there at a revision is not there any more.
+    /// Waits for the deletion of a key that existed at the revision `at`.
     async fn gone(&self, key: Bytes, at: i64) -> Result<(), Refusal> {
         let mut end = Follow::new(&self.context, KeyRange::Single(key), at + 1);
         while !end.next().await?.iter().any(Event::is_delete) {}
         Ok(())
     }
 
-    /// The newest or the oldest of these keys, and the revision at which it was looked for.
+    /// Returns the oldest or newest of the keys by create revision, and the revision of the read.
     fn find(&self, keys: KeyRange, bounds: Bounds, order: Order) -> Result<(Option<Arc<KeyValue>>, i64), Refusal> {
         let state = self.context.shared.state.read();
         let range = Range { limit: 1, bounds, order, target: Target::Create, ..Range::of(keys) };
@@ -139,24 +144,25 @@ impl Queue {
         Ok((found.kvs.into_iter().next(), found.revision))
     }
 
-    /// Whose turn it is, and as of which revision.
+    /// Returns the first key in the queue, and the revision of the linearizable read.
     pub async fn first(&self) -> Result<(Option<Arc<KeyValue>>, i64), Refusal> {
         self.context.read_index().await?;
         self.check_readable()?;
         self.find(self.keys(), Bounds::default(), Order::Ascend)
     }
 
-    /// What happens to any place from a revision on.
+    /// Watches all keys of the queue, starting at the revision `from`.
     pub fn follow(&self, from: i64) -> Follow {
         Follow::new(&self.context, self.keys(), from)
     }
 
-    /// Does something to a place if it is still the one it was; none if it is not.
+    /// Runs `change` if the key still has this create revision.
     pub async fn change(&self, key: &Bytes, revision: i64, change: Request) -> Result<pb::TxnResponse, Status> {
         self.txn(since(key, revision, change, None)).await
     }
 
-    /// Tries until it is done, or the place has ended with its lease: others stand behind it.
+    /// Retries deleting the waiter's key until that succeeds or its lease is gone, because the key blocks later
+    /// waiters.
     async fn leave_surely(&self, place: &Place) {
         let shared = &self.context.shared;
         while let Err(error) = self.leave(&place.key, place.revision).await {
@@ -177,7 +183,7 @@ impl Queue {
     }
 }
 
-/// A transaction on a key that has been there since a revision.
+/// Builds a transaction that compares a key's create revision.
 fn since(key: &Bytes, revision: i64, then: Request, or_else: Option<Request>) -> pb::TxnRequest {
     let compare = pb::Compare {
         key: key.clone(),
@@ -190,14 +196,14 @@ fn since(key: &Bytes, revision: i64, then: Request, or_else: Option<Request>) ->
     pb::TxnRequest { compare: vec![compare], success: ops(Some(then)), failure: ops(or_else) }
 }
 
-/// The first key that does not begin with a prefix, which ends in a slash.
+/// Returns the end of the key range for a prefix that ends in a slash.
 fn successor(prefix: &[u8]) -> Bytes {
     let mut end = prefix.to_vec();
     *end.last_mut().expect("ends in a slash") += 1;
     end.into()
 }
 
-/// Leaves the line when it is dropped before the turn has come: the client has gone, or something failed.
+/// Deletes the waiter's key if it is dropped before the wait succeeds, after a disconnect or an error.
 struct Waiting {
     queue: Option<Queue>,
     place: Place,
@@ -206,7 +212,7 @@ struct Waiting {
 impl Drop for Waiting {
     fn drop(&mut self) {
         let Some(queue) = self.queue.take() else { return };
-        // The server's own doing, whatever the client may by now.
+        // Delete as the server, because the client may have lost its permissions.
         let queue = Queue { asker: Asker::Member, ..queue };
         let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
         let place = self.place.clone();
@@ -214,7 +220,7 @@ impl Drop for Waiting {
     }
 }
 
-/// What happens to keys, as a watch inside the server.
+/// A watch that is used inside the server.
 pub struct Follow {
     context: Context,
     stream: Arc<hub::Stream>,
@@ -226,19 +232,19 @@ impl Follow {
     pub fn new(context: &Context, range: KeyRange, from: i64) -> Follow {
         let stream = Arc::new(hub::Stream::new(ConnectionId::default()));
         context.shared.hub.register(range.clone(), &stream, WATCH);
-        // Something may have happened already.
+        // There may already be events at or after `from`.
         stream.mark(WATCH, from);
         let filter = Filter { range, no_put: false, no_delete: false };
         Follow { context: context.clone(), stream, filter, next: from }
     }
 
-    /// Waits for what happens next. May return without anything.
+    /// Waits for the next events. The result may be empty.
     pub async fn next(&mut self) -> Result<Vec<Event>, Refusal> {
         tokio::select! {
             () = self.stream.marked() => {}
             () = self.context.drain.cancelled() => return Err(Refusal::Stopped),
         }
-        // Nothing happened before the mark; what was before it may be compacted.
+        // No event precedes the mark, so skip to it. Earlier revisions may be compacted.
         let marked = self.stream.take_marked().remove(&WATCH).unwrap_or(self.next);
         let from = self.next.max(marked);
         let batch = self.context.shared.state.read().kv.history().read(from..i64::MAX, &self.filter, LIMITS)?;
@@ -256,8 +262,8 @@ impl Drop for Follow {
     }
 }
 
-/// etcd asks itself for what locks and elections do, and hands on the words of a refusal, not its code. Whoever
-/// could not be served is told so all the same: clients try again by it.
+/// Converts an error of a lock or election as etcd does, whose services call its own KV API and return the message with
+/// the code UNKNOWN. UNAVAILABLE is kept, because clients retry on it.
 pub fn from_inside(status: Status) -> Status {
     match status.code() {
         Code::Unavailable => status,
@@ -266,7 +272,7 @@ pub fn from_inside(status: Status) -> Status {
 }
 
 impl Context {
-    /// The lease that was named, or one that ends by itself.
+    /// Returns `lease`, or grants a new one if it is 0.
     pub async fn session(&self, asker: &Asker, lease: i64) -> Result<i64, Status> {
         if lease != 0 {
             return Ok(lease);

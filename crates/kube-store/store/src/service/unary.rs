@@ -1,5 +1,5 @@
-//! gRPC calls of one message each way, for the service that is asked most. tonic treats them as streams, with buffers of
-//! 8 KiB in both directions; here a message takes one buffer of its own size: docs/design/store.md.
+//! Framing for the unary gRPC calls of the KV service. tonic treats them as streams, with a buffer of 8 KiB in each
+//! direction. Here a message takes one buffer of its own size. See docs/design/store.md.
 
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -15,10 +15,10 @@ use tonic::{Request, Status};
 
 use crate::server;
 
-/// Before a message: whether it is compressed, and its length.
+/// The prefix of a gRPC message: the compression flag and the length.
 const PREFIX_BYTES: usize = 5;
 
-/// Reads a request to its end. A message of more than `max_bytes` is refused as soon as its length has come.
+/// Reads a whole request. A message larger than `max_bytes` is rejected as soon as its length has arrived.
 pub async fn receive<M, B>(mut request: http::Request<B>, max_bytes: usize) -> Result<Request<M>, Status>
 where
     M: Message + Default,
@@ -28,7 +28,7 @@ where
         let message = format!("grpc: Decompressor is not installed for grpc-encoding {encoding:?}");
         return Err(Status::unimplemented(message));
     }
-    // A copy: a slice would keep the connection's buffer from being used again.
+    // Copy the data, because a slice would prevent the reuse of the connection's buffer.
     let (mut framed, mut lacks) = (Vec::new(), PREFIX_BYTES);
     while let Some(frame) = request.body_mut().frame().await {
         let frame = frame.map_err(|error| Status::from_error(error.into()))?;
@@ -44,7 +44,7 @@ where
     Ok(Request::from_http(request.map(|_| message)))
 }
 
-/// How many bytes are known to be still to come.
+/// Returns the number of bytes that are known to be missing.
 fn lacking(mut framed: &[u8], max_bytes: usize) -> Result<usize, Status> {
     if framed.len() < PREFIX_BYTES {
         return Ok(PREFIX_BYTES - framed.len());
@@ -59,7 +59,7 @@ fn lacking(mut framed: &[u8], max_bytes: usize) -> Result<usize, Status> {
     }
 }
 
-/// The response to a call that went well.
+/// Encodes a successful response.
 pub fn respond(message: &impl Message) -> Result<http::Response<tonic::body::Body>, Status> {
     let length = message.encoded_len();
     let prefixed = u32::try_from(length)
@@ -73,7 +73,7 @@ pub fn respond(message: &impl Message) -> Result<http::Response<tonic::body::Bod
     Ok(response)
 }
 
-/// A response's body, by what it sends next.
+/// A response body, whose state is the frame that it sends next.
 enum Next {
     Message(Bytes),
     Trailers,
@@ -126,7 +126,7 @@ mod tests {
         received.map(Request::into_inner).map_err(|status| status.code())
     }
 
-    /// However the bytes are cut into frames.
+    /// Checks the result for different splits of the body into frames.
     fn check(body: &'static [u8], expected: Result<PutRequest, Code>) {
         for size in 1..=body.len() + 1 {
             let frames = StreamBody::new(stream::iter(body.chunks(size).map(data)));

@@ -1,4 +1,5 @@
-//! Signed tokens: user, revision and end of life, under a key that other programs may hold.
+//! JWT tokens, which carry the user, the auth revision and an expiry. Other programs may hold the key and issue them
+//! too.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,8 +26,8 @@ struct Claims {
     exp: u64,
 }
 
-/// The claims as another issuer may write them: when it ends, from when on it counts, when it was signed, in seconds and
-/// parts of them. The revision bounds a token without an end.
+/// The claims as another issuer may write them, with `exp`, `nbf` and `iat` in fractional seconds. A token without
+/// `exp` is limited only by its auth revision.
 #[derive(Debug, Deserialize)]
 struct Shown {
     username: String,
@@ -39,7 +40,7 @@ struct Shown {
     iat: Option<f64>,
 }
 
-/// What is there is one: `null` is a slip, not a token without an end.
+/// A claim that is present must be a number. `null` is rejected, and does not mean that the token never expires.
 fn number<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<f64>, D::Error> {
     f64::deserialize(deserializer).map(Some)
 }
@@ -53,7 +54,7 @@ impl Shown {
 #[derive(Clone)]
 pub struct Jwt {
     algorithm: Algorithm,
-    /// Without it tokens are checked but not given.
+    /// Without a signing key, tokens are verified but not issued.
     sign: Option<Arc<EncodingKey>>,
     verify: Arc<DecodingKey>,
     validation: Arc<Validation>,
@@ -85,7 +86,8 @@ impl Jwt {
         let (sign, verify) = keys(algorithm, read("priv-key")?, read("pub-key")?)?;
         let mut validation = Validation::new(algorithm);
         validation.validate_aud = false;
-        // Judged with the claims: here numbers alone would be, and other claims count as absent.
+        // The time claims are checked in [`Jwt::caller`], because the library treats a claim of the wrong type as
+        // absent.
         validation.validate_exp = false;
         validation.required_spec_claims.clear();
         let jwt = Jwt {
@@ -99,7 +101,7 @@ impl Jwt {
         Ok(jwt)
     }
 
-    /// What one key signs the other must accept.
+    /// Checks that the public key verifies what the private key signs.
     fn check_pair(&self) -> Result<()> {
         if self.sign.is_none() {
             return Ok(());
@@ -121,12 +123,12 @@ impl Jwt {
         shown.is_valid(now().as_secs_f64()).then_some(shown)
     }
 
-    /// A token for a user whose password was right at this revision.
+    /// Issues a token for a user whose password was verified at the auth `revision`.
     pub fn assign(&self, user: &str, revision: u64) -> Result<String> {
         self.sign(user, revision, now_seconds() + self.ttl.as_secs())
     }
 
-    /// The revision counts that the token was signed at.
+    /// Verifies a token, and returns its user with the auth revision at which it was issued.
     pub fn caller(&self, token: &str) -> Result<Caller, Error> {
         let claims = self.decode(token).ok_or(Error::InvalidToken)?;
         Ok(Caller { user: claims.username, revision: claims.revision })
@@ -167,7 +169,7 @@ fn private_key(algorithm: Algorithm, pem: &[u8]) -> jsonwebtoken::errors::Result
     }
 }
 
-/// As `openssl ecparam -genkey` writes it, in the form that is read here: RFC 5958 around RFC 5915.
+/// Wraps a SEC1 key (RFC 5915), as `openssl ecparam -genkey` writes it, in PKCS #8 (RFC 5958).
 fn as_pkcs8(algorithm: Algorithm, sec1: &[u8]) -> Vec<u8> {
     const VERSION: &[u8] = &[2, 1, 0];
     const EC_PUBLIC_KEY: &[u8] = &[6, 7, 0x2a, 0x86, 0x48, 0xce, 0x3d, 2, 1];
@@ -253,7 +255,7 @@ mod tests {
         assert_eq!(both.caller(&old), Err(Error::InvalidToken));
     }
 
-    /// A token that names another algorithm, or none, is not checked by that one.
+    /// A token that names another algorithm, or `none`, must not be verified with that algorithm.
     #[test]
     fn the_algorithm_is_not_the_tokens_choice() {
         let dir = tempfile::tempdir().expect("a temporary directory");
@@ -270,7 +272,7 @@ mod tests {
         assert_eq!(jwt.caller(&format!("eyJhbGciOiJub25lIn0.{body}.")), Err(Error::InvalidToken));
     }
 
-    /// What `openssl ecparam -genkey` wrote.
+    /// The key was written by `openssl ecparam -genkey`.
     #[test]
     fn a_key_may_be_of_the_older_form() {
         const KEYS: [(&str, &str); 2] = [

@@ -1,8 +1,7 @@
-//! Tokens: what a client shows after it has shown its password.
+//! The tokens that clients get by authenticating with a password.
 //!
-//! Simple ones are random, known to every member because their assignment went through the
-//! log, and forgotten when a member restarts or when they were not used for a while. Signed
-//! ones (`jwt`) carry everything in themselves.
+//! Simple tokens are random. Every member knows them, because they are assigned through the log. A member forgets them
+//! when it restarts, or when they are unused for a while. JWTs are self-contained.
 
 mod jwt;
 mod simple;
@@ -15,7 +14,7 @@ use anyhow::{Context, Result, bail, ensure};
 pub use jwt::Jwt;
 pub use simple::Simple;
 
-/// What the flags say of tokens, with the keys read.
+/// The parsed `--auth-token` flag, with its keys loaded.
 #[derive(Debug, Clone)]
 pub enum Config {
     Simple { ttl: Duration },
@@ -23,7 +22,7 @@ pub enum Config {
 }
 
 impl Config {
-    /// Reads `--auth-token`: the kind, and behind commas its options.
+    /// Parses `--auth-token`: the token type, followed by comma-separated options.
     pub fn parse(text: &str, ttl: Duration) -> Result<Config> {
         let (kind, options) = text.split_once(',').unwrap_or((text, ""));
         let options = parse_options(options).with_context(|| format!("--auth-token={text}"))?;

@@ -1,4 +1,4 @@
-//! Simple tokens, in this member's memory. They live as long as they are used.
+//! Simple tokens, kept in this member's memory. Each use extends a token's lifetime.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -6,10 +6,9 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use rand::RngExt;
 
-/// The random part; with 52 letters 91 bits.
+/// The length of the random part. With 52 letters, it has 91 bits.
 const LETTERS: usize = 16;
-/// Beyond this the token that was not used for the longest time is forgotten: its holder
-/// authenticates again.
+/// Beyond this number, the least recently used token is evicted, and its holder must authenticate again.
 const MAX_TOKENS: usize = 100_000;
 
 struct Assigned {
@@ -27,7 +26,7 @@ impl Simple {
         Simple { ttl, assigned: Mutex::new(HashMap::new()) }
     }
 
-    /// The random part of a new token.
+    /// Generates the random part of a new token.
     pub fn draw() -> String {
         let mut rng = rand::rng();
         (0..LETTERS).map(|_| char::from(rng.sample(rand::distr::Alphabetic))).collect()
@@ -43,7 +42,7 @@ impl Simple {
         assigned.insert(token, Assigned { user, until: now + self.ttl });
     }
 
-    /// Whose token this is. It counts as used.
+    /// Returns the token's user, and extends the token's lifetime.
     pub fn user(&self, token: &str, now: Instant) -> Option<String> {
         let mut assigned = self.assigned.lock();
         let found = assigned.get_mut(token).filter(|found| found.until > now)?;
@@ -59,7 +58,7 @@ impl Simple {
         self.assigned.lock().clear();
     }
 
-    /// The log index at which a token was assigned, as it says itself.
+    /// Returns the log index of the token's assignment, which is part of the token.
     pub fn index(token: &str) -> Option<u64> {
         token.split_once('.')?.1.parse().ok()
     }

@@ -1,4 +1,4 @@
-//! Courses of events that chance seldom takes: what etcd was found to do wrong, and what this store was.
+//! Directed scenarios that random seeds seldom reach: known bugs of etcd, and past bugs of this store.
 
 use history::{At, Keys, Outcome, Request};
 use raft::prelude::{ConfState, Message, MessageType, Snapshot, SnapshotMetadata};
@@ -18,9 +18,9 @@ use crate::raft_node::handle::Proposal;
 use crate::raft_node::input::Input;
 use crate::state::{Applied, State, conf_of};
 
-/// No member has this id.
+/// An ID that no member has.
 const NOBODY: u64 = 999;
-/// Nor a lease this one.
+/// An ID that no lease has.
 const NO_LEASE: i64 = 999;
 const SETTINGS: Settings = Settings {
     seed: 1,
@@ -64,7 +64,7 @@ fn finish(mut cluster: Cluster) -> Done {
     cluster.judge().map(drop)
 }
 
-/// etcd: a lone member answered before its entry was on the disk.
+/// etcd bug: a sole member responded before its entry was on disk.
 #[test]
 fn a_lone_member_loses_nothing_wherever_it_ends() -> Done {
     for delay in 0..40 {
@@ -80,7 +80,7 @@ fn a_lone_member_loses_nothing_wherever_it_ends() -> Done {
     Ok(())
 }
 
-/// Everything is deleted and compacted, and the process ends so many milliseconds later.
+/// Deletes and compacts all keys, and crashes `delay` milliseconds later.
 pub fn interrupted_compaction(delay: u64, plant: Option<Plant>) -> Done {
     let mut cluster = planted(Settings { seed: delay, snapshot_count: 1, ..SETTINGS }, 1, plant)?;
     put(&mut cluster, 0, 0)?;
@@ -100,13 +100,13 @@ pub fn interrupted_compaction(delay: u64, plant: Option<Plant>) -> Done {
     finish(cluster)
 }
 
-/// etcd: the revision was taken from the newest record that a compaction had left.
+/// etcd bug: the revision was restored from the newest record that a compaction had left.
 #[test]
 fn the_revision_stays_when_a_compaction_is_interrupted() -> Done {
     (0..150).try_for_each(|delay| interrupted_compaction(delay, None))
 }
 
-/// etcd: a leader that had been stopped answered reads, and more, before it knew that it leads no more.
+/// etcd bug: a paused leader served requests after resuming, before it learned that it was deposed.
 #[test]
 fn a_leader_that_was_stopped_answers_nothing_old() -> Done {
     for seed in 0..20 {
@@ -119,7 +119,7 @@ fn a_leader_that_was_stopped_answers_nothing_old() -> Done {
         steps(&mut cluster, now + 600)?;
         put(&mut cluster, 0, other)?;
         steps(&mut cluster, resumes - 1)?;
-        // It waits in the stopped process's socket, before everything that the others have sent meanwhile.
+        // The read waits in the paused process's socket, ahead of all later messages from its peers.
         let id = cluster.members[old].id;
         let read = cluster.clients[1].linearizable(cluster.now, id, Keys::all(), At::Latest);
         cluster.input(old, read)?;
@@ -136,8 +136,8 @@ fn renew(cluster: &mut Cluster, client: usize, n: usize, lease: i64) -> Done {
     input.map_or(Ok(()), |input| cluster.input(n, input))
 }
 
-/// A leader sleeps for longer than a lease lasts, which is renewed at the next one all the time, and looks at its leases
-/// before it hears of that.
+/// A leader is paused for longer than a lease's TTL, while the next leader keeps renewing the lease. It resumes and
+/// checks for expired leases before it learns of the new leader.
 pub fn renewed_elsewhere(seed: u64, plant: Option<Plant>) -> Done {
     let mut cluster = planted(Settings { seed, ..SETTINGS }, 3, plant)?;
     let old = leader(&cluster);
@@ -169,7 +169,8 @@ fn a_lease_that_is_renewed_elsewhere_goes_on() -> Done {
     (0..20).try_for_each(|seed| renewed_elsewhere(seed, None))
 }
 
-/// A leader that was sure of itself is stopped, another ends the lease, and the first is asked to renew it.
+/// A leader with a valid confirmation is paused, its successor revokes a lease, and the old leader is asked to renew
+/// it.
 pub fn ended_elsewhere(seed: u64, plant: Option<Plant>) -> Done {
     let mut cluster = planted(Settings { seed, ..SETTINGS }, 3, plant)?;
     let old = leader(&cluster);
@@ -197,8 +198,8 @@ fn a_lease_that_was_ended_elsewhere_is_not_renewed() -> Done {
     (0..20).try_for_each(|seed| ended_elsewhere(seed, None))
 }
 
-/// The disk of a leader that is sure of itself takes its time, with a change of members to be written, which it may not
-/// apply before; the others commit a lease's end and answer, and the leader is asked to renew it.
+/// A leader with a valid confirmation cannot apply entries, because its slow disk is still writing a membership change.
+/// The other members commit a lease's revocation and respond, and the leader is then asked to renew the lease.
 pub fn ended_while_the_disk_waits(seed: u64, plant: Option<Plant>) -> Done {
     let mut cluster = planted(Settings { seed, ..SETTINGS }, 3, plant)?;
     let slow = leader(&cluster);
@@ -219,7 +220,7 @@ pub fn ended_while_the_disk_waits(seed: u64, plant: Option<Plant>) -> Done {
     let waits = cluster.now + 500;
     while !cluster.clients[1].is_idle() && cluster.now < waits {
         if cluster.clients[0].is_idle() {
-            // Asked before the end is committed, it makes the leader sure once more.
+            // A read before the revocation is committed renews the leader's confirmation.
             let read = cluster.clients[0].linearizable(cluster.now, id, Keys::all(), At::Latest);
             cluster.input(slow, read)?;
         }
@@ -239,7 +240,7 @@ fn a_lease_that_was_ended_while_the_disk_waited_is_not_renewed() -> Done {
     (0..20).try_for_each(|seed| ended_while_the_disk_waits(seed, None))
 }
 
-/// A command that changes nothing, asked by nobody.
+/// Returns an anonymous command that changes nothing.
 fn nothing() -> Proposal {
     let (answer, _answered) = tokio::sync::oneshot::channel();
     let op = Op::LeaseRevoke(pb::LeaseRevokeRequest { id: NO_LEASE });
@@ -252,7 +253,7 @@ fn remove(cluster: &mut Cluster, asked: usize, id: u64) -> Done {
     cluster.input(asked, Input::Propose(Proposal { op, only_in: None, answer, _permit: permit() }))
 }
 
-/// Here: Raft keeps no progress of a leader that was removed, and panicked when that leader's entries were acknowledged.
+/// Past bug: Raft keeps no progress for a removed leader, and panicked when that leader's entries were acknowledged.
 #[test]
 fn a_leader_removes_itself_with_writes_under_way() -> Done {
     for seed in 0..50 {
@@ -271,7 +272,7 @@ fn a_leader_removes_itself_with_writes_under_way() -> Done {
     Ok(())
 }
 
-/// Here: whoever was left alone without leading waited for messages, and let no time pass.
+/// Past bug: a follower that became the only member waited for messages and never ticked, so it never campaigned.
 #[test]
 fn the_last_one_leads() -> Done {
     let mut cluster = settled(SETTINGS, 2)?;
@@ -286,8 +287,8 @@ fn the_last_one_leads() -> Done {
     finish(cluster)
 }
 
-/// Two part, with entries under way behind the removal of which one takes long to apply: until the others have been told.
-/// The one that goes has applied them all, and answers a write behind that one.
+/// One of two members is removed. A slow command follows the removal, and the remaining member defers it until its
+/// messages are sent. The removed member applies everything, and acknowledges a write that follows the slow command.
 pub fn parted(seed: u64, plant: Option<Plant>) -> Done {
     let mut cluster = planted(Settings { seed, max_applied_bytes: 1, ..SETTINGS }, 2, plant)?;
     let left = leader(&cluster);
@@ -302,7 +303,7 @@ pub fn parted(seed: u64, plant: Option<Plant>) -> Done {
         if let Some(at) = cluster.members[left].synced_at.as_mut().filter(|at| **at < waits) {
             *at = waits;
         }
-        // There is always something to send when it goes on.
+        // Keep proposing, so that it always has messages to send when it continues.
         if let Some(core) = &mut cluster.members[left].core {
             core.take(Input::Propose(nothing())).map_err(|e| format!("{e:#}"))?;
         }
@@ -316,13 +317,14 @@ pub fn parted(seed: u64, plant: Option<Plant>) -> Done {
     finish(cluster)
 }
 
-/// Here: whoever was left alone answered by itself before it had applied what the other had answered.
+/// Past bug: the remaining member served local reads before it had applied a write that the removed one had
+/// acknowledged.
 #[test]
 fn who_is_left_alone_has_applied_what_the_other_answered() -> Done {
     (0..100).try_for_each(|seed| parted(seed, None))
 }
 
-/// Of each entry: its members keep what was committed before it.
+/// Checks that each entry is stored together with the commit index from before it.
 pub fn committed_one_by_one(plant: Option<Plant>) -> Done {
     let mut cluster = planted(SETTINGS, 3, plant)?;
     for _ in 0..5 {
@@ -343,14 +345,14 @@ pub fn committed_one_by_one(plant: Option<Plant>) -> Done {
     finish(cluster)
 }
 
-/// Here: what was known to be committed was written only when it became known together with an entry. A member that had
-/// forgotten it went back to configurations of before, and could be elected by those who had been removed.
+/// Past bug: the commit index was written only if it changed together with a new entry. A member that lost it reverted
+/// to earlier configurations, and could be elected by removed members.
 #[test]
 fn an_entry_is_kept_with_what_was_committed_by_then() -> Done {
     committed_one_by_one(None)
 }
 
-/// A member with nothing, that was sent snapshots which end at these entries.
+/// Returns an empty member that has received snapshots which end at these indexes.
 fn snapshots_arrive(ends: &[u64]) -> Result<Member, String> {
     let mut member = Member::new(10, State { cluster_id: CLUSTER_ID, ..State::default() }, 0, None);
     let mut dice = Dice::new(1);
@@ -370,7 +372,7 @@ fn snapshots_arrive(ends: &[u64]) -> Result<Member, String> {
     Ok(member)
 }
 
-/// Here: of two snapshots only the one that came last was kept, which need not be the one that Raft took.
+/// Past bug: of two snapshots, only the last to arrive was kept, which need not be the one that Raft accepted.
 #[test]
 fn of_two_snapshots_the_newer_is_installed() -> Done {
     for ends in [[50, 60], [60, 50], [60, 60]] {
@@ -380,8 +382,8 @@ fn of_two_snapshots_the_newer_is_installed() -> Done {
     Ok(())
 }
 
-/// Here: an election timeout, or a leader's word to campaign, between a snapshot's checkpoint and its place in the log
-/// made Raft look for entries that it contains.
+/// Past bug: an election timeout or `MsgTimeoutNow` between saving a snapshot and resetting the WAL made Raft look for
+/// entries that the snapshot had replaced.
 #[test]
 fn no_election_before_a_snapshot_is_applied() -> Done {
     let mut member = snapshots_arrive(&[60])?;
@@ -405,7 +407,7 @@ fn no_election_before_a_snapshot_is_applied() -> Done {
     Ok(())
 }
 
-/// Here: whoever wrote while the lead was handed over was told that there is no leader, or that it has changed.
+/// Past bug: writes during a leadership transfer failed with "no leader" or "leader changed".
 #[test]
 fn a_lead_that_is_handed_over_costs_no_write() -> Done {
     for seed in 0..20 {

@@ -1,4 +1,4 @@
-//! What must hold at every moment, whatever clients see: checked where it could break first.
+//! Internal invariants, checked at every step and where they could break first, before clients can notice.
 
 use std::collections::{BTreeMap, BTreeSet, hash_map::DefaultHasher};
 use std::hash::{Hash, Hasher};
@@ -11,17 +11,17 @@ use crate::state::State;
 
 #[derive(Default)]
 pub struct Checks {
-    /// Who led in which term.
+    /// The leader of each term.
     leaders: BTreeMap<u64, u64>,
-    /// The term, the revision and a digest behind each entry.
+    /// The term, the revision and a digest of the state after each entry.
     applied: BTreeMap<u64, (u64, i64, u64)>,
-    /// Raft's configurations by the entry behind which they were first seen.
+    /// Raft configurations, by the index at which they were first seen.
     confs: BTreeMap<u64, Voters>,
-    /// The newest entry that was found to be durable.
+    /// The highest index that was verified to be durable on a quorum.
     durable: u64,
 }
 
-/// Who decides: of both sets a majority, if there are two.
+/// The incoming and outgoing voters. In a joint configuration, a quorum needs a majority of both.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Voters(Vec<u64>, Vec<u64>);
 
@@ -36,7 +36,7 @@ impl Voters {
         majority(&self.0) && (self.1.is_empty() || majority(&self.1))
     }
 
-    /// No two quorums may decide without each other.
+    /// Returns whether every quorum of this configuration intersects every quorum of `other`.
     fn overlaps(&self, other: &Voters) -> bool {
         let all: BTreeSet<u64> = [&self.0, &self.1, &other.0, &other.1].into_iter().flatten().copied().collect();
         let all: Vec<u64> = all.into_iter().collect();
@@ -55,7 +55,7 @@ impl Checks {
         self.applied.last_key_value().map_or(0, |(index, _)| *index)
     }
 
-    /// One leader per term; one state per entry; configurations whose quorums meet.
+    /// Checks that there is one leader per term and one state per entry, and that successive configurations overlap.
     pub fn member(&mut self, member: &mut Member) -> Result<(), String> {
         let id = member.id;
         if member.leads() {
@@ -95,8 +95,8 @@ impl Checks {
         Ok(())
     }
 
-    /// What a leader that was one before, too, takes for committed would survive the crash of everybody. `confs` are in
-    /// force before and after it decided so.
+    /// Checks that an entry which a leader has just committed is on the disks of a quorum. `confs` are the
+    /// configurations before and after that step.
     pub fn committed(&mut self, leader: &Member, members: &[Member], confs: [&ConfState; 2]) -> Result<(), String> {
         let Some(core) = &leader.core else { return Ok(()) };
         let index = core.node.raft.raft_log.committed;
@@ -118,17 +118,17 @@ impl Checks {
     }
 }
 
-/// A message that promises something leaves once what it promises is durable.
+/// Checks that a vote or an acknowledgment is sent only after it is durable.
 pub fn promise(disk: &Disk, message: &Message) -> Result<(), String> {
     let (from, term) = (message.from, message.term);
     let (durable_term, vote) = disk.voted();
-    // In a later term it cannot vote in this one any more.
+    // With a later term on disk, it can never vote in this term again.
     let voted = |whom: u64| durable_term > term || (durable_term, vote) == (term, whom);
     let kept = match message.msg_type() {
-        // What an older leader is told may be overwritten by now; it was kept first, and the answer is merely late.
+        // A later leader may have overwritten the entries since. They were durable then, and the response is only late.
         MessageType::MsgAppendResponse if !message.reject => message.index <= disk.last_index() || durable_term > term,
         MessageType::MsgRequestVoteResponse if !message.reject => voted(message.to),
-        // Who leads has voted for itself; one who forgot could lead the same term again, with other entries.
+        // A leader's own vote must be durable, or it could lead the same term again with different entries.
         MessageType::MsgRequestVote | MessageType::MsgAppend | MessageType::MsgHeartbeat | MessageType::MsgSnapshot => {
             voted(from)
         }
@@ -138,7 +138,7 @@ pub fn promise(disk: &Disk, message: &Message) -> Result<(), String> {
     if kept { Ok(()) } else { Err(what()) }
 }
 
-/// Of what members must agree on behind the same entry; cheap, the records are compared at the end.
+/// A cheap digest of what members must agree on after the same entry. The records are compared at the end.
 fn digest(state: &State) -> u64 {
     let mut hasher = DefaultHasher::new();
     let sorted = |ids: &[u64]| ids.iter().copied().collect::<BTreeSet<_>>();

@@ -1,4 +1,4 @@
-//! Clients, and the record of what they were told.
+//! Simulated clients, and the history of their operations.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -23,16 +23,16 @@ use crate::shared::Shared;
 use crate::state::Outcome;
 
 const KEYS: u64 = 6;
-/// After this a client gives up and does not know.
+/// After this many milliseconds, a client gives up and records the outcome as unknown.
 const PATIENCE: u64 = 3_000;
-/// Milliseconds between two operations of a client, at most.
+/// The longest pause between two operations of a client, in milliseconds.
 const THINKING: u64 = 40;
-/// Seconds: some leases run out, some are kept alive, some outlast every seed.
+/// In seconds, so that some leases expire, some are kept alive, and some outlast the run.
 const LEASE_TTLS: [i64; 3] = [1, 2, 86_400];
 
 enum Waiting {
     Write(oneshot::Receiver<Applied>),
-    /// Of the newest revision, or of one that was seen.
+    /// A read at the latest revision, or at one that the client has seen.
     Read(oneshot::Receiver<()>, Keys, At),
     Renewal(oneshot::Receiver<()>, i64),
 }
@@ -54,7 +54,7 @@ pub struct Client {
     newest: i64,
     pending: Option<Pending>,
     pub next_at: u64,
-    /// Those who answered it alone.
+    /// The members that have served this client as the sole member.
     alone: BTreeSet<u64>,
     pub plant: Option<Plant>,
 }
@@ -101,7 +101,7 @@ fn range_answer(response: &pb::RangeResponse) -> Answer {
     Answer::Range(RangeAnswer { kvs: response.kvs.iter().map(shown).collect(), count, more: response.more })
 }
 
-/// What a member answers from its own state; nothing if the revision asked for is compacted.
+/// Reads from a member's local state. The read is refused if its revision is compacted.
 pub fn read(shared: &Shared, keys: &Keys, at: At) -> Told {
     let revision = if let At::Revision(at) = at { at } else { 0 };
     match shared.state.read().kv.range(&mvcc::Range { revision, ..wire_range(keys) }) {
@@ -114,7 +114,7 @@ pub fn read(shared: &Shared, keys: &Keys, at: At) -> Told {
     }
 }
 
-/// What a member answers that has its read index; who does not lead passes the question on, which is left out here.
+/// Renews a lease after a ReadIndex. A follower would forward the request, which is not simulated.
 fn renewed(shared: &Shared, id: i64) -> Told {
     let revision = shared.state.read().kv.revision();
     match shared.renew_here(id) {
@@ -143,12 +143,12 @@ impl Client {
         self.pending.is_none()
     }
 
-    /// When it asks again, or gives up.
+    /// Returns the time of the client's next request or timeout.
     pub fn next_event(&self) -> u64 {
         self.pending.as_ref().map_or(self.next_at, |pending| pending.call + PATIENCE + 1)
     }
 
-    /// The member that it asked is gone, and perhaps the answer with it.
+    /// Handles a crash of the member that has the pending request, whose response may be lost.
     pub fn lose(&mut self, now: u64, member: u64) -> Option<Operation> {
         let pending = self.pending.take_if(|pending| pending.member == member)?;
         Some(self.end(now, pending, Told::Unknown))
@@ -163,7 +163,7 @@ impl Client {
         if dice.percent(30) { Keys::all() } else { Keys::One(any_key(dice)) }
     }
 
-    /// Asks a member for something; what is answered at once is returned.
+    /// Sends a request to a member. Returns the operation if it completes at once.
     pub fn ask(
         &mut self,
         now: u64,
@@ -198,7 +198,7 @@ impl Client {
         (Some(self.submit(now, member, (request, op))), None)
     }
 
-    /// As the service reads: a member that leads alone need not ask.
+    /// Reads as the KV service does, where a sole member needs no ReadIndex.
     pub fn newest(
         &mut self,
         now: u64,
@@ -224,7 +224,7 @@ impl Client {
         Input::Read(ready)
     }
 
-    /// One put, delete or compaction, as a directed case wants it.
+    /// Submits a given put, delete or compaction, for a directed scenario.
     pub fn submit(&mut self, now: u64, member: u64, (request, op): (Request, Op)) -> Input {
         let (answer, answered) = oneshot::channel();
         self.pending = Some(Pending { member, call: now, request, waiting: Waiting::Write(answered) });
@@ -232,18 +232,18 @@ impl Client {
     }
 
     fn compact(&mut self, dice: &mut Dice) -> (Request, Op) {
-        // Often all of it: then nothing is left of a key whose deletion was the last that happened.
+        // Often compact to the latest revision, which leaves no record of a key that was just deleted.
         let newest = self.newest.unsigned_abs();
         let at = if dice.percent(50) { newest } else { dice.within(2..newest + 1) };
         compaction(i64::try_from(at).unwrap_or(2))
     }
 
-    /// Of everything that this client knows of.
+    /// Returns a compaction to the latest revision that this client has seen.
     pub fn compact_all(&self) -> (Request, Op) {
         compaction(self.newest)
     }
 
-    /// Grants a lease, or ends one.
+    /// Grants or revokes a lease.
     fn lease(&mut self, dice: &mut Dice) -> (Request, Op) {
         match dice.pick(&self.granted).filter(|_| dice.percent(50)) {
             Some(id) => {
@@ -260,12 +260,12 @@ impl Client {
         (Request::LeaseGrant { id, ttl_seconds: ttl }, Op::LeaseGrant(pb::LeaseGrantRequest { id, ttl }))
     }
 
-    /// The newest that it was granted and that is not known to be gone.
+    /// Returns the client's newest lease that is not known to be gone.
     pub fn newest_lease(&self) -> Option<i64> {
         self.granted.last().copied()
     }
 
-    /// As at a leader: a read index, then the lease.
+    /// Renews a lease as a leader does: a ReadIndex, and then the renewal.
     pub fn renewal(&mut self, now: u64, member: u64, shared: &Shared, id: i64) -> (Option<Input>, Option<Operation>) {
         if let Some(Ok(ttl_seconds)) = shared.renew_if_sure(id) {
             let revision = shared.state.read().kv.revision();
@@ -279,7 +279,7 @@ impl Client {
         (Some(Input::Read(ready)), None)
     }
 
-    /// Two keys in one transaction, which nobody may see halfway.
+    /// Writes two keys in one transaction, which no reader may see partly applied.
     fn both(&mut self, dice: &mut Dice) -> (Request, Op) {
         use pb::request_op::Request as Inner;
         let puts = [(key(0), self.value()), (key(1 + u32::from(dice.percent(50))), self.value())];
@@ -309,7 +309,7 @@ impl Client {
         deletion(Keys::One(any_key(dice)))
     }
 
-    /// As the API server writes: swap if nobody was faster, else read.
+    /// Writes as the API server does: a compare-and-swap that reads the key if it fails.
     fn swap(&mut self, dice: &mut Dice) -> (Request, Op) {
         use pb::compare::{CompareResult, CompareTarget, TargetUnion};
         use pb::request_op::Request as Inner;
@@ -339,7 +339,7 @@ impl Client {
         (request, op)
     }
 
-    /// What has become of the operation, if that is known by now. `shared` is of the member asked, if it is up.
+    /// Returns the pending operation if its outcome is known. `shared` returns a member's state if it is running.
     pub fn poll(&mut self, now: u64, shared: impl Fn(u64) -> Option<Arc<Shared>>) -> Option<Operation> {
         let pending = self.pending.as_mut()?;
         let told = match &mut pending.waiting {
@@ -413,7 +413,7 @@ pub fn deletion(keys: Keys) -> (Request, Op) {
     let mvcc::Range { keys: wire, .. } = wire_range(&keys);
     let (key, range_end) = match wire {
         KeyRange::Single(key) => (key, Bytes::new()),
-        // The clients' prefixes are of all keys.
+        // The only prefix that clients use is that of all keys.
         _ => (Bytes::from_static(&[0]), Bytes::from_static(&[0])),
     };
     let op = Op::DeleteRange(pb::DeleteRangeRequest { key, range_end, ..Default::default() });
@@ -428,7 +428,7 @@ fn done(revision: i64) -> Told {
     Told::Answered { revision, answer: Answer::Done }
 }
 
-/// Such an answer says that nothing happened and never will.
+/// Returns whether the error guarantees that the request was not applied and never will be.
 fn is_final(refusal: Refusal) -> bool {
     use Refusal::{Compacted, FutureRevision, LeaseExists, LeaseNotFound, NoLeader};
     matches!(refusal, Compacted | FutureRevision | LeaseExists | LeaseNotFound | NoLeader)

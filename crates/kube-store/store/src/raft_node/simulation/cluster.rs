@@ -1,4 +1,4 @@
-//! The members, the clients, the clock: what happens next, and to whom.
+//! The event loop of the simulation, which owns the members, the clients and the clock.
 
 mod leases;
 mod verdict;
@@ -30,13 +30,13 @@ use crate::state::State;
 pub const CLUSTER_ID: u64 = 1;
 const CLIENTS: u32 = 4;
 const WATCHERS: u32 = 3;
-/// How long faults are injected, and how long the cluster may take to be well again.
+/// How long faults are injected, and how long the cluster may then take to recover.
 const TROUBLE: u64 = 6_000;
 const RECOVERY: u64 = 30_000;
-/// Crashes are as likely as one in so many chances: at steps that happen all the time, and at rare ones.
+/// The odds of a crash (one in this many), at frequent steps and at rare ones.
 const OFTEN: u64 = 4_000;
 const SELDOM: u64 = 25;
-/// How long what is sent may take to leave, before what takes long is begun.
+/// The time that messages take to leave before a slow command is applied.
 const SENDING: Range<u64> = 1..30;
 
 pub struct Cluster {
@@ -49,15 +49,15 @@ pub struct Cluster {
     watchers: Vec<Watcher>,
     pub history: History,
     pub checks: Checks,
-    /// Whether what nobody outside sees is checked too.
+    /// Whether internal invariants are checked too, and not only what clients observe.
     pub looks_inside: bool,
     pub operator: Operator,
-    /// Faults happen.
+    /// Whether faults are injected.
     pub trouble: bool,
-    /// Clients ask.
+    /// Whether clients send requests.
     pub asking: bool,
     pub next_fault: u64,
-    /// Members hang up on those who were removed.
+    /// Whether members reject messages from removed members.
     refuses_removed: bool,
     pub plant: Option<Plant>,
     pub figures: Figures,
@@ -77,13 +77,13 @@ impl Cluster {
             _ => 3,
         };
         let entries = dice.within(0..80);
-        // Some keep no more for one they have heard of than for others.
+        // In half of the runs, active followers get no extra entries kept.
         let kept = Kept { entries, lacked: if dice.percent(50) { entries } else { dice.within(0..400) } };
         let snapshot_count = dice.within(5..60);
         let max_applied_bytes = if dice.percent(50) { dice.within(1..500) } else { MAX_APPLIED_BYTES };
         let settings = Settings { seed, snapshot_count, kept, max_applied_bytes };
         let mut cluster = Cluster::quiet(settings, size, plant);
-        // Some clusters keep their members.
+        // In some runs, the membership never changes.
         cluster.operator.next_at = if dice.percent(80) { dice.within(100..1_500) } else { u64::MAX };
         cluster.refuses_removed = dice.percent(75);
         cluster.watchers = (0..WATCHERS)
@@ -99,7 +99,7 @@ impl Cluster {
         cluster
     }
 
-    /// Without faults; clients ask nothing by themselves.
+    /// Creates a cluster without faults, whose clients send no requests by themselves.
     pub fn quiet(settings: Settings, size: u64, plant: Option<Plant>) -> Cluster {
         let ids: Vec<u64> = (1..=size).collect();
         Cluster {
@@ -131,7 +131,7 @@ impl Cluster {
         self.judge()
     }
 
-    /// The faults end, and all is well after a while.
+    /// Stops injecting faults, and runs until the cluster has recovered.
     pub fn recover(&mut self) -> Result<(), String> {
         (self.trouble, self.asking, self.network.unreliable) = (false, false, false);
         self.operator.next_at = u64::MAX;
@@ -155,8 +155,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Raft's configuration counts once it is applied. So who was removed may be needed by those who hold its removal and
-    /// have not heard that it is committed, if it went away together with all who had: then it has to be started again.
+    /// Restarts removed members. A configuration takes effect when it is applied, so members that do not know that a
+    /// removal is committed may still need the removed member, if it went down together with all that knew.
     fn call_back(&mut self) {
         for member in self.members.iter_mut().filter(|m| m.core.is_none() && m.start_at.is_none()) {
             self.figures.count("removed members called back");
@@ -168,7 +168,7 @@ impl Cluster {
         self.members.iter().map(Member::describe).collect::<Vec<_>>().join("\n")
     }
 
-    /// On to the next moment at which something happens.
+    /// Advances to the next event, and handles it.
     pub fn step(&mut self) -> Result<(), String> {
         self.now = self.next_event().max(self.now + 1);
         self.tell_the_time();
@@ -196,7 +196,7 @@ impl Cluster {
         let clients = self.clients.iter().filter(|c| self.asking || !c.is_idle()).map(Client::next_event).min();
         let network = self.network.next_arrival().unwrap_or(u64::MAX);
         let fault = if self.trouble { self.next_fault } else { u64::MAX };
-        // In the longest silence it is looked whether all is well.
+        // Advance at most 100 ms, so that recovery is noticed even without events.
         members.min(clients.unwrap_or(u64::MAX)).min(network).min(fault).min(self.operator.next_at).min(self.now + 100)
     }
 
@@ -215,7 +215,7 @@ impl Cluster {
             };
         }
         if member.paused_until > self.now {
-            // What was sent to a stopped process is there when it goes on.
+            // Messages to a paused process are delivered when it resumes.
             member.inbox.push_back(packet);
             return Ok(());
         }
@@ -250,7 +250,7 @@ impl Cluster {
         }
     }
 
-    /// Hands an input to a member; what is to be done about it is decided at once or a little later, with others.
+    /// Passes an input to a member, which is driven at once, or a little later together with other inputs.
     pub fn input(&mut self, n: usize, input: Input) -> Result<(), String> {
         let member = &mut self.members[n];
         let Some(core) = &mut member.core else { return Ok(()) };
@@ -281,7 +281,7 @@ impl Cluster {
         if member.stop_at.take_if(|at| *at <= now).is_some() {
             self.input(n, Input::Stop)?;
         }
-        // Who has slept may look at its leases before it hears what happened meanwhile.
+        // A resumed member may check for expired leases before it reads its queued messages.
         self.expire_leases(n)?;
         while let Some(packet) = self.members[n].inbox.pop_front() {
             self.deliver(packet)?;
@@ -324,7 +324,7 @@ impl Cluster {
         }
     }
 
-    /// A sync takes what has gathered while the last one was under way.
+    /// Starts a sync of all writes that were queued during the previous one.
     fn begin_sync(&mut self, n: usize) {
         let member = &mut self.members[n];
         if member.synced_at.is_none() && member.disk.begin_sync() {
@@ -355,7 +355,7 @@ impl Cluster {
         }
     }
 
-    /// The core says that it cannot go on, and the process ends.
+    /// Reports a disk error to the core, checks that it fails, and crashes the member.
     fn fail(&mut self, n: usize, why: &'static str) -> Result<(), String> {
         let Some(core) = &mut self.members[n].core else { return Ok(()) };
         if core.take(Input::Failed(anyhow::anyhow!(why))).is_ok() {
@@ -372,14 +372,14 @@ impl Cluster {
         member.start_at = (!member.expelled).then(|| self.now + self.dice.within(10..800));
         let id = member.id;
         for client in &mut self.clients {
-            // An answer that was given may have left, or not.
+            // A response that was already produced may or may not have been sent.
             if self.dice.percent(50) {
                 self.history.operations.extend(client.lose(self.now, id));
             }
         }
     }
 
-    /// Whether a member's process ends just here.
+    /// Randomly crashes a member at this point, and returns whether it did.
     fn crashes(&mut self, n: usize, place: &'static str, odds: u64) -> bool {
         let crashes = self.trouble && self.dice.one_in(odds);
         if crashes {
@@ -389,7 +389,7 @@ impl Cluster {
         crashes
     }
 
-    /// A member that knows that it was removed ends for good.
+    /// Permanently stops a member that knows that it was removed.
     fn expel(&mut self, id: u64) {
         let Some(n) = self.position(id).filter(|n| self.members[*n].hears(self.now)) else { return };
         self.figures.count("removed members gone");
@@ -397,7 +397,7 @@ impl Cluster {
         self.crash(n);
     }
 
-    /// Lets the core decide, and carries out what it wants done.
+    /// Drives the core, and carries out its effects.
     pub fn drive(&mut self, n: usize) -> Result<(), String> {
         let member = &mut self.members[n];
         if member.sends_until > self.now {
@@ -442,7 +442,7 @@ impl Cluster {
         if done { self.end(n) } else { Ok(()) }
     }
 
-    /// In the node's order. The process may end between any two of these steps.
+    /// Carries out effects in the same order as the real node. The member may crash between any two steps.
     fn carry_out(&mut self, n: usize, effects: Effects) -> Result<(), String> {
         if self.crashes(n, "crash: decided and applied, nothing sent", OFTEN) {
             return Ok(());
@@ -491,7 +491,7 @@ impl Cluster {
         self.plant_early(n)
     }
 
-    /// What a store that forgets to wait would take for done.
+    /// For the mutants that do not wait for the disk, reports a write or a checkpoint as durable too early.
     fn plant_early(&mut self, n: usize) -> Result<(), String> {
         let disk = &self.members[n].disk;
         let input = match self.plant {
@@ -511,7 +511,7 @@ impl Cluster {
         }
     }
 
-    /// Those that were added start, with nothing.
+    /// Starts newly added members, with an empty state.
     fn notice(&mut self, members: &[pb::Member]) {
         for member in members {
             if self.position(member.id).is_none() {

@@ -1,4 +1,4 @@
-//! Chance that follows from a seed. The cryptographic generators took two thirds of a debug build's time here.
+//! A seeded random number generator. The cryptographic generators took two thirds of a debug build's run time.
 
 use std::ops::Range;
 

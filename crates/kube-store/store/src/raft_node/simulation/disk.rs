@@ -1,4 +1,4 @@
-//! A member's disk: what was synced stays, what was not may be lost at a crash, from some point on.
+//! A member's simulated disk. A crash keeps synced writes, and loses a suffix of the unsynced ones.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use crate::raft_node::effects::{Job, Write};
 use crate::raft_node::log_writer::to_log;
 use crate::state::State;
 
-/// The log as opening it would find it.
+/// The durable content of the WAL.
 #[derive(Default, Clone)]
 struct Log {
     hard_state: HardState,
@@ -50,7 +50,7 @@ pub struct Disk {
     log: Log,
     head: Option<Head>,
     records: BTreeMap<Revision, Arc<KeyValue>>,
-    /// Written, not durable; the first `syncing` of them are being synced.
+    /// Writes that are not durable yet. The first `syncing` of them are being synced.
     unsynced: Vec<Write>,
     syncing: usize,
     job: Option<Job>,
@@ -67,7 +67,7 @@ impl Disk {
         self.unsynced.push(write);
     }
 
-    /// Begins a sync of all that waits; true if there is anything.
+    /// Starts a sync of all queued writes. Returns false if there are none, or a sync is in progress.
     pub fn begin_sync(&mut self) -> bool {
         if self.syncing > 0 || self.unsynced.is_empty() {
             return false;
@@ -76,16 +76,16 @@ impl Disk {
         true
     }
 
-    /// The newest ready that waits or is being synced.
+    /// Returns the number of the newest unsynced `Ready`.
     pub fn newest_unsynced(&self) -> Option<u64> {
         newest(&self.unsynced)
     }
 
-    /// The newest ready that is durable now, if the sync held one.
+    /// Completes the sync, and returns the number of the newest `Ready` in it.
     pub fn finish_sync(&mut self) -> Option<u64> {
         let syncing = std::mem::take(&mut self.syncing);
         if self.plant == Some(Plant::LyingDisk) {
-            // Half of it is written only with what comes next.
+            // Half of the writes reach the disk only with the next sync.
             let synced = newest(&self.unsynced[..syncing]);
             self.drain(syncing / 2);
             return synced;
@@ -103,7 +103,7 @@ impl Disk {
 
     pub fn begin_checkpoint(&mut self, job: Job) {
         if self.plant == Some(Plant::CheckpointBeforeSync) {
-            // The one before, which was believed to be there, is by now.
+            // The previous checkpoint, which was reported too early, becomes durable now.
             self.finish_checkpoint();
         }
         assert!(self.job.is_none(), "one checkpoint after the other");
@@ -113,7 +113,7 @@ impl Disk {
         self.job = Some(job);
     }
 
-    /// The checkpoint under way, as if it were durable.
+    /// Returns the position of the checkpoint in progress.
     pub fn promised_checkpoint(&self) -> Option<Mark> {
         self.job.as_ref().map(mark_of)
     }
@@ -132,7 +132,8 @@ impl Disk {
         Some(mark)
     }
 
-    /// Of what was not synced, `kept` writes reach the disk all the same. A checkpoint under way counts or does not.
+    /// Simulates a crash in which `kept` unsynced writes survive, and the checkpoint in progress if
+    /// `checkpoint_counts`.
     pub fn crash(&mut self, kept: usize, checkpoint_counts: bool) {
         self.drain(kept);
         self.unsynced.clear();
@@ -151,7 +152,7 @@ impl Disk {
         self.head.as_ref().map_or(0, |head| head.applied_index)
     }
 
-    /// Whether the entry would be there after a crash.
+    /// Returns whether the entry would survive a crash.
     pub fn holds(&self, index: u64, term: u64) -> bool {
         let entry = self.log.entries.binary_search_by_key(&index, |entry| entry.index);
         index <= self.checkpointed() || entry.is_ok_and(|at| self.log.entries[at].term == term)
@@ -162,17 +163,17 @@ impl Disk {
         last.max(self.checkpointed())
     }
 
-    /// Term and vote as they would be after a crash.
+    /// Returns the durable term and vote.
     pub fn voted(&self) -> (u64, u64) {
         (self.log.hard_state.term, self.log.hard_state.vote)
     }
 
-    /// What would be known to be committed after a crash.
+    /// Returns the durable commit index.
     pub fn committed(&self) -> u64 {
         self.log.hard_state.commit.max(self.checkpointed())
     }
 
-    /// What a member finds that starts on this disk.
+    /// Recovers the state and the log, as a member does at startup.
     pub fn open(&mut self) -> Result<(State, Recovered), String> {
         let mut head = self.head.clone().ok_or("a member without a checkpoint")?;
         if self.plant == Some(Plant::RevisionFromRecords) {

@@ -1,9 +1,9 @@
-//! What goes wrong from outside, now and then: processes killed, ended and stopped, disks slow and full, networks cut.
+//! Injects random faults: killed, terminated and paused processes, slow and full disks, and network partitions.
 
 use super::cluster::Cluster;
 use crate::raft_node::input::Input;
 
-/// Milliseconds between two faults, at most.
+/// The longest interval between two faults, in milliseconds.
 const PEACE: u64 = 350;
 
 impl Cluster {
@@ -48,7 +48,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// As who starts daemons ends them: it is told, its clients have a while, and then the node ends.
+    /// Simulates SIGTERM: the member drains its clients for a while, and then its node stops.
     fn terminate(&mut self, n: usize) -> Result<(), String> {
         let member = &mut self.members[n];
         if !member.hears(self.now) || member.stop_at.is_some() {
@@ -59,7 +59,7 @@ impl Cluster {
         self.input(n, Input::Drain)
     }
 
-    /// Nothing is under way any more, but cuts of the log.
+    /// Ends a member after a graceful shutdown. Only WAL truncations may still be unsynced.
     pub fn end(&mut self, n: usize) -> Result<(), String> {
         let member = &self.members[n];
         if member.core.is_none() {

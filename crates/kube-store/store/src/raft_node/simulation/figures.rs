@@ -1,4 +1,4 @@
-//! What has happened, to see that something has.
+//! Counts of simulated events, which show that a run exercised each case.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,4 +1,4 @@
-//! One member: a core, a disk, a clock, and what is under way.
+//! A simulated member: its core, disk, clock and pending work.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -19,16 +19,16 @@ use crate::shared::Shared;
 use crate::state::State;
 use crate::token;
 
-/// Milliseconds between two ticks of a clock that goes right.
+/// The length of a tick on an accurate clock, in milliseconds.
 const TICK: u64 = 10;
-/// Little: disks are often too slow for it.
+/// This is small, so that checkpoints often fall behind.
 const MAX_UNSAVED_BYTES: usize = 500;
 const MAX_WAITING_BYTES: u64 = 1_500;
 pub const ELECTION_TICKS: usize = 10;
-/// As the node has it: how long a removed member stays.
+/// How long a removed member keeps running, as in the real node.
 pub const REMOVED_GRACE: u64 = TICK * 10 * 3;
 
-/// What a seed decides about all members.
+/// The settings of all members, which are derived from the seed.
 #[derive(Debug, Clone, Copy)]
 pub struct Settings {
     pub seed: u64,
@@ -48,33 +48,33 @@ pub struct Member {
     pub saved_at: Option<u64>,
     pub start_at: Option<u64>,
     pub leaves_at: Option<u64>,
-    /// Told to end, and when its clients are let go of.
+    /// When the node stops, if the member is draining.
     pub stop_at: Option<u64>,
-    /// Neither hears nor thinks until then; what arrives meanwhile waits.
+    /// The process is paused until then, and incoming messages are queued.
     pub paused_until: u64,
     pub inbox: VecDeque<Packet>,
-    /// Thinks no further until then: what it has sent is to leave first.
+    /// The core is not driven until then, so that its messages can leave first.
     pub sends_until: u64,
-    /// Its disk takes long until then, or has no room.
+    /// The disk is slow until then, and full until `full_until`.
     pub slow_until: u64,
     pub full_until: u64,
-    /// Knows that it was removed: does not come back.
+    /// The member knows that it was removed, and does not restart.
     pub expelled: bool,
-    /// Its clock's tick in milliseconds.
+    /// The length of this member's tick, in milliseconds.
     tick: u64,
     starts: u64,
     plant: Option<Plant>,
-    /// When it is looked next for leases that have run out.
+    /// The time of the next check for expired leases.
     pub expire_at: u64,
-    /// Leases found to have run out, in which term, and when the raft thread hears of it.
+    /// Expired leases: when the revocation reaches the Raft thread, the term, and the lease ID.
     pub expired: VecDeque<(u64, u64, i64)>,
-    /// The entry of the state that was last compared with others'.
+    /// The applied index at which the state was last compared with other members'.
     pub compared: u64,
-    /// When it was last driven: what it took for committed, and the term, if it led.
+    /// The term and the commit index when it was last driven, if it was the leader.
     pub led: Option<(u64, u64)>,
 }
 
-/// Nobody authenticates here.
+/// Authentication is not simulated.
 fn gate() -> Gate {
     Gate::new(token::Config::Simple { ttl: Duration::from_secs(300) }, 4)
 }
@@ -124,20 +124,20 @@ impl Member {
             max_applied_bytes: settings.max_applied_bytes,
             kept: settings.kept,
         };
-        // Unlike any other run's.
+        // Request IDs must differ from those of every other start.
         let first_id = self.starts << 48 | self.id << 32;
         let mut core = Core::new(config, shared.clone(), recovered, first_id).map_err(|e| format!("{e:#}"))?;
         core.begin().map_err(|e| format!("{e:#}"))?;
         (self.shared, self.core) = (shared, Some(core));
         (self.synced_at, self.saved_at, self.leaves_at) = (None, None, None);
-        // A clock may be wrong by a third.
+        // A clock may drift by up to a third.
         self.tick = if dice.percent(30) { dice.within(TICK * 2 / 3..TICK * 4 / 3 + 1) } else { TICK };
         self.next_tick = now + self.tick;
         self.drive_at = Some(now);
         Ok(())
     }
 
-    /// The process ends; what was not synced is lost from some point on.
+    /// Crashes the member, which loses a random suffix of its unsynced writes.
     pub fn crash(&mut self, dice: &mut Dice) {
         (self.core, self.led) = (None, None);
         self.expired.clear();
@@ -151,7 +151,7 @@ impl Member {
         self.core.is_some() && self.paused_until <= now
     }
 
-    /// When something happens here by itself.
+    /// Returns the time of this member's next timer.
     pub fn next_event(&self, now: u64) -> u64 {
         let Some(core) = &self.core else { return self.start_at.unwrap_or(u64::MAX) };
         if self.paused_until > now {
@@ -165,7 +165,7 @@ impl Member {
         events.into_iter().flatten().min().unwrap_or(u64::MAX)
     }
 
-    /// Time has passed; true if the core was told of it. What was slept through is not made up for.
+    /// Ticks the core if a tick is due, and returns whether it did. Missed ticks are skipped.
     pub fn tick(&mut self, now: u64) -> bool {
         let Some(core) = self.core.as_mut().filter(|core| core.needs_clock()) else { return false };
         let due = self.next_tick <= now;
@@ -176,7 +176,7 @@ impl Member {
         due
     }
 
-    /// Raft draws its timeouts from the process's randomness; here they follow from the seed.
+    /// Replaces Raft's randomized election timeout, which uses the process's RNG, with one that follows from the seed.
     pub fn fix_timeout(&mut self, settings: Settings) {
         let Some(core) = &mut self.core else { return };
         let mut own = Dice::new(settings.seed ^ self.id << 40 ^ core.node.raft.term << 20 ^ self.starts);

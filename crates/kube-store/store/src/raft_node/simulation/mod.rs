@@ -1,19 +1,21 @@
-//! Whole clusters in one thread: members, disks, network and clock are simulated, everything that happens follows from a
-//! seed. A failure prints its seed, and the seed replays it.
+//! Deterministic simulation of whole clusters in one thread. Members, disks, the network and the clock are simulated,
+//! and every event follows from a seed. A failure prints its seed, which replays it.
 //!
 //! ```text
 //! COXSWAIN_SEED=17 cargo test -p store simulation        # one seed
 //! hack/test simulation --seeds 10000
 //! ```
 //!
-//! What happens: messages are lost, late, out of order and twice; networks are cut, one way too; processes are killed,
-//! between any two steps of what they do ([`cluster`]), or stopped; unsynced writes are lost from some point on; disks are
-//! slow or full; clocks go wrong; leases run out; members are added, promoted, removed and replaced, singly and jointly ([`operator`]).
+//! These faults are injected:
+//! - Messages are lost, delayed, reordered and duplicated, and networks are partitioned, also in one direction.
+//! - Processes are paused, or killed between any two steps ([`cluster`]), which loses unsynced writes.
+//! - Disks are slow or full, clocks drift, and leases expire.
+//! - Members are added, promoted, removed and replaced, singly and jointly ([`operator`]).
 //!
-//! What is checked, of each seed, at every step: at most one leader per term; the same state behind the same entry;
-//! quorums that meet; nothing is committed, and nothing promised to a peer, that the disks do not hold ([`checks`]). And
-//! at the end: what clients and watchers were told keeps every promise ([`history`]), and once the faults end the cluster
-//! serves again and its members agree. [`mutants`] shows that all of this finds something.
+//! After every step, [`checks`] verifies that there is at most one leader per term, that members have the same state
+//! after the same entry, that quorums overlap, and that nothing is committed or acknowledged before it is durable. At
+//! the end, [`history`] checks what clients and watchers saw, and the cluster must recover with all members agreeing.
+//! [`mutants`] shows that these checks find bugs.
 
 mod cases;
 mod checks;
@@ -40,11 +42,11 @@ use cluster::Cluster;
 use figures::Figures;
 use parking_lot::Mutex;
 
-/// Enough to find what a change breaks; more by the variable.
+/// The default number of seeds, which is enough to find regressions. An environment variable overrides it.
 const SEEDS: u64 = 2_000;
 const FIRST_SEED: u64 = 1;
 
-/// What a run of this many seeds must have seen, else it shows nothing.
+/// The events that must occur in a run with the default number of seeds, for it to prove anything.
 const MUST_HAPPEN: [&str; 21] = [
     "all killed",
     "changes of members",
@@ -78,7 +80,7 @@ fn said(panic: &(dyn Any + Send)) -> String {
     text.or_else(|| panic.downcast_ref::<&str>().map(|s| (*s).to_owned())).unwrap_or_default()
 }
 
-/// A panic of the core is a failure like any other: it must name its seed.
+/// Runs a cluster, and turns a panic into an error so that its seed is reported.
 fn guarded(cluster: Cluster) -> Result<Figures, String> {
     let ran = catch_unwind(AssertUnwindSafe(|| cluster.run()));
     ran.unwrap_or_else(|panic| Err(format!("panicked: {}", said(&*panic))))
@@ -88,7 +90,7 @@ fn check(seed: u64) -> Result<Figures, String> {
     guarded(Cluster::new(seed, None))
 }
 
-/// Seeds are independent: each thread takes the next. Returns the first that failed.
+/// Runs the seeds in parallel, and returns the first that failed.
 fn check_all(seeds: std::ops::Range<u64>) -> Result<Figures, (u64, String)> {
     let next = AtomicU64::new(seeds.start);
     let failed: Mutex<Option<(u64, String)>> = Mutex::new(None);
@@ -130,7 +132,7 @@ fn seeds() {
         Ok(figures) => figures,
         Err((seed, what)) => panic!("seed {seed}: {what}\nreplay with COXSWAIN_SEED={seed}"),
     };
-    // Past what the test runner keeps to itself as long as all is well.
+    // Write to stderr directly, because the test harness captures the output of passing tests.
     let mut past = std::io::stderr();
     writeln!(past, "{count} seeds:{figures}").expect("standard error is open");
     if count >= SEEDS {

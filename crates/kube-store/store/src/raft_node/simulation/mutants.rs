@@ -1,4 +1,4 @@
-//! Shows that the simulation finds what it is there to find.
+//! Mutation tests, which show that the simulation detects injected bugs.
 
 use super::cases::{
     committed_one_by_one, ended_elsewhere, ended_while_the_disk_waits, interrupted_compaction, parted,
@@ -8,7 +8,7 @@ use super::cluster::Cluster;
 use super::guarded;
 use super::plant::Plant;
 
-/// The first seed that finds a planted fault, and what it says.
+/// Returns the first seed that detects an injected bug, and its error.
 fn found(plant: Plant, looks_inside: bool, seeds: u64) -> Option<(u64, String)> {
     (1..=seeds).find_map(|seed| {
         let mut cluster = Cluster::new(seed, Some(plant));
@@ -33,7 +33,7 @@ fn what_is_answered_too_early_is_found() {
     }
 }
 
-/// Chance takes thousands of seeds to find these two; the directed cases do at once.
+/// Random runs need thousands of seeds to find these two, so directed scenarios are used.
 #[test]
 fn what_is_forgotten_is_found() {
     let reverted = (0..150).find_map(|delay| interrupted_compaction(delay, Some(Plant::RevisionFromRecords)).err());

@@ -1,4 +1,4 @@
-//! The network between members: late, out of order, twice, or not at all.
+//! The simulated network, which delays, reorders, duplicates and drops messages.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,15 +24,15 @@ impl Packet {
 
 #[derive(Default)]
 pub struct Network {
-    /// By the time of arrival, and the order of sending.
+    /// Packets in flight, by arrival time and then by the order of sending.
     flying: BTreeMap<(u64, u64), Packet>,
     sent: u64,
-    /// Pairs that do not reach each other, one way.
+    /// The `(from, to)` pairs that are partitioned.
     cut: BTreeSet<(u64, u64)>,
     pub unreliable: bool,
     plant: Option<Plant>,
     pub dropped: u64,
-    /// What announced snapshots that did not arrive.
+    /// The `MsgSnapshot` of each snapshot that was lost.
     broken: Vec<Message>,
 }
 
@@ -48,8 +48,8 @@ impl Network {
             self.lose(&packet);
             return;
         }
-        // Links are streams that resend nothing: a forwarded command, which is no message of Raft's own and must not be
-        // applied twice, arrives once or never. All else Raft has to bear twice.
+        // Real links never resend, so a forwarded proposal, which must not be applied twice, arrives at most once. Raft
+        // must tolerate duplicates of all other messages.
         let forwarded = packet.message().msg_type() == MessageType::MsgPropose;
         let repeatable = !forwarded || self.plant == Some(Plant::ForwardTwice);
         let again = match &packet {
@@ -65,7 +65,7 @@ impl Network {
     pub fn lose(&mut self, packet: &Packet) {
         self.dropped += 1;
         if let Packet::Snapshot(Outgoing { message, .. }) = packet {
-            // The stream breaks, and its sender notices.
+            // The snapshot stream breaks, which its sender notices.
             self.broken.push(message.clone());
         }
     }
@@ -84,7 +84,7 @@ impl Network {
         std::mem::take(&mut self.broken)
     }
 
-    /// The next packet that has arrived by now.
+    /// Returns the next packet that has arrived by `now`.
     pub fn arrived(&mut self, now: u64) -> Option<Packet> {
         let first = self.flying.first_entry()?;
         (first.key().0 <= now).then(|| first.remove())
@@ -94,7 +94,7 @@ impl Network {
         self.flying.first_key_value().map(|((at, _), _)| *at)
     }
 
-    /// Cuts a side off, in one direction or in both.
+    /// Partitions a random group of members from the rest, in one or both directions.
     pub fn partition(&mut self, ids: &[u64], dice: &mut Dice) {
         self.heal();
         let side: Vec<u64> = ids.iter().copied().filter(|_| dice.percent(50)).collect();
@@ -109,7 +109,7 @@ impl Network {
         }
     }
 
-    /// Cuts one off from everybody, both ways.
+    /// Partitions one member from all others, in both directions.
     pub fn isolate(&mut self, id: u64, ids: &[u64]) {
         for other in ids.iter().filter(|other| **other != id) {
             self.cut.insert((id, *other));

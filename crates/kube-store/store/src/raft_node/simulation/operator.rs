@@ -1,4 +1,4 @@
-//! Whoever changes the members while all goes on: one change after the other, each at some member.
+//! A simulated operator, who makes one membership change at a time, each through a random member.
 
 use tokio::sync::oneshot;
 
@@ -11,11 +11,11 @@ use crate::raft_node::handle::{Answer, Proposal};
 use crate::raft_node::input::Input;
 use crate::shared::Shared;
 
-/// Ids of members that come later.
+/// The first ID of the members that are added later.
 const FIRST_ID: u64 = 10;
 const MAX_VOTERS: usize = 5;
-/// Fewer are not made of a cluster that had them. The last two cannot part safely: the one that is left may not have
-/// heard before the other is gone.
+/// Voters are removed only from a cluster with at least this many. Going from two to one is unsafe, because the removed
+/// member may exit before the other learns that the change is committed.
 const MIN_VOTERS: usize = 3;
 const PATIENCE: u64 = 1_500;
 
@@ -23,7 +23,7 @@ pub struct Operator {
     pub next_at: u64,
     next_id: u64,
     pending: Option<(u64, oneshot::Receiver<Answer>)>,
-    /// Changes that were carried out.
+    /// The number of changes that succeeded.
     pub done: u64,
 }
 
@@ -42,7 +42,7 @@ impl Operator {
         Operator { next_at: first, next_id: FIRST_ID, pending: None, done: 0 }
     }
 
-    /// What is asked of a member that knows of these members. `down` are of no use at the moment.
+    /// Returns the next request for the member whose state is `shared`. `down` lists the members that are not running.
     pub fn act(&mut self, now: u64, shared: &Shared, down: &[u64], dice: &mut Dice) -> Option<(&'static str, Input)> {
         self.next_at = now + dice.within(50..600);
         if let Some((until, answer)) = &mut self.pending {
@@ -76,7 +76,7 @@ impl Operator {
         down: &[u64],
         dice: &mut Dice,
     ) -> Option<(&'static str, MemberChange)> {
-        // Who is down is the first to go.
+        // Prefer to remove a member that is down.
         let dead: Vec<u64> = voters.iter().copied().filter(|id| down.contains(id)).collect();
         let victim = if dead.is_empty() || dice.percent(30) { dice.pick(voters)? } else { dice.pick(&dead)? };
         if let Some(learner) = dice.pick(learners).filter(|_| dice.percent(70)) {

@@ -1,50 +1,49 @@
-//! Faults planted in what surrounds the core, each like one that a store could have. The simulation must find them: one
-//! that finds nothing shows nothing.
+//! Realistic bugs that can be injected around the core. The simulation must detect each of them.
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Plant {
     /// Entries count as durable once they are written.
     AnswerBeforeSync,
-    /// Promises to peers leave before what they promise is durable.
+    /// Votes and acknowledgments are sent before they are durable.
     SendBeforeSync,
-    /// The log does not keep whom a member voted for.
+    /// The WAL does not store the vote.
     ForgetVote,
-    /// The log does not keep what was known to be committed.
+    /// The WAL does not store the commit index.
     ForgetCommit,
-    /// A sync returns before it has done anything.
+    /// A sync returns before all of its writes are durable.
     LyingDisk,
-    /// The log is cut when a checkpoint begins, not when it is durable.
+    /// The WAL is truncated when a checkpoint begins, instead of when it is durable.
     CutBeforeCheckpoint,
     /// A checkpoint counts as durable before it is.
     CheckpointBeforeSync,
-    /// Linearizable reads are answered from whatever the asked member has.
+    /// Linearizable reads are served from the local state without a ReadIndex.
     ReadWithoutIndex,
-    /// Who once led alone answers reads by itself for ever.
+    /// A member that once was the sole member keeps serving local reads.
     AloneForever,
-    /// Who leads alone answers reads by itself before it has applied what one who was removed may have answered.
+    /// A sole leader serves local reads before it has applied what a removed member may have acknowledged.
     AloneTooSoon,
     /// Time passes twice as fast for leases.
     HastyLeases,
-    /// A lease that has run out is ended by whoever thinks so, through whoever leads by then.
+    /// A deposed leader's revocation of an expired lease is forwarded to the new leader.
     EndLeasesAsAnyone,
-    /// Who was once known to lead is sure of it for long.
+    /// A leadership confirmation stays valid for far too long.
     SureForever,
-    /// Who is sure to lead renews leases without having applied what is committed.
+    /// A confirmed leader renews leases before it has applied all committed entries.
     SureWhenBehind,
-    /// A follower takes for committed whatever the leader has sent it.
+    /// A follower treats every entry from the leader as committed.
     ApplyUncommitted,
-    /// A link that broke sends again what it may have sent before, commands that were forwarded too.
+    /// A broken link resends messages, including forwarded proposals.
     ForwardTwice,
-    /// What was proposed is proposed anew as soon as another leads, not when it shows that it was lost.
+    /// Proposals are retried as soon as the leader changes, before they are known to be lost.
     ProposeTwice,
-    /// The revision is taken from the newest living record when a member starts.
+    /// At startup, the revision is taken from the newest record that is not a tombstone.
     RevisionFromRecords,
-    /// A watch that goes on at another member leaves an event out.
+    /// A watch that resumes on another member skips an event.
     DropEvent,
-    /// A watch that goes on at another member begins too early.
+    /// A watch that resumes on another member repeats an event.
     RepeatEvent,
-    /// A watch for a later revision is told of what is there.
+    /// A watch for a future revision receives earlier events.
     IgnoreStartRevision,
-    /// One who joins believes itself to be the cluster.
+    /// A joining member bootstraps its own cluster.
     JoinerFounds,
 }

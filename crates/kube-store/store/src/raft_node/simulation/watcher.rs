@@ -1,4 +1,4 @@
-//! A watcher follows everything, at one member after the other: it goes on where it was.
+//! A simulated watcher of all keys, which resumes on another member when its member goes down.
 
 use history::{Event, Keys, Message, Response, Watch};
 use mvcc::{Filter, Limits};
@@ -13,7 +13,7 @@ pub struct Watcher {
     pub member: u64,
     next: i64,
     watch: Watch,
-    /// Watches that were cancelled, because what they asked for was compacted.
+    /// Watches that were cancelled because their revision was compacted.
     ended: Vec<Watch>,
     moved: bool,
     arrives: bool,
@@ -49,7 +49,7 @@ impl Watcher {
         }
     }
 
-    /// Taken up again elsewhere, from where it was.
+    /// Resumes the watch on another member.
     pub fn move_to(&mut self, member: u64) {
         self.member = member;
         (self.moved, self.arrives) = (true, true);
@@ -63,7 +63,7 @@ impl Watcher {
         }
     }
 
-    /// Everything that the member has and the watcher has not seen.
+    /// Reads all events that the member has and the watcher has not seen.
     pub fn read(&mut self, now: u64, shared: &Shared) {
         let state = shared.state.read();
         let revision = state.kv.revision();
@@ -74,7 +74,7 @@ impl Watcher {
         let filter = Filter { range: everything().keys, no_put: false, no_delete: false };
         loop {
             let history = state.kv.history();
-            // To a member that it was not at before, it is a new watch.
+            // On a new member, this is a new watch, which a compaction can reject.
             let admitted = if std::mem::take(&mut self.arrives) { history.admit(self.next) } else { Ok(()) };
             let batch = match admitted.and_then(|()| history.read(self.next..i64::MAX, &filter, LIMITS)) {
                 Ok(batch) => batch,
@@ -106,7 +106,7 @@ impl Watcher {
         self.next = compact_revision;
     }
 
-    /// At the end: everything up to here was seen.
+    /// Reads the remaining events, and returns the recorded watches.
     pub fn finish(mut self, now: u64, shared: &Shared) -> Vec<Watch> {
         self.read(now, shared);
         let revision = shared.state.read().kv.revision();

@@ -1,11 +1,11 @@
-//! What is applied before it is durable here, and what is not.
+//! Tests of which entries are applied before they are durable on this member.
 
 use super::*;
 use crate::pb::kvraft::{MemberChange, member_change::Kind};
 use crate::raft_node::entry::RequestIds;
 use crate::raft_node::followers::is_sole_member;
 
-/// Reads at a member whose disk is slow would wait for it otherwise, though a quorum has what they are to see.
+/// Otherwise reads on a member with a slow disk would wait for it, although a quorum has the entries.
 #[test]
 fn what_is_committed_is_applied_before_it_is_durable_here() {
     use EntryType::{EntryConfChangeV2, EntryNormal};
@@ -21,7 +21,7 @@ fn what_is_committed_is_applied_before_it_is_durable_here() {
     assert_eq!(core.effects.jobs.len(), 1);
 }
 
-/// Whoever is left alone by a change, and forgot with a crash that it was committed, waits for members that are gone.
+/// A member that a change leaves alone, and that lost the commit index in a crash, would wait for removed members.
 #[test]
 fn a_change_of_members_waits_until_it_is_durable_that_it_is_committed() {
     use EntryType::{EntryConfChangeV2, EntryNormal};
@@ -61,7 +61,7 @@ fn a_change_of_members_waits_until_it_is_durable_that_it_is_committed() {
     assert!(core.effects.writes.is_empty(), "nothing is written for what changes nobody");
 }
 
-/// One who is removed may have applied, and answered, all that was committed until then.
+/// A removed member may have applied and acknowledged everything that was committed until then.
 #[test]
 fn nobody_reads_alone_before_all_that_is_committed_is_applied() {
     let mut core = member_that_takes(1, vec![1, 2], 1_000);
@@ -84,7 +84,7 @@ fn nobody_reads_alone_before_all_that_is_committed_is_applied() {
     }
     hear(&mut core, MessageType::MsgAppendResponse, 1, 3);
     core.effects.messages.clear();
-    // Something is to be sent when the removal is applied.
+    // This leaves a message to send when the removal is applied.
     propose(&mut core, Op::DeleteRange(all));
     persist(&mut core);
     let applied = |core: &Core| core.shared.state.read().applied.index;
@@ -109,7 +109,7 @@ fn delivered(core: &mut Core) -> Vec<Result<(), Refusal>> {
     applied.map(|(_, answer)| answer.map(drop)).collect()
 }
 
-/// A follower may have applied a change, and answered, while the leader still waits for its disk.
+/// A follower may have applied a change and responded while the leader still waits for its disk.
 #[test]
 fn who_asks_for_a_change_that_the_leader_cannot_take_yet_is_told() {
     let mut follower = member(vec![1, 2, 3], 1_000);

@@ -1,4 +1,4 @@
-//! Members that are to end, or have to.
+//! Tests of members that shut down or are removed.
 
 use super::*;
 use crate::auth::Asker;
@@ -6,7 +6,7 @@ use crate::pb::kvraft::MemberChange;
 use crate::pb::kvraft::member_change::Kind;
 use crate::raft_node::entry::member_change_entry;
 
-/// A member that is told to end waits for an election, and for nothing when there is none to come.
+/// A member that shuts down waits for one election, but not for a lost quorum.
 #[test]
 fn without_a_quorum_a_member_that_ends_keeps_nobody_waiting() {
     let mut core = member(vec![1, 2, 3], 1_000);
@@ -34,7 +34,7 @@ fn without_a_quorum_a_member_that_ends_keeps_nobody_waiting() {
     assert!(matches!(readable.try_recv(), Err(oneshot::error::TryRecvError::Closed)));
 }
 
-/// A leader knows nothing any more of whom it has removed, and answers no question of theirs.
+/// A leader forgets a removed member, and answers none of its requests.
 #[test]
 fn who_was_removed_keeps_nobody_waiting() {
     let mut core = member(vec![1, 2, 3], 1_000);

@@ -1,11 +1,11 @@
-//! A response too large for one message, as several.
+//! Splits an oversized watch response into fragments.
 
 use prost::Message;
 
 use crate::pb::etcdserverpb as pb;
 use crate::pb::mvccpb;
 
-/// Cuts a response into pieces below `max` bytes; all but the last say that more follows.
+/// Splits a response into fragments below `max` bytes. All but the last have `fragment` set.
 pub fn fragments(response: pb::WatchResponse, max: usize) -> Vec<pb::WatchResponse> {
     let head = pb::WatchResponse { events: Vec::new(), ..response };
     let mut parts: Vec<pb::WatchResponse> = Vec::new();

@@ -1,9 +1,9 @@
-//! Watch streams: one task per stream, any number of watches on it.
+//! The Watch service. Each stream has one task and any number of watches.
 //!
-//! A watch is a place in the history. Being woken, the task reads on from there and sends
-//! whole transactions; a client that reads slowly slows down its own stream and no other. Watches that are far behind
-//! read on together, a part of the history at a time, and others have their turn in between.
-//! A stream's task is driven by its connection's: an event wakes one task of the runtime per connection.
+//! A watch is a position in the history. When the task is woken, it reads from there and sends whole transactions, so a
+//! slow client delays only its own stream. Watches that are far behind (unsynced) catch up together, one part of the
+//! history at a time, and the task yields in between. The connection's task polls the stream's task, so an event wakes
+//! one runtime task per connection.
 
 mod fragments;
 mod reading;
@@ -33,7 +33,7 @@ use reading::Behind;
 use responses::{Answer, Driven, Responses};
 
 const SERVICE: &str = "etcdserverpb.Watch";
-/// The id under which a stream as a whole is spoken of, and that of a watch never made.
+/// The watch ID in responses that concern the whole stream, or a watch that could not be created.
 const NO_WATCH: i64 = -1;
 
 pub struct Watch(pub Context);
@@ -83,34 +83,35 @@ struct Place {
     said: i64,
     /// The first revision not read yet.
     next: i64,
-    /// Up to here what was before is compacted, and not told: it may be known still, but not for sure.
+    /// The compact revision when the watch was created. Events up to it carry no previous value, because that may have
+    /// been compacted.
     compacted: i64,
 }
 
 struct Task {
     context: Context,
-    /// Shown when the stream was opened; every watch is judged by them when it is made.
+    /// The credentials with which the stream was opened. Each watch is authorized with them when it is created.
     credentials: Credentials,
     requires_leader: bool,
     stream: Arc<hub::Stream>,
     watches: BTreeMap<i64, Place>,
-    /// Those that a compaction has cancelled; their ids are free once the client has cancelled them as well.
+    /// The watches that a compaction has cancelled. Their IDs are reserved until the client cancels them too.
     cancelled: BTreeSet<i64>,
     next_id: i64,
-    /// How many watches are told of their progress by the clock.
+    /// The number of watches that get periodic progress notifications.
     to_notify: usize,
     responses: Responses,
     /// The revision of the newest event sent.
     said: i64,
-    /// Progress notifications asked for and not sent.
+    /// The number of progress requests that are not answered yet.
     owed: usize,
     behind: Behind,
-    /// Events since others had their turn.
+    /// The number of events scanned since the task last yielded.
     looked_at: usize,
 }
 
 impl Task {
-    /// However it ends, and if it is never polled, the watches are unregistered by `drop`.
+    /// `drop` unregisters the watches however this ends, even if it is never polled.
     async fn run(mut self, mut requests: Streaming<pb::WatchRequest>) {
         let mut progress = tokio::time::interval(self.context.limits.progress_interval);
         progress.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -126,16 +127,17 @@ impl Task {
                         shared.gauges.calls.asked(SERVICE, "Watch");
                         let notifies = self.to_notify > 0;
                         self.request(request).await;
-                        // With the last one that was behind gone, nobody else would.
+                        // If the request canceled the last unsynced watch, nothing else would answer pending progress
+                        // requests.
                         self.progress().await;
                         if !notifies {
                             progress.reset();
                         }
                     }
-                    // It has asked for all that it wants, and goes on listening.
+                    // The client has closed its side, but still receives events.
                     Ok(None) => asks = false,
                     Err(status) => {
-                        // Whoever is still there is told.
+                        // Report the error, in case the client is still connected.
                         let status = server::too_large(&status).unwrap_or(status);
                         return self.responses.send(Err(status)).await;
                     }
@@ -186,19 +188,19 @@ impl Task {
             return self.refuse("mvcc: duplicate watch ID provided on the WatchStream").await;
         }
         if let Err(refusal) = self.permit(&filter.range).await {
-            // As etcd's clients spell an error.
+            // This is how grpc-go formats an error.
             let status = Status::from(refusal);
             return self.refuse(&format!("rpc error: code = {:?} desc = {}", status.code(), status.message())).await;
         }
         let id = if r.watch_id == 0 { self.free_id() } else { r.watch_id };
-        // Registered before the revision is looked at: what happens in between marks the
-        // watch, and reading begins at its place in any case.
+        // Register before reading the revision, so that a change in between marks the watch. Reading starts at the
+        // watch's position in any case.
         self.context.shared.hub.register(filter.range.clone(), &self.stream, id);
         let (revision, compacted, next, admitted) = {
             let kv = &self.context.shared.state.read().kv;
             let next = match r.start_revision {
                 0 => kv.revision() + 1,
-                // What etcd has before the first compaction: everything.
+                // Before the first compaction, etcd's compact revision is -1, so this means the whole history.
                 -1 if kv.compacted() == 0 => 1,
                 start => start,
             };
@@ -273,9 +275,10 @@ impl Task {
         self.send(pb::WatchResponse { canceled: true, ..self.response(id, revision) }).await
     }
 
-    /// Says, as often as it was asked, that everything up to a revision was sent. The revision is one for which all
-    /// marks have been set, and the marks are worked off before it is spoken. An event beyond it may have been read
-    /// by then; it is about to be published, and who asked hears of no revision before it any more.
+    /// Answers each pending progress request with a revision up to which all events were sent.
+    ///
+    /// It takes the hub's published revision and first sends all marked events. If that sent a later event, which is
+    /// about to be published, it tries again, so that the reported revision is never below a delivered event's.
     async fn progress(&mut self) {
         while self.owed > 0 && self.behind.is_empty() {
             let revision = self.context.shared.hub.published();
@@ -316,10 +319,10 @@ impl Drop for Task {
     }
 }
 
-/// No key means from the first one on, as etcd has it.
+/// As in etcd, an empty key means the smallest key.
 fn filter(r: &pb::WatchCreateRequest) -> Filter {
     let key = if r.key.is_empty() { bytes::Bytes::from_static(&[0]) } else { r.key.clone() };
-    // Copies: a slice of the request would keep the connection's buffer alive.
+    // Copy the keys, because a slice of the request would keep the connection's buffer alive.
     let own = |bytes: &bytes::Bytes| bytes::Bytes::copy_from_slice(bytes);
     Filter {
         range: KeyRange::from_wire(own(&key), own(&r.range_end)),

@@ -1,4 +1,4 @@
-//! How a stream's watches read the history on, each by itself or, when they are far behind, together.
+//! Reads the history for a stream's watches: individually, or together for those that are far behind.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -15,16 +15,16 @@ use crate::error::Refusal;
 use crate::pb::etcdserverpb as pb;
 use crate::shared::Shared;
 
-/// One response takes up to this, and then whole transactions.
+/// The limits of one response. It may exceed them to complete a transaction.
 const LIMITS: mvcc::Limits = mvcc::Limits { events: 1_000, bytes: 1 << 20 };
-/// So many revisions behind, a watch reads on with the others that are.
+/// A watch that is this many revisions behind catches up together with the other unsynced watches.
 const FAR: i64 = 1_000;
-/// How many events are looked at before others have their turn.
+/// The number of events that are scanned before the task yields.
 const TURN_EVENTS: usize = 8_192;
-/// Parts are smaller where there are many watches, each of which may want every event.
+/// The limit of events times watches in one part of the history, because every watch may match every event.
 const PART_WORK: usize = 1 << 20;
 const MIN_PART_EVENTS: usize = 256;
-/// What a reading costs by itself, in events looked at.
+/// The fixed cost of one read, in scanned events.
 const READING_EVENTS: usize = 64;
 
 impl Task {
@@ -32,7 +32,7 @@ impl Task {
         let newest = self.context.shared.state.read().kv.revision();
         for (id, marked) in self.stream.take_marked() {
             let Some(place) = self.watches.get_mut(&id).filter(|_| !self.behind.contains(id)) else { continue };
-            // Nothing that concerns it happened before.
+            // No event for this watch precedes the mark.
             place.next = place.next.max(marked);
             if newest - place.next < FAR {
                 self.read_on(id, i64::MAX).await;
@@ -42,12 +42,13 @@ impl Task {
         }
     }
 
-    /// The history is looked through once for all watches that are far behind, and whom it concerns reads it. Marks set
-    /// meanwhile do not matter to them: who is behind has yet to look at what is there by then.
+    /// Scans one part of the history for all unsynced watches, and sends the events to those that match. Marks that are
+    /// set meanwhile can be ignored, because the scan will still reach their revisions.
     pub(super) async fn catch_up(&mut self) {
         let places = self.behind.ids().filter_map(|id| self.watches.get(&id));
         let Some(from) = places.map(|place| place.next).min() else { return };
-        // A task of its own: this one rests while its client takes nothing, and would keep the turn of others.
+        // Scan in a separate task. This one is not polled while its client reads nothing, and would hold the scan
+        // permit.
         let (shared, behind) = (self.context.shared.clone(), std::mem::take(&mut self.behind));
         let looking = tokio::spawn(look_through(shared, behind, from));
         let (behind, part) = looking.await.expect("it neither panics nor is stopped");
@@ -77,7 +78,7 @@ impl Task {
         }
     }
 
-    /// Those that were to read on from here.
+    /// Cancels the unsynced watches whose position `from` was compacted.
     async fn fallen_behind(&mut self, from: i64, compact_revision: i64) {
         let is_there = |id: &i64| self.watches.get(id).is_some_and(|place| place.next == from);
         for id in self.behind.ids().filter(is_there).collect::<Vec<_>>() {
@@ -85,7 +86,7 @@ impl Task {
         }
     }
 
-    /// Sends everything from the watch's place up to a revision, or to the end of the history.
+    /// Sends the events from the watch's position up to the revision `end`, or to the end of the history.
     async fn read_on(&mut self, id: i64, end: i64) {
         while let Some(place) = self.watches.get_mut(&id) {
             let (read, revision) = {
@@ -150,11 +151,11 @@ impl Task {
     }
 }
 
-/// What a part of the history has for those who are behind.
+/// The result of scanning a part of the history for the unsynced watches.
 struct Part {
-    /// Whom it concerns, and between which revisions.
+    /// The watches that have events in it, with the range of their revisions.
     concerned: BTreeMap<i64, Range<i64>>,
-    /// Where the next part begins.
+    /// The first revision of the next part.
     next: i64,
     done: bool,
 }

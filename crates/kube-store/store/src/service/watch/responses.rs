@@ -1,4 +1,4 @@
-//! What a stream's task has said and the client has not read.
+//! The buffer between a watch stream's task and its client.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -13,17 +13,17 @@ use tonic::Status;
 use crate::pb::etcdserverpb as pb;
 use crate::wakes::Wakes;
 
-/// Responses a stream may hold that the client has not read.
+/// The most responses that are buffered per stream.
 const MAX_UNSENT: usize = 16;
 
 pub type Answer = Result<pb::WatchResponse, Status>;
 
-/// What the client has not read yet.
+/// The responses that the client has not read yet.
 #[derive(Clone, Default)]
 pub struct Responses(Arc<Mutex<VecDeque<Answer>>>);
 
 impl Responses {
-    /// Waits while there is no room. Nobody has to be woken for it: who takes one drives the task as well.
+    /// Waits until the buffer has room. This needs no waker, because the reader of the buffer also polls the task.
     pub async fn send(&self, response: Answer) {
         poll_fn(|_| if self.has_room() { Poll::Ready(()) } else { Poll::Pending }).await;
         self.0.lock().push_back(response);
@@ -38,13 +38,13 @@ impl Responses {
     }
 }
 
-/// What a task sends, read by whoever drives the task.
+/// The stream of a task's responses. Polling it drives the task.
 pub struct Driven<F> {
     task: Option<Pin<Box<F>>>,
     responses: Responses,
-    /// The transport asks three times for each response.
+    /// Avoids polling the task needlessly, because the transport polls three times per response.
     wakes: Wakes,
-    /// The task may be waiting for room.
+    /// The buffer was full, so the task may be waiting for room.
     filled: bool,
 }
 
@@ -64,7 +64,7 @@ impl<F: Future<Output = ()>> Stream for Driven<F> {
             *filled = !responses.has_room();
         }
         match (responses.take(), task) {
-            // Whoever takes it asks again, until there is none.
+            // No waker is needed, because the transport polls again until there is no response.
             (Some(response), _) => Poll::Ready(Some(response)),
             (None, Some(_)) => {
                 wakes.pass_on(cx.waker());

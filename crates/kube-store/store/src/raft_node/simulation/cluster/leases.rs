@@ -1,4 +1,4 @@
-//! Leases run out: as the store's own task has it, which is none of the core's business.
+//! Simulates the task that revokes expired leases, which runs outside the Raft core.
 
 use tokio::sync::oneshot;
 
@@ -11,19 +11,19 @@ use crate::raft_node::input::Input;
 use crate::raft_node::simulation::clients::permit;
 use crate::raft_node::simulation::plant::Plant;
 
-/// Between two looks, at most.
+/// The longest interval between two checks for expired leases.
 const PATIENCE: u64 = 60;
-/// Until the raft thread hears of what was found, at most.
+/// The longest delay until a revocation reaches the Raft thread.
 const DELAY: u64 = 20;
 
 impl Cluster {
-    /// Everyone's clock is right as far as leases go: it shows durations.
+    /// Sets the lessors' clocks. They have no drift, because leases depend only on durations.
     pub fn tell_the_time(&self) {
         let now = if self.plant == Some(Plant::HastyLeases) { 2 * self.now } else { self.now };
         self.members.iter().for_each(|member| member.shared.lessor.set_now_ms(now));
     }
 
-    /// What ran out in a term is ended in that term, or found again.
+    /// Proposes the revocation of each expired lease, only in the term in which it expired.
     pub fn expire_leases(&mut self, n: usize) -> Result<(), String> {
         let now = self.now;
         let member = &mut self.members[n];
@@ -36,7 +36,7 @@ impl Cluster {
         }
         while let Some((_, term, id)) = self.members[n].expired.pop_front_if(|(heard, ..)| *heard <= now) {
             let op = Asker::Member.sign(Op::LeaseRevoke(pb::LeaseRevokeRequest { id }));
-            // Whether it was ended shows when the next look finds it, or not.
+            // The result is ignored, because the next check finds the lease again if this fails.
             let only_in = (self.plant != Some(Plant::EndLeasesAsAnyone)).then_some(term);
             let proposal = Proposal { op, only_in, answer: oneshot::channel().0, _permit: permit() };
             self.input(n, Input::Propose(proposal))?;

@@ -1,4 +1,4 @@
-//! Whether the cluster is well, and whether it kept its promises.
+//! The checks at the end of a run: the cluster has recovered, and its history is correct.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ impl Cluster {
         self.members.iter().filter(|m| m.leads()).max_by_key(|m| m.term())
     }
 
-    /// Somebody leads, every member has applied everything, and nobody waits for an answer.
+    /// Returns whether there is a leader, every member has applied everything, and no request is pending.
     pub fn is_settled(&self) -> bool {
         let Some(leader) = self.leader() else { return false };
         let Some(core) = &leader.core else { return false };
@@ -50,7 +50,7 @@ impl Cluster {
         Ok(self.figures)
     }
 
-    /// Members that applied the same entries hold the same.
+    /// Checks that members which applied the same entries hold the same data.
     fn compare(&self, with: &Arc<Shared>, ids: &[u64]) -> Result<(), String> {
         let expected = with.state.read();
         for member in self.members.iter().filter(|m| ids.contains(&m.id) && !Arc::ptr_eq(&m.shared, with)) {
