@@ -91,7 +91,7 @@ pub fn apply(api: &Api, host: &Host, bundle: &str, is_new: bool) -> anyhow::Resu
     let mut objects = Vec::from_iter(objects(host, bundle).into_iter().filter(is_wanted));
     if let Some(dns) = daemons::of(host).find(|daemon| daemon.name == "kube-dns" && host.cluster.dns.has_pods()) {
         // Hosts are upgraded one at a time, and each then has a new image.
-        let revision = format!("{}/{}", host.name(), release::behind(paths::CURRENT).unwrap_or_default());
+        let revision = format!("{}/{}", host.name(), release::current().unwrap_or_default());
         let mut pods = DnsPods::default();
         (pods.args, pods.ipv6) = (dns.args(host)?, host.is_ipv6());
         (pods.control_plane_only, pods.revision) = (true, revision);

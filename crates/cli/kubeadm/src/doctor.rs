@@ -22,6 +22,7 @@ use host_setup::{files, system};
 pub use self::peers::store;
 use crate::config::Host;
 use crate::health::Health;
+use crate::release::state::State;
 use crate::{daemons, paths, release};
 
 const PREFLIGHT_TIMEOUT: Duration = Duration::from_secs(300);
@@ -452,11 +453,15 @@ pub fn units(host: &Host) -> anyhow::Result<String> {
 }
 
 fn release(host: &Host) -> anyhow::Result<String> {
-    let current = release::behind(paths::CURRENT).unwrap_or_default();
-    let left = release::left().map(|left| format!("the upgrade or rollback from {left} to {current} was interrupted"));
-    let stale =
-        || release::stale(host).map(|old| format!("the upgrade to {current} is not applied: daemons run {old}"));
-    none_of(left.or_else(stale), current.clone())
+    match release::state(host)? {
+        State::Settled { current, .. } => Ok(current),
+        State::Stale { current, running, .. } => {
+            bail!("the upgrade to {current} is not applied: daemons run {running}")
+        }
+        State::Upgrading { from, to } | State::RollingBack { from, to } => {
+            bail!("the upgrade or rollback from {from} to {to} was interrupted")
+        }
+    }
 }
 
 fn enabled(host: &Host) -> anyhow::Result<String> {

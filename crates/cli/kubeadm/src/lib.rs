@@ -40,6 +40,7 @@ mod sealed;
 mod shared;
 mod step;
 mod token;
+mod upgrade;
 mod version_host;
 mod virtual_ip;
 

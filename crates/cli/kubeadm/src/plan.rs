@@ -7,7 +7,7 @@ use client::kubeconfig::Kubeconfig;
 
 use crate::config::{Host, Timeouts};
 use crate::daemons;
-use crate::paths::{self, CURRENT, PREVIOUS};
+use crate::paths::{self, CURRENT};
 use crate::release::Release;
 use crate::sealed::Files;
 use crate::shared::Shared;
@@ -203,11 +203,10 @@ impl Plan {
     }
 
     /// To a release that is installed: one daemon after the other, the next when the one before serves.
-    pub fn switch(host: &Host, from: Option<String>, to: &str) -> Self {
+    pub fn switch(host: &Host, to: &str, issues_certificates: bool) -> Self {
         // The keeper starts also when it cannot issue what a new configuration asks for.
-        let issued = (host.is_control_plane && from.is_some()).then_some(Step::Certificates(None));
+        let issued = (host.is_control_plane && issues_certificates).then_some(Step::Certificates(None));
         let plan = Self::default()
-            .then("switch", from.map(|from| Step::Link(PREVIOUS, from)))
             .then("switch", [Step::Link(CURRENT, to.to_owned()), Step::Try(Box::new(Step::UpdateFirewall))]);
         let (wanted, mut off) = (daemons::names(host), daemons::all());
         off.retain(|name| !wanted.contains(name));

@@ -1,6 +1,8 @@
 //! A release is a directory with all that a host runs: programs, flags and configuration. The units start what the link
 //! `current` leads to, so a new package changes nothing by itself, and an upgrade and its way back are one rename each.
 
+pub mod state;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -9,9 +11,10 @@ use anyhow::Context;
 use host_setup::files::{self, PRIVATE};
 use host_setup::system;
 
+use self::state::{Links, State};
 use crate::config::Host;
+use crate::daemons;
 use crate::paths::{CURRENT, LEFT, PREVIOUS, RELEASES};
-use crate::{daemons, sealed};
 
 #[derive(Clone, Debug)]
 pub struct Release {
@@ -33,7 +36,7 @@ impl Release {
         let release = Self::new(host, from, version.trim())?;
         // An address or version change rewrites the files of a release, so its name no longer has their digest.
         let has_version = |name: &String| name.rsplit_once('-').is_some_and(|(own, _)| own == version.trim());
-        Ok(match behind(CURRENT).filter(has_version) {
+        Ok(match target_of(CURRENT).filter(has_version) {
             Some(name) if release.changes().is_empty() => Self { name, ..release },
             _ => release,
         })
@@ -97,26 +100,26 @@ impl Release {
     }
 }
 
-/// The name of the release that a link leads to.
-pub fn behind(link: &str) -> Option<String> {
+/// Returns the name of the release that a symlink points to.
+fn target_of(link: &str) -> Option<String> {
     Some(fs::read_link(link).ok()?.to_str()?.to_owned())
 }
 
-/// The release that some daemons may still run, because an upgrade or a rollback has not come to its end.
-pub fn left() -> Option<String> {
-    behind(LEFT).filter(|left| Some(left) != behind(CURRENT).as_ref())
+pub fn current() -> anyhow::Result<String> {
+    target_of(CURRENT).context("no active release: cannot read the symlink /opt/coxswain/current")
 }
 
-/// A release other than the current one that a daemon runs. A repeated `init` or `join` used to only move the link.
-pub fn stale(host: &Host) -> Option<String> {
-    let current = behind(CURRENT)?;
-    let mut running = daemons::of(host).filter_map(|daemon| system::running_directory(daemon.name, RELEASES.as_ref()));
-    running.find(|name| *name != current)
+/// Reads the host's upgrade state from the symlinks and the running daemons.
+pub fn state(now: &Host) -> anyhow::Result<State> {
+    let links = Links { current: current()?, previous: target_of(PREVIOUS), left: target_of(LEFT) };
+    let mut running = daemons::of(now).filter_map(|daemon| system::running_directory(daemon.name, RELEASES.as_ref()));
+    let stale = running.find(|name| *name != links.current).map(|name| (name.clone(), host(&name).is_ok()));
+    Ok(State::of(links, stale))
 }
 
 /// Fails if the host is set up with another release. Only `upgrade` may replace that, because it restarts the daemons.
 pub fn check_unchanged(name: &str) -> anyhow::Result<()> {
-    let Some(current) = behind(CURRENT).filter(|current| current != name) else { return Ok(()) };
+    let Some(current) = target_of(CURRENT).filter(|current| current != name) else { return Ok(()) };
     anyhow::bail!(
         "this host is set up with release {current}, not {name}: run `kubeadm upgrade apply`, or `kubeadm reset` if \
          the setup never finished"
@@ -138,8 +141,13 @@ pub fn activate(name: &str, host: &Host) -> anyhow::Result<()> {
 pub fn point(link: &str, release: &str) -> anyhow::Result<()> {
     let draft = files::suffixed(link.as_ref(), "new");
     files::remove(&draft)?;
-    let turned = std::os::unix::fs::symlink(release, &draft).and_then(|()| fs::rename(&draft, link));
-    turned.and_then(|()| fs::File::open(RELEASES)?.sync_all()).with_context(|| format!("cannot create symlink {link}"))
+    std::os::unix::fs::symlink(release, &draft).with_context(|| format!("cannot create symlink {link}"))?;
+    rename_link(&draft, link)
+}
+
+pub fn rename_link(from: &Path, link: &str) -> anyhow::Result<()> {
+    let renamed = fs::rename(from, link).and_then(|()| fs::File::open(RELEASES)?.sync_all());
+    renamed.with_context(|| format!("cannot create symlink {link}"))
 }
 
 /// Whether a directory has the name and the contents of a release.
@@ -150,7 +158,7 @@ fn is_release(path: &Path) -> bool {
 
 /// Removes the releases that no link leads to. Other directories are left alone.
 pub fn prune() -> anyhow::Result<()> {
-    let kept = [behind(CURRENT), behind(PREVIOUS)];
+    let kept = [target_of(CURRENT), target_of(PREVIOUS)];
     for entry in fs::read_dir(RELEASES)? {
         let entry = entry?;
         if entry.file_type()?.is_dir()

@@ -40,7 +40,7 @@ impl ChangeAddress {
         // A control-plane node may have to complete an interrupted change.
         let is_alone = new.is_control_plane && Shared::known()?.servers.keys().eq([new.name()]);
         let (restarts, would) = (is_alone || !moves.is_empty(), if self.dry_run { "would " } else { "" });
-        let running = release::behind(paths::CURRENT).context("cannot read the symlink /opt/coxswain/current")?;
+        let running = release::current()?;
         virtual_ip::check_subnet(&new).unwrap_or_else(|error| eprintln!("warning: {error:#}"));
         Plan::default().then("stop", restarts.then(|| Step::Pause(vec![KEEPER]))).run(&host, self.dry_run)?;
         let change = if moves.is_empty() { "keep the node address".into() } else { format!("change {moves}") };
@@ -50,7 +50,7 @@ impl ChangeAddress {
         }
         if restarts {
             Plan::default().then("certs", is_alone.then_some(Step::Certificates(None))).run(&new, self.dry_run)?;
-            Plan::switch(&new, None, &running).run(&new, self.dry_run)?;
+            Plan::switch(&new, &running, false).run(&new, self.dry_run)?;
         }
         if is_alone && !self.dry_run {
             until(Timeouts::default().api_call.unsigned_abs(), || address_change::publish(&new))?;

@@ -187,7 +187,7 @@ fn by_file(path: &Path) -> anyhow::Result<Kubeconfig> {
         path.display()
     );
     let file: serde_json::Value = daemon::config::yaml(&files::text(path)?)
-        .map_err(|error| anyhow::anyhow!("{}: {}", path.display(), daemon::config::yaml_fault(&error)))?;
+        .map_err(|error| anyhow::anyhow!("{}: {}", path.display(), daemon::config::yaml_error_message(&error)))?;
     if file["current-context"].as_str().is_some_and(|name| !name.is_empty()) {
         let config = client::kubeconfig::read(path)?;
         ensure!(!config.ca.is_empty(), "discovery file {} has no certificate-authority", path.display());

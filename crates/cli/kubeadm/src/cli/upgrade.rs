@@ -1,22 +1,23 @@
-//! `upgrade`: one host at a time. What does not come up is rolled back by itself; the store's data stays as it is then.
+//! The flags and preflight checks of `kubeadm upgrade`. [`crate::upgrade`] switches the releases.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use anyhow::{Context, ensure};
 use clap::{Args, Subcommand};
 use daemon::flags::BooleanArg as _;
 use features::Version;
-use host_setup::{files, rollback};
+use host_setup::rollback;
 use serde_json::Value;
 use version_move::{Move, Versions, choice};
 
 use crate::config::{Host, Purpose, Run, Timeouts, UpgradeOptions, Upgrading};
 use crate::deferred::Write;
-use crate::paths::{CURRENT, LEFT, PKI, PREVIOUS, RELEASES};
+use crate::paths::{CURRENT, PKI};
 use crate::plan::Plan;
+use crate::release::state::State;
 use crate::release::{self, Release};
 use crate::step::Step;
-use crate::{backup, daemons, host_volumes, shared};
+use crate::{backup, daemons, host_volumes, shared, upgrade};
 
 #[derive(Debug, Subcommand)]
 pub enum Upgrade {
@@ -191,10 +192,9 @@ fn with_stored_config(now: &Host) -> anyhow::Result<Host> {
 
 impl Upgrade {
     pub fn run(self) -> anyhow::Result<()> {
-        let (now, running) = (
-            Host::current()?,
-            release::behind(CURRENT).context("no active release: cannot read the symlink /opt/coxswain/current")?,
-        );
+        let now = Host::current()?;
+        let state = release::state(&now)?;
+        let running = state.current();
         match self {
             Self::Plan(target) => {
                 let (new, versions, ..) = target.read(&now, |all| all.plan)?;
@@ -202,17 +202,19 @@ impl Upgrade {
                 let changes = release.changes().join(", ");
                 let changes = if changes.is_empty() { "no flag or configuration changes" } else { &changes };
                 println!("CURRENT  {running}\nTARGET   {}\nCHANGES  {changes}", release.name);
-                match (release::left(), release::stale(&now)) {
-                    (Some(left), _) => {
+                match &state {
+                    State::Upgrading { from: left, .. } | State::RollingBack { from: left, .. } => {
                         println!(
                             "An upgrade or rollback was interrupted, and some components may still run {left}. Run \
                              that command again."
                         )
                     }
-                    (_, Some(stale)) => println!("Components still run {stale}. Run: kubeadm upgrade apply"),
+                    State::Stale { running, .. } => {
+                        println!("Components still run {running}. Run: kubeadm upgrade apply")
+                    }
                     _ if release.name == running && moving.is_some() => {}
                     _ if release.name == running => println!("This host is up to date."),
-                    _ if fleet::is_older_release(&release.name, &running) => {
+                    _ if fleet::is_older_release(&release.name, running) => {
                         println!("The installed package is older. To downgrade, run: kubeadm upgrade apply")
                     }
                     _ => println!("To apply the upgrade, run: kubeadm upgrade apply"),
@@ -226,16 +228,16 @@ impl Upgrade {
                 let (mut new, versions, ..) = target.read(&now, |all| all.diff)?;
                 super::set(&mut new.kubernetes_versions, &versions.map(|[_, target]| Versions::all(target)));
                 let release = Release::of(&new)?;
-                let [old, new] = [&running, &release.name].map(|name| name.rsplit_once('-').unwrap_or_default().0);
+                let [old, new] = [running, &release.name].map(|name| name.rsplit_once('-').unwrap_or_default().0);
                 if old != new {
                     println!("version\n- {old}\n+ {new}");
                 }
                 print!("{}", release.differences());
                 Ok(())
             }
-            Self::Apply(apply) => apply.run(&now, running, |all| all.apply),
-            Self::Node(apply) => apply.run(&now, running, |all| all.node),
-            Self::Rollback { dry_run, skip_phases } => roll_back(&now, running, dry_run, skip_phases.is_none()),
+            Self::Apply(apply) => apply.run(&now, &state, |all| all.apply),
+            Self::Node(apply) => apply.run(&now, &state, |all| all.node),
+            Self::Rollback { dry_run, skip_phases } => upgrade::roll_back(&now, &state, dry_run, skip_phases.is_none()),
             Self::CheckDowngrade { package } => {
                 version_move::check_rollback(&now, &package, true)?;
                 let stored = |api: &_| shared::after_take_back(api, None);
@@ -246,7 +248,8 @@ impl Upgrade {
 }
 
 impl Apply {
-    fn run(self, now: &Host, running: String, section: Section) -> anyhow::Result<()> {
+    fn run(self, now: &Host, state: &State, section: Section) -> anyhow::Result<()> {
+        let running = state.current();
         let Self { target, dry_run, skip_phases, certificate_renewal, etcd_upgrade, yes, force } = self;
         // A deferred change is recorded with the running release, so it must be recorded with the next one too.
         let uploads = target.config.is_some() || Write::Config.is_deferred();
@@ -268,11 +271,11 @@ impl Apply {
             })
         });
         // The snapshot that counts was taken by the run that was interrupted.
-        skip_phases.extend(release::left().map(|_| "backup".to_owned()));
+        skip_phases.extend(state.interrupted().map(|_| "backup".to_owned()));
         let (before, after): (Vec<_>, Vec<_>) =
             skip_phases.into_iter().partition(|phase| phase == "preflight" || phase == "backup");
         let release = Release::of(&new)?;
-        let is_downgrade = fleet::is_older_release(&release.name, &running);
+        let is_downgrade = fleet::is_older_release(&release.name, running);
         if is_downgrade {
             println!("[preflight] this is a downgrade from {running} to {}", release.name);
         }
@@ -290,82 +293,12 @@ impl Apply {
         Plan::prepare(now, Some(release), backup::place("upgrade"))
             .without(&before)?
             .run_within(&timeouts, now, dry_run)?;
-        let stale = || release::stale(now).filter(|stale| release::host(stale).is_ok());
-        let last_whole = release::left().map_or_else(stale, |_| release::behind(PREVIOUS)).unwrap_or(running);
+        let transition = state.upgrade(&name);
         // A move alone restarts only the daemons whose version changes.
-        if moving.is_none() || last_whole != name {
-            switch(&last_whole, (&new, &name), &timeouts, dry_run)?;
+        if moving.is_none() || transition.from != name {
+            upgrade::apply(&transition, &new, &timeouts, dry_run)?;
             last.run_within(&timeouts, &new, dry_run)?;
         }
         moving.map_or(Ok(()), |moving| moving.run(dry_run, || last.run_within(&timeouts, &new, dry_run)))
     }
-}
-
-/// Does not check the host's health, which may be the reason for the rollback. A failed rollback is not undone, because
-/// other hosts may have to follow before the store has a quorum.
-fn roll_back(now: &Host, running: String, dry_run: bool, has_preflight: bool) -> anyhow::Result<()> {
-    let name =
-        release::behind(PREVIOUS).context("no previous release to roll back to: this host has not been upgraded")?;
-    let old = Host { kubernetes_versions: now.kubernetes_versions, ..release::host(&name)? };
-    let dir = Path::new(RELEASES).join(&name);
-    version_move::check_rollback(now, &dir, has_preflight && running != name)?;
-    crate::lease_store::check_rollback(&old)?;
-    // A rollback that has already switched releases must be able to finish.
-    if has_preflight && running != name {
-        let stored = |api: &_| shared::after_take_back(api, Some(&running));
-        rollback::check(&dir, now.name(), || now.api(), stored, || host_volumes::of(now, None))?;
-    }
-    let left = release::behind(LEFT).filter(|_| running == name).unwrap_or(running);
-    // The release that is left may be unreadable, which must not prevent the rollback.
-    let retire = release::host(&left).map(|left| Plan::retire(&left, &old)).unwrap_or_default();
-    let plans = [Plan::switch(&old, None, &name), retire, Plan::take_back(&old, &left), Plan::upgraded(&old, false)];
-    if dry_run {
-        return plans.iter().try_for_each(|plan| plan.run(&old, true));
-    }
-    let [switch, retire, take_back, last] = plans;
-    if release::left().is_none() {
-        files::remove(shared::note(&name))?;
-    }
-    release::point(LEFT, &left)?;
-    switch.run(&old, false).with_context(|| {
-        format!(
-            "rollback is incomplete, and some components still run {left}: roll back the other control-plane nodes, \
-             then run this command again"
-        )
-    })?;
-    retire.run(&old, false)?;
-    take_back.run(&old, false)?;
-    release::point(PREVIOUS, &left)?;
-    files::remove(LEFT)?;
-    last.run(&old, false)
-}
-
-fn switch(from: &str, (new, to): (&Host, &str), timeouts: &Timeouts, dry_run: bool) -> anyhow::Result<()> {
-    // To itself: all daemons are to be restarted.
-    let left = Some(from.to_owned()).filter(|from| from != to);
-    let plan = Plan::switch(new, left.clone(), to);
-    if dry_run {
-        return plan.run(new, true).and(Plan::retire(&release::host(from)?, new).run(new, true));
-    }
-    let old = Host { kubernetes_versions: new.kubernetes_versions, ..release::host(from)? };
-    let before = release::behind(PREVIOUS).filter(|before| before != from);
-    // The host may have run that release once before.
-    if left.is_some() && release::left().is_none() {
-        files::remove(shared::note(to))?;
-    }
-    release::point(LEFT, from)?;
-    if let Err(error) = plan.run_within(timeouts, new, false) {
-        ensure!(left.is_some(), "{error:#}\nRun `kubeadm upgrade rollback` to return to the previous release");
-        eprintln!("[rollback] {error:#}");
-        release::point(LEFT, to)?;
-        Plan::switch(&old, None, from)
-            .run(&old, false)
-            .and(Plan::stop_encrypting(new, &old).run(&old, false))
-            .context("the upgrade and its automatic rollback both failed")?;
-        before.map_or_else(|| files::remove(PREVIOUS), |before| release::point(PREVIOUS, &before))?;
-        files::remove(LEFT)?;
-        return Err(error.context(format!("upgrade failed and was rolled back to {from}")));
-    }
-    Plan::retire(&old, new).run(new, false)?;
-    files::remove(LEFT)
 }
