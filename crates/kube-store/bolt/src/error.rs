@@ -3,7 +3,7 @@
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     #[error("not a bbolt database file")]
-    Foreign,
+    NotBolt,
     #[error("database page {page} is corrupt")]
     Damaged { page: u64 },
 }

@@ -23,7 +23,7 @@ impl Database {
         // If the first meta page is corrupt, the page size is unknown, so assume the usual one.
         let size = first.map_or(PAGE_BYTES, |meta| meta.page_bytes as usize);
         let second = file.get(size..).and_then(Meta::parse);
-        let meta = first.into_iter().chain(second).max_by_key(|meta| meta.transaction).ok_or(Error::Foreign)?;
+        let meta = first.into_iter().chain(second).max_by_key(|meta| meta.transaction).ok_or(Error::NotBolt)?;
         Ok(Database { file, meta })
     }
 

@@ -53,11 +53,11 @@ struct Page {
     id: u64,
     /// How many pages of the file it takes.
     span: u64,
-    holds: Holds,
+    content: Content,
 }
 
 #[derive(Debug)]
-enum Holds {
+enum Content {
     /// A leaf with these entries of a bucket.
     Entries {
         bucket: usize,
@@ -87,7 +87,7 @@ impl Writer {
         }
         let names = writer.buckets.iter().map(|bucket| ELEMENT_BYTES + bucket.name.len() + BUCKET_BYTES);
         let bytes = HEADER_BYTES + names.sum::<usize>();
-        writer.plan(bytes, Holds::Buckets);
+        writer.plan(bytes, Content::Buckets);
         writer
     }
 
@@ -101,9 +101,9 @@ impl Writer {
         self.pages.last().map_or(FIRST_PAGE, |page| page.id + page.span)
     }
 
-    fn plan(&mut self, bytes: usize, holds: Holds) {
+    fn plan(&mut self, bytes: usize, content: Content) {
         let span = bytes.div_ceil(PAGE_BYTES) as u64;
-        self.pages.push(Page { id: self.end(), span, holds });
+        self.pages.push(Page { id: self.end(), span, content });
     }
 
     /// Plans the pages of a bucket from the leaves up, and returns the ID of its root.
@@ -118,23 +118,23 @@ impl Writer {
             parts(0..entries.count(), LEAF_BYTES, bytes)
         };
         for (range, bytes) in leaves {
-            self.plan(bytes, Holds::Entries { bucket, range });
+            self.plan(bytes, Content::Entries { bucket, range });
         }
         while self.pages.len() - level > 1 {
             let children = level..self.pages.len();
             level = self.pages.len();
             for (range, bytes) in parts(children, PAGE_BYTES, |n| self.first_key(n).len()) {
-                self.plan(bytes, Holds::Children(range));
+                self.plan(bytes, Content::Children(range));
             }
         }
         self.pages[level].id
     }
 
     fn first_key(&self, page: usize) -> Vec<u8> {
-        match &self.pages[page].holds {
-            Holds::Entries { bucket, range } => self.buckets[*bucket].entries.key(range.start),
-            Holds::Children(range) => self.first_key(range.start),
-            Holds::Buckets => Vec::new(),
+        match &self.pages[page].content {
+            Content::Entries { bucket, range } => self.buckets[*bucket].entries.key(range.start),
+            Content::Children(range) => self.first_key(range.start),
+            Content::Buckets => Vec::new(),
         }
     }
 
@@ -149,21 +149,21 @@ impl Writer {
     }
 
     fn render(&self, page: &Page) -> Vec<u8> {
-        let mut out = Elements::new(match &page.holds {
-            Holds::Entries { range, .. } | Holds::Children(range) => range.len(),
-            Holds::Buckets => self.buckets.len(),
+        let mut out = Elements::new(match &page.content {
+            Content::Entries { range, .. } | Content::Children(range) => range.len(),
+            Content::Buckets => self.buckets.len(),
         });
-        let kind = match &page.holds {
-            Holds::Entries { bucket, range } => {
+        let kind = match &page.content {
+            Content::Entries { bucket, range } => {
                 let entries = &self.buckets[*bucket].entries;
                 range.clone().for_each(|n| out.entry(0, &entries.key(n), |value| entries.put_value(n, value)));
                 LEAF
             }
-            Holds::Children(range) => {
+            Content::Children(range) => {
                 range.clone().for_each(|n| out.child(&self.first_key(n), self.pages[n].id));
                 BRANCH
             }
-            Holds::Buckets => {
+            Content::Buckets => {
                 for (bucket, root) in self.buckets.iter().zip(&self.roots) {
                     out.entry(IS_BUCKET, bucket.name.as_bytes(), |value| {
                         value.put_u64_le(*root);
@@ -329,6 +329,6 @@ mod tests {
         file[first..first + 8].copy_from_slice(&(branch as u64).to_le_bytes());
         let read = Database::open(file.into()).expect("its first pages are whole").bucket("key");
         assert_eq!(read, Err(Error::Damaged { page: branch as u64 }));
-        assert_eq!(Database::open(Bytes::from_static(&[0; 9_000])).map(|_| ()), Err(Error::Foreign));
+        assert_eq!(Database::open(Bytes::from_static(&[0; 9_000])).map(|_| ()), Err(Error::NotBolt));
     }
 }

@@ -26,7 +26,7 @@ use crate::kv::KeyRange;
 #[derive(Debug)]
 pub struct Intervals<Id> {
     root: Link<Id>,
-    lot: u64,
+    rng_state: u64,
 }
 
 type Link<Id> = Option<Box<Node<Id>>>;
@@ -77,7 +77,7 @@ impl From<KeyRange> for Span {
 
 impl<Id> Default for Intervals<Id> {
     fn default() -> Self {
-        Intervals { root: None, lot: 0 }
+        Intervals { root: None, rng_state: 0 }
     }
 }
 
@@ -114,15 +114,15 @@ impl<Id: Ord> Intervals<Id> {
 
     /// SplitMix64.
     fn draw(&mut self) -> u64 {
-        self.lot = self.lot.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mixed = (self.lot ^ self.lot >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        self.rng_state = self.rng_state.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        let mixed = (self.rng_state ^ self.rng_state >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         let mixed = (mixed ^ mixed >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
         mixed ^ mixed >> 31
     }
 }
 
 impl<Id> Node<Id> {
-    fn look_below(&mut self) {
+    fn update_furthest(&mut self) {
         let below = [&self.left, &self.right].into_iter().flatten().map(|node| &node.furthest);
         self.furthest = below.chain([&self.span.end]).max().expect("one at least").clone();
     }
@@ -145,12 +145,12 @@ fn split<Id>(link: Link<Id>, span: &Span) -> (Link<Id>, Link<Id>) {
     if node.span < *span {
         let (left, right) = split(node.right.take(), span);
         node.right = left;
-        node.look_below();
+        node.update_furthest();
         (Some(node), right)
     } else {
         let (left, right) = split(node.left.take(), span);
         node.left = right;
-        node.look_below();
+        node.update_furthest();
         (left, Some(node))
     }
 }
@@ -161,12 +161,12 @@ fn merge<Id>(left: Link<Id>, right: Link<Id>) -> Link<Id> {
         (None, one) | (one, None) => one,
         (Some(mut left), Some(right)) if left.priority < right.priority => {
             left.right = merge(left.right.take(), Some(right));
-            left.look_below();
+            left.update_furthest();
             Some(left)
         }
         (left, Some(mut right)) => {
             right.left = merge(left, right.left.take());
-            right.look_below();
+            right.update_furthest();
             Some(right)
         }
     }
@@ -182,7 +182,7 @@ fn cut<Id>(link: &mut Link<Id>, span: &Span) {
             return;
         }
     }
-    node.look_below();
+    node.update_furthest();
 }
 
 /// Iterates over the nodes that contain `key`, or over all nodes.

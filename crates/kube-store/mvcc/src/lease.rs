@@ -154,7 +154,7 @@ impl Expiry {
     }
 
     /// Whether a lease that is known here is past its deadline.
-    pub fn has_run_out(&self, id: i64, now_ms: u64) -> bool {
+    pub fn is_expired(&self, id: i64, now_ms: u64) -> bool {
         self.deadlines.get(&id).is_some_and(|deadline| *deadline <= now_ms)
     }
 

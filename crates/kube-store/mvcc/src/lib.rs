@@ -68,6 +68,6 @@ pub use kv::{Event, KeyRange, KeyValue, Revision};
 pub use lease::{Expiry, LEASE_BYTES, Lease, Leases};
 pub use range::{Bounds, Order, Range, RangeResult, Selection, Target};
 pub use record::{Compressor, Record};
-pub use store::{Changes, DeleteRange, DeleteResult, Put, PutResult, Store, Unsaved};
+pub use store::{DeleteRange, DeleteResult, Put, PutResult, Store, Unsaved};
 pub use txn::{Compare, Op, OpResult, Relation, Txn, TxnResult, Value};
 pub use watch::Registry;

@@ -49,26 +49,11 @@ pub struct DeleteResult {
 
 /// The versions that the next checkpoint must write and remove.
 #[derive(Debug, Default)]
-pub struct Changes {
-    pub written: Vec<(Revision, Arc<KeyValue>)>,
-    pub removed: Vec<Revision>,
-    /// The total size of the written versions, including those that were compacted since.
-    pub written_bytes: usize,
-}
-
-/// [`Changes`] whose values may still be compressed.
-#[derive(Debug, Default)]
 pub struct Unsaved {
     pub written: Vec<(Revision, Record)>,
     pub removed: Vec<Revision>,
+    /// The total size of the written versions, including those that were compacted since.
     pub written_bytes: usize,
-}
-
-impl Unsaved {
-    /// Decompresses the values.
-    pub fn load(self) -> Changes {
-        Changes { written: load_all(&self.written), removed: self.removed, written_bytes: self.written_bytes }
-    }
 }
 
 #[derive(Debug)]
@@ -309,18 +294,13 @@ impl Store {
 
     /// What changed since the last call, for a checkpoint. Versions that were written and
     /// compacted in between are in neither list.
-    pub fn take_changes(&mut self) -> Changes {
-        self.take_unsaved().load()
-    }
-
-    /// Like [`Store::take_changes`], so that another thread can decompress the values.
     pub fn take_unsaved(&mut self) -> Unsaved {
         self.cancelled_changes = 0;
         self.changes.removed.sort_unstable();
         std::mem::take(&mut self.changes)
     }
 
-    /// Returns an upper bound of the number of records in the next [`Store::take_changes`].
+    /// Returns an upper bound of the number of records in the next [`Store::take_unsaved`].
     pub fn changed(&self) -> usize {
         self.changes.written.len() + self.changes.removed.len() + self.cancelled_changes
     }
@@ -332,7 +312,7 @@ impl Store {
 
     /// Every version held, in the order in which they were written.
     pub fn records(&self) -> Vec<(Revision, Arc<KeyValue>)> {
-        load_all(&self.snapshot())
+        self.snapshot().iter().map(|(at, record)| (*at, record.load())).collect()
     }
 
     /// Like [`Store::records`], but leaves it to the caller to decompress one value at a time.
@@ -343,7 +323,7 @@ impl Store {
         records
     }
 
-    /// Rebuilds a store from what [`Store::records`] and the checkpoints' [`Changes`] kept.
+    /// Rebuilds a store from what [`Store::records`] and [`Store::take_unsaved`] returned.
     /// Records must come in revision order.
     pub fn restore(
         revision: i64,
@@ -453,10 +433,6 @@ impl Store {
         self.live_keys -= usize::from(prev.is_some() && kv.is_tombstone());
         (StoredEvent { kv: record, prev: seen }, prev)
     }
-}
-
-fn load_all(records: &[(Revision, Record)]) -> Vec<(Revision, Arc<KeyValue>)> {
-    records.iter().map(|(at, record)| (*at, record.load())).collect()
 }
 
 fn cost(kv: &Record) -> usize {

@@ -38,8 +38,9 @@ fn observe(store: &mut Store) -> impl PartialEq + use<> {
     let batch = store.history().read(store.compacted()..i64::MAX, &filter, limits).expect("not compacted");
     let part = store.history().part(store.compacted(), usize::MAX).expect("not compacted");
     let all = Vec::from_iter(part.transactions.iter().flat_map(|transaction| transaction.events()).cloned());
-    let changes = store.take_changes();
-    (batch.events, all, changes.written, changes.removed, changes.written_bytes, store.records(), store.size_bytes())
+    let changes = store.take_unsaved();
+    let written = Vec::from_iter(changes.written.iter().map(|(at, record)| (*at, record.load())));
+    (batch.events, all, written, changes.removed, changes.written_bytes, store.records(), store.size_bytes())
 }
 
 #[test]

@@ -60,7 +60,7 @@ fn a_compaction_does_not_matter_to_who_has_nearly_kept_up() {
 fn a_compaction_frees_versions_that_no_checkpoint_has_saved() {
     let mut store = Store::default();
     put(&mut store, 1);
-    let saved = store.take_changes().written[0].0;
+    let saved = store.take_unsaved().written[0].0;
     // The history keeps 16 MiB of compacted events, and each event holds the version before it.
     [1, 1, 17 << 20, 1].into_iter().for_each(|size| put(&mut store, size));
     let unsaved = Arc::downgrade(&store.records()[1].1);
@@ -68,6 +68,7 @@ fn a_compaction_frees_versions_that_no_checkpoint_has_saved() {
     store.compact(store.revision()).expect("the current revision");
     assert!(unsaved.upgrade().is_none());
     assert_eq!(store.changed(), 8, "four writes and four removals count towards the next checkpoint");
-    let changes = store.take_changes();
-    assert_eq!((changes.written, changes.removed, store.changed()), (store.records(), vec![saved], 0));
+    let changes = store.take_unsaved();
+    let written = Vec::from_iter(changes.written.iter().map(|(at, record)| (*at, record.load())));
+    assert_eq!((written, changes.removed, store.changed()), (store.records(), vec![saved], 0));
 }

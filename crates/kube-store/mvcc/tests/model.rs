@@ -319,8 +319,8 @@ proptest! {
             }
             run(&mut store, &mut model, command);
             if i % 7 == 0 || i + 1 == commands.len() {
-                let changes = store.take_changes();
-                kept.extend(changes.written);
+                let changes = store.take_unsaved();
+                kept.extend(changes.written.iter().map(|(at, record)| (*at, record.load())));
                 for revision in changes.removed {
                     prop_assert!(kept.remove(&revision).is_some(), "removed what was never kept");
                 }

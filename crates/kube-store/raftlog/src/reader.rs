@@ -12,7 +12,7 @@ use bytes::Bytes;
 use crate::error::{Error, io_error};
 use crate::frame::{self, HEADER_BYTES, Header};
 use crate::record::Record;
-use crate::sector::{self, Opened};
+use crate::sector::{self, Payload};
 use crate::tail;
 
 const CHUNK_BYTES: usize = 256 << 10;
@@ -28,7 +28,7 @@ pub(crate) enum End {
 
 pub(crate) struct Reader {
     path: PathBuf,
-    segment: Opened,
+    segment: Payload,
     file_bytes: u64,
     offset: usize,
     salt: u64,
@@ -41,7 +41,7 @@ impl Reader {
         let mut file = File::open(&path).map_err(io_error("open", &path))?;
         let file_bytes = file.metadata().map_err(io_error("read", &path))?.len();
         let length = usize::try_from(file_bytes).expect("a segment fits memory");
-        let mut segment = Opened::default();
+        let mut segment = Payload::default();
         segment.payload.reserve_exact(sector::capacity(length));
         let mut chunk = Vec::with_capacity(CHUNK_BYTES);
         loop {
@@ -96,8 +96,8 @@ impl Reader {
         visit: &mut impl FnMut(Record) -> Result<(), &'static str>,
     ) -> Result<(), &'static str> {
         match record {
-            Record::Room { salt, bytes } if self.offset == 0 => (self.salt, self.room) = (salt, bytes),
-            Record::Room { .. } => return Err("unexpected segment header in the middle of the segment"),
+            Record::SegmentHeader { salt, bytes } if self.offset == 0 => (self.salt, self.room) = (salt, bytes),
+            Record::SegmentHeader { .. } => return Err("unexpected segment header in the middle of the segment"),
             other => return visit(other),
         }
         Ok(())
@@ -149,7 +149,7 @@ pub(crate) fn first_batch(path: &Path) -> Result<u64, Error> {
     file.take(sector::position(HEADER_BYTES).next_multiple_of(tail::BLOCK))
         .read_to_end(&mut sector)
         .map_err(io_error("read", path))?;
-    let mut begin = Opened::default();
+    let mut begin = Payload::default();
     begin.extend(&sector);
     let header = Header::parse(&begin.payload, frame::NO_SALT).ok_or_else(|| Error::Damaged {
         path: path.to_owned(),

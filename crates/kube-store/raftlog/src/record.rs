@@ -40,7 +40,7 @@ pub enum Record {
     Position(u64),
     /// The first record of a segment: the salt of its later frames, and the file's initial size, which reveals a
     /// truncated file.
-    Room {
+    SegmentHeader {
         salt: u64,
         bytes: u64,
     },
@@ -51,7 +51,7 @@ const HARD_STATE: u8 = 2;
 const MARK: u8 = 3;
 const ENTRY: u8 = 4;
 const POSITION: u8 = 5;
-const ROOM: u8 = 6;
+const SEGMENT_HEADER: u8 = 6;
 
 impl Record {
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
@@ -75,8 +75,8 @@ impl Record {
                 out.put_u8(POSITION);
                 encode_varint(*index, out);
             }
-            Record::Room { salt, bytes } => {
-                out.put_u8(ROOM);
+            Record::SegmentHeader { salt, bytes } => {
+                out.put_u8(SEGMENT_HEADER);
                 out.put_u64_le(*salt);
                 encode_varint(*bytes, out);
             }
@@ -109,7 +109,9 @@ impl Record {
                 data: get_bytes(buf)?,
             }),
             POSITION => Record::Position(decode_varint(buf).ok()?),
-            ROOM => Record::Room { salt: buf.try_get_u64_le().ok()?, bytes: decode_varint(buf).ok()? },
+            SEGMENT_HEADER => {
+                Record::SegmentHeader { salt: buf.try_get_u64_le().ok()?, bytes: decode_varint(buf).ok()? }
+            }
             _ => return None,
         })
     }
@@ -136,7 +138,7 @@ mod tests {
             Record::HardState(HardState { term: 3, vote: 1, commit: 9 }),
             Record::Mark(Mark { index: 7, term: 2 }),
             Record::Position(6),
-            Record::Room { salt: 5, bytes: 4 },
+            Record::SegmentHeader { salt: 5, bytes: 4 },
             Record::Entry(Entry {
                 index: 8,
                 term: 3,

@@ -44,13 +44,13 @@ pub(crate) fn seal(mut bytes: impl Buf, sectors: &mut [u8]) {
 
 /// A file's payload, without the sector checksums.
 #[derive(Debug, Default)]
-pub(crate) struct Opened {
+pub(crate) struct Payload {
     pub payload: Vec<u8>,
     /// The numbers of the sectors that fail their check, in order.
     damaged: Vec<usize>,
 }
 
-impl Opened {
+impl Payload {
     pub fn extend(&mut self, sectors: &[u8]) {
         for sector in sectors.as_chunks::<SECTOR>().0 {
             let (payload, mark) = sector.split_at(PAYLOAD);
@@ -78,7 +78,7 @@ mod tests {
         let mut sectors = vec![9; 4 * SECTOR];
         seal(&bytes[..], &mut sectors);
         let open = |sectors: &[u8]| {
-            let mut opened = Opened::default();
+            let mut opened = Payload::default();
             opened.extend(sectors);
             opened
         };

@@ -52,7 +52,7 @@ pub(crate) fn begin(dir: &Path, number: u64, batch: u64, head: &[Record], spare:
     let bytes = fs::metadata(spare).map_err(io_error("stat", spare))?.len();
     let mut buf = Vec::new();
     frame::begin(&mut buf);
-    Record::Room { salt, bytes }.encode(&mut buf);
+    Record::SegmentHeader { salt, bytes }.encode(&mut buf);
     for record in head {
         record.encode(&mut buf);
     }

@@ -196,7 +196,7 @@ impl Wal {
 
     fn note(&mut self, record: &Record) {
         match record {
-            Record::Position(_) | Record::Room { .. } => unreachable!("only a segment's head holds them"),
+            Record::Position(_) | Record::SegmentHeader { .. } => unreachable!("only a segment's head holds them"),
             Record::Metadata(metadata) => self.metadata = metadata.clone(),
             Record::HardState(state) => self.hard_state = *state,
             Record::Mark(mark) => self.mark = *mark,
@@ -354,7 +354,7 @@ impl Replay {
             Record::Metadata(metadata) => self.recovered.metadata = own(&metadata),
             Record::HardState(state) => self.recovered.hard_state = state,
             Record::Mark(mark) => self.recovered.mark = mark,
-            Record::Room { .. } => unreachable!("the reader keeps it"),
+            Record::SegmentHeader { .. } => unreachable!("the reader keeps it"),
             Record::Position(index) => {
                 let follows = std::mem::take(&mut self.oldest) || index == self.last_index;
                 if !follows && index != self.recovered.mark.index {

@@ -20,7 +20,7 @@ use sha2::{Digest, Sha256};
 
 use crate::convert;
 use crate::pb::{authpb, etcdserverpb, kvraft, mvccpb};
-use crate::state::{FOUNDED, State};
+use crate::state::{BOOTSTRAP_ENTRY, State};
 
 const HASH_BYTES: usize = 32;
 /// etcd's tools use the file's length modulo this to tell whether it ends in a hash.
@@ -166,8 +166,8 @@ fn state(database: &Database) -> Result<State> {
     let newest = records.last().map_or(0, |(revision, _)| revision.main);
     let head = kvraft::Head {
         // At the index of a new cluster, the restored log would be mistaken for a new cluster's.
-        applied_index: number("consistent_index").max(FOUNDED.index + 1),
-        applied_term: number("term").max(FOUNDED.term),
+        applied_index: number("consistent_index").max(BOOTSTRAP_ENTRY.index + 1),
+        applied_term: number("term").max(BOOTSTRAP_ENTRY.term),
         revision: newest.max(compacted).max(mvcc::Store::default().revision()),
         compact_revision: compacted,
         leases: messages(database, "lease")?,

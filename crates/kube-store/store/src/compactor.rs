@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, interval};
 
-use crate::auth::Asker;
+use crate::auth::Principal;
 use crate::config::Compaction;
 use crate::error::Refusal;
 use crate::pb::etcdserverpb::CompactionRequest;
@@ -84,7 +84,7 @@ async fn compact(revision: i64, shared: &Shared, node: &Handle) -> bool {
         return true;
     }
     let request = CompactionRequest { revision, physical: false };
-    match node.propose(Asker::Member.sign(Op::Compaction(request))).await {
+    match node.propose(Principal::Member.sign(Op::Compaction(request))).await {
         Ok(_) => tracing::info!(revision, "automatic compaction completed"),
         Err(Refusal::Compacted) => {}
         Err(error) => {

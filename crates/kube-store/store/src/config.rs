@@ -15,20 +15,20 @@ use raftlog::Wal;
 use serde::Deserialize;
 use url::Url;
 
-use crate::caller::Members;
+use crate::peer_cert::PeerCertPolicy;
 use crate::server::Tuning;
 use crate::token;
 
 mod cluster;
 mod environment;
 mod file;
-mod foreign;
 mod tls;
+mod unsupported;
 
 pub use environment::{unrecognized, with_environment};
-pub use foreign::check_environment;
 use tls::FileTls;
 pub use tls::Tls;
+pub use unsupported::check_environment;
 
 /// The etcd release whose API is answered; clients decide by it what they may use.
 pub const ETCD_VERSION: &str = "3.6.6";
@@ -317,7 +317,7 @@ pub struct Config {
     pub tls: Option<Tls>,
     pub tls_policy: Policy,
     /// The requirements for peer certificates.
-    pub callers: Members,
+    pub callers: PeerCertPolicy,
     pub tuning: Tuning,
     pub compaction: Compaction,
     pub quota_bytes: u64,
@@ -371,7 +371,7 @@ impl Settings {
         let known = self.advertise_client_urls.is_some() || self.listen_client_urls == DEFAULT_CLIENT_URL;
         ensure!(known, "--advertise-client-urls is required when --listen-client-urls is set explicitly");
         let advertised = self.advertise_client_urls.as_deref().unwrap_or(DEFAULT_CLIENT_URL);
-        self.check_foreign()?;
+        self.check_unsupported()?;
         ensure!(self.pre_vote, "--pre-vote=false is not supported: Raft pre-vote is always enabled");
         ensure!(self.max_txn_ops > 0, "--max-txn-ops must be at least 1");
         let right = (1..=MAX_REQUEST_BYTES).contains(&self.max_request_bytes);
@@ -407,9 +407,9 @@ impl Settings {
             clients,
             tls,
             tls_policy: tls::policy(&self)?,
-            callers: Members {
+            callers: PeerCertPolicy {
                 only: self.peer_cert_allowed_cn.as_deref().map(Into::into),
-                from_anywhere: self.experimental_peer_skip_client_san_verification,
+                skip_san_verification: self.experimental_peer_skip_client_san_verification,
             },
             tuning: self.tuning()?,
             quota_bytes: self.quota_bytes(),

@@ -30,7 +30,7 @@ use crate::members;
 use crate::pb::etcdserverpb as pb;
 use crate::pb::kvraft::{Bootstrap, MembersResponse};
 use crate::raft_node;
-use crate::state::{FOUNDED, State};
+use crate::state::{BOOTSTRAP_ENTRY, State};
 
 const RESTORING: &str = "restoring";
 
@@ -53,15 +53,15 @@ pub async fn open<F: Future<Output = Result<Option<MembersResponse>>>>(
 ) -> Result<Opened> {
     let member = config.data_dir.join("member");
     let wal_dir = config.wal_dir.clone();
-    refuse_etcds(&member)?;
+    refuse_etcd_data(&member)?;
     ensure!(
-        !Unfinished(member.join(RESTORING)).is_under_way()?,
+        !Marker(member.join(RESTORING)).exists()?,
         "{} contains an interrupted restore: remove the directory and restore again",
         member.display()
     );
     let mut checkpoint = Redb::open(&member.join("checkpoint"))?;
     let mut saved = checkpoint.load()?;
-    let founding = Unfinished(member.join("founding"));
+    let founding = Marker(member.join("founding"));
     if !Wal::exists(&wal_dir)? {
         ensure!(
             !config.force_new_cluster,
@@ -69,7 +69,7 @@ pub async fn open<F: Future<Output = Result<Option<MembersResponse>>>>(
             wal_dir.display()
         );
         ensure!(
-            saved.is_none() || founding.is_under_way()?,
+            saved.is_none() || founding.exists()?,
             "{} contains a checkpoint, but there is no WAL in {}. If the WAL is elsewhere, set --wal-dir. If it is \
              lost, remove the member and add it again with an empty data directory. A single-member cluster must be \
              restored from a snapshot",
@@ -89,7 +89,7 @@ pub async fn open<F: Future<Output = Result<Option<MembersResponse>>>>(
     // A bootstrap may have been interrupted just before it removed its marker.
     founding.end()?;
     // If a bootstrap member's log was never truncated, it holds everything, even without a checkpoint.
-    let applied = saved.as_ref().map_or(FOUNDED, |state| state.applied);
+    let applied = saved.as_ref().map_or(BOOTSTRAP_ENTRY, |state| state.applied);
     let mut apply = |entry: &raftlog::Entry| saved.as_mut().is_some_and(|state| raft_node::replay(state, entry));
     let (mut wal, mut recovered) = Wal::open_applying(&wal_dir, applied.index, Options::default(), &mut apply)?;
     if wal.last_index() < applied.index {
@@ -115,7 +115,7 @@ pub async fn open<F: Future<Output = Result<Option<MembersResponse>>>>(
         state.cluster_id
     );
     if config.force_new_cluster {
-        force_new::go_on_alone(&mut wal, &mut recovered, &state, member_id)?;
+        force_new::remove_other_members(&mut wal, &mut recovered, &state, member_id)?;
     }
     let peers = if state.members.is_empty() { members } else { Vec::new() };
     Ok(Opened { member_id, state, wal, recovered, checkpoint: Box::new(checkpoint), peers })
@@ -125,7 +125,7 @@ pub async fn open<F: Future<Output = Result<Option<MembersResponse>>>>(
 fn begin(
     config: &Config,
     mut checkpoint: Box<dyn Checkpoint>,
-    Beginning { bootstrap, state, peers }: Beginning,
+    InitialState { bootstrap, state, peers }: InitialState,
 ) -> Result<Opened> {
     let Bootstrap { cluster_id, member_id, .. } = bootstrap;
     checkpoint.replace(&state.head(), &[])?;
@@ -143,25 +143,25 @@ fn begin(
     Ok(Opened { member_id, state, wal, recovered, checkpoint, peers })
 }
 
-struct Beginning {
+struct InitialState {
     bootstrap: Bootstrap,
     state: State,
     peers: Vec<pb::Member>,
 }
 
-fn founded(config: &Config) -> Beginning {
+fn founded(config: &Config) -> InitialState {
     let bootstrap = bootstrap(config, &[]);
-    Beginning { state: State::founded(bootstrap.clone()), bootstrap, peers: Vec::new() }
+    InitialState { state: State::founded(bootstrap.clone()), bootstrap, peers: Vec::new() }
 }
 
 /// A joining member starts with an empty state, which the leader's snapshot replaces. It needs the list of peers to
 /// answer the leader until then.
-fn joined(config: &Config, found: MembersResponse) -> Result<Beginning> {
+fn joined(config: &Config, found: MembersResponse) -> Result<InitialState> {
     let own = |m: &&pb::Member| m.peer_ur_ls.iter().any(|url| config.advertise_peer_urls.contains(url));
     let member_id =
         found.members.iter().find(own).context("no cluster member matches --initial-advertise-peer-urls")?.id;
     let cluster_id = found.cluster_id;
-    Ok(Beginning {
+    Ok(InitialState {
         bootstrap: Bootstrap { cluster_id, member_id, members: found.members.clone() },
         state: State { cluster_id, ..State::default() },
         peers: found.members,
@@ -188,7 +188,7 @@ pub fn restore(config: &Config, snapshot: &Path, skip_hash_check: bool, bump_rev
         "{} already contains a WAL: restore with an empty WAL directory",
         config.wal_dir.display()
     );
-    let restoring = Unfinished(member.join(RESTORING));
+    let restoring = Marker(member.join(RESTORING));
     restoring.begin()?;
     let bootstrap = bootstrap(config, &hash);
     let metadata = Bytes::from(bootstrap.encode_to_vec());
@@ -244,10 +244,10 @@ fn lock_dir(dir: &Path) -> Result<File> {
 }
 
 /// A marker file that exists while the WAL and the checkpoint are being created.
-struct Unfinished(PathBuf);
+struct Marker(PathBuf);
 
-impl Unfinished {
-    fn is_under_way(&self) -> Result<bool> {
+impl Marker {
+    fn exists(&self) -> Result<bool> {
         self.0.try_exists().with_context(|| format!("cannot check whether {} exists", self.0.display()))
     }
 
@@ -264,7 +264,7 @@ impl Unfinished {
 
 /// Fails if the directory holds etcd's data. etcd uses other file names, so an empty cluster would be bootstrapped
 /// beside it.
-fn refuse_etcds(member: &Path) -> Result<()> {
+fn refuse_etcd_data(member: &Path) -> Result<()> {
     let snap = member.join("snap");
     let there = snap.try_exists().with_context(|| format!("cannot check whether {} exists", snap.display()))?;
     ensure!(

@@ -7,21 +7,21 @@ use tokio::time::{Instant, sleep};
 
 use crate::metrics::Gauges;
 
-const LOOK: Duration = Duration::from_secs(1);
-const SAY_AGAIN: Duration = Duration::from_secs(10);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const WARN_INTERVAL: Duration = Duration::from_secs(10);
 
 pub async fn run(gauges: &Gauges) -> Infallible {
-    let mut said: Option<Instant> = None;
+    let mut warned_at: Option<Instant> = None;
     loop {
-        sleep(LOOK).await;
+        sleep(CHECK_INTERVAL).await;
         let Some((what, hung)) = gauges.disk_hung() else {
-            said = None;
+            warned_at = None;
             continue;
         };
-        if said.is_none_or(|at| at.elapsed() >= SAY_AGAIN) {
+        if warned_at.is_none_or(|at| at.elapsed() >= WARN_INTERVAL) {
             let took_ms = hung.as_millis();
             tracing::warn!(what, took_ms, "disk write is stalled; check the disk's health and I/O load");
-            said = Some(Instant::now());
+            warned_at = Some(Instant::now());
         }
     }
 }

@@ -59,7 +59,7 @@ pub enum Refusal {
     /// The leader dropped this membership change because another one was pending. It is retried, so no client sees this
     /// error.
     #[error("etcdserver: another membership change is in progress")]
-    ChangeUnderWay,
+    ConfChangePending,
     #[error("etcdserver: unhealthy cluster")]
     Unhealthy,
     #[error("etcdserver: not leader")]
@@ -95,8 +95,8 @@ pub enum Refusal {
 impl Refusal {
     fn code(self) -> Code {
         use Refusal::{
-            Auth, BadDowngradeTarget, BadDowngradeVersion, BadLeaderTransferee, BadMemberUrls, ChangeUnderWay,
-            Compacted, Corrupt, DuplicateKey, EmptyKey, FutureRevision, InvalidSortOption, KeyNotFound,
+            Auth, BadDowngradeTarget, BadDowngradeVersion, BadLeaderTransferee, BadMemberUrls, Compacted,
+            ConfChangePending, Corrupt, DuplicateKey, EmptyKey, FutureRevision, InvalidSortOption, KeyNotFound,
             LeaderTransferTimedOut, LearnerNotReady, LeaseExists, LeaseNotFound, LeaseProvided, LeaseTtlTooLarge,
             MemberExists, MemberNotFound, MemberNotLearner, NoDowngrade, NoLeader, NoLeaderKey, NoSpace, NobodyElected,
             NotElected, NotEnoughStarted, NotForLearner, NotLeader, PeerUrlExists, RequestTooLarge, SessionExpired,
@@ -111,7 +111,7 @@ impl Refusal {
             LeaseNotFound | MemberNotFound => Code::NotFound,
             LeaseExists | BadLeaderTransferee | MemberExists | PeerUrlExists | MemberNotLearner | LearnerNotReady
             | TooManyLearners | NotEnoughStarted | NotLeader | NoDowngrade => Code::FailedPrecondition,
-            NoLeader | TimedOut | Stopped | Unhealthy | LeaderTransferTimedOut | NotForLearner | ChangeUnderWay => {
+            NoLeader | TimedOut | Stopped | Unhealthy | LeaderTransferTimedOut | NotForLearner | ConfChangePending => {
                 Code::Unavailable
             }
             SessionExpired | NotElected | NobodyElected | NoLeaderKey => Code::Unknown,

@@ -11,7 +11,7 @@ use prost::Message;
 use raft::prelude::{Entry, EntryType};
 use raftlog::{HardState, Record, Recovered, Wal};
 
-use crate::auth::Asker;
+use crate::auth::Principal;
 use crate::pb::etcdserverpb as pb;
 use crate::pb::kvraft::command::Op;
 use crate::pb::kvraft::conf_change::{Single, Type};
@@ -22,7 +22,7 @@ use crate::state::State;
 
 /// Appends the removal of all other members to both the WAL and `recovered`. Does nothing if there are no other
 /// members.
-pub fn go_on_alone(wal: &mut Wal, recovered: &mut Recovered, state: &State, member_id: u64) -> Result<()> {
+pub fn remove_other_members(wal: &mut Wal, recovered: &mut Recovered, state: &State, member_id: u64) -> Result<()> {
     ensure!(!state.is_gone(member_id), "--force-new-cluster: this member was permanently removed from its cluster");
     let known = known(recovered, state)?;
     ensure!(
@@ -34,12 +34,12 @@ pub fn go_on_alone(wal: &mut Wal, recovered: &mut Recovered, state: &State, memb
     if others.is_empty() {
         return Ok(());
     }
-    let anew = stay(&mut recovered.entries, member_id)?;
+    let first_changed = blank_own_removals(&mut recovered.entries, member_id)?;
     tracing::warn!(removed = others.len(), "--force-new-cluster: removing all other members from the cluster");
     let before = recovered.entries.last().map_or((recovered.mark.index, recovered.mark.term), |e| (e.index, e.term));
     let before = before.max((state.applied.index, state.applied.term));
     let term = recovered.hard_state.term.max(before.1).max(1);
-    let mut entries = alone(member_id, &others);
+    let mut entries = removal_entries(member_id, &others);
     for (index, entry) in (before.0 + 1..).zip(&mut entries) {
         (entry.index, entry.term) = (index, term);
     }
@@ -47,7 +47,7 @@ pub fn go_on_alone(wal: &mut Wal, recovered: &mut Recovered, state: &State, memb
     let hard_state = HardState { term, commit, ..recovered.hard_state };
     recovered.entries.extend(entries);
     // Rewritten entries replace those with the same index.
-    let records = recovered.entries[anew..].iter().cloned().map(Record::Entry);
+    let records = recovered.entries[first_changed..].iter().cloned().map(Record::Entry);
     wal.append(&records.chain([Record::HardState(hard_state)]).collect::<Vec<_>>())?;
     recovered.hard_state = hard_state;
     Ok(())
@@ -70,7 +70,7 @@ fn change_of(entry: &raftlog::Entry) -> Result<ConfChange> {
 }
 
 /// Blanks the entries that would remove this member. Returns the position of the first, or the length if there is none.
-fn stay(entries: &mut [raftlog::Entry], member_id: u64) -> Result<usize> {
+fn blank_own_removals(entries: &mut [raftlog::Entry], member_id: u64) -> Result<usize> {
     let removes = |single: &Single| single.node_id == member_id && single.change_type() == Type::RemoveNode;
     let mut first = entries.len();
     for (at, entry) in entries.iter_mut().enumerate() {
@@ -85,11 +85,11 @@ fn stay(entries: &mut [raftlog::Entry], member_id: u64) -> Result<usize> {
 
 /// Returns entries that leave any joint configuration, promote this member and remove the others. Those that do not
 /// apply to the membership at that point have no effect.
-fn alone(member_id: u64, others: &[u64]) -> Vec<raftlog::Entry> {
+fn removal_entries(member_id: u64, others: &[u64]) -> Vec<raftlog::Entry> {
     let step = |kind: Kind, id: u64| {
         let member = Some(pb::Member { id, ..pb::Member::default() });
         let change = MemberChange { kind: kind.into(), member, ..MemberChange::default() };
-        member_change_entry(Asker::Member.sign(Op::MemberChange(change)))
+        member_change_entry(Principal::Member.sign(Op::MemberChange(change)))
     };
     let removals = others.iter().map(|id| step(Kind::Remove, *id));
     let steps = [leave_joint_entry(), step(Kind::Promote, member_id)].into_iter().chain(removals);
@@ -128,7 +128,7 @@ mod tests {
         let (mut wal, mut recovered) = Wal::open(dir.path(), 0, Options::default()).expect("a log");
         let mut state = State::default();
         state.members.extend([1, 2, 3].map(|id| (id, member(id))));
-        go_on_alone(&mut wal, &mut recovered, &state, 1).expect("it may");
+        remove_other_members(&mut wal, &mut recovered, &state, 1).expect("it may");
         drop(wal);
         let (mut wal, reopened) = Wal::open(dir.path(), 0, Options::default()).expect("a log");
         assert_eq!(reopened.entries, recovered.entries);
@@ -141,7 +141,7 @@ mod tests {
 
         state.members.remove(&1);
         state.removed.insert(1);
-        let refused = go_on_alone(&mut wal, &mut recovered, &state, 1).expect_err("that was long ago");
+        let refused = remove_other_members(&mut wal, &mut recovered, &state, 1).expect_err("that was long ago");
         assert!(refused.to_string().contains("was permanently removed from its cluster"), "{refused}");
     }
 }

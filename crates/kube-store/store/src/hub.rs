@@ -91,18 +91,18 @@ pub struct Hub {
     watchers: AtomicUsize,
     streams: AtomicUsize,
     /// Limits concurrent history scans to half of the CPUs.
-    turns: Semaphore,
+    scan_permits: Semaphore,
 }
 
 impl Hub {
     pub fn new(revision: i64) -> Hub {
-        let turns = std::thread::available_parallelism().map_or(1, |processors| processors.get().div_ceil(2));
+        let scan_permits = std::thread::available_parallelism().map_or(1, |processors| processors.get().div_ceil(2));
         Hub {
             registry: Mutex::default(),
             published: AtomicI64::new(revision),
             watchers: AtomicUsize::new(0),
             streams: AtomicUsize::new(0),
-            turns: Semaphore::new(turns),
+            scan_permits: Semaphore::new(scan_permits),
         }
     }
 
@@ -120,22 +120,22 @@ impl Hub {
 
     /// Marks the watches that the transactions affect, and returns their streams for the caller to wake. Called in log
     /// order, after the changes were applied to the state.
-    pub fn publish(&self, transactions: &[Transaction], revision: i64) -> Unaware {
+    pub fn publish(&self, transactions: &[Transaction], revision: i64) -> PendingWakeups {
         let registry = self.registry.lock();
         let events = transactions.iter().flat_map(|t| t.events().iter().map(|event| (&event.kv.key, t.revision())));
-        let unaware = mark(events.flat_map(|(key, at)| registry.watching(key).map(move |watcher| (watcher, at))));
+        let wakeups = mark(events.flat_map(|(key, at)| registry.watching(key).map(move |watcher| (watcher, at))));
         self.published.store(revision, Release);
-        Unaware(unaware)
+        PendingWakeups(wakeups)
     }
 
     /// Marks every watch after a snapshot has advanced the state to `revision`, because the changed keys are unknown.
     pub fn jump(&self, revision: i64) {
         let registry = self.registry.lock();
         let from = self.published() + 1;
-        let unaware = mark(registry.all().map(|watcher| (watcher, from)));
+        let wakeups = mark(registry.all().map(|watcher| (watcher, from)));
         self.published.store(revision, Release);
         drop(registry);
-        Unaware(unaware).wake();
+        PendingWakeups(wakeups).wake();
     }
 
     /// Returns the revision up to which all affected watches have been marked.
@@ -144,8 +144,8 @@ impl Hub {
     }
 
     /// Waits for a permit to scan a part of the history.
-    pub async fn turn(&self) -> SemaphorePermit<'_> {
-        self.turns.acquire().await.expect("it is never closed")
+    pub async fn scan_permit(&self) -> SemaphorePermit<'_> {
+        self.scan_permits.acquire().await.expect("it is never closed")
     }
 
     pub fn stream_opened(&self) {
@@ -167,15 +167,15 @@ impl Hub {
 
 /// Marks the watchers, and returns the streams that must be woken.
 fn mark<'a>(watchers: impl Iterator<Item = (&'a Watcher, i64)>) -> Vec<Arc<Stream>> {
-    let unaware = watchers.filter(|(watcher, revision)| watcher.stream.set_mark(watcher.watch, *revision));
-    unaware.map(|(watcher, _)| watcher.stream.clone()).collect()
+    let wakeups = watchers.filter(|(watcher, revision)| watcher.stream.set_mark(watcher.watch, *revision));
+    wakeups.map(|(watcher, _)| watcher.stream.clone()).collect()
 }
 
 /// Streams that have new marks and have not been woken yet.
 #[must_use = "nobody else wakes them"]
-pub struct Unaware(Vec<Arc<Stream>>);
+pub struct PendingWakeups(Vec<Arc<Stream>>);
 
-impl Unaware {
+impl PendingWakeups {
     /// Wakes the streams grouped by connection, so that their responses share a write.
     pub fn wake(mut self) {
         self.0.sort_by_key(|stream| stream.connection);

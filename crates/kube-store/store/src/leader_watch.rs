@@ -9,7 +9,7 @@ use std::time::Duration;
 use crate::shared::Shared;
 
 /// The number of election timeouts without a leader after which streams fail, as in etcd.
-pub const PATIENCE: u32 = 3;
+pub const MAX_LEADERLESS_ELECTIONS: u32 = 3;
 
 /// Checks for a leader once per election timeout, until dropped.
 pub async fn run(shared: &Shared, election_timeout: Duration) -> Infallible {
@@ -19,7 +19,7 @@ pub async fn run(shared: &Shared, election_timeout: Duration) -> Infallible {
         looks.tick().await;
         without = if shared.status.leader() == 0 { without + 1 } else { 0 };
         shared.leaderless.send_if_modified(|leaderless| {
-            let lost = without >= PATIENCE;
+            let lost = without >= MAX_LEADERLESS_ELECTIONS;
             std::mem::replace(leaderless, lost) != lost
         });
     }

@@ -6,8 +6,8 @@
 //!
 //! - No other leader can be elected in that time. Members refuse to vote for one election timeout after hearing from
 //!   a leader, and for half of one after starting, when they have forgotten the leader.
-//! - A membership change invalidates the confirmation, because it changes the quorum: [`Lessor::doubt`].
-//! - A leadership transfer bypasses the refusal to vote, so it disables reuse for the term: [`Lessor::hand_over`].
+//! - A membership change invalidates the confirmation, because it changes the quorum: [`Lessor::invalidate_confirmations`].
+//! - A leadership transfer bypasses the refusal to vote, so it disables reuse for the term: [`Lessor::disable_confirmation_reuse`].
 //! - The confirmation is not reused while committed entries, which may revoke the lease, are unapplied:
 //!   [`Lessor::set_behind`].
 //!
@@ -25,11 +25,11 @@ pub const MAX_REVOKED_PER_ROUND: usize = 500;
 pub const RETRY: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum KeptAlive {
+pub enum Renewal {
     Renewed,
-    RunOut,
+    Expired,
     /// This member is not the leader.
-    Elsewhere,
+    NotLeader,
 }
 
 #[derive(Debug)]
@@ -38,18 +38,18 @@ pub struct Lessor {
     /// The simulated clock, if one is set.
     #[cfg(test)]
     simulated_ms: std::sync::OnceLock<std::sync::atomic::AtomicU64>,
-    leading: Mutex<Option<Leading>>,
+    leading: Mutex<Option<LeaderState>>,
     changed: Notify,
 }
 
 /// The lease state that only the leader has.
 #[derive(Debug)]
-struct Leading {
+struct LeaderState {
     expiry: Expiry,
     /// Confirmations that were requested before this time are ignored.
-    sure_from_ms: u64,
+    confirmable_from_ms: u64,
     /// No other member can become the leader, and revoke a lease, before this time.
-    sure_until_ms: u64,
+    confirmed_until_ms: u64,
     /// Some committed entries are not applied here yet, although other members may have applied and answered them.
     behind: bool,
 }
@@ -85,7 +85,8 @@ impl Lessor {
     pub fn promote(&self, leases: &Leases) {
         let now = self.now_ms();
         let expiry = Expiry::promote(leases, now);
-        *self.leading.lock() = Some(Leading { expiry, sure_from_ms: now, sure_until_ms: 0, behind: true });
+        *self.leading.lock() =
+            Some(LeaderState { expiry, confirmable_from_ms: now, confirmed_until_ms: 0, behind: true });
         self.changed.notify_one();
     }
 
@@ -96,8 +97,8 @@ impl Lessor {
 
     /// Records that a quorum confirmed this leader in response to a request made at `asked_ms`.
     pub fn confirm(&self, asked_ms: u64, window_ms: u64) {
-        if let Some(leading) = self.leading.lock().as_mut().filter(|leading| leading.sure_from_ms <= asked_ms) {
-            leading.sure_until_ms = leading.sure_until_ms.max(asked_ms + window_ms);
+        if let Some(leading) = self.leading.lock().as_mut().filter(|leading| leading.confirmable_from_ms <= asked_ms) {
+            leading.confirmed_until_ms = leading.confirmed_until_ms.max(asked_ms + window_ms);
         }
     }
 
@@ -110,18 +111,18 @@ impl Lessor {
     }
 
     /// Invalidates all confirmations requested so far. Called for a membership change.
-    pub fn doubt(&self) {
-        self.not_sure_before(self.now_ms() + 1);
+    pub fn invalidate_confirmations(&self) {
+        self.ignore_confirmations_before(self.now_ms() + 1);
     }
 
     /// Disables the reuse of confirmations for this term. The target of a leadership transfer may win at any time.
-    pub fn hand_over(&self) {
-        self.not_sure_before(u64::MAX);
+    pub fn disable_confirmation_reuse(&self) {
+        self.ignore_confirmations_before(u64::MAX);
     }
 
-    fn not_sure_before(&self, from: u64) {
+    fn ignore_confirmations_before(&self, from: u64) {
         if let Some(leading) = self.leading.lock().as_mut() {
-            (leading.sure_from_ms, leading.sure_until_ms) = (leading.sure_from_ms.max(from), 0);
+            (leading.confirmable_from_ms, leading.confirmed_until_ms) = (leading.confirmable_from_ms.max(from), 0);
         }
     }
 
@@ -137,7 +138,7 @@ impl Lessor {
     /// Sets the deadline of a lease that was granted or renewed.
     pub fn renew(&self, id: i64, ttl_seconds: i64) {
         let now = self.now_ms();
-        if let Some(Leading { expiry, .. }) = self.leading.lock().as_mut() {
+        if let Some(LeaderState { expiry, .. }) = self.leading.lock().as_mut() {
             let before = expiry.next_deadline_ms();
             expiry.renew(id, ttl_seconds, now);
             // Only an earlier deadline needs a wake-up, because [`Lessor::expired`] checks again after each sleep.
@@ -148,22 +149,22 @@ impl Lessor {
     }
 
     /// Renews a lease for a keep-alive request. An expired lease is about to be revoked, and cannot be renewed.
-    pub fn keep_alive(&self, id: i64, ttl_seconds: i64) -> KeptAlive {
+    pub fn keep_alive(&self, id: i64, ttl_seconds: i64) -> Renewal {
         let now = self.now_ms();
         match self.leading.lock().as_mut() {
             Some(leading) => leading.keep_alive(id, ttl_seconds, now),
-            None => KeptAlive::Elsewhere,
+            None => Renewal::NotLeader,
         }
     }
 
     /// Like [`Lessor::keep_alive`], if a confirmation can be reused. Otherwise returns `None`, and the caller must
     /// contact a quorum. The caller must hold the state's lock, so that no entry is applied meanwhile.
-    pub fn keep_alive_if_sure(&self, id: i64, ttl_seconds: i64) -> Option<KeptAlive> {
+    pub fn keep_alive_if_confirmed(&self, id: i64, ttl_seconds: i64) -> Option<Renewal> {
         // Read the clock after taking the lock, so that a pause in between cannot make an outdated confirmation look
         // valid.
         let mut leading = self.leading.lock();
         let now = self.now_ms();
-        let leading = leading.as_mut().filter(|leading| now < leading.sure_until_ms && !leading.behind)?;
+        let leading = leading.as_mut().filter(|leading| now < leading.confirmed_until_ms && !leading.behind)?;
         Some(leading.keep_alive(id, ttl_seconds, now))
     }
 
@@ -205,14 +206,14 @@ impl Lessor {
     }
 }
 
-impl Leading {
-    fn keep_alive(&mut self, id: i64, ttl_seconds: i64, now: u64) -> KeptAlive {
-        if self.expiry.has_run_out(id, now) {
-            return KeptAlive::RunOut;
+impl LeaderState {
+    fn keep_alive(&mut self, id: i64, ttl_seconds: i64, now: u64) -> Renewal {
+        if self.expiry.is_expired(id, now) {
+            return Renewal::Expired;
         }
         // The deadline only moves later, so no wake-up is needed.
         self.expiry.renew(id, ttl_seconds, now);
-        KeptAlive::Renewed
+        Renewal::Renewed
     }
 }
 
@@ -223,11 +224,11 @@ mod tests {
     #[test]
     fn a_lease_that_has_run_out_is_not_kept_alive() {
         let lessor = Lessor::default();
-        assert_eq!(lessor.keep_alive(1, 60), KeptAlive::Elsewhere);
+        assert_eq!(lessor.keep_alive(1, 60), Renewal::NotLeader);
         lessor.promote(&Leases::default());
         lessor.renew(1, 60);
-        assert_eq!(lessor.keep_alive(1, 0), KeptAlive::Renewed);
-        assert_eq!(lessor.keep_alive(1, 60), KeptAlive::RunOut);
+        assert_eq!(lessor.keep_alive(1, 0), Renewal::Renewed);
+        assert_eq!(lessor.keep_alive(1, 60), Renewal::Expired);
     }
 
     #[test]
@@ -248,7 +249,7 @@ mod tests {
         let lessor = Lessor::default();
         let check = |now: u64, sure: bool| {
             lessor.set_now_ms(now);
-            assert_eq!(lessor.keep_alive_if_sure(1, 60), sure.then_some(KeptAlive::Renewed), "at {now} ms");
+            assert_eq!(lessor.keep_alive_if_confirmed(1, 60), sure.then_some(Renewal::Renewed), "at {now} ms");
         };
         lessor.set_now_ms(100);
         lessor.confirm(100, 50);
@@ -269,12 +270,12 @@ mod tests {
         check(159, true);
         check(160, false);
         lessor.confirm(160, 50);
-        lessor.doubt();
+        lessor.invalidate_confirmations();
         lessor.confirm(160, 50);
         check(160, false);
         lessor.confirm(161, 50);
         check(170, true);
-        lessor.hand_over();
+        lessor.disable_confirmation_reuse();
         lessor.confirm(180, 50);
         check(180, false);
         lessor.demote();

@@ -19,9 +19,8 @@ macro_rules! failpoint {
 }
 
 mod auth;
-mod authority;
+mod authenticator;
 mod backup;
-mod caller;
 mod checkpoint;
 mod compactor;
 pub mod config;
@@ -33,8 +32,8 @@ mod disk_watch;
 mod error;
 mod fileutil;
 mod force_new;
-mod gate;
-mod gather;
+mod http2_authority;
+mod http_endpoints;
 mod hub;
 mod incarnations;
 mod leader_watch;
@@ -45,18 +44,19 @@ mod metrics_exporter;
 mod multiplex;
 pub mod pb;
 mod peer;
+mod peer_cert;
 mod publish;
 mod raft_node;
 mod run;
 mod server;
 mod service;
 mod shared;
-mod side;
 mod snapshot;
 mod state;
 mod token;
 mod validate;
-mod wakes;
+mod wake_flag;
+mod write_coalescer;
 
 pub use data_dir::restore;
 pub use run::run;

@@ -44,8 +44,8 @@ impl Durations {
 pub struct Gauges {
     pub syncs: Durations,
     /// The operations in progress on the WAL's disk and on the checkpoint's disk.
-    pub log_disk: UnderWay,
-    pub checkpoint_disk: UnderWay,
+    pub log_disk: DiskOperation,
+    pub checkpoint_disk: DiskOperation,
     pub checkpoints: Durations,
     pub calls: Calls,
     pub peers: PeerTraffic,
@@ -123,9 +123,9 @@ impl Operations {
 
 /// The disk operation in progress, if any: its start, and the duration after which it counts as stalled.
 #[derive(Debug, Default)]
-pub struct UnderWay(Mutex<Option<(Instant, Duration)>>);
+pub struct DiskOperation(Mutex<Option<(Instant, Duration)>>);
 
-impl UnderWay {
+impl DiskOperation {
     pub fn during<T>(&self, may_take: Duration, work: impl FnOnce() -> T) -> T {
         *self.0.lock() = Some((Instant::now(), may_take));
         let done = work();

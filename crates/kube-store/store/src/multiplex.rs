@@ -5,10 +5,10 @@
 //! the calls that are ready, so a batch's responses leave in one write. This limits a connection to one CPU.
 //!
 //! Invariants
-//! - A call's work on this task takes about as long as receiving or sending its bytes. Longer work uses [`aside`].
+//! - A call's work on this task takes about as long as receiving or sending its bytes. Longer work uses [`run_in_task`].
 //! - The calls and the connection wake each other without involving the runtime, which would wake another thread
 //!   needlessly.
-//! - The task yields after [`MAX_TURNS`] rounds.
+//! - The task yields after [`MAX_ROUNDS`] rounds.
 
 use std::future::poll_fn;
 use std::panic::{AssertUnwindSafe, resume_unwind};
@@ -24,10 +24,10 @@ use tokio::task::unconstrained;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::error::Refusal;
-use crate::wakes::Wakes;
+use crate::wake_flag::WakeFlag;
 
 /// The most rounds per poll. Reading, writing and flushing take one round each.
-const MAX_TURNS: usize = 4;
+const MAX_ROUNDS: usize = 4;
 
 type Call = BoxFuture<'static, ()>;
 
@@ -46,18 +46,22 @@ impl Executor {
     /// Runs a connection that uses this executor, together with its calls.
     pub async fn run<T>(self, connection: impl Future<Output = T>) -> T {
         let mut connection = pin!(connection);
-        let mut turns = Turns { accepted: self, calls: FuturesUnordered::new(), wakes: [Wakes::new(), Wakes::new()] };
-        let ended = poll_fn(|cx| turns.poll(connection.as_mut(), cx)).await;
-        if !turns.calls.is_empty() {
+        let mut connection_task = ConnectionTask {
+            accepted: self,
+            calls: FuturesUnordered::new(),
+            wakes: [WakeFlag::new(), WakeFlag::new()],
+        };
+        let ended = poll_fn(|cx| connection_task.poll(connection.as_mut(), cx)).await;
+        if !connection_task.calls.is_empty() {
             // The remaining calls must still read their last messages and see that the connection is closed.
-            tokio::spawn(turns.calls.collect::<()>());
+            tokio::spawn(connection_task.calls.collect::<()>());
         }
         ended
     }
 }
 
 /// Runs work that may take long in a separate task, so that the connection is not blocked.
-pub async fn aside<T: Send + 'static>(
+pub async fn run_in_task<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, Refusal> + Send + 'static,
 ) -> Result<T, Refusal> {
     match AbortOnDropHandle::new(tokio::spawn(async { work() })).await {
@@ -67,18 +71,18 @@ pub async fn aside<T: Send + 'static>(
     }
 }
 
-struct Turns {
+struct ConnectionTask {
     accepted: Executor,
     calls: FuturesUnordered<Call>,
     /// The wake-ups of the connection and of the calls, in that order.
-    wakes: [Wakes; 2],
+    wakes: [WakeFlag; 2],
 }
 
-impl Turns {
+impl ConnectionTask {
     fn poll<F: Future>(&mut self, mut connection: Pin<&mut F>, cx: &mut Context<'_>) -> Poll<F::Output> {
-        self.wakes.iter().for_each(Wakes::keep);
+        self.wakes.iter().for_each(WakeFlag::keep);
         let [of_connection, of_calls] = &self.wakes;
-        for _ in 0..MAX_TURNS {
+        for _ in 0..MAX_ROUNDS {
             let before = self.calls.len();
             if of_connection.take() {
                 let polled = connection.as_mut().poll(&mut of_connection.context());
@@ -118,7 +122,7 @@ mod tests {
     }
 
     /// Returns the result of a poll, and whether the task was woken since the previous one.
-    fn poll<F: Future>(task: &Wakes, running: Pin<&mut F>) -> (Poll<F::Output>, bool) {
+    fn poll<F: Future>(task: &WakeFlag, running: Pin<&mut F>) -> (Poll<F::Output>, bool) {
         task.take();
         (running.poll(&mut task.context()), task.take())
     }
@@ -127,13 +131,13 @@ mod tests {
     fn calls_that_need_not_wait_are_answered_without_the_runtime() {
         let executor = Executor::default();
         let connection = async { join_all((0..20).map(|n| call(&executor, async move { n }))).await };
-        let polled = poll(&Wakes::new(), pin!(executor.clone().run(connection)));
+        let polled = poll(&WakeFlag::new(), pin!(executor.clone().run(connection)));
         assert_eq!(polled, (Poll::Ready((0..20).map(Ok).collect()), false));
     }
 
     #[test]
     fn a_call_wakes_the_task_that_sleeps() {
-        let (executor, task, (apply, applied)) = (Executor::default(), Wakes::new(), oneshot::channel());
+        let (executor, task, (apply, applied)) = (Executor::default(), WakeFlag::new(), oneshot::channel());
         let mut running = pin!(executor.clone().run(call(&executor, applied)));
         assert_eq!(poll(&task, running.as_mut()), (Poll::Pending, false));
         apply.send(7).expect("it waits");
@@ -145,14 +149,14 @@ mod tests {
     fn a_busy_connection_lets_others_run_and_comes_back() {
         let executor = Executor::default();
         let connection = async { while call(&executor, async {}).await.is_ok() {} };
-        assert_eq!(poll(&Wakes::new(), pin!(executor.clone().run(connection))), (Poll::Pending, true));
+        assert_eq!(poll(&WakeFlag::new(), pin!(executor.clone().run(connection))), (Poll::Pending, true));
     }
 
     #[test]
     fn a_panic_ends_its_call_alone() {
         let executor = Executor::default();
         let calls = [call(&executor, async { panic!("a bug") }), call(&executor, async { 1 })];
-        let (polled, _) = poll(&Wakes::new(), pin!(executor.run(join_all(calls))));
+        let (polled, _) = poll(&WakeFlag::new(), pin!(executor.run(join_all(calls))));
         assert_eq!(polled, Poll::Ready(vec![Err(oneshot::Canceled), Ok(1)]));
     }
 
@@ -168,7 +172,8 @@ mod tests {
     async fn long_work_holds_no_other_call_up() {
         let (executor, (begin, begun), (end, ended)) =
             (Executor::default(), oneshot::channel(), std::sync::mpsc::channel());
-        let long = call(&executor, aside(move || Ok(begin.send(()).is_ok() && ended.recv_timeout(DEADLINE).is_ok())));
+        let long =
+            call(&executor, run_in_task(move || Ok(begin.send(()).is_ok() && ended.recv_timeout(DEADLINE).is_ok())));
         executor.execute(begun.map(move |_| end.send(()).expect("it is still at work")));
         assert_eq!(executor.run(long).await, Ok(Ok(true)));
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 
-use crate::auth::Asker;
+use crate::auth::Principal;
 use crate::config::Config;
 use crate::pb::etcdserverpb as pb;
 use crate::pb::kvraft::command::Op;
@@ -29,7 +29,7 @@ pub async fn publish(config: &Config, context: &Context) -> Result<()> {
             Ok(()) if context.shared.state.read().members.get(&member.id).is_some_and(known) => return Ok(()),
             Ok(()) => {
                 check_clocks(config, context).await?;
-                context.node.propose(Asker::Member.sign(Op::Publish(member.clone()))).await.map(drop)
+                context.node.propose(Principal::Member.sign(Op::Publish(member.clone()))).await.map(drop)
             }
             Err(refusal) => Err(refusal),
         };

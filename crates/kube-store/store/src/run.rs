@@ -12,24 +12,26 @@ use futures::future::join_all;
 use rustls::{ClientConfig, ServerConfig};
 use tokio::task::JoinSet;
 
-use crate::auth::Asker;
+use crate::auth::Principal;
+use crate::authenticator::Authenticator;
 use crate::config::{Config, Endpoint, Tls};
 use crate::error::Refusal;
-use crate::gate::Gate;
 use crate::metrics::Traffic;
 use crate::pb::etcdserverpb as pb;
 use crate::pb::kvraft::MembersResponse;
 use crate::pb::kvraft::command::Op;
-use crate::peer::{self, Connector, Hello, Joiner, Peers};
+use crate::peer::{self, Connector, Identity, Joiner, Peers};
 use crate::publish::publish;
 use crate::raft_node::{self, Handle, Outbound as _, RaftThread};
-use crate::server::{self, Listener, Names, PEER_CONNECTIONS, Tuning};
+use crate::server::{self, CommonNameUse, Listener, PEER_CONNECTIONS, Tuning};
 use crate::service::{self, Context};
 use crate::shared::Shared;
-use crate::{compactor, corrupt_check, data_dir, disk_reserve, disk_watch, incarnations, leader_watch, lessor, side};
+use crate::{
+    compactor, corrupt_check, data_dir, disk_reserve, disk_watch, http_endpoints, incarnations, leader_watch, lessor,
+};
 
 /// The drain timeout of the peer port. At shutdown, peer requests are short unless a peer is unresponsive.
-const PEERS_PATIENCE: Duration = Duration::from_millis(500);
+const PEER_DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Runs until `stop` is cancelled or the node fails.
 pub async fn run(config: Config, stop: CancellationToken) -> Result<()> {
@@ -40,22 +42,26 @@ pub async fn run(config: Config, stop: CancellationToken) -> Result<()> {
     // Bind the ports first, so that a member that cannot use its addresses creates no data for them.
     let clients = reserve(&config.clients)?;
     let peer_port = reserve(&config.peers)?;
-    let side = reserve(&config.metrics)?;
+    let metrics_port = reserve(&config.metrics)?;
     let opened = data_dir::open(&config, &locks, || find_cluster(&config, &connector)).await?;
     let named = config.tls.as_ref().is_some_and(|tls| tls.client_cert_auth);
-    let clients = listen(clients, client_tls.as_ref(), &if named { Names::Users } else { Names::Nothing })?;
-    let peer_port = listen(peer_port, peer_tls.as_ref(), &Names::Members(config.callers.clone()))?;
-    let side = listen(side, client_tls.as_ref(), &Names::Nothing)?;
-    let shared =
-        Arc::new(Shared::new(opened.member_id, opened.state, Gate::new(config.tokens.clone(), config.bcrypt_cost)));
-    let health = side::pages(&shared, config.quota_bytes);
+    let clients =
+        listen(clients, client_tls.as_ref(), &if named { CommonNameUse::Users } else { CommonNameUse::Nothing })?;
+    let peer_port = listen(peer_port, peer_tls.as_ref(), &CommonNameUse::Peers(config.callers.clone()))?;
+    let metrics_port = listen(metrics_port, client_tls.as_ref(), &CommonNameUse::Nothing)?;
+    let shared = Arc::new(Shared::new(
+        opened.member_id,
+        opened.state,
+        Authenticator::new(config.tokens.clone(), config.bcrypt_cost),
+    ));
+    let health = http_endpoints::pages(&shared, config.quota_bytes);
     let drain = CancellationToken::new();
-    for Listener { listener, tls, .. } in side {
+    for Listener { listener, tls, .. } in metrics_port {
         tokio::spawn(health::serve(listener, tls, health.clone(), drain.clone()));
     }
     let inputs = raft_node::inputs();
     let incarnations = Arc::new(incarnations::open(&config.wal_dir)?);
-    let hello = Hello { cluster_id: shared.cluster_id, from: shared.member_id, incarnations };
+    let identity = Identity { cluster_id: shared.cluster_id, from: shared.member_id, incarnations };
     let raft_thread = RaftThread::start()?;
     let peer_runtime = raft_thread.runtime.clone();
     let gauges = shared.gauges.clone();
@@ -63,8 +69,8 @@ pub async fn run(config: Config, stop: CancellationToken) -> Result<()> {
     watching.spawn(async move { match disk_watch::run(&gauges).await {} });
     let reserves = [config.wal_dir.clone(), config.data_dir.join("member/checkpoint")];
     watching.spawn(async move { match disk_reserve::run(reserves).await {} });
-    let peers = Peers::new(hello.clone(), connector, inputs.0.clone(), peer_runtime.clone(), shared.gauges.clone());
-    say_if_known_elsewhere(&config, &shared);
+    let peers = Peers::new(identity.clone(), connector, inputs.0.clone(), peer_runtime.clone(), shared.gauges.clone());
+    warn_if_peer_urls_differ(&config, &shared);
     let known = shared.state.read().member_list();
     peers.add_members(if known.is_empty() { &opened.peers } else { &known });
     let failed = CancellationToken::new();
@@ -77,7 +83,7 @@ pub async fn run(config: Config, stop: CancellationToken) -> Result<()> {
             max_unsaved_bytes: raft_node::MAX_UNSAVED_BYTES,
             max_waiting_bytes: raft_node::MAX_WAITING_BYTES,
             max_applied_bytes: raft_node::MAX_APPLIED_BYTES,
-            kept: raft_node::Kept::of(config.catchup_entries),
+            kept: raft_node::Retention::of(config.catchup_entries),
         },
         tick: config.tick,
         shared: shared.clone(),
@@ -89,7 +95,7 @@ pub async fn run(config: Config, stop: CancellationToken) -> Result<()> {
     };
     let peer_inputs = inputs.0.clone();
     let (node, threads) = raft_node::start(raft_thread, parts, inputs)?;
-    side::read_first(&health, &shared, node.clone());
+    http_endpoints::probe_before_health_checks(&health, &shared, node.clone());
     let limits = (&config).into();
     let context = Context {
         shared,
@@ -102,8 +108,8 @@ pub async fn run(config: Config, stop: CancellationToken) -> Result<()> {
     };
     // Serve peers before this member sends any request to the cluster, because a quorum may need its responses.
     let talking = CancellationToken::new();
-    let routes = service::peer_routes(hello, &context, peer_inputs, talking.clone());
-    let bounds = (PEER_CONNECTIONS, Tuning { patience: PEERS_PATIENCE, ..Tuning::default() });
+    let routes = service::peer_routes(identity, &context, peer_inputs, talking.clone());
+    let bounds = (PEER_CONNECTIONS, Tuning { drain_timeout: PEER_DRAIN_TIMEOUT, ..Tuning::default() });
     let peer_server = peer_runtime.spawn(server::serve(peer_port, routes, Traffic::default(), bounds, talking.clone()));
     let served = serve(&config, &context, clients, &stop, &failed).await;
     drain.cancel();
@@ -122,7 +128,7 @@ pub async fn run(config: Config, stop: CancellationToken) -> Result<()> {
 }
 
 /// Warns if the advertised peer URLs differ from those in the member list, which are the ones that peers use.
-fn say_if_known_elsewhere(config: &Config, shared: &Shared) {
+fn warn_if_peer_urls_differ(config: &Config, shared: &Shared) {
     let state = shared.state.read();
     let Some(member) = state.members.get(&shared.member_id) else { return };
     let sorted = |urls: &[String]| {
@@ -218,7 +224,7 @@ async fn expire(shared: Arc<Shared>, node: Handle) {
 }
 
 async fn end_lease(shared: &Shared, node: &Handle, term: u64, id: i64) -> Result<(), Refusal> {
-    let revoke = Asker::Member.sign(Op::LeaseRevoke(pb::LeaseRevokeRequest { id }));
+    let revoke = Principal::Member.sign(Op::LeaseRevoke(pb::LeaseRevokeRequest { id }));
     match node.propose_as_leader(term, revoke).await {
         Ok(_) => {
             shared.gauges.leases.expired.inc();
@@ -266,7 +272,7 @@ fn reserve(endpoints: &[Endpoint]) -> Result<Vec<(Endpoint, BoundSocket)>> {
 fn listen(
     reserved: Vec<(Endpoint, BoundSocket)>,
     tls: Option<&Arc<ServerConfig>>,
-    names: &Names,
+    names: &CommonNameUse,
 ) -> Result<Vec<Listener>> {
     let listeners = reserved.into_iter().map(|(endpoint, reserved)| {
         let tls = tls.filter(|_| endpoint.tls).cloned();

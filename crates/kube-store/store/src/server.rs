@@ -28,11 +28,11 @@ use tokio_util::task::TaskTracker;
 use tonic::Status;
 use tonic::body::Body;
 
-use crate::authority::Authority;
-use crate::caller::{CommonName, Members, common_name};
-use crate::gather::Gather;
+use crate::http2_authority::AuthorityRewriter;
 use crate::metrics::Traffic;
 use crate::multiplex::Executor;
+use crate::peer_cert::{CommonName, PeerCertPolicy, common_name};
+use crate::write_coalescer::WriteCoalescer;
 
 /// The connection limit across all listeners of a port. Further connections are closed at once.
 const MAX_CONNECTIONS: usize = 16_384;
@@ -55,26 +55,26 @@ const MAX_FRAME_BYTES: u32 = 64 << 10;
 static CONNECTIONS: AtomicU64 = AtomicU64::new(0);
 /// The most streams that a client may reset before they are accepted. A connection with more is closed. It is high
 /// because a store that was briefly stalled sees all canceled requests at once.
-const MAX_GIVEN_UP: usize = 16_384;
+const MAX_RESET_STREAMS: usize = 16_384;
 /// The gRPC code with which tonic rejects oversized messages.
 const OUT_OF_RANGE: &str = "11";
 /// How long client requests in flight may take once the server drains.
-const PATIENCE: Duration = Duration::from_secs(5);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub struct Listener {
     pub listener: TcpListener,
     pub tls: Option<Arc<ServerConfig>>,
-    pub names: Names,
+    pub names: CommonNameUse,
 }
 
 /// How the common name of a verified client certificate is used.
 #[derive(Debug, Clone)]
-pub enum Names {
+pub enum CommonNameUse {
     Nothing,
     /// It is the user name of requests without a token.
     Users,
     /// It is checked against the requirements for peers.
-    Members(Members),
+    Peers(PeerCertPolicy),
 }
 
 /// The stream limit and the timeouts of connections.
@@ -86,7 +86,7 @@ pub struct Tuning {
     pub keepalive_interval: Option<Duration>,
     pub keepalive_timeout: Duration,
     /// How long requests in flight may take once the server drains.
-    pub patience: Duration,
+    pub drain_timeout: Duration,
 }
 
 impl Default for Tuning {
@@ -95,7 +95,7 @@ impl Default for Tuning {
             max_streams: 100_000,
             keepalive_interval: Some(Duration::from_secs(30)),
             keepalive_timeout: Duration::from_secs(20),
-            patience: PATIENCE,
+            drain_timeout: DRAIN_TIMEOUT,
         }
     }
 }
@@ -112,7 +112,7 @@ pub trait Routes: Send + Sync + 'static {
 }
 
 /// Replaces tonic's error for an oversized message with grpc-go's, which clients recognize.
-fn restate(response: http::Response<Body>) -> http::Response<Body> {
+fn translate_size_error(response: http::Response<Body>) -> http::Response<Body> {
     let headers = response.headers();
     if headers.get(Status::GRPC_STATUS).is_some_and(|code| code == OUT_OF_RANGE)
         && let Some(status) = Status::from_header_map(headers).and_then(|status| too_large(&status))
@@ -160,7 +160,7 @@ pub async fn serve(
     }
     drain.cancelled().await;
     open.close();
-    if tokio::time::timeout(tuning.patience, open.wait()).await.is_err() {
+    if tokio::time::timeout(tuning.drain_timeout, open.wait()).await.is_err() {
         tracing::warn!("graceful shutdown timed out with connections still open");
     }
     Ok(())
@@ -225,7 +225,7 @@ async fn accept(
                 shaken = shaking => shaken,
             };
             match shaken {
-                Ok(Ok(connection)) => converse(connection, routes, server).await,
+                Ok(Ok(connection)) => serve_connection(connection, routes, server).await,
                 Ok(Err(error)) => tracing::warn!(%peer, %error, "rejected connection"),
                 Err(_) => tracing::warn!(%peer, "rejected connection: handshake timed out"),
             }
@@ -234,7 +234,7 @@ async fn accept(
 }
 
 /// Serves requests on a connection until either side closes it.
-async fn converse(Connection { io, name }: Connection, routes: Arc<impl Routes>, server: Server) {
+async fn serve_connection(Connection { io, name }: Connection, routes: Arc<impl Routes>, server: Server) {
     let Server { tuning, drain, .. } = server;
     let id = ConnectionId(CONNECTIONS.fetch_add(1, Ordering::Relaxed));
     let service = service_fn(move |mut request: http::Request<Incoming>| {
@@ -244,7 +244,7 @@ async fn converse(Connection { io, name }: Connection, routes: Arc<impl Routes>,
         if routes.is_stream(request.uri().path()) {
             request.extensions_mut().insert(id);
         }
-        routes.route(request).map_ok(restate)
+        routes.route(request).map_ok(translate_size_error)
     });
     let executor = Executor::default();
     let mut builder = auto::Builder::new(executor.clone());
@@ -257,8 +257,8 @@ async fn converse(Connection { io, name }: Connection, routes: Arc<impl Routes>,
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .max_frame_size(MAX_FRAME_BYTES)
-        .max_pending_accept_reset_streams(MAX_GIVEN_UP)
-        .max_local_error_reset_streams(MAX_GIVEN_UP)
+        .max_pending_accept_reset_streams(MAX_RESET_STREAMS)
+        .max_local_error_reset_streams(MAX_RESET_STREAMS)
         .keep_alive_interval(tuning.keepalive_interval)
         .keep_alive_timeout(tuning.keepalive_timeout);
     let serving = async {
@@ -281,14 +281,14 @@ async fn converse(Connection { io, name }: Connection, routes: Arc<impl Routes>,
 async fn handshake(
     stream: TcpStream,
     acceptor: Option<TlsAcceptor>,
-    names: Names,
+    names: CommonNameUse,
     traffic: Traffic,
 ) -> io::Result<Connection> {
     stream.set_nodelay(true)?;
     let from = stream.peer_addr()?.ip();
     match acceptor {
         None => {
-            let io = Box::pin(Gather::new(Authority::new(stream), traffic));
+            let io = Box::pin(WriteCoalescer::new(AuthorityRewriter::new(stream), traffic));
             Ok(Connection { io, name: None })
         }
         Some(acceptor) => {
@@ -296,17 +296,17 @@ async fn handshake(
             let own =
                 stream.get_ref().1.peer_certificates().and_then(|chain| Some(chain.first()?.clone().into_owned()));
             let name = match (names, own) {
-                (Names::Users, Some(own)) => common_name(&own),
-                (Names::Members(members), Some(own)) => {
+                (CommonNameUse::Users, Some(own)) => common_name(&own),
+                (CommonNameUse::Peers(members), Some(own)) => {
                     members.admit(&own, from).await.map_err(io::Error::other)?;
                     None
                 }
-                (Names::Members(Members { only: Some(_), .. }), None) => {
+                (CommonNameUse::Peers(PeerCertPolicy { only: Some(_), .. }), None) => {
                     return Err(io::Error::other("the peer presented no client certificate"));
                 }
                 _ => None,
             };
-            Ok(Connection { io: Box::pin(Gather::new(stream, traffic)), name })
+            Ok(Connection { io: Box::pin(WriteCoalescer::new(stream, traffic)), name })
         }
     }
 }
@@ -370,10 +370,10 @@ mod tests {
             b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0\0\0\x03\x01\x05\0\0\0\x01\x82\x86\x84";
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = listener.local_addr().expect("bound");
-        let listener = Listener { listener, tls: None, names: Names::Nothing };
+        let listener = Listener { listener, tls: None, names: CommonNameUse::Nothing };
         let (drain, asked) = (CancellationToken::new(), Arc::new(tokio::sync::Notify::new()));
-        let patience = Duration::from_millis(50);
-        let tuning = Tuning { keepalive_interval: None, patience, ..Tuning::default() };
+        let drain_timeout = Duration::from_millis(50);
+        let tuning = Tuning { keepalive_interval: None, drain_timeout, ..Tuning::default() };
         let serving = serve(vec![listener], Silent(asked.clone()), Traffic::default(), (1, tuning), drain.clone());
         let serving = tokio::spawn(serving);
         let mut client = TcpStream::connect(address).await.expect("it listens");
@@ -382,7 +382,7 @@ mod tests {
         let begun = tokio::time::Instant::now();
         drain.cancel();
         serving.await.expect("no panic").expect("served");
-        assert!((patience..PATIENCE).contains(&begun.elapsed()));
+        assert!((drain_timeout..DRAIN_TIMEOUT).contains(&begun.elapsed()));
         drop(client);
     }
 }

@@ -7,10 +7,10 @@ use parking_lot::RwLock;
 use raft::{Raft, Storage};
 use tokio::sync::watch;
 
+use crate::authenticator::Authenticator;
 use crate::error::Refusal;
-use crate::gate::Gate;
 use crate::hub::Hub;
-use crate::lessor::{KeptAlive, Lessor};
+use crate::lessor::{Lessor, Renewal};
 use crate::metrics::Gauges;
 use crate::pb::etcdserverpb as pb;
 use crate::state::State;
@@ -21,7 +21,7 @@ pub struct Shared {
     pub state: RwLock<State>,
     pub hub: Hub,
     pub lessor: Lessor,
-    pub gate: Gate,
+    pub authenticator: Authenticator,
     pub status: Status,
     pub gauges: Arc<Gauges>,
     /// Whether there has been no leader for so long that streams which require one must fail.
@@ -29,10 +29,10 @@ pub struct Shared {
 }
 
 impl Shared {
-    pub fn new(member_id: u64, state: State, gate: Gate) -> Shared {
-        gate.adopt(&state.auth);
+    pub fn new(member_id: u64, state: State, authenticator: Authenticator) -> Shared {
+        authenticator.adopt(&state.auth);
         Shared {
-            gate,
+            authenticator,
             cluster_id: state.cluster_id,
             member_id,
             hub: Hub::new(state.kv.revision()),
@@ -61,10 +61,10 @@ impl Shared {
 
     /// Renews a lease without contacting a quorum and returns its TTL. Returns `None` if the lease is unknown or this
     /// member's leadership was not confirmed recently.
-    pub fn renew_if_sure(&self, id: i64) -> Option<Result<i64, Refusal>> {
+    pub fn renew_if_confirmed(&self, id: i64) -> Option<Result<i64, Refusal>> {
         let state = self.state.read();
         let ttl = state.kv.leases().get(id)?.ttl_seconds;
-        self.lessor.keep_alive_if_sure(id, ttl).map(|kept| renewal(kept, ttl))
+        self.lessor.keep_alive_if_confirmed(id, ttl).map(|kept| renewal(kept, ttl))
     }
 
     /// Renews a lease and returns its TTL, or 0 if it does not exist. The caller must have completed a ReadIndex
@@ -78,11 +78,11 @@ impl Shared {
     }
 }
 
-fn renewal(kept: KeptAlive, ttl: i64) -> Result<i64, Refusal> {
+fn renewal(kept: Renewal, ttl: i64) -> Result<i64, Refusal> {
     match kept {
-        KeptAlive::Renewed => Ok(ttl),
-        KeptAlive::RunOut => Err(Refusal::TimedOut),
-        KeptAlive::Elsewhere => Err(Refusal::NotLeader),
+        Renewal::Renewed => Ok(ttl),
+        Renewal::Expired => Err(Refusal::TimedOut),
+        Renewal::NotLeader => Err(Refusal::NotLeader),
     }
 }
 

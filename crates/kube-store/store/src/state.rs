@@ -8,7 +8,7 @@ use bytes::Bytes;
 use mvcc::{KeyValue, Revision};
 use raft::prelude::ConfState;
 
-use crate::auth::{self, Asker, Effect};
+use crate::auth::{self, Effect, Principal};
 use crate::convert;
 use crate::error::Refusal;
 use crate::pb::etcdserverpb as pb;
@@ -27,7 +27,7 @@ pub struct Applied {
 
 /// The log of a new cluster starts after this entry. A joining member, whose log is empty, is therefore always sent a
 /// snapshot. It needs one, because no entry records the initial members.
-pub const FOUNDED: Applied = Applied { index: 1, term: 1 };
+pub const BOOTSTRAP_ENTRY: Applied = Applied { index: 1, term: 1 };
 
 #[derive(Debug, Default)]
 pub struct State {
@@ -67,7 +67,7 @@ impl State {
             cluster_id: bootstrap.cluster_id,
             conf: ConfState { voters, ..ConfState::default() },
             members,
-            applied: FOUNDED,
+            applied: BOOTSTRAP_ENTRY,
             kv: mvcc::Store::compressed(),
             ..State::default()
         }
@@ -100,10 +100,10 @@ impl State {
 
     /// Authorizes and applies a command.
     pub fn apply(&mut self, op: Op) -> Result<Outcome, Refusal> {
-        let (asker, op) = auth::attribution(op);
+        let (principal, op) = auth::attribution(op);
         self.check_whole(&op)?;
         self.check_space(&op)?;
-        self.authorize(&asker, &op)?;
+        self.authorize(&principal, &op)?;
         Ok(match op {
             Op::Put(r) => Outcome::Put(convert::put_response(&self.kv.put(convert::put(own_put(r)))?)),
             Op::DeleteRange(r) => {
@@ -162,10 +162,10 @@ impl State {
         }
     }
 
-    /// Checks that `asker` may run a command. [`State::apply`] does this itself, but it does not apply Raft
+    /// Checks that `principal` may run a command. [`State::apply`] does this itself, but it does not apply Raft
     /// configuration changes.
-    pub fn authorize(&self, asker: &Asker, op: &Op) -> Result<(), auth::Error> {
-        let guard = self.auth.guard(asker);
+    pub fn authorize(&self, principal: &Principal, op: &Op) -> Result<(), auth::Error> {
+        let guard = self.auth.guard(principal);
         let leases = self.kv.leases();
         match op {
             Op::Put(r) => guard.put(r, leases),
@@ -357,23 +357,24 @@ mod tests {
 
     /// Checks the results for an anonymous client, ann and root, each on a fresh store. A member is always permitted.
     fn check(op: &Op, nobody: Result<(), Error>, ann: Result<(), Error>) {
-        let asker =
-            |user: &str, state: &State| Asker::User(Caller { user: user.to_owned(), revision: state.auth.revision() });
-        let answer = |asker: &dyn Fn(&State) -> Asker| {
+        let principal = |user: &str, state: &State| {
+            Principal::User(Caller { user: user.to_owned(), revision: state.auth.revision() })
+        };
+        let answer = |principal: &dyn Fn(&State) -> Principal| {
             let mut state = secured();
             state.kv.grant(7, 10).expect("a new lease");
             let put = mvcc::Put { key: "key".into(), lease: 7, ..mvcc::Put::default() };
             state.kv.put(put).expect("a plain put");
-            let command = kvraft::Command { op: Some(asker(&state).sign(op.clone())) };
+            let command = kvraft::Command { op: Some(principal(&state).sign(op.clone())) };
             let logged = kvraft::Command::decode(&command.encode_to_vec()[..]).expect("just encoded");
             assert_eq!(logged, command);
             state.apply(logged.op.expect("just encoded")).map(|_| ())
         };
         let refused = |expected: Result<(), Error>| expected.map_err(Refusal::Auth);
-        assert_eq!(answer(&|_| Asker::Nobody), refused(nobody), "nobody: {op:?}");
-        assert_eq!(answer(&|state| asker("ann", state)), refused(ann), "ann: {op:?}");
-        assert_eq!(answer(&|state| asker(ROOT, state)), Ok(()), "root: {op:?}");
-        assert_eq!(answer(&|_| Asker::Member), Ok(()), "a member: {op:?}");
+        assert_eq!(answer(&|_| Principal::Anonymous), refused(nobody), "nobody: {op:?}");
+        assert_eq!(answer(&|state| principal("ann", state)), refused(ann), "ann: {op:?}");
+        assert_eq!(answer(&|state| principal(ROOT, state)), Ok(()), "root: {op:?}");
+        assert_eq!(answer(&|_| Principal::Member), Ok(()), "a member: {op:?}");
     }
 
     #[test]

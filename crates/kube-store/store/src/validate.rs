@@ -182,7 +182,7 @@ mod tests {
         let deepest = nested(MAX_TXN_DEPTH);
         assert_eq!(txn(&deepest, 1_000), Ok(()));
         let caller = crate::auth::Caller { user: "ann".to_owned(), revision: 1 };
-        let op = crate::auth::Asker::User(caller).sign(Op::Txn(deepest));
+        let op = crate::auth::Principal::User(caller).sign(Op::Txn(deepest));
         let command = Command { op: Some(op) };
         assert_eq!(Command::decode(&command.encode_to_vec()[..]), Ok(command));
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
-use super::rights::is_valid;
+use super::permissions::is_valid;
 use super::store::{Role, Store, User};
 use super::{Error, ROOT};
 use crate::pb::authpb::permission::Type;
@@ -19,7 +19,7 @@ pub enum Effect {
     /// Authentication was disabled, which invalidates all tokens.
     Disabled,
     /// The tokens of this user are invalidated.
-    Voided(String),
+    Revoked(String),
     /// The token identifies the user.
     Assigned {
         token: String,
@@ -95,7 +95,7 @@ impl Store {
         }
         self.users.remove(&r.name).ok_or(Error::UserNotFound)?;
         self.changed();
-        Ok(Effect::Voided(r.name))
+        Ok(Effect::Revoked(r.name))
     }
 
     fn user_change_password(&mut self, r: pb::AuthUserChangePasswordRequest) -> Result<Effect, Error> {
@@ -104,7 +104,7 @@ impl Store {
             user.password = r.hashed_password;
         }
         self.changed();
-        Ok(Effect::Voided(r.name))
+        Ok(Effect::Revoked(r.name))
     }
 
     /// The role `root` can be granted before it was added.

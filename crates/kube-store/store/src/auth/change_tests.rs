@@ -94,8 +94,8 @@ fn users_and_roles() {
     check(store, role_delete("reader"), done());
     assert_eq!(store.roles_of("ann"), Ok(Vec::new()));
     check(store, password("bob"), Err(Error::UserNotFound));
-    check(store, password("ann"), Ok((Effect::Voided("ann".to_owned()), 1)));
-    check(store, user_delete("ann"), Ok((Effect::Voided("ann".to_owned()), 1)));
+    check(store, password("ann"), Ok((Effect::Revoked("ann".to_owned()), 1)));
+    check(store, user_delete("ann"), Ok((Effect::Revoked("ann".to_owned()), 1)));
     check(store, user_delete("ann"), Err(Error::UserNotFound));
 }
 
@@ -135,7 +135,7 @@ fn root_comes_before_enabling_and_stays() {
     }
     check(store, disable(), Ok((Effect::Disabled, 1)));
     check(store, disable(), Ok((Effect::None, 0)));
-    check(store, user_delete(ROOT), Ok((Effect::Voided(ROOT.to_owned()), 1)));
+    check(store, user_delete(ROOT), Ok((Effect::Revoked(ROOT.to_owned()), 1)));
 }
 
 #[test]
@@ -154,7 +154,7 @@ fn a_token_is_assigned_at_the_revision_of_its_password() {
     check(store, authenticate("silent", revision), Err(Error::Failed));
     let assigned = Effect::Assigned { token: "letters.7".to_owned(), user: ROOT.to_owned() };
     check(store, authenticate(ROOT, revision), Ok((assigned, 0)));
-    check(store, password(ROOT), Ok((Effect::Voided(ROOT.to_owned()), 1)));
+    check(store, password(ROOT), Ok((Effect::Revoked(ROOT.to_owned()), 1)));
     check(store, authenticate(ROOT, revision), Err(Error::OldRevision));
 }
 

@@ -3,9 +3,9 @@
 use bytes::Bytes;
 use mvcc::{KeyRange, Lease, Leases};
 
-use super::rights::Rights;
+use super::permissions::Permissions;
 use super::store::{Store, User};
-use super::{Asker, Caller, Error};
+use super::{Caller, Error, Principal};
 use crate::pb::etcdserverpb as pb;
 use crate::pb::etcdserverpb::request_op::Request;
 use crate::pb::kvraft::auth_change::Change;
@@ -13,17 +13,17 @@ use crate::pb::kvraft::auth_change::Change;
 #[derive(Clone, Copy)]
 pub struct Guard<'a> {
     pub(super) store: &'a Store,
-    pub(super) asker: &'a Asker,
+    pub(super) principal: &'a Principal,
 }
 
 impl<'a> Guard<'a> {
     /// Returns the user to check, or `None` if authentication is disabled or the principal is a member.
     fn caller(&self) -> Result<Option<&'a Caller>, Error> {
-        match self.asker {
+        match self.principal {
             _ if !self.store.enabled => Ok(None),
-            Asker::Member => Ok(None),
-            Asker::Nobody => Err(Error::UserEmpty),
-            Asker::User(caller) => Ok(Some(caller)),
+            Principal::Member => Ok(None),
+            Principal::Anonymous => Err(Error::UserEmpty),
+            Principal::User(caller) => Ok(Some(caller)),
         }
     }
 
@@ -32,7 +32,7 @@ impl<'a> Guard<'a> {
     }
 
     /// Returns the principal's permissions, or `None` if it is unrestricted.
-    fn limits(&self) -> Result<Option<&'a Rights>, Error> {
+    fn limits(&self) -> Result<Option<&'a Permissions>, Error> {
         let Some(caller) = self.caller()? else {
             return Ok(None);
         };
@@ -40,7 +40,7 @@ impl<'a> Guard<'a> {
             return Err(Error::OldRevision);
         }
         let user = self.user(caller).ok_or(Error::PermissionDenied)?;
-        Ok((!user.is_root()).then_some(&user.rights))
+        Ok((!user.is_root()).then_some(&user.permissions))
     }
 
     /// Requires any authenticated user.
@@ -58,41 +58,41 @@ impl<'a> Guard<'a> {
         if user.is_root() { Ok(()) } else { Err(Error::PermissionDenied) }
     }
 
-    fn judge(&self, may: impl FnOnce(&Rights) -> bool) -> Result<(), Error> {
+    fn check(&self, may: impl FnOnce(&Permissions) -> bool) -> Result<(), Error> {
         match self.limits()? {
-            Some(rights) if !may(rights) => Err(Error::PermissionDenied),
+            Some(permissions) if !may(permissions) => Err(Error::PermissionDenied),
             _ => Ok(()),
         }
     }
 
     pub fn read(&self, keys: &KeyRange) -> Result<(), Error> {
-        self.judge(|rights| rights.may_read(keys))
+        self.check(|permissions| permissions.may_read(keys))
     }
 
     pub fn range(&self, r: &pb::RangeRequest) -> Result<(), Error> {
-        self.judge(|rights| may_range(rights, r))
+        self.check(|permissions| may_range(permissions, r))
     }
 
     pub fn put(&self, r: &pb::PutRequest, leases: &Leases) -> Result<(), Error> {
-        self.judge(|rights| may_put(rights, r, leases))
+        self.check(|permissions| may_put(permissions, r, leases))
     }
 
     pub fn delete(&self, r: &pb::DeleteRangeRequest) -> Result<(), Error> {
-        self.judge(|rights| may_delete(rights, r))
+        self.check(|permissions| may_delete(permissions, r))
     }
 
     pub fn txn(&self, r: &pb::TxnRequest, leases: &Leases) -> Result<(), Error> {
-        self.judge(|rights| may_txn(rights, r, leases))
+        self.check(|permissions| may_txn(permissions, r, leases))
     }
 
     /// Requires write access to all keys of a lease, as attaching to it or revoking it does.
     pub fn write_attached(&self, lease: Option<&Lease>) -> Result<(), Error> {
-        self.judge(|rights| attached(lease).all(|key| rights.may_write(&key)))
+        self.check(|permissions| attached(lease).all(|key| permissions.may_write(&key)))
     }
 
     /// Requires read access to all keys of a lease, as listing them does.
     pub fn read_attached(&self, lease: Option<&Lease>) -> Result<(), Error> {
-        self.judge(|rights| attached(lease).all(|key| rights.may_read(&key)))
+        self.check(|permissions| attached(lease).all(|key| permissions.may_read(&key)))
     }
 
     /// Anyone may authenticate. All other auth changes require the role `root`.
@@ -125,33 +125,33 @@ fn attached(lease: Option<&Lease>) -> impl Iterator<Item = KeyRange> {
     lease.into_iter().flat_map(|lease| &lease.keys).map(|key| KeyRange::Single(key.clone()))
 }
 
-fn may_range(rights: &Rights, r: &pb::RangeRequest) -> bool {
-    rights.may_read(&keys(&r.key, &r.range_end))
+fn may_range(permissions: &Permissions, r: &pb::RangeRequest) -> bool {
+    permissions.may_read(&keys(&r.key, &r.range_end))
 }
 
 /// `prev_kv` also requires read access, and a lease requires write access to all keys that are attached to it.
-fn may_put(rights: &Rights, r: &pb::PutRequest, leases: &Leases) -> bool {
+fn may_put(permissions: &Permissions, r: &pb::PutRequest, leases: &Leases) -> bool {
     let key = KeyRange::Single(r.key.clone());
-    rights.may_write(&key)
-        && (!r.prev_kv || rights.may_read(&key))
-        && attached(leases.get(r.lease)).all(|key| rights.may_write(&key))
+    permissions.may_write(&key)
+        && (!r.prev_kv || permissions.may_read(&key))
+        && attached(leases.get(r.lease)).all(|key| permissions.may_write(&key))
 }
 
-fn may_delete(rights: &Rights, r: &pb::DeleteRangeRequest) -> bool {
+fn may_delete(permissions: &Permissions, r: &pb::DeleteRangeRequest) -> bool {
     let keys = keys(&r.key, &r.range_end);
-    rights.may_write(&keys) && (!r.prev_kv || rights.may_read(&keys))
+    permissions.may_write(&keys) && (!r.prev_kv || permissions.may_read(&keys))
 }
 
 /// Checks the comparisons and the operations of both branches.
-fn may_txn(rights: &Rights, r: &pb::TxnRequest, leases: &Leases) -> bool {
+fn may_txn(permissions: &Permissions, r: &pb::TxnRequest, leases: &Leases) -> bool {
     let may = |op: &pb::RequestOp| match &op.request {
-        Some(Request::RequestRange(r)) => may_range(rights, r),
-        Some(Request::RequestPut(r)) => may_put(rights, r, leases),
-        Some(Request::RequestDeleteRange(r)) => may_delete(rights, r),
-        Some(Request::RequestTxn(r)) => may_txn(rights, r, leases),
+        Some(Request::RequestRange(r)) => may_range(permissions, r),
+        Some(Request::RequestPut(r)) => may_put(permissions, r, leases),
+        Some(Request::RequestDeleteRange(r)) => may_delete(permissions, r),
+        Some(Request::RequestTxn(r)) => may_txn(permissions, r, leases),
         None => true,
     };
-    r.compare.iter().all(|compare| rights.may_read(&keys(&compare.key, &compare.range_end)))
+    r.compare.iter().all(|compare| permissions.may_read(&keys(&compare.key, &compare.range_end)))
         && r.success.iter().chain(&r.failure).all(may)
 }
 

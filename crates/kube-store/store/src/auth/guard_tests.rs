@@ -33,19 +33,19 @@ fn store() -> Store {
     store
 }
 
-fn asker(store: &Store, user: &str) -> Asker {
-    Asker::User(Caller { user: user.to_owned(), revision: store.revision() })
+fn principal(store: &Store, user: &str) -> Principal {
+    Principal::User(Caller { user: user.to_owned(), revision: store.revision() })
 }
 
 /// Ann and root ask for the same; root always may.
-fn check(judge: impl Fn(Guard<'_>) -> Result<(), Error>, expected: Result<(), Error>) {
+fn check(check: impl Fn(Guard<'_>) -> Result<(), Error>, expected: Result<(), Error>) {
     let store = store();
-    assert_eq!(judge(store.guard(&asker(&store, "ann"))), expected);
-    assert_eq!(judge(store.guard(&asker(&store, ROOT))), Ok(()));
-    assert_eq!(judge(store.guard(&Asker::Member)), Ok(()));
-    assert_eq!(judge(store.guard(&Asker::Nobody)), Err(Error::UserEmpty));
+    assert_eq!(check(store.guard(&principal(&store, "ann"))), expected);
+    assert_eq!(check(store.guard(&principal(&store, ROOT))), Ok(()));
+    assert_eq!(check(store.guard(&Principal::Member)), Ok(()));
+    assert_eq!(check(store.guard(&Principal::Anonymous)), Err(Error::UserEmpty));
     let open = Store::default();
-    assert_eq!(judge(open.guard(&Asker::Nobody)), Ok(()), "disabled");
+    assert_eq!(check(open.guard(&Principal::Anonymous)), Ok(()), "disabled");
 }
 
 const DENIED: Result<(), Error> = Err(Error::PermissionDenied);
@@ -142,20 +142,20 @@ fn administration() {
     check(|g| g.change(&Change::Disable(pb::AuthDisableRequest {})), DENIED);
     let store = store();
     let authenticate = Change::Authenticate(Default::default());
-    assert_eq!(store.guard(&Asker::Nobody).change(&authenticate), Ok(()));
-    assert_eq!(store.guard(&asker(&store, "gone")).admin(), Err(Error::UserNotFound));
+    assert_eq!(store.guard(&Principal::Anonymous).change(&authenticate), Ok(()));
+    assert_eq!(store.guard(&principal(&store, "gone")).admin(), Err(Error::UserNotFound));
 }
 
 #[test]
 fn who_was_identified_earlier_is_asked_again() {
     let mut store = store();
-    let (ann, root) = (asker(&store, "ann"), asker(&store, ROOT));
-    let gone = asker(&store, "gone");
+    let (ann, root) = (principal(&store, "ann"), principal(&store, ROOT));
+    let gone = principal(&store, "gone");
     let key = KeyRange::Single("app/x".into());
     assert_eq!(store.guard(&gone).read(&key), DENIED);
     store.apply(Change::RoleAdd(pb::AuthRoleAddRequest { name: "new".to_owned() }), 1).expect("valid");
     assert_eq!(store.guard(&ann).read(&key), Err(Error::OldRevision));
     assert_eq!(store.guard(&root).read(&key), Err(Error::OldRevision));
     assert_eq!(store.guard(&root).admin(), Ok(()));
-    assert_eq!(store.guard(&asker(&store, "ann")).read(&key), Ok(()));
+    assert_eq!(store.guard(&principal(&store, "ann")).read(&key), Ok(()));
 }

@@ -19,7 +19,7 @@
 
 mod change;
 mod guard;
-mod rights;
+mod permissions;
 mod store;
 
 pub use change::Effect;
@@ -74,9 +74,9 @@ pub enum Error {
 
 /// The sender of a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Asker {
+pub enum Principal {
     /// A client without credentials. All clients are anonymous while authentication is disabled.
-    Nobody,
+    Anonymous,
     User(Caller),
     /// A cluster member that acts on its own behalf, for example to expire a lease.
     Member,
@@ -89,31 +89,31 @@ pub struct Caller {
     pub revision: u64,
 }
 
-impl Asker {
+impl Principal {
     /// Wraps a command with this principal, for the Raft log.
     pub fn sign(self, op: Op) -> Op {
         let by = match self {
-            Asker::Nobody => return op,
-            Asker::User(Caller { user, revision }) => By::Caller(kvraft::Caller { user, revision }),
-            Asker::Member => By::Member(true),
+            Principal::Anonymous => return op,
+            Principal::User(Caller { user, revision }) => By::Caller(kvraft::Caller { user, revision }),
+            Principal::Member => By::Member(true),
         };
         let command = Some(Box::new(kvraft::Command { op: Some(op) }));
         Op::Attributed(Box::new(kvraft::Attributed { by: Some(by), command }))
     }
 }
 
-/// Splits a command from [`Asker::sign`] into its principal and its operation.
-pub fn attribution(op: Op) -> (Asker, Op) {
+/// Splits a command from [`Principal::sign`] into its principal and its operation.
+pub fn attribution(op: Op) -> (Principal, Op) {
     let Op::Attributed(attributed) = op else {
-        return (Asker::Nobody, op);
+        return (Principal::Anonymous, op);
     };
-    let asker = match attributed.by {
-        Some(By::Caller(kvraft::Caller { user, revision })) => Asker::User(Caller { user, revision }),
-        Some(By::Member(_)) => Asker::Member,
-        None => Asker::Nobody,
+    let principal = match attributed.by {
+        Some(By::Caller(kvraft::Caller { user, revision })) => Principal::User(Caller { user, revision }),
+        Some(By::Member(_)) => Principal::Member,
+        None => Principal::Anonymous,
     };
     let inner = attributed.command.and_then(|command| command.op);
-    (asker, inner.expect("whoever decoded the command looked inside"))
+    (principal, inner.expect("whoever decoded the command looked inside"))
 }
 
 /// Returns the operation without its principal, or `None` if this version does not know the operation.

@@ -6,8 +6,8 @@ use bytes::Bytes;
 use mvcc::KeyRange;
 
 use super::guard::Guard;
-use super::rights::Rights;
-use super::{Asker, Error, ROOT};
+use super::permissions::Permissions;
+use super::{Error, Principal, ROOT};
 use crate::pb::{authpb, kvraft};
 
 /// The first auth revision. Zero is reserved for "no revision".
@@ -21,7 +21,7 @@ pub(super) struct User {
     pub no_password: bool,
     pub roles: BTreeSet<String>,
     /// The merged permissions of all roles.
-    pub rights: Rights,
+    pub permissions: Permissions,
 }
 
 impl User {
@@ -56,9 +56,9 @@ impl Store {
         self.revision
     }
 
-    /// Returns the permission checks for `asker`.
-    pub fn guard<'a>(&'a self, asker: &'a Asker) -> Guard<'a> {
-        Guard { store: self, asker }
+    /// Returns the permission checks for `principal`.
+    pub fn guard<'a>(&'a self, principal: &'a Principal) -> Guard<'a> {
+        Guard { store: self, principal }
     }
 
     /// Returns the user's password hash. The error does not reveal whether the user is unknown or has no password.
@@ -109,7 +109,7 @@ impl Store {
             .flatten()
             .map(|((key, end), kind)| (KeyRange::from_wire(key.clone(), end.clone()), *kind))
             .collect();
-        user.rights = Rights::merge(permissions.iter().map(|(keys, kind)| (keys, *kind)));
+        user.permissions = Permissions::merge(permissions.iter().map(|(keys, kind)| (keys, *kind)));
     }
 
     pub fn head(&self) -> kvraft::Auth {
@@ -143,7 +143,7 @@ impl Store {
                 password: text(&user.password),
                 no_password: user.options.is_some_and(|options| options.no_password),
                 roles: user.roles.into_iter().collect(),
-                rights: Rights::default(),
+                permissions: Permissions::default(),
             };
             (text(&user.name), restored)
         };

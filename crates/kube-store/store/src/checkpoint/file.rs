@@ -25,20 +25,20 @@ pub struct Storage {
     /// The directory whose reserve is used when the disk is full.
     dir: PathBuf,
     unsynced_bytes: AtomicUsize,
-    ahead: Mutex<Ahead>,
+    ahead: Mutex<ReadAhead>,
     is_frozen: Arc<AtomicBool>,
 }
 
 /// The read-ahead buffer: an up-to-date copy of a part of the file.
 #[derive(Debug, Default)]
-struct Ahead {
+struct ReadAhead {
     begin: u64,
     bytes: Vec<u8>,
     /// The offset of the last read.
     last: u64,
 }
 
-impl Ahead {
+impl ReadAhead {
     fn get(&self, offset: u64, length: usize) -> Option<&[u8]> {
         let from = usize::try_from(offset.checked_sub(self.begin)?).ok()?;
         self.bytes.get(from..from.checked_add(length)?)

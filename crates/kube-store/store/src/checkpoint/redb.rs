@@ -67,11 +67,11 @@ impl Redb {
     pub fn open(dir: &Path) -> Result<Redb> {
         fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
         let path = dir.join("state.redb");
-        let aside = aside(&path);
-        remove_if_there(&aside)?;
+        let temporary = temporary(&path);
+        remove_if_there(&temporary)?;
         let there = path.try_exists().with_context(|| format!("cannot check whether {} exists", path.display()))?;
         if !there {
-            let engine = take_place(Engine::open(&aside)?, &aside, &path)?;
+            let engine = rename_into_place(Engine::open(&temporary)?, &temporary, &path)?;
             return Ok(Redb { path, engine, entry_bytes: 0, peak_bytes: 0, scanned: None });
         }
         let file = File::open(&path).with_context(|| format!("cannot open the checkpoint {}", path.display()))?;
@@ -97,15 +97,15 @@ impl Redb {
         if !reserve::has_room(&self.path, self.entry_bytes * MAX_SPACE_PERCENT / 100 + KEPT_SPACE_BYTES) {
             return Ok(false);
         }
-        let aside = aside(&self.path);
-        remove_if_there(&aside)?;
-        let copied = Engine::open(&aside).and_then(|mut fresh| copy(self.engine.db()?, &mut fresh).map(|()| fresh));
+        let temporary = temporary(&self.path);
+        remove_if_there(&temporary)?;
+        let copied = Engine::open(&temporary).and_then(|mut fresh| copy(self.engine.db()?, &mut fresh).map(|()| fresh));
         if copied.is_err() && !reserve::has_room(&self.path, KEPT_SPACE_BYTES) {
             // A failed engine keeps its file open, so only truncation frees the space.
-            let _ = File::create(&aside);
-            return remove_if_there(&aside).map(|()| false);
+            let _ = File::create(&temporary);
+            return remove_if_there(&temporary).map(|()| false);
         }
-        self.engine = take_place(copied.context("cannot defragment the checkpoint")?, &aside, &self.path)?;
+        self.engine = rename_into_place(copied.context("cannot defragment the checkpoint")?, &temporary, &self.path)?;
         Ok(true)
     }
 }
@@ -307,14 +307,14 @@ fn copy_some(entries: &mut Peekable<Range<'_, Key, &'static [u8]>>, to: &WriteTr
 
 /// Renames a complete, synced file to the checkpoint's path. The file at that path is therefore always complete, which
 /// matters because redb cannot open a partly created file.
-fn take_place(engine: Engine, aside: &Path, path: &Path) -> Result<Engine> {
+fn rename_into_place(engine: Engine, temporary: &Path, path: &Path) -> Result<Engine> {
     failpoint!("checkpoint-before-rename");
-    fs::rename(aside, path).with_context(|| format!("cannot rename {}", aside.display()))?;
+    fs::rename(temporary, path).with_context(|| format!("cannot rename {}", temporary.display()))?;
     sync_dir(path.parent().expect("a file lies in a directory"))?;
     Ok(engine)
 }
 
-fn aside(path: &Path) -> PathBuf {
+fn temporary(path: &Path) -> PathBuf {
     path.with_extension("redb.new")
 }
 

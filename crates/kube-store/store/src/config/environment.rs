@@ -7,7 +7,7 @@ use std::ffi::{OsStr, OsString};
 
 use clap::{Arg, CommandFactory};
 
-use super::{Flags, foreign};
+use super::{Flags, unsupported};
 
 pub(super) const PREFIX: &str = "ETCD_";
 /// Flags that are not read from the environment.
@@ -18,7 +18,7 @@ pub fn with_environment(
     line: impl IntoIterator<Item = OsString>,
     variable: impl Fn(&str) -> Option<OsString>,
 ) -> (Vec<OsString>, Vec<String>) {
-    let mut line = foreign::strip(line.into_iter().collect());
+    let mut line = unsupported::strip(line.into_iter().collect());
     let mut used = Vec::new();
     let command = Flags::command();
     let known = || command.get_arguments().flat_map(names);
@@ -29,7 +29,7 @@ pub fn with_environment(
         }
     }
     for flag in known().filter(|flag| !OTHERS.contains(flag)) {
-        let name = foreign::variable_of(flag);
+        let name = unsupported::variable_of(flag);
         let given = line.iter().any(|word| gives(word, "--", flag));
         let Some(value) = variable(&name).filter(|value| !given && !value.is_empty()) else { continue };
         let mut word = OsString::from(format!("--{flag}="));
@@ -45,9 +45,9 @@ pub fn with_environment(
 /// sets such variables for Services in every container.
 pub fn unrecognized(variables: impl Iterator<Item = String>) -> Vec<String> {
     let command = Flags::command();
-    let known: Vec<String> = command.get_arguments().flat_map(names).map(foreign::variable_of).collect();
+    let known: Vec<String> = command.get_arguments().flat_map(names).map(unsupported::variable_of).collect();
     let mut unknown: Vec<String> = variables.filter(|name| name.starts_with(PREFIX)).collect();
-    unknown.retain(|name| !known.contains(name) && !foreign::is_variable(name));
+    unknown.retain(|name| !known.contains(name) && !unsupported::is_variable(name));
     unknown.sort();
     unknown
 }

@@ -10,7 +10,7 @@ use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 
 use super::environment::names;
-use super::{Flags, Settings, foreign};
+use super::{Flags, Settings, unsupported};
 
 const CLIENTS: &str = "client-transport-security";
 const PEERS: &str = "peer-transport-security";
@@ -19,7 +19,7 @@ const DEFAULT_IF_EMPTY: &[&str] = &["auth-token", "initial-cluster-state", "metr
 
 pub fn read(path: &Path) -> Result<Settings> {
     let text = daemon::text::read(path)?;
-    let mut settings: Settings = daemon::config::yaml(&without_nothing(&text))?;
+    let mut settings: Settings = daemon::config::yaml(&without_unset_keys(&text))?;
     if let Some(tls) = settings.client_transport_security.take() {
         let tls = tls.check(CLIENTS)?;
         // Ignoring it would leave the operator believing that it restricts clients.
@@ -43,11 +43,11 @@ pub fn read(path: &Path) -> Result<Settings> {
 
 /// Removes the keys that are unset, so that they keep their defaults, and unsupported etcd keys with harmless values.
 /// In YAML, their lines are blanked, so that errors in other keys keep their line numbers.
-fn without_nothing(text: &str) -> String {
+fn without_unset_keys(text: &str) -> String {
     // The caller parses the text again and reports the syntax error.
     let Ok(mut keys) = daemon::config::yaml::<BTreeMap<String, Value>>(text) else { return text.to_owned() };
     let command = Flags::command();
-    let asks = |key: &String, value: &mut Value| !asks_for_nothing(command.get_arguments(), key, value);
+    let asks = |key: &String, value: &mut Value| !is_ignorable(command.get_arguments(), key, value);
     if text.trim_start().starts_with('{') {
         keys.retain(asks);
         return serde_json::to_string(&keys).unwrap_or_else(|_| text.to_owned());
@@ -67,17 +67,17 @@ fn without_nothing(text: &str) -> String {
     }
 }
 
-fn asks_for_nothing<'a>(mut arguments: impl Iterator<Item = &'a Arg>, key: &str, value: &Value) -> bool {
+fn is_ignorable<'a>(mut arguments: impl Iterator<Item = &'a Arg>, key: &str, value: &Value) -> bool {
     let argument = arguments.find(|argument| names(argument).contains(&key));
     match value {
-        Value::Null => argument.is_some() || [CLIENTS, PEERS].contains(&key) || foreign::is_known(key),
+        Value::Null => argument.is_some() || [CLIENTS, PEERS].contains(&key) || unsupported::is_known(key),
         Value::String(value) => {
             let has_default =
                 |argument: &Arg| !argument.get_default_values().is_empty() && !DEFAULT_IF_EMPTY.contains(&key);
             let unset = value.is_empty() && argument.is_some_and(|argument| !has_default(argument));
-            unset || foreign::asks_for_nothing(key, value)
+            unset || unsupported::is_ignorable(key, value)
         }
-        Value::Bool(_) | Value::Number(_) => foreign::asks_for_nothing(key, &value.to_string()),
+        Value::Bool(_) | Value::Number(_) => unsupported::is_ignorable(key, &value.to_string()),
         Value::Array(_) | Value::Object(_) => false,
     }
 }

@@ -12,7 +12,7 @@ use tokio::time::timeout;
 use super::Peers;
 use super::client::PeerClient;
 use super::connect::Connector;
-use super::hello::{Hello, clock_ms};
+use super::identity::{Identity, clock_ms};
 use crate::pb::etcdserverpb::Member;
 use crate::pb::kvraft::MembersResponse;
 
@@ -28,7 +28,7 @@ pub struct Joiner<'a> {
 pub async fn join(connector: &Connector, joiner: &Joiner<'_>) -> Result<MembersResponse> {
     let mut failures = Vec::new();
     for (name, urls) in joiner.initial_cluster.iter().filter(|(name, _)| name != joiner.name) {
-        match PeerClient::new(connector.channel(urls), Hello::default(), 0).members().await {
+        match PeerClient::new(connector.channel(urls), Identity::default(), 0).members().await {
             Ok(found) => {
                 check_clock(clock_ms(), &found)?;
                 check(joiner, &found)?;
@@ -43,16 +43,16 @@ pub async fn join(connector: &Connector, joiner: &Joiner<'_>) -> Result<MembersR
 /// Synchronized clocks differ by far less than this.
 const MAX_CLOCK_SKEW: Duration = Duration::from_secs(10);
 /// The timeout for each peer's response in the checks before and after a bootstrap.
-const LOOK: Duration = Duration::from_secs(1);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Before a bootstrap, fails if a reachable peer reports that this member has already started. Peers that are down now
 /// detect the lost data later, by the incarnation number.
 pub async fn assert_new(connector: &Connector, joiner: &Joiner<'_>) -> Result<()> {
     let others = joiner.initial_cluster.iter().filter(|(name, _)| name != joiner.name);
     let asked = others.map(|(_, urls)| async {
-        let mut peer = PeerClient::new(connector.channel(urls), Hello::default(), 0);
-        let found = timeout(LOOK, peer.members()).await.ok()?.ok()?;
-        Some(check_clock(clock_ms(), &found).and_then(|()| assert_not_begun(joiner, &found)))
+        let mut peer = PeerClient::new(connector.channel(urls), Identity::default(), 0);
+        let found = timeout(PROBE_TIMEOUT, peer.members()).await.ok()?.ok()?;
+        Some(check_clock(clock_ms(), &found).and_then(|()| assert_not_started(joiner, &found)))
     });
     join_all(asked).await.into_iter().flatten().collect()
 }
@@ -62,7 +62,7 @@ pub async fn assert_new(connector: &Connector, joiner: &Joiner<'_>) -> Result<()
 pub async fn assert_clocks(peers: &Peers, members: &[Member]) -> Result<()> {
     let others = members.iter().filter_map(|member| peers.client(member.id));
     let asked = others.map(|mut peer| async move {
-        let found = timeout(LOOK, peer.members()).await.ok()?.ok()?;
+        let found = timeout(PROBE_TIMEOUT, peer.members()).await.ok()?.ok()?;
         Some(check_clock(clock_ms(), &found))
     });
     join_all(asked).await.into_iter().flatten().collect()
@@ -81,7 +81,7 @@ fn check_clock(now_ms: u64, found: &MembersResponse) -> Result<()> {
 }
 
 /// Fails if this member has started before, which is so if it has published its name.
-fn assert_not_begun(joiner: &Joiner<'_>, found: &MembersResponse) -> Result<()> {
+fn assert_not_started(joiner: &Joiner<'_>, found: &MembersResponse) -> Result<()> {
     let own = found.members.iter().find(|m| m.peer_ur_ls.iter().any(|url| joiner.own_urls.contains(url)));
     let Some(own) = own.filter(|m| !m.name.is_empty()) else { return Ok(()) };
     let (id, data) = (own.id, "its data directory is empty");
@@ -96,7 +96,7 @@ fn check(joiner: &Joiner, found: &MembersResponse) -> Result<()> {
         "this member's peer URLs ({}) are not in the cluster's member list: add it first with `etcdctl member add`",
         joiner.own_urls.join(",")
     );
-    assert_not_begun(joiner, found)?;
+    assert_not_started(joiner, found)?;
     ensure!(
         found.members.len() == joiner.initial_cluster.len(),
         "error validating peerURLs: the cluster has {} members, but --initial-cluster lists {}",
@@ -123,7 +123,7 @@ mod tests {
             let member = Member { id: 7, name: name.to_owned(), peer_ur_ls: vec![url.to_owned()], ..Member::default() };
             let found = MembersResponse { cluster_id: 1, members: vec![member], clock_ms: 0 };
             let joiner = Joiner { name: "m0", own_urls: &["http://a:2380".to_owned()], initial_cluster: &[] };
-            assert_eq!(assert_not_begun(&joiner, &found).is_ok(), may, "{name:?} at {url}");
+            assert_eq!(assert_not_started(&joiner, &found).is_ok(), may, "{name:?} at {url}");
         };
         check("m0", "http://a:2380", false);
         check("", "http://a:2380", true);

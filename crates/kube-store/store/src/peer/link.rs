@@ -18,7 +18,7 @@ use tonic::Status;
 use tonic::transport::Channel;
 
 use super::client::PeerClient;
-use super::hello::is_final;
+use super::identity::is_final;
 use super::wire;
 use crate::metrics::ToPeer;
 use crate::pb::etcdserverpb as pb;
@@ -32,9 +32,9 @@ const MAX_UNSENT: usize = 4;
 pub const MAX_BATCH_BYTES: usize = 4 << 20;
 const RETRY: Duration = Duration::from_millis(100);
 /// The interval of probes, as in etcd.
-const ASK_AGAIN: Duration = Duration::from_secs(30);
+const PROBE_INTERVAL: Duration = Duration::from_secs(30);
 /// A connection failure is logged once per this many attempts.
-const SAY_EVERY: u32 = 100;
+const LOG_EVERY: u32 = 100;
 
 pub struct Link {
     pub urls: Vec<String>,
@@ -115,7 +115,7 @@ impl Runner {
     }
 
     fn failed(&mut self, status: &Status) {
-        if self.failures.is_multiple_of(SAY_EVERY) {
+        if self.failures.is_multiple_of(LOG_EVERY) {
             let peer = format!("{:x}", self.client.to);
             tracing::warn!(peer, why = status.message(), "connection to a Raft peer failed; retrying");
         }
@@ -131,7 +131,7 @@ impl Runner {
         let mut call = Box::pin(async move { client.messages(ReceiverStream::new(receiver)).await });
         let mut asked = Box::pin(probe(self.client.clone(), self.gauges.round_trip_seconds.clone()));
         let mut answered = false;
-        let mut again = tokio::time::interval_at(Instant::now() + ASK_AGAIN, ASK_AGAIN);
+        let mut again = tokio::time::interval_at(Instant::now() + PROBE_INTERVAL, PROBE_INTERVAL);
         let mut left = VecDeque::new();
         loop {
             // `left` holds the messages that did not fit into the last batch.

@@ -9,7 +9,7 @@
 
 mod client;
 mod connect;
-mod hello;
+mod identity;
 mod join;
 mod link;
 mod snapshots;
@@ -26,7 +26,7 @@ use tokio_util::sync::CancellationToken;
 
 pub use client::PeerClient;
 pub use connect::Connector;
-pub use hello::{Hello, REMOVED, clock_ms};
+pub use identity::{Identity, REMOVED, clock_ms};
 pub use join::{Joiner, assert_clocks, assert_new, join};
 pub use link::MAX_BATCH_BYTES;
 pub use snapshots::Incoming;
@@ -42,7 +42,7 @@ const FLUSH: Duration = Duration::from_secs(1);
 
 /// The current peers, with a link to each.
 pub struct Peers {
-    hello: Hello,
+    identity: Identity,
     connector: Connector,
     inputs: UnboundedSender<Input>,
     links: Mutex<HashMap<u64, Link>>,
@@ -59,14 +59,14 @@ pub struct Peers {
 
 impl Peers {
     pub fn new(
-        hello: Hello,
+        identity: Identity,
         connector: Connector,
         inputs: UnboundedSender<Input>,
         runtime: tokio::runtime::Handle,
         gauges: Arc<Gauges>,
     ) -> Arc<Peers> {
         Arc::new(Peers {
-            hello,
+            identity,
             connector,
             inputs,
             links: Mutex::default(),
@@ -79,7 +79,7 @@ impl Peers {
     }
 
     pub fn client(&self, id: u64) -> Option<PeerClient> {
-        self.links.lock().get(&id).map(|link| PeerClient::new(link.channel.clone(), self.hello.clone(), id))
+        self.links.lock().get(&id).map(|link| PeerClient::new(link.channel.clone(), self.identity.clone(), id))
     }
 
     pub fn is_gone(&self, id: u64) -> bool {
@@ -144,7 +144,7 @@ impl Outbound for Arc<Peers> {
     }
 
     fn remove_others(&self, members: &[pb::Member]) {
-        let others = || members.iter().filter(|m| m.id != self.hello.from);
+        let others = || members.iter().filter(|m| m.id != self.identity.from);
         let mut links = self.links.lock();
         for (id, link) in links.extract_if(|id, link| !others().any(|m| m.id == *id && m.peer_ur_ls == link.urls)) {
             if !others().any(|m| m.id == id) {
@@ -161,15 +161,15 @@ impl Outbound for Arc<Peers> {
 
     fn add_members(&self, members: &[pb::Member]) {
         let mut links = self.links.lock();
-        for member in members.iter().filter(|m| m.id != self.hello.from) {
+        for member in members.iter().filter(|m| m.id != self.identity.from) {
             let linked = links.get(&member.id).is_some_and(|link| link.urls == member.peer_ur_ls);
             if linked || member.peer_ur_ls.is_empty() {
                 continue;
             }
             let _entered = self.runtime.enter();
             let channel = self.connector.channel(&member.peer_ur_ls);
-            let client = PeerClient::new(channel.clone(), self.hello.clone(), member.id);
-            let gauges = self.gauges.peers.to(self.hello.from, member.id);
+            let client = PeerClient::new(channel.clone(), self.identity.clone(), member.id);
+            let gauges = self.gauges.peers.to(self.identity.from, member.id);
             let link = Link::start(member, channel, client, self.inputs.clone(), (self.removed.clone(), gauges));
             links.insert(member.id, link);
         }

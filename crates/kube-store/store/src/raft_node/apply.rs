@@ -97,12 +97,12 @@ impl<'a> Applier<'a> {
         if change.changes.is_empty() {
             return self.leave_joint(&change, state);
         }
-        let asker = self.proposals.complete(&entry.context).map(|proposal| proposal.answer);
+        let principal = self.proposals.complete(&entry.context).map(|proposal| proposal.answer);
         let answer = match self.change_members(&change, state) {
             Ok(()) => Ok(Outcome::Members(state.member_list())),
             Err(refusal) => Err(refusal),
         };
-        answers.extend(asker.map(|asker| (asker, answer)));
+        answers.extend(principal.map(|principal| (principal, answer)));
         Ok(())
     }
 
@@ -127,7 +127,7 @@ impl<'a> Applier<'a> {
             raft.bcast_append();
             raft.become_follower(raft.term, raft::INVALID_ID);
         }
-        self.shared.lessor.doubt();
+        self.shared.lessor.invalidate_confirmations();
         state.conf = self.node.apply_conf_change(change)?;
         self.node.mut_store().set_conf(state.conf.clone());
         Ok(())
@@ -172,11 +172,11 @@ impl<'a> Applier<'a> {
         let proposal = self.proposals.complete(&entry.context);
         if entry.data.is_empty() {
             // A new leader's first entry, or a membership change that `void_extra_conf_changes` emptied.
-            answers.extend(proposal.map(|proposal| (proposal.answer, Err(Refusal::ChangeUnderWay))));
+            answers.extend(proposal.map(|proposal| (proposal.answer, Err(Refusal::ConfChangePending))));
             return Ok(());
         }
         // A local proposal still has its command, which saves decoding it.
-        let (op, asker) = match proposal {
+        let (op, principal) = match proposal {
             Some(proposal) => (proposal.op, Some(proposal.answer)),
             None => (entry::decode(entry.data)?, None),
         };
@@ -194,11 +194,11 @@ impl<'a> Applier<'a> {
         }
         match (&answer, revoked) {
             (Ok(Outcome::LeaseGrant(granted)), _) => self.shared.lessor.renew(granted.id, granted.ttl),
-            (Ok(Outcome::Auth(effect)), _) => self.shared.gate.follow(effect),
+            (Ok(Outcome::Auth(effect)), _) => self.shared.authenticator.follow(effect),
             (Ok(_) | Err(Refusal::LeaseNotFound), Some(id)) => self.shared.lessor.revoked(id),
             _ => {}
         }
-        answers.extend(asker.map(|asker| (asker, answer)));
+        answers.extend(principal.map(|principal| (principal, answer)));
         Ok(())
     }
 }
@@ -222,8 +222,8 @@ pub fn replay(state: &mut State, entry: &raftlog::Entry) -> bool {
 fn authorized(change: &ConfChange, state: &State) -> Result<MemberChange, Refusal> {
     let op = Command::decode(change.context.clone()).ok().and_then(|command| command.op);
     let op = op.filter(|op| attributed(op).is_some()).ok_or(Refusal::MemberNotFound)?;
-    let (asker, op) = attribution(op);
-    state.authorize(&asker, &op)?;
+    let (principal, op) = attribution(op);
+    state.authorize(&principal, &op)?;
     match op {
         Op::MemberChange(wanted) => Ok(wanted),
         _ => Err(Refusal::MemberNotFound),
@@ -257,14 +257,14 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::auth::{Asker, Caller, Error, ROOT};
-    use crate::gate::Gate;
+    use crate::auth::{Caller, Error, Principal, ROOT};
+    use crate::authenticator::Authenticator;
     use crate::members::conf_change;
     use crate::pb::etcdserverpb::{self as pb, RequestOp};
     use crate::pb::kvraft::{AuthChange, auth_change::Change, member_change::Kind};
     use crate::raft_node::entry::RequestIds;
     use crate::raft_node::fixtures::{leader, proposal, put_of};
-    use crate::raft_node::log_view::Kept;
+    use crate::raft_node::log_view::Retention;
     use crate::token;
 
     fn secured() -> State {
@@ -284,7 +284,7 @@ mod tests {
     #[test]
     fn a_membership_change_is_authorized_when_it_is_applied() {
         let state = secured();
-        let user = |name: &str| Asker::User(Caller { user: name.to_owned(), revision: state.auth.revision() });
+        let user = |name: &str| Principal::User(Caller { user: name.to_owned(), revision: state.auth.revision() });
         let wanted = MemberChange {
             kind: Kind::Add.into(),
             member: Some(pb::Member { id: 1, ..Default::default() }),
@@ -295,14 +295,14 @@ mod tests {
             let change = ConfChange { context: command.encode_to_vec().into(), ..conf_change(&wanted) };
             authorized(&change, &state)
         };
-        let check = |asker: Asker, expected: Result<(), Error>| {
-            let asked = carried(asker.clone().sign(Op::MemberChange(wanted.clone())));
-            assert_eq!(asked, expected.map(|()| wanted.clone()).map_err(Refusal::Auth), "{asker:?}");
+        let check = |principal: Principal, expected: Result<(), Error>| {
+            let asked = carried(principal.clone().sign(Op::MemberChange(wanted.clone())));
+            assert_eq!(asked, expected.map(|()| wanted.clone()).map_err(Refusal::Auth), "{principal:?}");
         };
-        check(Asker::Nobody, Err(Error::UserEmpty));
+        check(Principal::Anonymous, Err(Error::UserEmpty));
         check(user("ann"), Err(Error::PermissionDenied));
         check(user(ROOT), Ok(()));
-        check(Asker::Member, Ok(()));
+        check(Principal::Member, Ok(()));
         let other = user(ROOT).sign(Op::Compaction(pb::CompactionRequest::default()));
         assert_eq!(carried(other), Err(Refusal::MemberNotFound));
     }
@@ -324,8 +324,10 @@ mod tests {
 
     #[test]
     fn a_batch_changes_the_state_and_returns_responses_without_sending_them() {
-        let shared = Shared::new(1, State::default(), Gate::new(token::Config::Simple { ttl: Duration::MAX }, 4));
-        let view = LogView::new(Applied::default(), Default::default(), Default::default(), Vec::new(), Kept::of(0));
+        let shared =
+            Shared::new(1, State::default(), Authenticator::new(token::Config::Simple { ttl: Duration::MAX }, 4));
+        let view =
+            LogView::new(Applied::default(), Default::default(), Default::default(), Vec::new(), Retention::of(0));
         let logger = slog::Logger::root(slog::Discard, slog::o!());
         let mut node = RawNode::new(&raft::Config::new(1), view, &logger).expect("a valid configuration");
         let (mut proposals, mut effects) = (Proposals::default(), Effects::default());

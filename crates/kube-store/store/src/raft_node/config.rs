@@ -1,6 +1,6 @@
 //! Settings of the Raft member.
 
-use super::log_view::Kept;
+use super::log_view::Retention;
 
 const MAX_MESSAGE_BYTES: u64 = 1 << 20;
 const MAX_INFLIGHT_MESSAGES: usize = 64;
@@ -28,7 +28,7 @@ pub struct Config {
     /// Limits the entries applied under one write lock, so that readers are not blocked for long.
     pub max_applied_bytes: u64,
     /// Applied entries kept in memory for slow followers. A follower that lags further gets a snapshot.
-    pub kept: Kept,
+    pub kept: Retention,
 }
 
 impl Config {

@@ -289,7 +289,7 @@ impl Core {
     fn are_proposals_paused(&self) -> bool {
         let raft = &self.node.raft;
         let is_electing = raft.leader_id == raft::INVALID_ID
-            && !self.clock.is_leaderless_for(raft.leader_id, leader_watch::PATIENCE.into());
+            && !self.clock.is_leaderless_for(raft.leader_id, leader_watch::MAX_LEADERLESS_ELECTIONS.into());
         let is_behind = raft.state == StateRole::Leader && self.checkpoints.is_behind();
         !self.phase.is_stopping() && (is_behind || is_electing || raft.lead_transferee.is_some())
     }
@@ -312,7 +312,7 @@ impl Core {
     }
 
     fn transfer_leadership(&mut self, to: u64) {
-        self.shared.lessor.hand_over();
+        self.shared.lessor.disable_confirmation_reuse();
         self.node.transfer_leader(to);
     }
 

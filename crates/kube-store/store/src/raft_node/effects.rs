@@ -64,11 +64,11 @@ impl Delivery {
     pub fn deliver(self, hub: &Hub) {
         match self {
             Delivery::Applied { transactions, revision, answers } => {
-                let unaware = hub.publish(&transactions, revision);
-                for (asker, answer) in answers {
-                    let _ = asker.send(answer);
+                let wakeups = hub.publish(&transactions, revision);
+                for (sender, answer) in answers {
+                    let _ = sender.send(answer);
                 }
-                unaware.wake();
+                wakeups.wake();
             }
             Delivery::Jumped { revision } => hub.jump(revision),
             Delivery::Readable(readers) => {

@@ -25,23 +25,23 @@ const CAPTURED_TICKS: u32 = 50;
 
 /// How many applied entries a cluster of several members keeps.
 #[derive(Debug, Clone, Copy)]
-pub struct Kept {
+pub struct Retention {
     /// The number that is always kept.
     pub entries: u64,
     /// The number that is kept for a recently active follower that lacks them.
     pub lacked: u64,
 }
 
-impl Kept {
+impl Retention {
     /// Derives the limits from `--snapshot-catchup-entries`.
-    pub fn of(entries: u64) -> Kept {
-        Kept { entries, lacked: entries.saturating_mul(LACKED_PER_KEPT) }
+    pub fn of(entries: u64) -> Retention {
+        Retention { entries, lacked: entries.saturating_mul(LACKED_PER_KEPT) }
     }
 }
 
 /// The first entry that a recently active follower lacks, and the size of the state.
 #[derive(Debug, Clone, Copy)]
-pub struct Lacked {
+pub struct FollowerLag {
     pub first: u64,
     pub state_bytes: u64,
 }
@@ -57,14 +57,20 @@ pub struct LogView {
     /// The index up to which entries are applied and durable. `waiting_bytes` is the size of the later ones.
     settled: u64,
     waiting_bytes: u64,
-    kept: Kept,
+    kept: Retention,
     /// Raft requested a snapshot for a follower, and will request it again.
     wants_snapshot: Cell<bool>,
     captured: Option<(Arc<Captured>, u32)>,
 }
 
 impl LogView {
-    pub fn new(applied: Applied, conf: ConfState, hard_state: HardState, entries: Vec<Entry>, kept: Kept) -> LogView {
+    pub fn new(
+        applied: Applied,
+        conf: ConfState,
+        hard_state: HardState,
+        entries: Vec<Entry>,
+        kept: Retention,
+    ) -> LogView {
         let first = entries.first().map_or(applied.index + 1, |e| e.index);
         assert_eq!(first, applied.index + 1, "the log continues the checkpoint");
         let bytes = entries.iter().map(bytes_of).sum();
@@ -153,7 +159,7 @@ impl LogView {
     }
 
     /// Drops the entries that are applied and durable, and that no follower is expected to need.
-    pub fn trim(&mut self, applied: u64, lacked: Lacked) {
+    pub fn trim(&mut self, applied: u64, lacked: FollowerLag) {
         self.settle(applied);
         let alone = self.conf.voters.len() == 1 && self.conf.learners.is_empty();
         let kept = if alone { 0 } else { self.kept.entries };
@@ -266,18 +272,18 @@ mod tests {
     fn view() -> LogView {
         let conf = ConfState { voters: vec![1], ..ConfState::default() };
         let applied = Applied { index: 10, term: 2 };
-        LogView::new(applied, conf, HardState::default(), entries(11..=14, 3), Kept { entries: 2, lacked: 10 })
+        LogView::new(applied, conf, HardState::default(), entries(11..=14, 3), Retention { entries: 2, lacked: 10 })
     }
 
     /// Returns a log with one peer and entries of 1 MiB each.
-    fn large(range: std::ops::RangeInclusive<u64>, kept: Kept) -> LogView {
+    fn large(range: std::ops::RangeInclusive<u64>, kept: Retention) -> LogView {
         let conf = ConfState { voters: vec![1, 2], ..ConfState::default() };
         let data = vec![0; 1 << 20];
         let entries = range.map(|index| Entry { index, term: 1, data: data.clone(), ..Entry::default() }).collect();
         LogView::new(Applied::default(), conf, HardState::default(), entries, kept)
     }
 
-    const NOBODY_LAGS: Lacked = Lacked { first: u64::MAX, state_bytes: 0 };
+    const NOBODY_LAGS: FollowerLag = FollowerLag { first: u64::MAX, state_bytes: 0 };
 
     #[test]
     fn terms_and_bounds_around_the_checkpoint() {
@@ -322,7 +328,7 @@ mod tests {
 
     #[test]
     fn what_waits_is_counted_until_it_is_settled() {
-        let mut view = large(1..=4, Kept::of(10));
+        let mut view = large(1..=4, Retention::of(10));
         let one = view.bytes / 4;
         assert_eq!(view.waiting_bytes(), 4 * one);
         view.settle(3);
@@ -340,23 +346,27 @@ mod tests {
 
     #[test]
     fn what_a_peer_lacks_stays_longer_than_the_rest() {
-        let first_left = |kept: Kept, lacked: Lacked| {
+        let first_left = |kept: Retention, lacked: FollowerLag| {
             let mut view = large(1..=400, kept);
             view.trim(400, lacked);
             view.first_index().expect("known")
         };
-        let few = Kept { entries: 10, lacked: 1_000 };
+        let few = Retention { entries: 10, lacked: 1_000 };
         assert_eq!(first_left(few, NOBODY_LAGS), 391, "so many entries");
-        assert_eq!(first_left(Kept::of(5_000), NOBODY_LAGS), 338, "or as many as 64 MiB hold");
-        assert_eq!(first_left(few, Lacked { first: 200, state_bytes: 0 }), 200, "those that a peer lacks");
-        assert_eq!(first_left(few, Lacked { first: 2, state_bytes: 0 }), 146, "or as many as 256 MiB hold");
-        assert_eq!(first_left(few, Lacked { first: 2, state_bytes: 1 << 30 }), 2, "unless the state is as large");
-        assert_eq!(first_left(Kept { lacked: 20, ..few }, Lacked { first: 2, state_bytes: 0 }), 381, "or so many");
+        assert_eq!(first_left(Retention::of(5_000), NOBODY_LAGS), 338, "or as many as 64 MiB hold");
+        assert_eq!(first_left(few, FollowerLag { first: 200, state_bytes: 0 }), 200, "those that a peer lacks");
+        assert_eq!(first_left(few, FollowerLag { first: 2, state_bytes: 0 }), 146, "or as many as 256 MiB hold");
+        assert_eq!(first_left(few, FollowerLag { first: 2, state_bytes: 1 << 30 }), 2, "unless the state is as large");
+        assert_eq!(
+            first_left(Retention { lacked: 20, ..few }, FollowerLag { first: 2, state_bytes: 0 }),
+            381,
+            "or so many"
+        );
     }
 
     #[test]
     fn what_gives_way_counts_no_more() {
-        let mut view = large(1..=3, Kept::of(10));
+        let mut view = large(1..=3, Retention::of(10));
         let one = view.bytes / 3;
         view.append(&[Entry { index: 2, term: 2, ..Entry::default() }]);
         assert_eq!(view.bytes, one + bytes_of(&Entry { index: 2, term: 2, ..Entry::default() }));

@@ -98,7 +98,7 @@ impl MessageFilter {
 /// Passes an admitted message to Raft, which rejects some itself, such as responses from removed members.
 pub fn step(node: &mut RawNode<impl Storage>, lessor: &Lessor, message: Message) {
     if message.msg_type() == MessageType::MsgTransferLeader {
-        lessor.hand_over();
+        lessor.disable_confirmation_reuse();
     }
     if let Err(error) = node.step(message) {
         tracing::trace!(%error, "ignored a Raft message from a peer");

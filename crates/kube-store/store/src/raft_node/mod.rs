@@ -86,7 +86,7 @@ pub use effects::Outgoing;
 pub use entry::{leave_joint_entry, member_change_entry};
 pub use handle::{Answer, Handle};
 pub use input::{Arrived, Input};
-pub use log_view::Kept;
+pub use log_view::Retention;
 pub use log_writer::to_log;
 pub use node::{Outbound, Parts, inputs, start};
 pub use propose::MAX_PROPOSAL_BYTES;

@@ -33,7 +33,7 @@ const MAX_INPUT_BYTES: usize = 32 << 20;
 pub const REMOVED_ELECTIONS: u32 = 3;
 
 /// The time that the peer links get to write their queued messages before a slow command is applied.
-const SENDING: Duration = Duration::from_millis(2);
+const SEND_DELAY: Duration = Duration::from_millis(2);
 
 /// The transport to the peers. No method blocks.
 pub trait Outbound: Send {
@@ -141,7 +141,7 @@ impl Node {
             let tells_followers = self.core.effects.messages.iter().any(|m| m.msg_type() == MessageType::MsgAppend);
             let deliveries = std::mem::take(&mut self.core.effects.deliveries);
             let carried_out = self.carry_out();
-            self.hand_over(deliveries, tells_followers).await;
+            self.queue_deliveries(deliveries, tells_followers).await;
             carried_out?;
             if self.removed_at.is_some_and(|at| at.elapsed() > grace) {
                 return Ok(());
@@ -151,7 +151,7 @@ impl Node {
             }
             if self.core.has_deferred() {
                 // The links run on this thread.
-                tokio::time::sleep(SENDING).await;
+                tokio::time::sleep(SEND_DELAY).await;
                 continue;
             }
             self.take_inputs().await?;
@@ -207,7 +207,7 @@ impl Node {
         for write in effects.writes {
             self.log.queued.fetch_add(1, Ordering::Relaxed);
             if self.writes.send(write).is_err() {
-                return Err(self.why_the_log_ended());
+                return Err(self.log_thread_error());
             }
         }
         for job in effects.jobs {
@@ -224,7 +224,7 @@ impl Node {
 
     /// Passes deliveries on, after yielding so that the links write first. The thread that is woken here may take this
     /// thread's CPU, and the followers' watchers would then wait until all of the leader's are served.
-    async fn hand_over(&mut self, deliveries: Vec<Delivery>, tells_followers: bool) {
+    async fn queue_deliveries(&mut self, deliveries: Vec<Delivery>, tells_followers: bool) {
         if tells_followers && !deliveries.is_empty() {
             tokio::task::yield_now().await;
         }
@@ -235,7 +235,7 @@ impl Node {
     }
 
     /// Returns the error that the log thread reported before it exited.
-    fn why_the_log_ended(&mut self) -> anyhow::Error {
+    fn log_thread_error(&mut self) -> anyhow::Error {
         while let Ok(input) = self.inputs.try_recv() {
             if let Input::Failed(error) = input {
                 return error;

@@ -16,7 +16,7 @@ use super::core::Core;
 use super::durability::is_safe_before_sync;
 use super::effects::{Captured, Delivery, Effects, Job, Outgoing, Write};
 use super::followers::is_sole_member;
-use super::log_view::{Lacked, LogView, bytes_of};
+use super::log_view::{FollowerLag, LogView, bytes_of};
 use super::snapshot_installer::WalReset;
 use crate::error::Refusal;
 use crate::pb::kvraft::Head;
@@ -182,7 +182,9 @@ impl Core {
         let durable = self.node.raft.raft_log.persisted;
         with_persisted(&mut self.node, durable.max(last), |node| node.advance_apply_to(last));
         // Unsynced entries stay in memory, because Raft looks them up when their sync is reported.
-        self.node.mut_store().trim(last.min(durable), Lacked { first: first_needed, state_bytes: batch.state_bytes });
+        self.node
+            .mut_store()
+            .trim(last.min(durable), FollowerLag { first: first_needed, state_bytes: batch.state_bytes });
         self.shared.status.set_pending(self.proposals.in_flight());
         failpoint!("raft-before-answer");
         self.effects.deliveries.push(batch.delivery);
@@ -200,7 +202,7 @@ impl Core {
         self.effects.members = Some(state.member_list());
         let replaced = {
             let mut current = self.shared.state.write();
-            self.shared.gate.adopt(&state.auth);
+            self.shared.authenticator.adopt(&state.auth);
             std::mem::replace(&mut *current, *state)
         };
         self.effects.deliveries.push(Delivery::Jumped { revision });

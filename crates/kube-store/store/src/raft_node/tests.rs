@@ -8,14 +8,14 @@ use prost::Message as _;
 use raft::prelude::{ConfState, Entry, EntryType, Message, MessageType, Snapshot, SnapshotMetadata};
 use raft::{ProgressState, StateRole};
 
-use super::Kept;
+use super::Retention;
 use super::config::{Config, MAX_APPLIED_BYTES};
 use super::core::Core;
 use super::effects::{Delivery, Effects, Write};
 use super::fixtures::{proposal, proposal_in, put_of};
 use super::input::Input;
+use crate::authenticator::Authenticator;
 use crate::error::Refusal;
-use crate::gate::Gate;
 use crate::pb::etcdserverpb as pb;
 use crate::pb::kvraft::ConfChange;
 use crate::pb::kvraft::command::Op;
@@ -23,8 +23,8 @@ use crate::shared::Shared;
 use crate::state::{Applied, State};
 use crate::token;
 
-mod ahead;
-mod ending;
+mod apply_before_sync;
+mod shutdown;
 
 /// Returns a sole member that is the leader.
 fn leader(snapshot_count: u64) -> Core {
@@ -42,7 +42,7 @@ fn member_that_takes(max_applied_bytes: u64, voters: Vec<u64>, snapshot_count: u
     let mut state = State::default();
     state.conf.voters = voters;
     let tokens = token::Config::parse("simple", std::time::Duration::from_secs(1)).expect("etcd's default");
-    let shared = Arc::new(Shared::new(1, state, Gate::new(tokens, 4)));
+    let shared = Arc::new(Shared::new(1, state, Authenticator::new(tokens, 4)));
     let config = Config {
         member_id: 1,
         snapshot_count,
@@ -51,7 +51,7 @@ fn member_that_takes(max_applied_bytes: u64, voters: Vec<u64>, snapshot_count: u
         max_unsaved_bytes: 1 << 20,
         max_waiting_bytes: 1 << 20,
         max_applied_bytes,
-        kept: Kept::of(100),
+        kept: Retention::of(100),
     };
     Core::new(config, shared, raftlog::Recovered::default(), 1).expect("nothing is there")
 }

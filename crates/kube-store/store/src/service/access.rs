@@ -5,9 +5,9 @@ use std::time::Instant;
 use tonic::{Extensions, Request};
 
 use super::Context;
-use crate::auth::{Asker, Caller, Error};
-use crate::caller::CommonName;
+use crate::auth::{Caller, Error, Principal};
 use crate::error::Refusal;
+use crate::peer_cert::CommonName;
 use crate::token::{Simple, Tokens};
 
 /// The metadata keys that may hold a token. etcd's own clients use the first.
@@ -37,36 +37,36 @@ fn common_name(extensions: &Extensions) -> Option<CommonName> {
 
 impl Context {
     /// Authenticates a request. Fails on a learner.
-    pub async fn admit<T>(&self, request: Request<T>) -> Result<(Asker, T), Refusal> {
+    pub async fn admit<T>(&self, request: Request<T>) -> Result<(Principal, T), Refusal> {
         self.check_voter()?;
         self.admit_to_learner(request).await
     }
 
     /// Like [`Context::admit`], for requests that a learner also serves. While authentication is disabled, every
     /// request is anonymous.
-    pub async fn admit_to_learner<T>(&self, request: Request<T>) -> Result<(Asker, T), Refusal> {
-        if !self.shared.gate.enabled() {
-            return Ok((Asker::Nobody, request.into_inner()));
+    pub async fn admit_to_learner<T>(&self, request: Request<T>) -> Result<(Principal, T), Refusal> {
+        if !self.shared.authenticator.enabled() {
+            return Ok((Principal::Anonymous, request.into_inner()));
         }
-        let asker = self.identify(&Credentials::of(&request)).await?;
-        Ok((asker, request.into_inner()))
+        let principal = self.identify(&Credentials::of(&request)).await?;
+        Ok((principal, request.into_inner()))
     }
 
     /// Authenticates a request that requires the role `root`.
-    pub async fn admit_admin<T>(&self, request: Request<T>) -> Result<(Asker, T), Refusal> {
-        let (asker, request) = self.admit(request).await?;
-        self.shared.state.read().auth.guard(&asker).admin()?;
-        Ok((asker, request))
+    pub async fn admit_admin<T>(&self, request: Request<T>) -> Result<(Principal, T), Refusal> {
+        let (principal, request) = self.admit(request).await?;
+        self.shared.state.read().auth.guard(&principal).admin()?;
+        Ok((principal, request))
     }
 
     /// Authenticates credentials. Used directly for messages on a stream that is already open.
-    pub async fn identify(&self, credentials: &Credentials) -> Result<Asker, Refusal> {
-        if !self.shared.gate.enabled() {
-            return Ok(Asker::Nobody);
+    pub async fn identify(&self, credentials: &Credentials) -> Result<Principal, Refusal> {
+        if !self.shared.authenticator.enabled() {
+            return Ok(Principal::Anonymous);
         }
         match (&credentials.token, &credentials.name) {
-            (Some(token), _) => Ok(Asker::User(self.bearer(token).await?)),
-            (None, Some(CommonName(name))) => Ok(Asker::User(self.caller(name.to_string()))),
+            (Some(token), _) => Ok(Principal::User(self.bearer(token).await?)),
+            (None, Some(CommonName(name))) => Ok(Principal::User(self.caller(name.to_string()))),
             (None, None) => Err(Error::UserEmpty.into()),
         }
     }
@@ -76,7 +76,7 @@ impl Context {
     }
 
     async fn bearer(&self, token: &str) -> Result<Caller, Refusal> {
-        let tokens = match &self.shared.gate.tokens {
+        let tokens = match &self.shared.authenticator.tokens {
             Tokens::Jwt(jwt) => return Ok(jwt.caller(token)?),
             Tokens::Simple(tokens) => tokens,
         };

@@ -4,7 +4,7 @@ use tonic::{Request, Response, Status};
 
 use super::Context;
 use super::access::Credentials;
-use crate::auth::{Asker, Effect, Error, Guard};
+use crate::auth::{Effect, Error, Guard, Principal};
 use crate::error::Refusal;
 use crate::pb::etcdserverpb as pb;
 use crate::pb::kvraft::{self, auth_change::Change, command::Op as Command};
@@ -21,9 +21,9 @@ type Header = Option<pb::ResponseHeader>;
 impl Auth {
     /// Proposes an auth change and waits for it to be applied.
     async fn change<T>(&self, r: Request<T>, change: impl FnOnce(T) -> Change) -> Result<Header, Status> {
-        let (asker, r) = self.0.admit(r).await?;
+        let (principal, r) = self.0.admit(r).await?;
         let change = kvraft::AuthChange { change: Some(change(r)) };
-        match self.0.propose(asker, Command::Auth(change)).await? {
+        match self.0.propose(principal, Command::Auth(change)).await? {
             Outcome::Auth(_) => Ok(self.0.shared.header_now()),
             _ => unreachable!("unexpected result type for a change of the users or roles"),
         }
@@ -36,10 +36,10 @@ impl Auth {
         permitted: impl FnOnce(Guard<'_>, &T) -> Result<(), Error>,
         read: impl FnOnce(&State, &T, Header) -> Result<A, Error>,
     ) -> Result<A, Status> {
-        let (asker, r) = self.0.admit(r).await?;
+        let (principal, r) = self.0.admit(r).await?;
         self.0.read_index().await?;
         let state = self.0.shared.state.read();
-        permitted(state.auth.guard(&asker), &r)?;
+        permitted(state.auth.guard(&principal), &r)?;
         let header = Some(self.0.shared.header(state.kv.revision()));
         Ok(read(&state, &r, header)?)
     }
@@ -51,8 +51,8 @@ impl Auth {
                 let state = self.0.shared.state.read();
                 (state.auth.password_hash(&r.name)?, state.auth.revision())
             };
-            self.0.shared.gate.verify(r.password.clone(), hash).await?;
-            let token = match &self.0.shared.gate.tokens {
+            self.0.shared.authenticator.verify(r.password.clone(), hash).await?;
+            let token = match &self.0.shared.authenticator.tokens {
                 Tokens::Jwt(jwt) => jwt.assign(&r.name, revision).map_err(|e| Status::unknown(format!("auth: {e}")))?,
                 Tokens::Simple(_) => match self.assign(&r.name, revision).await {
                     Err(Refusal::Auth(Error::OldRevision)) => continue,
@@ -68,7 +68,7 @@ impl Auth {
     async fn assign(&self, user: &str, revision: u64) -> Result<String, Refusal> {
         let authenticate = kvraft::Authenticate { user: user.to_owned(), token: Simple::draw(), revision };
         let change = kvraft::AuthChange { change: Some(Change::Authenticate(authenticate)) };
-        match self.0.propose(Asker::Nobody, Command::Auth(change)).await? {
+        match self.0.propose(Principal::Anonymous, Command::Auth(change)).await? {
             Outcome::Auth(Effect::Assigned { token, .. }) => Ok(token),
             _ => unreachable!("to authenticate assigns a token"),
         }
@@ -95,10 +95,10 @@ impl Auth {
 
     /// Hashes a password only for an authorized request, so that other clients cannot keep the CPUs busy.
     async fn hash<T>(&self, r: &Request<T>, password: String) -> Result<String, Status> {
-        let asker = self.0.identify(&Credentials::of(r)).await?;
+        let principal = self.0.identify(&Credentials::of(r)).await?;
         self.0.read_index().await?;
-        self.0.shared.state.read().auth.guard(&asker).admin()?;
-        self.0.shared.gate.hash(password).await
+        self.0.shared.state.read().auth.guard(&principal).admin()?;
+        self.0.shared.authenticator.hash(password).await
     }
 }
 

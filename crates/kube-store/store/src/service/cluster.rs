@@ -7,7 +7,7 @@ use tonic::{Request, Response, Status};
 use url::Url;
 
 use super::Context;
-use crate::auth::Asker;
+use crate::auth::Principal;
 use crate::config::has_port;
 use crate::error::Refusal;
 use crate::members;
@@ -19,7 +19,7 @@ use crate::state::Outcome;
 /// As in etcd, a learner can be promoted once it has nine tenths of the leader's log.
 const READY_TENTHS: u64 = 9;
 /// The delay between attempts of a membership change. Each attempt leaves an entry in the log.
-const TURN_PAUSE: Duration = Duration::from_millis(20);
+const RETRY_DELAY: Duration = Duration::from_millis(20);
 
 pub struct Cluster(pub Context);
 
@@ -38,37 +38,37 @@ impl Cluster {
     }
 
     async fn add(&self, r: Request<pb::MemberAddRequest>) -> Result<pb::MemberAddResponse, Status> {
-        let (asker, r) = self.0.admit_admin(r).await?;
+        let (principal, r) = self.0.admit_admin(r).await?;
         let peer_ur_ls = peer_urls(&r.peer_ur_ls)?;
         let nonce: u64 = rand::random();
         let id = members::id(&[peer_ur_ls.concat().as_bytes(), &nonce.to_be_bytes()]);
         let member = pb::Member { id, peer_ur_ls, is_learner: r.is_learner, ..pb::Member::default() };
-        let members = change(&self.0, asker, Kind::Add, member.clone()).await?;
+        let members = change(&self.0, principal, Kind::Add, member.clone()).await?;
         Ok(pb::MemberAddResponse { header: self.0.shared.header_now(), member: Some(member), members })
     }
 
     async fn remove(&self, r: Request<pb::MemberRemoveRequest>) -> Result<pb::MemberRemoveResponse, Status> {
-        let (asker, r) = self.0.admit_admin(r).await?;
+        let (principal, r) = self.0.admit_admin(r).await?;
         let member = pb::Member { id: r.id, ..pb::Member::default() };
-        let members = change(&self.0, asker, Kind::Remove, member).await?;
+        let members = change(&self.0, principal, Kind::Remove, member).await?;
         Ok(pb::MemberRemoveResponse { header: self.0.shared.header_now(), members })
     }
 
     async fn update(&self, r: Request<pb::MemberUpdateRequest>) -> Result<pb::MemberUpdateResponse, Status> {
-        let (asker, r) = self.0.admit_admin(r).await?;
+        let (principal, r) = self.0.admit_admin(r).await?;
         if !self.0.shared.state.read().members.contains_key(&r.id) {
             return Err(Refusal::MemberNotFound.into());
         }
         let member = pb::Member { id: r.id, peer_ur_ls: peer_urls(&r.peer_ur_ls)?, ..pb::Member::default() };
         self.0.shared.state.read().check_member_update(&member)?;
-        let members = listed(self.0.propose(asker, Op::MemberUpdate(member)).await?);
+        let members = listed(self.0.propose(principal, Op::MemberUpdate(member)).await?);
         Ok(pb::MemberUpdateResponse { header: self.0.shared.header_now(), members })
     }
 
     async fn promote(&self, r: Request<pb::MemberPromoteRequest>) -> Result<pb::MemberPromoteResponse, Status> {
-        let (asker, r) = self.0.admit_admin(r).await?;
+        let (principal, r) = self.0.admit_admin(r).await?;
         let members = match self.0.leading_peer()? {
-            None => promote(&self.0, asker, r.id).await?,
+            None => promote(&self.0, principal, r.id).await?,
             Some(mut leader) => {
                 let promoted = tokio::time::timeout(self.0.node.request_timeout, leader.promote(r.id)).await;
                 promoted.map_err(|_| Refusal::TimedOut)??.members
@@ -79,14 +79,14 @@ impl Cluster {
 }
 
 /// Promotes a learner. Must run on the leader, which knows the learner's progress.
-pub async fn promote(context: &Context, asker: Asker, id: u64) -> Result<Members, Refusal> {
+pub async fn promote(context: &Context, principal: Principal, id: u64) -> Result<Members, Refusal> {
     let member = pb::Member { id, ..pb::Member::default() };
     members::check(&context.shared.state.read(), &wanted(Kind::Promote, member.clone()))?;
     let progress = context.node.progress(id).await?.ok_or(Refusal::LearnerNotReady)?;
     if progress.matched.saturating_mul(10) < progress.leader.saturating_mul(READY_TENTHS) {
         return Err(Refusal::LearnerNotReady);
     }
-    let promoted = change(context, asker, Kind::Promote, member).await?;
+    let promoted = change(context, principal, Kind::Promote, member).await?;
     context.shared.gauges.promotions.inc();
     Ok(promoted)
 }
@@ -97,12 +97,12 @@ fn wanted(kind: Kind, member: pb::Member) -> MemberChange {
 
 /// Proposes a membership change. While another one is pending, it is retried, and validated against the new membership
 /// each time.
-async fn change(context: &Context, asker: Asker, kind: Kind, member: pb::Member) -> Result<Members, Refusal> {
+async fn change(context: &Context, principal: Principal, kind: Kind, member: pb::Member) -> Result<Members, Refusal> {
     let wanted = wanted(kind, member);
     let in_turn = async {
         loop {
-            match try_change(context, asker.clone(), wanted.clone()).await {
-                Err(Refusal::ChangeUnderWay) => tokio::time::sleep(TURN_PAUSE).await,
+            match try_change(context, principal.clone(), wanted.clone()).await {
+                Err(Refusal::ConfChangePending) => tokio::time::sleep(RETRY_DELAY).await,
                 answer => return answer,
             }
         }
@@ -110,7 +110,7 @@ async fn change(context: &Context, asker: Asker, kind: Kind, member: pb::Member)
     tokio::time::timeout(context.node.request_timeout, in_turn).await.map_err(|_| Refusal::TimedOut)?
 }
 
-async fn try_change(context: &Context, asker: Asker, wanted: MemberChange) -> Result<Members, Refusal> {
+async fn try_change(context: &Context, principal: Principal, wanted: MemberChange) -> Result<Members, Refusal> {
     {
         let state = context.shared.state.read();
         members::check(&state, &wanted)?;
@@ -121,7 +121,7 @@ async fn try_change(context: &Context, asker: Asker, wanted: MemberChange) -> Re
     if context.limits.strict_reconfig_check && !is_healthy(context, &wanted) {
         return Err(Refusal::Unhealthy);
     }
-    Ok(listed(context.propose(asker, Op::MemberChange(wanted)).await?))
+    Ok(listed(context.propose(principal, Op::MemberChange(wanted)).await?))
 }
 
 /// Returns false if adding or removing a voter while others are unreachable could lose the quorum. An unreachable

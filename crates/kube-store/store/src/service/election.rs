@@ -8,7 +8,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
-use super::turns::{Follow, Queue, from_inside};
+use super::wait_queue::{InternalWatch, WaitQueue, to_etcd_status};
 use super::{Context, requires_leader};
 use crate::convert;
 use crate::error::Refusal;
@@ -29,29 +29,29 @@ type Observations = Pin<Box<dyn Stream<Item = Observed> + Send>>;
 
 impl Election {
     async fn campaign(&self, r: Request<pb::CampaignRequest>) -> Result<pb::CampaignResponse, Status> {
-        let (asker, r) = self.0.admit(r).await?;
-        let queue = Queue::new(&self.0, asker, &r.name);
-        let place = queue.join(r.lease, r.value.clone()).await?;
-        if place.taken.as_ref().is_some_and(|taken| *taken != r.value) {
-            let said =
-                PutRequest { key: place.key.clone(), value: r.value, lease: place.lease, ..PutRequest::default() };
-            let changed = queue.change(&place.key, place.revision, Op::RequestPut(said)).await?;
+        let (principal, r) = self.0.admit(r).await?;
+        let queue = WaitQueue::new(&self.0, principal, &r.name);
+        let waiter = queue.join(r.lease, r.value.clone()).await?;
+        if waiter.taken.as_ref().is_some_and(|taken| *taken != r.value) {
+            let proclaimed =
+                PutRequest { key: waiter.key.clone(), value: r.value, lease: waiter.lease, ..PutRequest::default() };
+            let changed = queue.change(&waiter.key, waiter.revision, Op::RequestPut(proclaimed)).await?;
             if !changed.succeeded {
                 return Err(Refusal::NotElected.into());
             }
         }
-        queue.turn(&place).await?;
-        let leader = pb::LeaderKey { name: r.name, key: place.key, rev: place.revision, lease: place.lease };
-        Ok(pb::CampaignResponse { header: place.header, leader: Some(leader) })
+        queue.wait_until_first(&waiter).await?;
+        let leader = pb::LeaderKey { name: r.name, key: waiter.key, rev: waiter.revision, lease: waiter.lease };
+        Ok(pb::CampaignResponse { header: waiter.header, leader: Some(leader) })
     }
 
     async fn proclaim(&self, r: Request<pb::ProclaimRequest>) -> Result<pb::ProclaimResponse, Status> {
-        let (asker, r) = self.0.admit(r).await?;
+        let (principal, r) = self.0.admit(r).await?;
         let leader = r.leader.ok_or(Refusal::NoLeaderKey)?;
-        let lease = self.0.session(&asker, leader.lease).await?;
-        let said = PutRequest { key: leader.key.clone(), value: r.value, lease, ..PutRequest::default() };
-        let queue = Queue::new(&self.0, asker, &leader.name);
-        let changed = queue.change(&leader.key, leader.rev, Op::RequestPut(said)).await?;
+        let lease = self.0.session(&principal, leader.lease).await?;
+        let proclaimed = PutRequest { key: leader.key.clone(), value: r.value, lease, ..PutRequest::default() };
+        let queue = WaitQueue::new(&self.0, principal, &leader.name);
+        let changed = queue.change(&leader.key, leader.rev, Op::RequestPut(proclaimed)).await?;
         if !changed.succeeded {
             return Err(Refusal::NotElected.into());
         }
@@ -59,26 +59,27 @@ impl Election {
     }
 
     async fn leader(&self, r: Request<pb::LeaderRequest>) -> Result<pb::LeaderResponse, Status> {
-        let (asker, r) = self.0.admit(r).await?;
-        let (first, revision) = Queue::new(&self.0, asker, &r.name).first().await?;
+        let (principal, r) = self.0.admit(r).await?;
+        let (first, revision) = WaitQueue::new(&self.0, principal, &r.name).first().await?;
         let first = first.ok_or(Refusal::NobodyElected)?;
         Ok(observed(&self.0, &first, revision))
     }
 
     async fn resign(&self, r: Request<pb::ResignRequest>) -> Result<pb::ResignResponse, Status> {
-        let (asker, r) = self.0.admit(r).await?;
+        let (principal, r) = self.0.admit(r).await?;
         let leader = r.leader.ok_or(Refusal::NoLeaderKey)?;
-        let left = Queue::new(&self.0, asker, &leader.name).leave(&leader.key, leader.rev).await?;
+        let left = WaitQueue::new(&self.0, principal, &leader.name).leave(&leader.key, leader.rev).await?;
         Ok(pb::ResignResponse { header: left.header })
     }
 
     async fn observe(&self, r: Request<pb::LeaderRequest>) -> Result<ReceiverStream<Observed>, Status> {
         let requires_leader = requires_leader(r.metadata().as_ref());
-        let (asker, r) = self.0.admit(r).await?;
-        let (said, heard) = mpsc::channel(MAX_UNSENT);
-        let observer = Observer { context: self.0.clone(), queue: Queue::new(&self.0, asker, &r.name), said };
+        let (principal, r) = self.0.admit(r).await?;
+        let (proclaimed, heard) = mpsc::channel(MAX_UNSENT);
+        let observer =
+            Observer { context: self.0.clone(), queue: WaitQueue::new(&self.0, principal, &r.name), proclaimed };
         tokio::spawn(async move {
-            let closed = observer.said.clone();
+            let closed = observer.proclaimed.clone();
             tokio::select! {
                 Err(error) = observer.run() => {
                     let _ = closed.send(Err(error)).await;
@@ -100,8 +101,8 @@ fn observed(context: &Context, kv: &KeyValue, revision: i64) -> pb::LeaderRespon
 /// Sends every proclamation of every leader to one client, in order.
 struct Observer {
     context: Context,
-    queue: Queue,
-    said: mpsc::Sender<Observed>,
+    queue: WaitQueue,
+    proclaimed: mpsc::Sender<Observed>,
 }
 
 impl Observer {
@@ -128,7 +129,7 @@ impl Observer {
     }
 
     async fn tell(&self, leader: &KeyValue, at: i64) -> bool {
-        self.said.send(Ok(observed(&self.context, leader, at))).await.is_ok()
+        self.proclaimed.send(Ok(observed(&self.context, leader, at))).await.is_ok()
     }
 
     /// Waits for the first candidate after the revision `at`, at which there was none.
@@ -145,7 +146,7 @@ impl Observer {
     /// Sends the leader's proclamations after the revision `at`, until its key is deleted. Returns whether the client
     /// is still connected.
     async fn follow(&self, leader: &KeyValue, at: i64) -> Result<bool, Refusal> {
-        let mut words = Follow::new(&self.context, KeyRange::Single(leader.key.clone()), at + 1);
+        let mut words = InternalWatch::new(&self.context, KeyRange::Single(leader.key.clone()), at + 1);
         loop {
             for Event { kv, .. } in words.next().await? {
                 if kv.is_tombstone() {
@@ -164,23 +165,23 @@ impl pb::election_server::Election for Election {
     type ObserveStream = Counted<Observations>;
 
     async fn campaign(&self, r: Request<pb::CampaignRequest>) -> Result<Response<pb::CampaignResponse>, Status> {
-        self.campaign(r).await.map(Response::new).map_err(from_inside)
+        self.campaign(r).await.map(Response::new).map_err(to_etcd_status)
     }
 
     async fn proclaim(&self, r: Request<pb::ProclaimRequest>) -> Result<Response<pb::ProclaimResponse>, Status> {
-        self.proclaim(r).await.map(Response::new).map_err(from_inside)
+        self.proclaim(r).await.map(Response::new).map_err(to_etcd_status)
     }
 
     async fn leader(&self, r: Request<pb::LeaderRequest>) -> Result<Response<pb::LeaderResponse>, Status> {
-        self.leader(r).await.map(Response::new).map_err(from_inside)
+        self.leader(r).await.map(Response::new).map_err(to_etcd_status)
     }
 
     async fn observe(&self, r: Request<pb::LeaderRequest>) -> Result<Response<Self::ObserveStream>, Status> {
         let stream = self.observe(r).await.map(|stream| Box::pin(stream) as Observations);
-        self.0.answer_stream(SERVICE, "Observe", stream.map_err(from_inside))
+        self.0.answer_stream(SERVICE, "Observe", stream.map_err(to_etcd_status))
     }
 
     async fn resign(&self, r: Request<pb::ResignRequest>) -> Result<Response<pb::ResignResponse>, Status> {
-        self.resign(r).await.map(Response::new).map_err(from_inside)
+        self.resign(r).await.map(Response::new).map_err(to_etcd_status)
     }
 }

@@ -7,10 +7,10 @@ use prost::Message;
 use tonic::{Request, Status};
 
 use super::{Context, unary};
-use crate::auth::Asker;
+use crate::auth::Principal;
 use crate::config::GRPC_OVERHEAD_BYTES;
 use crate::error::Refusal;
-use crate::multiplex::aside;
+use crate::multiplex::run_in_task;
 use crate::pb::etcdserverpb as pb;
 use crate::pb::etcdserverpb::request_op::Request as Op;
 use crate::pb::kvraft::command::Op as Command;
@@ -63,11 +63,11 @@ impl Kv {
             return read(&self.0.shared);
         }
         let shared = self.0.shared.clone();
-        aside(move || read(&shared)).await
+        run_in_task(move || read(&shared)).await
     }
 
     async fn range(&self, r: Request<pb::RangeRequest>) -> Result<pb::RangeResponse, Status> {
-        let (asker, r) = self.0.admit_to_learner(r).await?;
+        let (principal, r) = self.0.admit_to_learner(r).await?;
         if !r.serializable {
             self.0.check_voter()?;
         }
@@ -77,7 +77,7 @@ impl Kv {
         }
         let reading = self.read(!r.range_end.is_empty(), move |shared| {
             let state = shared.state.read();
-            state.auth.guard(&asker).range(&r)?;
+            state.auth.guard(&principal).range(&r)?;
             let range = convert::range(r)?;
             let selection = state.kv.select(&range)?;
             drop(state);
@@ -90,11 +90,11 @@ impl Kv {
     }
 
     async fn put(&self, r: Request<pb::PutRequest>) -> Result<pb::PutResponse, Status> {
-        let (asker, r) = self.0.admit(r).await?;
+        let (principal, r) = self.0.admit(r).await?;
         validate::put(&r)?;
         self.check_size(&r)?;
         let _room = self.0.check_space(r.key.len() + r.value.len()).await?;
-        let Outcome::Put(mut response) = self.0.propose(asker, Command::Put(r)).await? else {
+        let Outcome::Put(mut response) = self.0.propose(principal, Command::Put(r)).await? else {
             unreachable!("unexpected result type for a put")
         };
         self.0.shared.complete(&mut response.header);
@@ -102,14 +102,18 @@ impl Kv {
     }
 
     async fn delete_range(&self, r: Request<pb::DeleteRangeRequest>) -> Result<pb::DeleteRangeResponse, Status> {
-        let (asker, r) = self.0.admit(r).await?;
-        self.delete_as(asker, r).await
+        let (principal, r) = self.0.admit(r).await?;
+        self.delete_as(principal, r).await
     }
 
-    pub async fn delete_as(&self, asker: Asker, r: pb::DeleteRangeRequest) -> Result<pb::DeleteRangeResponse, Status> {
+    pub async fn delete_as(
+        &self,
+        principal: Principal,
+        r: pb::DeleteRangeRequest,
+    ) -> Result<pb::DeleteRangeResponse, Status> {
         validate::delete(&r)?;
         self.check_size(&r)?;
-        let Outcome::DeleteRange(mut response) = self.0.propose(asker, Command::DeleteRange(r)).await? else {
+        let Outcome::DeleteRange(mut response) = self.0.propose(principal, Command::DeleteRange(r)).await? else {
             unreachable!("unexpected result type for a deletion")
         };
         self.0.shared.complete(&mut response.header);
@@ -117,21 +121,21 @@ impl Kv {
     }
 
     async fn txn(&self, r: Request<pb::TxnRequest>) -> Result<pb::TxnResponse, Status> {
-        let (asker, r) = self.0.admit(r).await?;
-        self.txn_as(asker, r).await
+        let (principal, r) = self.0.admit(r).await?;
+        self.txn_as(principal, r).await
     }
 
-    pub async fn txn_as(&self, asker: Asker, r: pb::TxnRequest) -> Result<pb::TxnResponse, Status> {
+    pub async fn txn_as(&self, principal: Principal, r: pb::TxnRequest) -> Result<pb::TxnResponse, Status> {
         validate::txn(&r, self.0.limits.max_txn_ops)?;
         let mut response = if reads_only(&r) {
-            self.read_txn(asker, r).await?
+            self.read_txn(principal, r).await?
         } else {
             self.check_size(&r)?;
             let _room = match put_bytes(&r) {
                 0 => None,
                 puts => Some(self.0.check_space(puts).await?),
             };
-            match self.0.propose(asker, Command::Txn(r)).await? {
+            match self.0.propose(principal, Command::Txn(r)).await? {
                 Outcome::Txn(response) => response,
                 _ => unreachable!("unexpected result type for a transaction"),
             }
@@ -141,13 +145,13 @@ impl Kv {
     }
 
     /// A transaction that writes nothing needs no log entry.
-    async fn read_txn(&self, asker: Asker, r: pb::TxnRequest) -> Result<pb::TxnResponse, Refusal> {
+    async fn read_txn(&self, principal: Principal, r: pb::TxnRequest) -> Result<pb::TxnResponse, Refusal> {
         if !serializable(&r) {
             self.0.read_index().await?;
         }
         let reading = self.read(scans(&r), move |shared| {
             let state = shared.state.read();
-            state.auth.guard(&asker).txn(&r, state.kv.leases())?;
+            state.auth.guard(&principal).txn(&r, state.kv.leases())?;
             let result = state.kv.read_txn(convert::txn(r)?)?;
             drop(state);
             Ok(convert::txn_response(&result))
@@ -158,8 +162,8 @@ impl Kv {
     }
 
     async fn compact(&self, r: Request<pb::CompactionRequest>) -> Result<pb::CompactionResponse, Status> {
-        let (asker, r) = self.0.admit(r).await?;
-        let Outcome::Compaction(mut response) = self.0.propose(asker, Command::Compaction(r)).await? else {
+        let (principal, r) = self.0.admit(r).await?;
+        let Outcome::Compaction(mut response) = self.0.propose(principal, Command::Compaction(r)).await? else {
             unreachable!("unexpected result type for a compaction")
         };
         if r.physical {

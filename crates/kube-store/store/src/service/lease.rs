@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::{Context, requires_leader};
-use crate::auth::Asker;
+use crate::auth::Principal;
 use crate::error::Refusal;
 use crate::leader_watch;
 use crate::metrics::Counted;
@@ -32,13 +32,13 @@ type KeepAlives = Pin<Box<dyn Stream<Item = Result<pb::LeaseKeepAliveResponse, S
 
 impl Lease {
     async fn grant(&self, r: Request<pb::LeaseGrantRequest>) -> Result<pb::LeaseGrantResponse, Status> {
-        let (asker, r) = self.0.admit(r).await?;
-        Ok(self.0.grant(asker, r).await?)
+        let (principal, r) = self.0.admit(r).await?;
+        Ok(self.0.grant(principal, r).await?)
     }
 
     async fn revoke(&self, r: Request<pb::LeaseRevokeRequest>) -> Result<pb::LeaseRevokeResponse, Status> {
-        let (asker, r) = self.0.admit(r).await?;
-        let Outcome::LeaseRevoke(mut response) = self.0.propose(asker, Command::LeaseRevoke(r)).await? else {
+        let (principal, r) = self.0.admit(r).await?;
+        let Outcome::LeaseRevoke(mut response) = self.0.propose(principal, Command::LeaseRevoke(r)).await? else {
             unreachable!("unexpected result type for a revocation")
         };
         self.0.shared.complete(&mut response.header);
@@ -49,7 +49,7 @@ impl Lease {
         &self,
         r: Request<pb::LeaseTimeToLiveRequest>,
     ) -> Result<pb::LeaseTimeToLiveResponse, Status> {
-        let (asker, r) = self.0.admit(r).await?;
+        let (principal, r) = self.0.admit(r).await?;
         self.0.read_index().await?;
         // Only the leader knows the deadlines.
         let remaining = match self.0.leading_peer()? {
@@ -61,7 +61,7 @@ impl Lease {
         };
         let state = self.0.shared.state.read();
         if r.keys {
-            state.auth.guard(&asker).read_attached(state.kv.leases().get(r.id))?;
+            state.auth.guard(&principal).read_attached(state.kv.leases().get(r.id))?;
         }
         let header = Some(self.0.shared.header(state.kv.revision()));
         let Some(lease) = state.kv.leases().get(r.id) else {
@@ -78,10 +78,10 @@ impl Lease {
     }
 
     async fn leases(&self, r: Request<pb::LeaseLeasesRequest>) -> Result<pb::LeaseLeasesResponse, Status> {
-        let (asker, _) = self.0.admit(r).await?;
+        let (principal, _) = self.0.admit(r).await?;
         self.0.read_index().await?;
         let state = self.0.shared.state.read();
-        let guard = state.auth.guard(&asker);
+        let guard = state.auth.guard(&principal);
         for (_, lease) in state.kv.leases().iter() {
             guard.read_attached(Some(lease))?;
         }
@@ -102,7 +102,11 @@ fn min_ttl_seconds(election_timeout: Duration) -> i64 {
 
 impl Context {
     /// Grants a lease, with a generated ID if the request has none.
-    pub async fn grant(&self, asker: Asker, mut r: pb::LeaseGrantRequest) -> Result<pb::LeaseGrantResponse, Refusal> {
+    pub async fn grant(
+        &self,
+        principal: Principal,
+        mut r: pb::LeaseGrantRequest,
+    ) -> Result<pb::LeaseGrantResponse, Refusal> {
         let _room = self.check_space(mvcc::LEASE_BYTES).await?;
         r.ttl = r.ttl.max(min_ttl_seconds(self.limits.election_timeout));
         while r.id == 0 {
@@ -111,7 +115,7 @@ impl Context {
                 r.id = id;
             }
         }
-        let Outcome::LeaseGrant(mut response) = self.propose(asker, Command::LeaseGrant(r)).await? else {
+        let Outcome::LeaseGrant(mut response) = self.propose(principal, Command::LeaseGrant(r)).await? else {
             unreachable!("unexpected result type for a grant")
         };
         self.shared.complete(&mut response.header);
@@ -145,7 +149,7 @@ async fn renew_at_leader(context: &Context, id: i64) -> Result<i64, Status> {
 /// Renews a lease on this member, which is the leader, and returns its TTL, or 0 if it does not exist. An expired lease
 /// is not renewed: the caller retries until it has been revoked.
 pub async fn keep_alive(context: &Context, id: i64) -> Result<i64, Refusal> {
-    let ttl = match context.shared.renew_if_sure(id) {
+    let ttl = match context.shared.renew_if_confirmed(id) {
         Some(renewed) => renewed?,
         None => {
             // This member may have been deposed without knowing it, and the new leader may have revoked the lease.

@@ -5,7 +5,7 @@ use tonic::{Request, Response, Status};
 
 use super::Context;
 use super::kv::Kv;
-use super::turns::{Queue, from_inside};
+use super::wait_queue::{WaitQueue, to_etcd_status};
 use crate::pb::etcdserverpb as etcd;
 use crate::pb::v3lockpb as pb;
 
@@ -13,17 +13,17 @@ pub struct Lock(pub Context);
 
 impl Lock {
     async fn lock(&self, r: Request<pb::LockRequest>) -> Result<pb::LockResponse, Status> {
-        let (asker, r) = self.0.admit(r).await?;
-        let queue = Queue::new(&self.0, asker, &r.name);
-        let place = queue.join(r.lease, Bytes::new()).await?;
-        let header = queue.turn(&place).await?;
-        Ok(pb::LockResponse { header: Some(header), key: place.key })
+        let (principal, r) = self.0.admit(r).await?;
+        let queue = WaitQueue::new(&self.0, principal, &r.name);
+        let waiter = queue.join(r.lease, Bytes::new()).await?;
+        let header = queue.wait_until_first(&waiter).await?;
+        Ok(pb::LockResponse { header: Some(header), key: waiter.key })
     }
 
     async fn unlock(&self, r: Request<pb::UnlockRequest>) -> Result<pb::UnlockResponse, Status> {
-        let (asker, r) = self.0.admit(r).await?;
+        let (principal, r) = self.0.admit(r).await?;
         let delete = etcd::DeleteRangeRequest { key: r.key, ..etcd::DeleteRangeRequest::default() };
-        let deleted = Kv(self.0.clone()).delete_as(asker, delete).await?;
+        let deleted = Kv(self.0.clone()).delete_as(principal, delete).await?;
         Ok(pb::UnlockResponse { header: deleted.header })
     }
 }
@@ -31,10 +31,10 @@ impl Lock {
 #[tonic::async_trait]
 impl pb::lock_server::Lock for Lock {
     async fn lock(&self, r: Request<pb::LockRequest>) -> Result<Response<pb::LockResponse>, Status> {
-        self.lock(r).await.map(Response::new).map_err(from_inside)
+        self.lock(r).await.map(Response::new).map_err(to_etcd_status)
     }
 
     async fn unlock(&self, r: Request<pb::UnlockRequest>) -> Result<Response<pb::UnlockResponse>, Status> {
-        self.unlock(r).await.map(Response::new).map_err(from_inside)
+        self.unlock(r).await.map(Response::new).map_err(to_etcd_status)
     }
 }

@@ -12,7 +12,7 @@ use crate::config::ETCD_VERSION;
 use crate::convert;
 use crate::error::Refusal;
 use crate::metrics::Counted;
-use crate::multiplex::aside;
+use crate::multiplex::run_in_task;
 use crate::pb::etcdserverpb as pb;
 use crate::pb::etcdserverpb::alarm_request::AlarmAction;
 use crate::pb::etcdserverpb::downgrade_request::DowngradeAction;
@@ -61,7 +61,7 @@ impl Maintenance {
     }
 
     async fn alarm(&self, r: Request<pb::AlarmRequest>) -> Result<pb::AlarmResponse, Status> {
-        let (asker, r) = self.0.admit(r).await?;
+        let (principal, r) = self.0.admit(r).await?;
         if r.action() == AlarmAction::Get {
             let alarms = self.0.shared.state.read().alarms.clone();
             let alarms = alarms
@@ -70,7 +70,7 @@ impl Maintenance {
                 .map(|(member_id, alarm)| pb::AlarmMember { member_id, alarm });
             return Ok(pb::AlarmResponse { header: self.0.shared.header_now(), alarms: alarms.collect() });
         }
-        let Outcome::Alarm(mut response) = self.0.propose(asker, Command::Alarm(r)).await? else {
+        let Outcome::Alarm(mut response) = self.0.propose(principal, Command::Alarm(r)).await? else {
             unreachable!("unexpected result type for an alarm")
         };
         self.0.shared.complete(&mut response.header);
@@ -186,11 +186,11 @@ impl pb::maintenance_server::Maintenance for Maintenance {
 
     async fn snapshot(&self, r: Request<pb::SnapshotRequest>) -> Result<Response<Self::SnapshotStream>, Status> {
         let answer = async {
-            let (asker, _) = self.0.admit_to_learner(r).await?;
-            self.0.shared.state.read().auth.guard(&asker).admin()?;
+            let (principal, _) = self.0.admit_to_learner(r).await?;
+            self.0.shared.state.read().auth.guard(&principal).admin()?;
             self.catch_up().await;
             let shared = self.0.shared.clone();
-            Ok(aside(move || Ok(snapshot_stream::stream(&shared))).await?)
+            Ok(run_in_task(move || Ok(snapshot_stream::stream(&shared))).await?)
         };
         let answer = answer.await;
         self.0.answer_stream(SERVICE, "Snapshot", answer)

@@ -9,15 +9,15 @@ mod lease;
 mod lock;
 mod maintenance;
 mod peer;
-mod room;
+mod quota;
 mod snapshot_stream;
-mod turns;
 mod unary;
+mod wait_queue;
 mod watch;
 
 pub use maintenance::hash;
 pub use peer::peer_routes;
-pub use room::Room;
+pub use quota::Quota;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,7 +33,7 @@ use tonic_health::pb::health_server::{self, HealthServer};
 use tonic_health::server::{HealthReporter, HealthService};
 use tower::Service as _;
 
-use crate::auth::Asker;
+use crate::auth::Principal;
 use crate::config::{Config, GRPC_OVERHEAD_BYTES};
 use crate::error::Refusal;
 use crate::metrics::Counted;
@@ -83,7 +83,7 @@ pub struct Context {
     /// Cancelled when the server drains, which ends all streams.
     pub drain: CancellationToken,
     pub peers: Arc<Peers>,
-    pub room: Arc<Room>,
+    pub room: Arc<Quota>,
     /// The HTTP endpoints on the client port.
     pub pages: Health,
 }
@@ -110,10 +110,10 @@ impl Context {
         }
     }
 
-    /// Proposes a command, which is authorized for `asker` when it is applied.
-    async fn propose(&self, asker: Asker, op: Op) -> Answer {
+    /// Proposes a command, which is authorized for `principal` when it is applied.
+    async fn propose(&self, principal: Principal, op: Op) -> Answer {
         self.check_voter()?;
-        let answer = self.node.propose(asker.sign(op)).await;
+        let answer = self.node.propose(principal.sign(op)).await;
         self.shared.gauges.count_proposal(&answer);
         answer
     }

@@ -15,7 +15,7 @@ use super::Context;
 use super::cluster::promote;
 use super::lease::keep_alive;
 use super::maintenance::hash;
-use crate::auth::Asker;
+use crate::auth::Principal;
 use crate::config::MAX_REQUEST_BYTES;
 use crate::error::Refusal;
 use crate::pb::etcdserverpb::{HashKvRequest, HashKvResponse};
@@ -23,7 +23,7 @@ use crate::pb::kvraft::peer_server::{Peer, PeerServer};
 use crate::pb::kvraft::{
     Empty, MembersResponse, MessageBatch, PromoteRequest, RenewRequest, RenewResponse, SnapshotPiece,
 };
-use crate::peer::{Hello, Incoming, MAX_BATCH_BYTES, REMOVED, clock_ms, from_wire};
+use crate::peer::{Identity, Incoming, MAX_BATCH_BYTES, REMOVED, clock_ms, from_wire};
 use crate::raft_node::{Input, MAX_PROPOSAL_BYTES};
 use crate::server::{Reply, Routes};
 use crate::shared::Shared;
@@ -35,13 +35,14 @@ const MAX_DECODED_BYTES: usize = MAX_BATCH_BYTES + MAX_PROPOSAL_BYTES + 2 * MAX_
 /// Returns the routes of the peer port. They serve until `ended` is cancelled, which happens after the Raft node has
 /// stopped, because requests in flight need the peers' responses.
 pub fn peer_routes(
-    hello: Hello,
+    identity: Identity,
     context: &Context,
     inputs: UnboundedSender<Input>,
     ended: CancellationToken,
 ) -> impl Routes + use<> {
     let incoming = Arc::new(Incoming::new(context.drain.clone()));
-    let service = Service { hello, context: context.clone(), shared: context.shared.clone(), inputs, incoming, ended };
+    let service =
+        Service { identity, context: context.clone(), shared: context.shared.clone(), inputs, incoming, ended };
     Port(PeerServer::new(service).max_decoding_message_size(MAX_DECODED_BYTES))
 }
 
@@ -59,7 +60,7 @@ impl Routes for Port {
 }
 
 struct Service {
-    hello: Hello,
+    identity: Identity,
     context: Context,
     shared: Arc<Shared>,
     inputs: UnboundedSender<Input>,
@@ -69,7 +70,7 @@ struct Service {
 
 impl Service {
     fn check(&self, metadata: &MetadataMap) -> Result<u64, Status> {
-        let checked = self.hello.check(metadata, |id| self.shared.state.read().is_gone(id));
+        let checked = self.identity.check(metadata, |id| self.shared.state.read().is_gone(id));
         if let Err(refusal) = &checked {
             tracing::warn!(target: "store::peer::server", why = refusal.message(), "rejected a request from a Raft peer");
         }
@@ -145,7 +146,7 @@ impl Peer for Service {
         self.check(r.metadata())?;
         self.leads()?;
         // The member that forwarded the request has authorized it.
-        let members = promote(&self.context, Asker::Member, r.get_ref().id).await?;
+        let members = promote(&self.context, Principal::Member, r.get_ref().id).await?;
         Ok(Response::new(MembersResponse { cluster_id: self.shared.cluster_id, members, clock_ms: clock_ms() }))
     }
 }

@@ -29,7 +29,7 @@ struct Claims {
 /// The claims as another issuer may write them, with `exp`, `nbf` and `iat` in fractional seconds. A token without
 /// `exp` is limited only by its auth revision.
 #[derive(Debug, Deserialize)]
-struct Shown {
+struct PresentedClaims {
     username: String,
     revision: u64,
     #[serde(default, deserialize_with = "number")]
@@ -45,7 +45,7 @@ fn number<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<f64>, D::
     f64::deserialize(deserializer).map(Some)
 }
 
-impl Shown {
+impl PresentedClaims {
     fn is_valid(&self, now: f64) -> bool {
         self.exp.is_none_or(|end| now <= end) && self.nbf.into_iter().chain(self.iat).all(|begin| begin <= now)
     }
@@ -118,8 +118,8 @@ impl Jwt {
         Ok(jsonwebtoken::encode(&Header::new(self.algorithm), &claims, key)?)
     }
 
-    fn decode(&self, token: &str) -> Option<Shown> {
-        let shown: Shown = jsonwebtoken::decode(token, &self.verify, &self.validation).ok()?.claims;
+    fn decode(&self, token: &str) -> Option<PresentedClaims> {
+        let shown: PresentedClaims = jsonwebtoken::decode(token, &self.verify, &self.validation).ok()?.claims;
         shown.is_valid(now().as_secs_f64()).then_some(shown)
     }
 

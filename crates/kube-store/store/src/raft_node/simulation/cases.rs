@@ -5,14 +5,14 @@ use raft::prelude::{ConfState, Message, MessageType, Snapshot, SnapshotMetadata}
 
 use super::clients::{deletion, permit};
 use super::cluster::{CLUSTER_ID, Cluster};
-use super::dice::Dice;
+use super::injected_bug::InjectedBug;
 use super::member::{Member, Settings};
 use super::operator::of;
-use super::plant::Plant;
+use super::rng::Rng;
 use crate::pb::etcdserverpb as pb;
 use crate::pb::kvraft::command::Op;
 use crate::pb::kvraft::member_change::Kind;
-use crate::raft_node::Kept;
+use crate::raft_node::Retention;
 use crate::raft_node::config::MAX_APPLIED_BYTES;
 use crate::raft_node::handle::Proposal;
 use crate::raft_node::input::Input;
@@ -25,18 +25,18 @@ const NO_LEASE: i64 = 999;
 const SETTINGS: Settings = Settings {
     seed: 1,
     snapshot_count: 1_000,
-    kept: Kept { entries: 1_000, lacked: 1_000 },
+    kept: Retention { entries: 1_000, lacked: 1_000 },
     max_applied_bytes: MAX_APPLIED_BYTES,
 };
 
 type Done = Result<(), String>;
 
 fn settled(settings: Settings, size: u64) -> Result<Cluster, String> {
-    planted(settings, size, None)
+    with_bug(settings, size, None)
 }
 
-fn planted(settings: Settings, size: u64, plant: Option<Plant>) -> Result<Cluster, String> {
-    let mut cluster = Cluster::quiet(settings, size, plant);
+fn with_bug(settings: Settings, size: u64, bug: Option<InjectedBug>) -> Result<Cluster, String> {
+    let mut cluster = Cluster::quiet(settings, size, bug);
     cluster.recover()?;
     Ok(cluster)
 }
@@ -47,7 +47,7 @@ fn leader(cluster: &Cluster) -> usize {
 }
 
 fn put(cluster: &mut Cluster, client: usize, n: usize) -> Done {
-    let request = cluster.clients[client].put(&mut cluster.dice);
+    let request = cluster.clients[client].put(&mut cluster.rng);
     let input = cluster.clients[client].submit(cluster.now, cluster.members[n].id, request);
     cluster.input(n, input)
 }
@@ -81,8 +81,8 @@ fn a_lone_member_loses_nothing_wherever_it_ends() -> Done {
 }
 
 /// Deletes and compacts all keys, and crashes `delay` milliseconds later.
-pub fn interrupted_compaction(delay: u64, plant: Option<Plant>) -> Done {
-    let mut cluster = planted(Settings { seed: delay, snapshot_count: 1, ..SETTINGS }, 1, plant)?;
+pub fn interrupted_compaction(delay: u64, bug: Option<InjectedBug>) -> Done {
+    let mut cluster = with_bug(Settings { seed: delay, snapshot_count: 1, ..SETTINGS }, 1, bug)?;
     put(&mut cluster, 0, 0)?;
     cluster.recover()?;
     let (now, id) = (cluster.now, cluster.members[0].id);
@@ -138,8 +138,8 @@ fn renew(cluster: &mut Cluster, client: usize, n: usize, lease: i64) -> Done {
 
 /// A leader is paused for longer than a lease's TTL, while the next leader keeps renewing the lease. It resumes and
 /// checks for expired leases before it learns of the new leader.
-pub fn renewed_elsewhere(seed: u64, plant: Option<Plant>) -> Done {
-    let mut cluster = planted(Settings { seed, ..SETTINGS }, 3, plant)?;
+pub fn renewed_elsewhere(seed: u64, bug: Option<InjectedBug>) -> Done {
+    let mut cluster = with_bug(Settings { seed, ..SETTINGS }, 3, bug)?;
     let old = leader(&cluster);
     let id = cluster.members[old].id;
     let grant = cluster.clients[0].grant(1);
@@ -147,7 +147,7 @@ pub fn renewed_elsewhere(seed: u64, plant: Option<Plant>) -> Done {
     cluster.input(old, input)?;
     cluster.recover()?;
     let lease = cluster.clients[0].newest_lease().ok_or("no lease was granted")?;
-    let put = cluster.clients[0].put_with_lease(lease, &mut cluster.dice);
+    let put = cluster.clients[0].put_with_lease(lease, &mut cluster.rng);
     let input = cluster.clients[0].submit(cluster.now, id, put);
     cluster.input(old, input)?;
     cluster.recover()?;
@@ -171,8 +171,8 @@ fn a_lease_that_is_renewed_elsewhere_goes_on() -> Done {
 
 /// A leader with a valid confirmation is paused, its successor revokes a lease, and the old leader is asked to renew
 /// it.
-pub fn ended_elsewhere(seed: u64, plant: Option<Plant>) -> Done {
-    let mut cluster = planted(Settings { seed, ..SETTINGS }, 3, plant)?;
+pub fn ended_elsewhere(seed: u64, bug: Option<InjectedBug>) -> Done {
+    let mut cluster = with_bug(Settings { seed, ..SETTINGS }, 3, bug)?;
     let old = leader(&cluster);
     let (other, id) = ((old + 1) % 3, cluster.members[old].id);
     let grant = cluster.clients[0].grant(86_400);
@@ -200,8 +200,8 @@ fn a_lease_that_was_ended_elsewhere_is_not_renewed() -> Done {
 
 /// A leader with a valid confirmation cannot apply entries, because its slow disk is still writing a membership change.
 /// The other members commit a lease's revocation and respond, and the leader is then asked to renew the lease.
-pub fn ended_while_the_disk_waits(seed: u64, plant: Option<Plant>) -> Done {
-    let mut cluster = planted(Settings { seed, ..SETTINGS }, 3, plant)?;
+pub fn ended_while_the_disk_waits(seed: u64, bug: Option<InjectedBug>) -> Done {
+    let mut cluster = with_bug(Settings { seed, ..SETTINGS }, 3, bug)?;
     let slow = leader(&cluster);
     let (other, id) = ((slow + 1) % 3, cluster.members[slow].id);
     let grant = cluster.clients[0].grant(86_400);
@@ -289,8 +289,8 @@ fn the_last_one_leads() -> Done {
 
 /// One of two members is removed. A slow command follows the removal, and the remaining member defers it until its
 /// messages are sent. The removed member applies everything, and acknowledges a write that follows the slow command.
-pub fn parted(seed: u64, plant: Option<Plant>) -> Done {
-    let mut cluster = planted(Settings { seed, max_applied_bytes: 1, ..SETTINGS }, 2, plant)?;
+pub fn parted(seed: u64, bug: Option<InjectedBug>) -> Done {
+    let mut cluster = with_bug(Settings { seed, max_applied_bytes: 1, ..SETTINGS }, 2, bug)?;
     let left = leader(&cluster);
     let [id, gone] = [left, 1 - left].map(|n| cluster.members[n].id);
     remove(&mut cluster, left, gone)?;
@@ -325,8 +325,8 @@ fn who_is_left_alone_has_applied_what_the_other_answered() -> Done {
 }
 
 /// Checks that each entry is stored together with the commit index from before it.
-pub fn committed_one_by_one(plant: Option<Plant>) -> Done {
-    let mut cluster = planted(SETTINGS, 3, plant)?;
+pub fn committed_one_by_one(bug: Option<InjectedBug>) -> Done {
+    let mut cluster = with_bug(SETTINGS, 3, bug)?;
     for _ in 0..5 {
         let leads = leader(&cluster);
         let before = cluster.members[leads].shared.state.read().applied.index;
@@ -355,8 +355,8 @@ fn an_entry_is_kept_with_what_was_committed_by_then() -> Done {
 /// Returns an empty member that has received snapshots which end at these indexes.
 fn snapshots_arrive(ends: &[u64]) -> Result<Member, String> {
     let mut member = Member::new(10, State { cluster_id: CLUSTER_ID, ..State::default() }, 0, None);
-    let mut dice = Dice::new(1);
-    member.start(0, SETTINGS, &mut dice)?;
+    let mut rng = Rng::new(1);
+    member.start(0, SETTINGS, &mut rng)?;
     let core = member.core.as_mut().expect("started");
     for end in ends {
         let conf = ConfState { voters: vec![1, 10], ..ConfState::default() };

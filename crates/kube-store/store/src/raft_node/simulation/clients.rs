@@ -11,8 +11,8 @@ use history::{
 use mvcc::KeyRange;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
-use super::dice::Dice;
-use super::plant::Plant;
+use super::injected_bug::InjectedBug;
+use super::rng::Rng;
 use crate::error::Refusal;
 use crate::pb::etcdserverpb as pb;
 use crate::pb::kvraft::command::Op;
@@ -24,9 +24,9 @@ use crate::state::Outcome;
 
 const KEYS: u64 = 6;
 /// After this many milliseconds, a client gives up and records the outcome as unknown.
-const PATIENCE: u64 = 3_000;
+const TIMEOUT: u64 = 3_000;
 /// The longest pause between two operations of a client, in milliseconds.
-const THINKING: u64 = 40;
+const MAX_THINK_TIME: u64 = 40;
 /// In seconds, so that some leases expire, some are kept alive, and some outlast the run.
 const LEASE_TTLS: [i64; 3] = [1, 2, 86_400];
 
@@ -56,15 +56,15 @@ pub struct Client {
     pub next_at: u64,
     /// The members that have served this client as the sole member.
     alone: BTreeSet<u64>,
-    pub plant: Option<Plant>,
+    pub bug: Option<InjectedBug>,
 }
 
 fn key(n: u32) -> Bytes {
     Bytes::from(format!("k{n}"))
 }
 
-fn any_key(dice: &mut Dice) -> Bytes {
-    key(u32::try_from(dice.within(0..KEYS)).expect("a few keys"))
+fn any_key(rng: &mut Rng) -> Bytes {
+    key(u32::try_from(rng.within(0..KEYS)).expect("a few keys"))
 }
 
 pub fn permit() -> OwnedSemaphorePermit {
@@ -124,7 +124,7 @@ fn renewed(shared: &Shared, id: i64) -> Told {
 }
 
 impl Client {
-    pub fn new(number: u32, plant: Option<Plant>) -> Client {
+    pub fn new(number: u32, bug: Option<InjectedBug>) -> Client {
         Client {
             number,
             values: 0,
@@ -135,7 +135,7 @@ impl Client {
             pending: None,
             next_at: 1,
             alone: BTreeSet::new(),
-            plant,
+            bug,
         }
     }
 
@@ -145,7 +145,7 @@ impl Client {
 
     /// Returns the time of the client's next request or timeout.
     pub fn next_event(&self) -> u64 {
-        self.pending.as_ref().map_or(self.next_at, |pending| pending.call + PATIENCE + 1)
+        self.pending.as_ref().map_or(self.next_at, |pending| pending.call + TIMEOUT + 1)
     }
 
     /// Handles a crash of the member that has the pending request, whose response may be lost.
@@ -159,41 +159,35 @@ impl Client {
         Bytes::from(format!("c{}-{}", self.number, self.values))
     }
 
-    fn keys(dice: &mut Dice) -> Keys {
-        if dice.percent(30) { Keys::all() } else { Keys::One(any_key(dice)) }
+    fn keys(rng: &mut Rng) -> Keys {
+        if rng.percent(30) { Keys::all() } else { Keys::One(any_key(rng)) }
     }
 
     /// Sends a request to a member. Returns the operation if it completes at once.
-    pub fn ask(
-        &mut self,
-        now: u64,
-        member: u64,
-        shared: &Shared,
-        dice: &mut Dice,
-    ) -> (Option<Input>, Option<Operation>) {
-        self.next_at = now + dice.within(1..THINKING);
-        let (request, op) = match dice.within(0..20) {
-            0..=6 => self.put(dice),
-            7..=10 => self.swap(dice),
-            11 => self.both(dice),
-            12 => Self::delete(dice),
-            14 if dice.percent(70) => self.lease(dice),
-            13 | 14 => match dice.pick(&self.granted) {
+    pub fn ask(&mut self, now: u64, member: u64, shared: &Shared, rng: &mut Rng) -> (Option<Input>, Option<Operation>) {
+        self.next_at = now + rng.within(1..MAX_THINK_TIME);
+        let (request, op) = match rng.within(0..20) {
+            0..=6 => self.put(rng),
+            7..=10 => self.swap(rng),
+            11 => self.both(rng),
+            12 => Self::delete(rng),
+            14 if rng.percent(70) => self.lease(rng),
+            13 | 14 => match rng.pick(&self.granted) {
                 Some(id) => return self.renewal(now, member, shared, id),
-                None => self.lease(dice),
+                None => self.lease(rng),
             },
-            15 if dice.percent(30) && self.newest > 2 => self.compact(dice),
+            15 if rng.percent(30) && self.newest > 2 => self.compact(rng),
             15 | 16 => {
-                let keys = Self::keys(dice);
+                let keys = Self::keys(rng);
                 let outcome = read(shared, &keys, At::Serializable);
                 let request = Request::Range(Range { keys, limit: 0 }, At::Serializable);
                 return (None, Some(Operation { client: self.number, call: now, ret: now, request, outcome }));
             }
             17 if self.newest > 2 => {
-                let at = At::Revision(i64::try_from(dice.within(2..self.newest.unsigned_abs() + 1)).unwrap_or(2));
-                return self.newest(now, member, shared, Self::keys(dice), at);
+                let at = At::Revision(i64::try_from(rng.within(2..self.newest.unsigned_abs() + 1)).unwrap_or(2));
+                return self.newest(now, member, shared, Self::keys(rng), at);
             }
-            _ => return self.newest(now, member, shared, Self::keys(dice), At::Latest),
+            _ => return self.newest(now, member, shared, Self::keys(rng), At::Latest),
         };
         (Some(self.submit(now, member, (request, op))), None)
     }
@@ -207,7 +201,7 @@ impl Client {
         keys: Keys,
         at: At,
     ) -> (Option<Input>, Option<Operation>) {
-        let knew = self.plant == Some(Plant::AloneForever) && self.alone.contains(&member);
+        let knew = self.bug == Some(InjectedBug::AloneForever) && self.alone.contains(&member);
         if !shared.status.is_alone() && !knew {
             return (Some(self.linearizable(now, member, keys, at)), None);
         }
@@ -231,10 +225,10 @@ impl Client {
         Input::Propose(Proposal { op, only_in: None, answer, _permit: permit() })
     }
 
-    fn compact(&mut self, dice: &mut Dice) -> (Request, Op) {
+    fn compact(&mut self, rng: &mut Rng) -> (Request, Op) {
         // Often compact to the latest revision, which leaves no record of a key that was just deleted.
         let newest = self.newest.unsigned_abs();
-        let at = if dice.percent(50) { newest } else { dice.within(2..newest + 1) };
+        let at = if rng.percent(50) { newest } else { rng.within(2..newest + 1) };
         compaction(i64::try_from(at).unwrap_or(2))
     }
 
@@ -244,13 +238,13 @@ impl Client {
     }
 
     /// Grants or revokes a lease.
-    fn lease(&mut self, dice: &mut Dice) -> (Request, Op) {
-        match dice.pick(&self.granted).filter(|_| dice.percent(50)) {
+    fn lease(&mut self, rng: &mut Rng) -> (Request, Op) {
+        match rng.pick(&self.granted).filter(|_| rng.percent(50)) {
             Some(id) => {
                 self.granted.retain(|known| *known != id);
                 (Request::LeaseRevoke { id }, Op::LeaseRevoke(pb::LeaseRevokeRequest { id }))
             }
-            None => self.grant(dice.pick(&LEASE_TTLS).expect("there are some")),
+            None => self.grant(rng.pick(&LEASE_TTLS).expect("there are some")),
         }
     }
 
@@ -267,7 +261,7 @@ impl Client {
 
     /// Renews a lease as a leader does: a ReadIndex, and then the renewal.
     pub fn renewal(&mut self, now: u64, member: u64, shared: &Shared, id: i64) -> (Option<Input>, Option<Operation>) {
-        if let Some(Ok(ttl_seconds)) = shared.renew_if_sure(id) {
+        if let Some(Ok(ttl_seconds)) = shared.renew_if_confirmed(id) {
             let revision = shared.state.read().kv.revision();
             let outcome = Told::Answered { revision, answer: Answer::KeepAlive { ttl_seconds } };
             let request = Request::LeaseKeepAlive { id };
@@ -280,9 +274,9 @@ impl Client {
     }
 
     /// Writes two keys in one transaction, which no reader may see partly applied.
-    fn both(&mut self, dice: &mut Dice) -> (Request, Op) {
+    fn both(&mut self, rng: &mut Rng) -> (Request, Op) {
         use pb::request_op::Request as Inner;
-        let puts = [(key(0), self.value()), (key(1 + u32::from(dice.percent(50))), self.value())];
+        let puts = [(key(0), self.value()), (key(1 + u32::from(rng.percent(50))), self.value())];
         let wire = |(key, value): &(Bytes, Bytes)| {
             let put = pb::PutRequest { key: key.clone(), value: value.clone(), ..Default::default() };
             pb::RequestOp { request: Some(Inner::RequestPut(put)) }
@@ -294,26 +288,26 @@ impl Client {
         (Request::Txn(Txn { success: puts.iter().map(asked).collect(), ..Txn::default() }), op)
     }
 
-    pub fn put(&mut self, dice: &mut Dice) -> (Request, Op) {
-        let lease = dice.pick(&self.granted).filter(|_| dice.percent(30)).unwrap_or(0);
-        self.put_with_lease(lease, dice)
+    pub fn put(&mut self, rng: &mut Rng) -> (Request, Op) {
+        let lease = rng.pick(&self.granted).filter(|_| rng.percent(30)).unwrap_or(0);
+        self.put_with_lease(lease, rng)
     }
 
-    pub fn put_with_lease(&mut self, lease: i64, dice: &mut Dice) -> (Request, Op) {
-        let (key, value) = (any_key(dice), self.value());
+    pub fn put_with_lease(&mut self, lease: i64, rng: &mut Rng) -> (Request, Op) {
+        let (key, value) = (any_key(rng), self.value());
         let op = Op::Put(pb::PutRequest { key: key.clone(), value: value.clone(), lease, ..Default::default() });
         (Request::Put(Put { key, value, lease, prev_kv: false }), op)
     }
 
-    fn delete(dice: &mut Dice) -> (Request, Op) {
-        deletion(Keys::One(any_key(dice)))
+    fn delete(rng: &mut Rng) -> (Request, Op) {
+        deletion(Keys::One(any_key(rng)))
     }
 
     /// Writes as the API server does: a compare-and-swap that reads the key if it fails.
-    fn swap(&mut self, dice: &mut Dice) -> (Request, Op) {
+    fn swap(&mut self, rng: &mut Rng) -> (Request, Op) {
         use pb::compare::{CompareResult, CompareTarget, TargetUnion};
         use pb::request_op::Request as Inner;
-        let key = any_key(dice);
+        let key = any_key(rng);
         let at = self.seen.iter().find(|(known, _)| *known == key).map_or(0, |(_, at)| *at);
         let value = self.value();
         let compare = pb::Compare {
@@ -350,7 +344,7 @@ impl Client {
                 Err(oneshot::error::TryRecvError::Empty) => None,
             },
             Waiting::Read(ready, keys, at) => match ready.try_recv() {
-                Err(oneshot::error::TryRecvError::Empty) if self.plant != Some(Plant::ReadWithoutIndex) => None,
+                Err(oneshot::error::TryRecvError::Empty) if self.bug != Some(InjectedBug::ReadWithoutIndex) => None,
                 Err(oneshot::error::TryRecvError::Closed) => Some(Told::Unknown),
                 _ => Some(shared(pending.member).map_or(Told::Unknown, |shared| read(&shared, keys, *at))),
             },
@@ -360,7 +354,7 @@ impl Client {
                 Ok(()) => Some(shared(pending.member).map_or(Told::Unknown, |shared| renewed(&shared, *id))),
             },
         };
-        let told = told.or_else(|| (now > pending.call + PATIENCE).then_some(Told::Unknown))?;
+        let told = told.or_else(|| (now > pending.call + TIMEOUT).then_some(Told::Unknown))?;
         let pending = self.pending.take()?;
         Some(self.end(now, pending, told))
     }

@@ -1,7 +1,7 @@
 //! The event loop of the simulation, which owns the members, the clients and the clock.
 
+mod final_checks;
 mod leases;
-mod verdict;
 
 use std::ops::Range;
 
@@ -11,16 +11,16 @@ use raft::prelude::{Message, MessageType};
 
 use super::checks::{self, Checks};
 use super::clients::Client;
-use super::dice::Dice;
-use super::figures::Figures;
+use super::injected_bug::InjectedBug;
 use super::member::{Member, REMOVED_GRACE, Settings};
 use super::network::{Network, Packet};
 use super::operator::Operator;
-use super::plant::Plant;
+use super::rng::Rng;
+use super::stats::Stats;
 use super::watcher::Watcher;
 use crate::pb::etcdserverpb as pb;
 use crate::pb::kvraft::Bootstrap;
-use crate::raft_node::Kept;
+use crate::raft_node::Retention;
 use crate::raft_node::config::MAX_APPLIED_BYTES;
 use crate::raft_node::effects::Effects;
 use crate::raft_node::followers::is_sole_member;
@@ -31,7 +31,7 @@ pub const CLUSTER_ID: u64 = 1;
 const CLIENTS: u32 = 4;
 const WATCHERS: u32 = 3;
 /// How long faults are injected, and how long the cluster may then take to recover.
-const TROUBLE: u64 = 6_000;
+const FAULT_PERIOD: u64 = 6_000;
 const RECOVERY: u64 = 30_000;
 /// The odds of a crash (one in this many), at frequent steps and at rare ones.
 const OFTEN: u64 = 4_000;
@@ -41,7 +41,7 @@ const SENDING: Range<u64> = 1..30;
 
 pub struct Cluster {
     pub settings: Settings,
-    pub dice: Dice,
+    pub rng: Rng,
     pub now: u64,
     pub members: Vec<Member>,
     pub network: Network,
@@ -50,17 +50,17 @@ pub struct Cluster {
     pub history: History,
     pub checks: Checks,
     /// Whether internal invariants are checked too, and not only what clients observe.
-    pub looks_inside: bool,
+    pub checks_internals: bool,
     pub operator: Operator,
     /// Whether faults are injected.
-    pub trouble: bool,
+    pub faulty: bool,
     /// Whether clients send requests.
     pub asking: bool,
     pub next_fault: u64,
     /// Whether members reject messages from removed members.
     refuses_removed: bool,
-    pub plant: Option<Plant>,
-    pub figures: Figures,
+    pub bug: Option<InjectedBug>,
+    pub stats: Stats,
 }
 
 fn founded(ids: &[u64]) -> State {
@@ -69,62 +69,62 @@ fn founded(ids: &[u64]) -> State {
 }
 
 impl Cluster {
-    pub fn new(seed: u64, plant: Option<Plant>) -> Cluster {
-        let mut dice = Dice::new(seed);
-        let size = match dice.within(0..20) {
+    pub fn new(seed: u64, bug: Option<InjectedBug>) -> Cluster {
+        let mut rng = Rng::new(seed);
+        let size = match rng.within(0..20) {
             0 | 1 => 1,
             2..=5 => 5,
             _ => 3,
         };
-        let entries = dice.within(0..80);
+        let entries = rng.within(0..80);
         // In half of the runs, active followers get no extra entries kept.
-        let kept = Kept { entries, lacked: if dice.percent(50) { entries } else { dice.within(0..400) } };
-        let snapshot_count = dice.within(5..60);
-        let max_applied_bytes = if dice.percent(50) { dice.within(1..500) } else { MAX_APPLIED_BYTES };
+        let kept = Retention { entries, lacked: if rng.percent(50) { entries } else { rng.within(0..400) } };
+        let snapshot_count = rng.within(5..60);
+        let max_applied_bytes = if rng.percent(50) { rng.within(1..500) } else { MAX_APPLIED_BYTES };
         let settings = Settings { seed, snapshot_count, kept, max_applied_bytes };
-        let mut cluster = Cluster::quiet(settings, size, plant);
+        let mut cluster = Cluster::quiet(settings, size, bug);
         // In some runs, the membership never changes.
-        cluster.operator.next_at = if dice.percent(80) { dice.within(100..1_500) } else { u64::MAX };
-        cluster.refuses_removed = dice.percent(75);
+        cluster.operator.next_at = if rng.percent(80) { rng.within(100..1_500) } else { u64::MAX };
+        cluster.refuses_removed = rng.percent(75);
         cluster.watchers = (0..WATCHERS)
             .map(|n| {
-                let from = if n == 0 { i64::try_from(dice.within(3..60)).unwrap_or(3) } else { 2 };
-                Watcher::new(CLIENTS + n, 1 + u64::from(n) % size, from, plant)
+                let from = if n == 0 { i64::try_from(rng.within(3..60)).unwrap_or(3) } else { 2 };
+                Watcher::new(CLIENTS + n, 1 + u64::from(n) % size, from, bug)
             })
             .collect();
         cluster.network.unreliable = true;
-        cluster.trouble = true;
+        cluster.faulty = true;
         cluster.asking = true;
-        cluster.dice = dice;
+        cluster.rng = rng;
         cluster
     }
 
     /// Creates a cluster without faults, whose clients send no requests by themselves.
-    pub fn quiet(settings: Settings, size: u64, plant: Option<Plant>) -> Cluster {
+    pub fn quiet(settings: Settings, size: u64, bug: Option<InjectedBug>) -> Cluster {
         let ids: Vec<u64> = (1..=size).collect();
         Cluster {
             settings,
             now: 0,
-            members: ids.iter().map(|id| Member::new(*id, founded(&ids), 0, plant)).collect(),
-            network: Network::new(plant),
-            clients: (0..CLIENTS).map(|n| Client::new(n, plant)).collect(),
+            members: ids.iter().map(|id| Member::new(*id, founded(&ids), 0, bug)).collect(),
+            network: Network::new(bug),
+            clients: (0..CLIENTS).map(|n| Client::new(n, bug)).collect(),
             watchers: Vec::new(),
             history: History { ticks_per_second: 1_000, ..History::default() },
             checks: Checks::default(),
-            looks_inside: true,
+            checks_internals: true,
             operator: Operator::new(u64::MAX),
-            trouble: false,
+            faulty: false,
             asking: false,
             next_fault: 0,
             refuses_removed: true,
-            plant,
-            figures: Figures::default(),
-            dice: Dice::new(settings.seed),
+            bug,
+            stats: Stats::default(),
+            rng: Rng::new(settings.seed),
         }
     }
 
-    pub fn run(mut self) -> Result<Figures, String> {
-        while self.now < TROUBLE {
+    pub fn run(mut self) -> Result<Stats, String> {
+        while self.now < FAULT_PERIOD {
             self.step()?;
         }
         self.recover()?;
@@ -133,7 +133,7 @@ impl Cluster {
 
     /// Stops injecting faults, and runs until the cluster has recovered.
     pub fn recover(&mut self) -> Result<(), String> {
-        (self.trouble, self.asking, self.network.unreliable) = (false, false, false);
+        (self.faulty, self.asking, self.network.unreliable) = (false, false, false);
         self.operator.next_at = u64::MAX;
         self.network.heal();
         let now = self.now;
@@ -148,7 +148,7 @@ impl Cluster {
                 return Err(format!("the cluster does not recover:\n{}", self.describe()));
             }
             if self.now > now + RECOVERY / 2 {
-                self.call_back();
+                self.restart_removed();
             }
             self.step()?;
         }
@@ -157,9 +157,9 @@ impl Cluster {
 
     /// Restarts removed members. A configuration takes effect when it is applied, so members that do not know that a
     /// removal is committed may still need the removed member, if it went down together with all that knew.
-    fn call_back(&mut self) {
+    fn restart_removed(&mut self) {
         for member in self.members.iter_mut().filter(|m| m.core.is_none() && m.start_at.is_none()) {
-            self.figures.count("removed members called back");
+            self.stats.count("removed members called back");
             member.start_at = Some(self.now);
         }
     }
@@ -171,8 +171,8 @@ impl Cluster {
     /// Advances to the next event, and handles it.
     pub fn step(&mut self) -> Result<(), String> {
         self.now = self.next_event().max(self.now + 1);
-        self.tell_the_time();
-        if self.trouble && self.next_fault <= self.now {
+        self.set_lease_clocks();
+        if self.faulty && self.next_fault <= self.now {
             self.fault()?;
         }
         while let Some(packet) = self.network.arrived(self.now) {
@@ -195,7 +195,7 @@ impl Cluster {
         let members = self.members.iter().map(|m| m.next_event(self.now)).min().unwrap_or(u64::MAX);
         let clients = self.clients.iter().filter(|c| self.asking || !c.is_idle()).map(Client::next_event).min();
         let network = self.network.next_arrival().unwrap_or(u64::MAX);
-        let fault = if self.trouble { self.next_fault } else { u64::MAX };
+        let fault = if self.faulty { self.next_fault } else { u64::MAX };
         // Advance at most 100 ms, so that recovery is noticed even without events.
         members.min(clients.unwrap_or(u64::MAX)).min(network).min(fault).min(self.operator.next_at).min(self.now + 100)
     }
@@ -220,14 +220,14 @@ impl Cluster {
             return Ok(());
         }
         if self.refuses_removed && member.has_removed(from) {
-            self.figures.count("removed members refused");
+            self.stats.count("removed members refused");
             self.expel(from);
             return Ok(());
         }
         match packet {
             Packet::Message(mut message) => {
                 let append = message.msg_type() == MessageType::MsgAppend;
-                if append && self.plant == Some(Plant::ApplyUncommitted) {
+                if append && self.bug == Some(InjectedBug::ApplyUncommitted) {
                     message.commit = message.entries.last().map_or(message.commit, |entry| entry.index);
                 }
                 self.input(n, Input::Messages(vec![message]))
@@ -236,7 +236,7 @@ impl Cluster {
                 let captured = &outgoing.captured;
                 let records = captured.records.iter().map(|(at, kv)| (*at, mvcc::KeyValue::clone(&kv.load())));
                 let state = State::restore(captured.head.clone(), records).map_err(|e| e.to_string())?;
-                self.figures.count("snapshots");
+                self.stats.count("snapshots");
                 self.input(n, Input::Snapshot(outgoing.message.clone(), state.into()))?;
                 self.answer_snapshot(&outgoing.message, true)
             }
@@ -255,9 +255,9 @@ impl Cluster {
         let member = &mut self.members[n];
         let Some(core) = &mut member.core else { return Ok(()) };
         core.take(input).map_err(|e| format!("{e:#}"))?;
-        let busy = self.trouble && self.dice.percent(30);
+        let busy = self.faulty && self.rng.percent(30);
         if busy {
-            let at = self.now + self.dice.within(1..4);
+            let at = self.now + self.rng.within(1..4);
             member.drive_at = Some(member.drive_at.unwrap_or(at).min(at));
             return Ok(());
         }
@@ -297,8 +297,8 @@ impl Cluster {
     }
 
     fn start(&mut self, n: usize) -> Result<(), String> {
-        self.members[n].start(self.now, self.settings, &mut self.dice)?;
-        self.tell_the_time();
+        self.members[n].start(self.now, self.settings, &mut self.rng)?;
+        self.set_lease_clocks();
         let known = self.members[n].shared.state.read().member_list();
         self.notice(&known);
         Ok(())
@@ -310,7 +310,7 @@ impl Cluster {
             return Ok(());
         }
         if member.full_until > self.now {
-            self.figures.count("disks full");
+            self.stats.count("disks full");
             return self.fail(n, "no space left on device");
         }
         let synced = member.disk.finish_sync();
@@ -329,7 +329,7 @@ impl Cluster {
         let member = &mut self.members[n];
         if member.synced_at.is_none() && member.disk.begin_sync() {
             let took = if member.slow_until > self.now { 100..800 } else { 1..15 };
-            member.synced_at = Some(self.now + self.dice.within(took));
+            member.synced_at = Some(self.now + self.rng.within(took));
         }
     }
 
@@ -339,7 +339,7 @@ impl Cluster {
             return Ok(());
         }
         if member.full_until > self.now {
-            self.figures.count("disks full");
+            self.stats.count("disks full");
             return self.fail(n, "the checkpoint cannot be written");
         }
         if self.crashes(n, "crash: in a checkpoint", SELDOM) {
@@ -368,12 +368,12 @@ impl Cluster {
     pub fn crash(&mut self, n: usize) {
         let member = &mut self.members[n];
         member.inbox.drain(..).for_each(|packet| self.network.lose(&packet));
-        member.crash(&mut self.dice);
-        member.start_at = (!member.expelled).then(|| self.now + self.dice.within(10..800));
+        member.crash(&mut self.rng);
+        member.start_at = (!member.expelled).then(|| self.now + self.rng.within(10..800));
         let id = member.id;
         for client in &mut self.clients {
             // A response that was already produced may or may not have been sent.
-            if self.dice.percent(50) {
+            if self.rng.percent(50) {
                 self.history.operations.extend(client.lose(self.now, id));
             }
         }
@@ -381,9 +381,9 @@ impl Cluster {
 
     /// Randomly crashes a member at this point, and returns whether it did.
     fn crashes(&mut self, n: usize, place: &'static str, odds: u64) -> bool {
-        let crashes = self.trouble && self.dice.one_in(odds);
+        let crashes = self.faulty && self.rng.one_in(odds);
         if crashes {
-            self.figures.count(place);
+            self.stats.count(place);
             self.crash(n);
         }
         crashes
@@ -392,7 +392,7 @@ impl Cluster {
     /// Permanently stops a member that knows that it was removed.
     fn expel(&mut self, id: u64) {
         let Some(n) = self.position(id).filter(|n| self.members[*n].hears(self.now)) else { return };
-        self.figures.count("removed members gone");
+        self.stats.count("removed members gone");
         self.members[n].expelled = true;
         self.crash(n);
     }
@@ -406,27 +406,27 @@ impl Cluster {
         }
         member.drive_at = None;
         let Some(core) = &mut member.core else { return Ok(()) };
-        let before = self.looks_inside.then(|| core.node.raft.prs().conf().to_conf_state());
-        if self.plant == Some(Plant::ProposeTwice) {
+        let before = self.checks_internals.then(|| core.node.raft.prs().conf().to_conf_state());
+        if self.bug == Some(InjectedBug::ProposeTwice) {
             core.proposals.retry_before(core.node.raft.term);
         }
         let done = core.drive().map_err(|e| format!("member {}: {e:#}", member.id))?;
-        self.figures.add("log too far ahead", u64::from(core.is_log_full()));
-        self.figures.add("checkpoints too far behind", u64::from(core.checkpoints.is_behind()));
+        self.stats.add("log too far ahead", u64::from(core.is_log_full()));
+        self.stats.add("checkpoints too far behind", u64::from(core.checkpoints.is_behind()));
         let mut effects = std::mem::take(&mut core.effects);
         if core.has_deferred() {
-            member.sends_until = self.now + self.dice.within(SENDING);
+            member.sends_until = self.now + self.rng.within(SENDING);
             member.drive_at = Some(member.sends_until);
         }
-        if self.plant == Some(Plant::SureWhenBehind) {
+        if self.bug == Some(InjectedBug::SureWhenBehind) {
             member.shared.lessor.set_behind(false);
         }
-        if self.plant == Some(Plant::AloneTooSoon) {
+        if self.bug == Some(InjectedBug::AloneTooSoon) {
             let of_this_term = member.shared.state.read().applied.term == core.node.raft.term;
             let is_sole_leader = is_sole_member(&core.node.raft) && core.node.raft.state == StateRole::Leader;
             member.shared.status.set_alone(is_sole_leader && of_this_term);
         }
-        if self.plant == Some(Plant::SendBeforeSync) {
+        if self.bug == Some(InjectedBug::SendBeforeSync) {
             effects.messages.extend(core.durability.drain_held());
         }
         let after = before.as_ref().map(|_| core.node.raft.prs().conf().to_conf_state());
@@ -451,10 +451,10 @@ impl Cluster {
             self.notice(&members);
         }
         for message in effects.messages {
-            if self.looks_inside {
+            if self.checks_internals {
                 checks::promise(&self.members[n].disk, &message)?;
             }
-            self.network.send(self.now, Packet::Message(message), &mut self.dice);
+            self.network.send(self.now, Packet::Message(message), &mut self.rng);
             if self.crashes(n, "crash: between two messages", 2 * OFTEN) {
                 return Ok(());
             }
@@ -462,7 +462,7 @@ impl Cluster {
         let core = self.members[n].core.as_ref().expect("it was driven, and did not crash");
         effects.deliveries.into_iter().for_each(|delivery| delivery.deliver(&core.shared.hub));
         for outgoing in effects.snapshots {
-            self.network.send(self.now, Packet::Snapshot(outgoing), &mut self.dice);
+            self.network.send(self.now, Packet::Snapshot(outgoing), &mut self.rng);
             if self.crashes(n, "crash: snapshot sent", SELDOM) {
                 return Ok(());
             }
@@ -482,21 +482,21 @@ impl Cluster {
                 return Ok(());
             }
             self.members[n].disk.begin_checkpoint(job);
-            self.members[n].saved_at = Some(self.now + self.dice.within(1..100));
+            self.members[n].saved_at = Some(self.now + self.rng.within(1..100));
         }
         if effects.removed && self.members[n].leaves_at.is_none() {
             self.members[n].leaves_at = Some(self.now + REMOVED_GRACE);
         }
         self.begin_sync(n);
-        self.plant_early(n)
+        self.inject_early_sync(n)
     }
 
     /// For the mutants that do not wait for the disk, reports a write or a checkpoint as durable too early.
-    fn plant_early(&mut self, n: usize) -> Result<(), String> {
+    fn inject_early_sync(&mut self, n: usize) -> Result<(), String> {
         let disk = &self.members[n].disk;
-        let input = match self.plant {
-            Some(Plant::AnswerBeforeSync) => disk.newest_unsynced().map(|number| Input::Persisted { number }),
-            Some(Plant::CheckpointBeforeSync) => disk.promised_checkpoint().map(Input::Checkpointed),
+        let input = match self.bug {
+            Some(InjectedBug::AnswerBeforeSync) => disk.newest_unsynced().map(|number| Input::Persisted { number }),
+            Some(InjectedBug::CheckpointBeforeSync) => disk.promised_checkpoint().map(Input::Checkpointed),
             _ => None,
         };
         let Some(core) = &mut self.members[n].core else { return Ok(()) };
@@ -515,12 +515,12 @@ impl Cluster {
     fn notice(&mut self, members: &[pb::Member]) {
         for member in members {
             if self.position(member.id).is_none() {
-                self.figures.count("members joined");
-                let founds = self.plant == Some(Plant::JoinerFounds);
+                self.stats.count("members joined");
+                let founds = self.bug == Some(InjectedBug::JoinerFounds);
                 let state =
                     if founds { founded(&[member.id]) } else { State { cluster_id: CLUSTER_ID, ..State::default() } };
-                let start_at = self.now + self.dice.within(1..300);
-                self.members.push(Member::new(member.id, state, start_at, self.plant));
+                let start_at = self.now + self.rng.within(1..300);
+                self.members.push(Member::new(member.id, state, start_at, self.bug));
             }
         }
     }
@@ -539,14 +539,14 @@ impl Cluster {
             if !self.asking || !client.is_idle() || client.next_at > self.now {
                 continue;
             }
-            let n = self.dice.index(self.members.len());
+            let n = self.rng.index(self.members.len());
             let member = &self.members[n];
             if !member.hears(self.now) {
-                self.clients[c].next_at = self.now + self.dice.within(1..10);
+                self.clients[c].next_at = self.now + self.rng.within(1..10);
                 continue;
             }
             let (id, shared) = (member.id, member.shared.clone());
-            let (input, at_once) = self.clients[c].ask(self.now, id, &shared, &mut self.dice);
+            let (input, at_once) = self.clients[c].ask(self.now, id, &shared, &mut self.rng);
             self.history.operations.extend(at_once);
             if let Some(input) = input {
                 self.input(n, input)?;
@@ -559,16 +559,16 @@ impl Cluster {
         if self.operator.next_at > self.now {
             return Ok(());
         }
-        let n = self.dice.index(self.members.len());
+        let n = self.rng.index(self.members.len());
         if !self.members[n].hears(self.now) {
             self.operator.next_at = self.now + 10;
             return Ok(());
         }
         let down: Vec<u64> = self.members.iter().filter(|m| m.core.is_none()).map(|m| m.id).collect();
         let shared = self.members[n].shared.clone();
-        match self.operator.act(self.now, &shared, &down, &mut self.dice) {
+        match self.operator.act(self.now, &shared, &down, &mut self.rng) {
             Some((what, input)) => {
-                self.figures.count(what);
+                self.stats.count(what);
                 self.input(n, input)
             }
             None => Ok(()),
@@ -581,7 +581,7 @@ impl Cluster {
             match member {
                 Some(member) if member.paused_until <= self.now => watcher.read(self.now, &member.shared),
                 Some(_) => {}
-                None => watcher.move_to(self.members[self.dice.index(self.members.len())].id),
+                None => watcher.move_to(self.members[self.rng.index(self.members.len())].id),
             }
         }
     }

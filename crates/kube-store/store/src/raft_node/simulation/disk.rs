@@ -6,7 +6,7 @@ use std::sync::Arc;
 use mvcc::{KeyValue, Revision};
 use raftlog::{Entry, HardState, Mark, Recovered};
 
-use super::plant::Plant;
+use super::injected_bug::InjectedBug;
 use crate::pb::kvraft::Head;
 use crate::raft_node::effects::{Job, Write};
 use crate::raft_node::log_writer::to_log;
@@ -21,7 +21,7 @@ struct Log {
 }
 
 impl Log {
-    fn write(&mut self, write: Write, plant: Option<Plant>) {
+    fn write(&mut self, write: Write, bug: Option<InjectedBug>) {
         match write {
             Write::Append { entries, hard_state, .. } => {
                 if let Some(first) = entries.first() {
@@ -29,8 +29,8 @@ impl Log {
                 }
                 self.entries.extend(entries.into_iter().map(to_log));
                 let HardState { term, vote, commit } = self.hard_state;
-                let vote = if plant == Some(Plant::ForgetVote) { vote } else { hard_state.vote };
-                let commit = if plant == Some(Plant::ForgetCommit) { commit } else { hard_state.commit };
+                let vote = if bug == Some(InjectedBug::ForgetVote) { vote } else { hard_state.vote };
+                let commit = if bug == Some(InjectedBug::ForgetCommit) { commit } else { hard_state.commit };
                 self.hard_state = HardState { term: hard_state.term.max(term), vote, commit };
             }
             Write::Cut(mark) => {
@@ -54,13 +54,13 @@ pub struct Disk {
     unsynced: Vec<Write>,
     syncing: usize,
     job: Option<Job>,
-    pub plant: Option<Plant>,
+    pub bug: Option<InjectedBug>,
 }
 
 impl Disk {
-    pub fn new(state: &State, plant: Option<Plant>) -> Disk {
+    pub fn new(state: &State, bug: Option<InjectedBug>) -> Disk {
         let log = Log { mark: state.applied.into(), ..Log::default() };
-        Disk { log, head: Some(state.head()), plant, ..Disk::default() }
+        Disk { log, head: Some(state.head()), bug, ..Disk::default() }
     }
 
     pub fn write(&mut self, write: Write) {
@@ -84,7 +84,7 @@ impl Disk {
     /// Completes the sync, and returns the number of the newest `Ready` in it.
     pub fn finish_sync(&mut self) -> Option<u64> {
         let syncing = std::mem::take(&mut self.syncing);
-        if self.plant == Some(Plant::LyingDisk) {
+        if self.bug == Some(InjectedBug::LyingDisk) {
             // Half of the writes reach the disk only with the next sync.
             let synced = newest(&self.unsynced[..syncing]);
             self.drain(syncing / 2);
@@ -97,18 +97,18 @@ impl Disk {
 
     fn drain(&mut self, writes: usize) {
         for write in self.unsynced.drain(..writes) {
-            self.log.write(write, self.plant);
+            self.log.write(write, self.bug);
         }
     }
 
     pub fn begin_checkpoint(&mut self, job: Job) {
-        if self.plant == Some(Plant::CheckpointBeforeSync) {
+        if self.bug == Some(InjectedBug::CheckpointBeforeSync) {
             // The previous checkpoint, which was reported too early, becomes durable now.
             self.finish_checkpoint();
         }
         assert!(self.job.is_none(), "one checkpoint after the other");
-        if self.plant == Some(Plant::CutBeforeCheckpoint) && !job.whole {
-            self.log.write(Write::Cut(mark_of(&job)), self.plant);
+        if self.bug == Some(InjectedBug::CutBeforeCheckpoint) && !job.whole {
+            self.log.write(Write::Cut(mark_of(&job)), self.bug);
         }
         self.job = Some(job);
     }
@@ -176,7 +176,7 @@ impl Disk {
     /// Recovers the state and the log, as a member does at startup.
     pub fn open(&mut self) -> Result<(State, Recovered), String> {
         let mut head = self.head.clone().ok_or("a member without a checkpoint")?;
-        if self.plant == Some(Plant::RevisionFromRecords) {
+        if self.bug == Some(InjectedBug::RevisionFromRecords) {
             self.records.retain(|_, kv| !kv.is_tombstone());
             head.revision = self.records.last_key_value().map_or(1, |(at, _)| at.main);
             head.compact_revision = head.compact_revision.min(head.revision);
@@ -195,7 +195,7 @@ impl Disk {
             if !self.head.as_ref().is_some_and(|head| head.installed) {
                 return Err(format!("the log ends at {last}, the checkpoint has {}", applied.index));
             }
-            self.log.write(Write::Jump(applied.into()), self.plant);
+            self.log.write(Write::Jump(applied.into()), self.bug);
         }
         let entries: Vec<Entry> = self.log.entries.iter().filter(|e| e.index > applied.index).cloned().collect();
         let gap = entries.iter().zip(applied.index + 1..).any(|(entry, wanted)| entry.index != wanted);

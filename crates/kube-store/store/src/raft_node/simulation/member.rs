@@ -7,12 +7,12 @@ use std::time::Duration;
 use raft::StateRole;
 use raft::prelude::ConfState;
 
-use super::dice::Dice;
 use super::disk::Disk;
+use super::injected_bug::InjectedBug;
 use super::network::Packet;
-use super::plant::Plant;
-use crate::gate::Gate;
-use crate::raft_node::Kept;
+use super::rng::Rng;
+use crate::authenticator::Authenticator;
+use crate::raft_node::Retention;
 use crate::raft_node::config::Config;
 use crate::raft_node::core::Core;
 use crate::shared::Shared;
@@ -33,7 +33,7 @@ pub const REMOVED_GRACE: u64 = TICK * 10 * 3;
 pub struct Settings {
     pub seed: u64,
     pub snapshot_count: u64,
-    pub kept: Kept,
+    pub kept: Retention,
     pub max_applied_bytes: u64,
 }
 
@@ -63,7 +63,7 @@ pub struct Member {
     /// The length of this member's tick, in milliseconds.
     tick: u64,
     starts: u64,
-    plant: Option<Plant>,
+    bug: Option<InjectedBug>,
     /// The time of the next check for expired leases.
     pub expire_at: u64,
     /// Expired leases: when the revocation reaches the Raft thread, the term, and the lease ID.
@@ -75,17 +75,17 @@ pub struct Member {
 }
 
 /// Authentication is not simulated.
-fn gate() -> Gate {
-    Gate::new(token::Config::Simple { ttl: Duration::from_secs(300) }, 4)
+fn authenticator() -> Authenticator {
+    Authenticator::new(token::Config::Simple { ttl: Duration::from_secs(300) }, 4)
 }
 
 impl Member {
-    pub fn new(id: u64, state: State, start_at: u64, plant: Option<Plant>) -> Member {
+    pub fn new(id: u64, state: State, start_at: u64, bug: Option<InjectedBug>) -> Member {
         Member {
             id,
-            disk: Disk::new(&state, plant),
+            disk: Disk::new(&state, bug),
             core: None,
-            shared: Arc::new(Shared::new(id, state, gate())),
+            shared: Arc::new(Shared::new(id, state, authenticator())),
             next_tick: 0,
             drive_at: None,
             synced_at: None,
@@ -101,7 +101,7 @@ impl Member {
             expelled: false,
             tick: TICK,
             starts: 0,
-            plant,
+            bug,
             expire_at: 0,
             expired: VecDeque::new(),
             compared: 0,
@@ -109,16 +109,16 @@ impl Member {
         }
     }
 
-    pub fn start(&mut self, now: u64, settings: Settings, dice: &mut Dice) -> Result<(), String> {
+    pub fn start(&mut self, now: u64, settings: Settings, rng: &mut Rng) -> Result<(), String> {
         self.starts += 1;
         self.start_at = None;
         let (state, recovered) = self.disk.open().map_err(|why| format!("member {} cannot start: {why}", self.id))?;
-        let shared = Arc::new(Shared::new(self.id, state, gate()));
+        let shared = Arc::new(Shared::new(self.id, state, authenticator()));
         let config = Config {
             member_id: self.id,
             snapshot_count: settings.snapshot_count,
             election_ticks: ELECTION_TICKS,
-            tick_ms: if self.plant == Some(Plant::SureForever) { TICK * 1_000 } else { TICK },
+            tick_ms: if self.bug == Some(InjectedBug::SureForever) { TICK * 1_000 } else { TICK },
             max_unsaved_bytes: MAX_UNSAVED_BYTES,
             max_waiting_bytes: MAX_WAITING_BYTES,
             max_applied_bytes: settings.max_applied_bytes,
@@ -131,18 +131,18 @@ impl Member {
         (self.shared, self.core) = (shared, Some(core));
         (self.synced_at, self.saved_at, self.leaves_at) = (None, None, None);
         // A clock may drift by up to a third.
-        self.tick = if dice.percent(30) { dice.within(TICK * 2 / 3..TICK * 4 / 3 + 1) } else { TICK };
+        self.tick = if rng.percent(30) { rng.within(TICK * 2 / 3..TICK * 4 / 3 + 1) } else { TICK };
         self.next_tick = now + self.tick;
         self.drive_at = Some(now);
         Ok(())
     }
 
     /// Crashes the member, which loses a random suffix of its unsynced writes.
-    pub fn crash(&mut self, dice: &mut Dice) {
+    pub fn crash(&mut self, rng: &mut Rng) {
         (self.core, self.led) = (None, None);
         self.expired.clear();
-        let kept = dice.index(self.disk.unsynced() + 1);
-        self.disk.crash(kept, dice.percent(50));
+        let kept = rng.index(self.disk.unsynced() + 1);
+        self.disk.crash(kept, rng.percent(50));
         (self.paused_until, self.sends_until) = (0, 0);
         (self.drive_at, self.synced_at, self.saved_at, self.stop_at) = (None, None, None, None);
     }
@@ -179,7 +179,7 @@ impl Member {
     /// Replaces Raft's randomized election timeout, which uses the process's RNG, with one that follows from the seed.
     pub fn fix_timeout(&mut self, settings: Settings) {
         let Some(core) = &mut self.core else { return };
-        let mut own = Dice::new(settings.seed ^ self.id << 40 ^ core.node.raft.term << 20 ^ self.starts);
+        let mut own = Rng::new(settings.seed ^ self.id << 40 ^ core.node.raft.term << 20 ^ self.starts);
         core.node.raft.set_randomized_election_timeout(ELECTION_TICKS + own.index(ELECTION_TICKS));
     }
 

@@ -21,15 +21,15 @@ mod cases;
 mod checks;
 mod clients;
 mod cluster;
-mod dice;
 mod disk;
 mod faults;
-mod figures;
+mod injected_bug;
 mod member;
 mod mutants;
 mod network;
 mod operator;
-mod plant;
+mod rng;
+mod stats;
 mod watcher;
 
 use std::any::Any;
@@ -39,8 +39,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 
 use cluster::Cluster;
-use figures::Figures;
 use parking_lot::Mutex;
+use stats::Stats;
 
 /// The default number of seeds, which is enough to find regressions. An environment variable overrides it.
 const SEEDS: u64 = 2_000;
@@ -81,31 +81,31 @@ fn said(panic: &(dyn Any + Send)) -> String {
 }
 
 /// Runs a cluster, and turns a panic into an error so that its seed is reported.
-fn guarded(cluster: Cluster) -> Result<Figures, String> {
+fn guarded(cluster: Cluster) -> Result<Stats, String> {
     let ran = catch_unwind(AssertUnwindSafe(|| cluster.run()));
     ran.unwrap_or_else(|panic| Err(format!("panicked: {}", said(&*panic))))
 }
 
-fn check(seed: u64) -> Result<Figures, String> {
+fn check(seed: u64) -> Result<Stats, String> {
     guarded(Cluster::new(seed, None))
 }
 
 /// Runs the seeds in parallel, and returns the first that failed.
-fn check_all(seeds: std::ops::Range<u64>) -> Result<Figures, (u64, String)> {
+fn check_all(seeds: std::ops::Range<u64>) -> Result<Stats, (u64, String)> {
     let next = AtomicU64::new(seeds.start);
     let failed: Mutex<Option<(u64, String)>> = Mutex::new(None);
-    let all = Mutex::new(Figures::default());
+    let all = Mutex::new(Stats::default());
     thread::scope(|scope| {
         for _ in 0..thread::available_parallelism().map_or(1, usize::from) {
             scope.spawn(|| {
-                let mut figures = Figures::default();
+                let mut stats = Stats::default();
                 loop {
                     let seed = next.fetch_add(1, Ordering::Relaxed);
                     if seed >= seeds.end || failed.lock().as_ref().is_some_and(|(known, _)| *known < seed) {
                         break;
                     }
                     match check(seed) {
-                        Ok(seen) => figures.merge(&seen),
+                        Ok(seen) => stats.merge(&seen),
                         Err(what) => {
                             let mut failed = failed.lock();
                             if failed.as_ref().is_none_or(|(known, _)| seed < *known) {
@@ -114,7 +114,7 @@ fn check_all(seeds: std::ops::Range<u64>) -> Result<Figures, (u64, String)> {
                         }
                     }
                 }
-                all.lock().merge(&figures);
+                all.lock().merge(&stats);
             });
         }
     });
@@ -128,22 +128,22 @@ fn seeds() {
         None => FIRST_SEED..FIRST_SEED + number("COXSWAIN_SEEDS").unwrap_or(SEEDS),
     };
     let count = seeds.end - seeds.start;
-    let figures = match check_all(seeds) {
-        Ok(figures) => figures,
+    let stats = match check_all(seeds) {
+        Ok(stats) => stats,
         Err((seed, what)) => panic!("seed {seed}: {what}\nreplay with COXSWAIN_SEED={seed}"),
     };
     // Write to stderr directly, because the test harness captures the output of passing tests.
     let mut past = std::io::stderr();
-    writeln!(past, "{count} seeds:{figures}").expect("standard error is open");
+    writeln!(past, "{count} seeds:{stats}").expect("standard error is open");
     if count >= SEEDS {
-        let missing: Vec<_> = MUST_HAPPEN.into_iter().filter(|what| figures.of(what) == 0).collect();
+        let missing: Vec<_> = MUST_HAPPEN.into_iter().filter(|what| stats.of(what) == 0).collect();
         assert!(missing.is_empty(), "never happened: {missing:?}");
     }
 }
 
 #[test]
 fn a_seed_replays_what_happened() {
-    let figures = |seed| check(seed).expect("a right store");
-    assert_eq!(figures(3), figures(3));
-    assert_ne!(figures(3), figures(4));
+    let stats = |seed| check(seed).expect("a right store");
+    assert_eq!(stats(3), stats(3));
+    assert_ne!(stats(3), stats(4));
 }

@@ -6,78 +6,86 @@ use super::cases::{
 };
 use super::cluster::Cluster;
 use super::guarded;
-use super::plant::Plant;
+use super::injected_bug::InjectedBug;
 
 /// Returns the first seed that detects an injected bug, and its error.
-fn found(plant: Plant, looks_inside: bool, seeds: u64) -> Option<(u64, String)> {
+fn found(bug: InjectedBug, checks_internals: bool, seeds: u64) -> Option<(u64, String)> {
     (1..=seeds).find_map(|seed| {
-        let mut cluster = Cluster::new(seed, Some(plant));
-        cluster.looks_inside = looks_inside;
+        let mut cluster = Cluster::new(seed, Some(bug));
+        cluster.checks_internals = checks_internals;
         guarded(cluster).err().map(|what| (seed, what))
     })
 }
 
-fn check(plant: Plant, looks_inside: bool, seeds: u64) {
-    let found = found(plant, looks_inside, seeds);
-    let (seed, what) = found.unwrap_or_else(|| panic!("{plant:?} is not found in {seeds} seeds"));
-    println!("{plant:?} (inside: {looks_inside}): seed {seed}: {}", what.lines().next().unwrap_or_default());
+fn check(bug: InjectedBug, checks_internals: bool, seeds: u64) {
+    let found = found(bug, checks_internals, seeds);
+    let (seed, what) = found.unwrap_or_else(|| panic!("{bug:?} is not found in {seeds} seeds"));
+    println!("{bug:?} (inside: {checks_internals}): seed {seed}: {}", what.lines().next().unwrap_or_default());
 }
 
 #[test]
 fn what_is_answered_too_early_is_found() {
-    for plant in [Plant::AnswerBeforeSync, Plant::SendBeforeSync, Plant::ForgetVote, Plant::LyingDisk] {
-        check(plant, true, 5);
+    for bug in
+        [InjectedBug::AnswerBeforeSync, InjectedBug::SendBeforeSync, InjectedBug::ForgetVote, InjectedBug::LyingDisk]
+    {
+        check(bug, true, 5);
     }
-    for plant in [Plant::AnswerBeforeSync, Plant::SendBeforeSync, Plant::LyingDisk] {
-        check(plant, false, 300);
+    for bug in [InjectedBug::AnswerBeforeSync, InjectedBug::SendBeforeSync, InjectedBug::LyingDisk] {
+        check(bug, false, 300);
     }
 }
 
 /// Random runs need thousands of seeds to find these two, so directed scenarios are used.
 #[test]
 fn what_is_forgotten_is_found() {
-    let reverted = (0..150).find_map(|delay| interrupted_compaction(delay, Some(Plant::RevisionFromRecords)).err());
+    let reverted =
+        (0..150).find_map(|delay| interrupted_compaction(delay, Some(InjectedBug::RevisionFromRecords)).err());
     let what = reverted.expect("some end of the process shows it");
     assert!(what.contains("RevisionBack"), "{what}");
-    let what = committed_one_by_one(Some(Plant::ForgetCommit)).expect_err("it is forgotten");
+    let what = committed_one_by_one(Some(InjectedBug::ForgetCommit)).expect_err("it is forgotten");
     assert!(what.contains("was committed before"), "{what}");
 }
 
 #[test]
 fn a_wrong_checkpoint_is_found() {
-    for plant in [Plant::CutBeforeCheckpoint, Plant::CheckpointBeforeSync] {
-        check(plant, true, 100);
+    for bug in [InjectedBug::CutBeforeCheckpoint, InjectedBug::CheckpointBeforeSync] {
+        check(bug, true, 100);
     }
 }
 
 #[test]
 fn what_clients_and_watchers_may_not_see_is_found() {
-    for plant in [Plant::ReadWithoutIndex, Plant::DropEvent, Plant::RepeatEvent, Plant::IgnoreStartRevision] {
-        check(plant, false, 30);
+    for bug in [
+        InjectedBug::ReadWithoutIndex,
+        InjectedBug::DropEvent,
+        InjectedBug::RepeatEvent,
+        InjectedBug::IgnoreStartRevision,
+    ] {
+        check(bug, false, 30);
     }
-    check(Plant::AloneForever, false, 300);
-    let stale = (0..100).find_map(|seed| parted(seed, Some(Plant::AloneTooSoon)).err());
+    check(InjectedBug::AloneForever, false, 300);
+    let stale = (0..100).find_map(|seed| parted(seed, Some(InjectedBug::AloneTooSoon)).err());
     assert!(stale.is_some(), "what the other answered was not applied");
 }
 
 #[test]
 fn what_leases_may_not_do_is_found() {
-    check(Plant::HastyLeases, false, 300);
-    let ended = (0..20).find_map(|seed| renewed_elsewhere(seed, Some(Plant::EndLeasesAsAnyone)).err());
+    check(InjectedBug::HastyLeases, false, 300);
+    let ended = (0..20).find_map(|seed| renewed_elsewhere(seed, Some(InjectedBug::EndLeasesAsAnyone)).err());
     let what = ended.expect("it is ended by who slept");
     assert!(what.contains("LeaseTooShort"), "{what}");
-    let renewed = (0..20).find_map(|seed| ended_elsewhere(seed, Some(Plant::SureForever)).err());
+    let renewed = (0..20).find_map(|seed| ended_elsewhere(seed, Some(InjectedBug::SureForever)).err());
     let what = renewed.expect("it is renewed by who slept");
     assert!(what.contains("LeaseBroken"), "{what}");
-    let renewed = (0..20).find_map(|seed| ended_while_the_disk_waits(seed, Some(Plant::SureWhenBehind)).err());
+    let renewed = (0..20).find_map(|seed| ended_while_the_disk_waits(seed, Some(InjectedBug::SureWhenBehind)).err());
     let what = renewed.expect("it is renewed by who does not know");
     assert!(what.contains("LeaseBroken"), "{what}");
 }
 
 #[test]
 fn what_members_may_not_do_to_each_other_is_found() {
-    for plant in [Plant::ApplyUncommitted, Plant::ForwardTwice, Plant::JoinerFounds] {
-        check(plant, true, 30);
+    for bug in [InjectedBug::ApplyUncommitted, InjectedBug::ForwardTwice, InjectedBug::JoinerFounds] {
+        check(bug, true, 30);
     }
-    check(Plant::ProposeTwice, false, 300);
+    check(InjectedBug::ProposeTwice, false, 300);
 }

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use raft::prelude::{Message, MessageType};
 
-use super::dice::Dice;
-use super::plant::Plant;
+use super::injected_bug::InjectedBug;
+use super::rng::Rng;
 use crate::raft_node::Outgoing;
 
 pub enum Packet {
@@ -30,20 +30,20 @@ pub struct Network {
     /// The `(from, to)` pairs that are partitioned.
     cut: BTreeSet<(u64, u64)>,
     pub unreliable: bool,
-    plant: Option<Plant>,
+    bug: Option<InjectedBug>,
     pub dropped: u64,
     /// The `MsgSnapshot` of each snapshot that was lost.
     broken: Vec<Message>,
 }
 
 impl Network {
-    pub fn new(plant: Option<Plant>) -> Network {
-        Network { plant, ..Network::default() }
+    pub fn new(bug: Option<InjectedBug>) -> Network {
+        Network { bug, ..Network::default() }
     }
 
-    pub fn send(&mut self, now: u64, packet: Packet, dice: &mut Dice) {
+    pub fn send(&mut self, now: u64, packet: Packet, rng: &mut Rng) {
         let (from, to) = (packet.message().from, packet.message().to);
-        let lost = self.unreliable && dice.percent(5);
+        let lost = self.unreliable && rng.percent(5);
         if self.cut.contains(&(from, to)) || lost {
             self.lose(&packet);
             return;
@@ -51,14 +51,14 @@ impl Network {
         // Real links never resend, so a forwarded proposal, which must not be applied twice, arrives at most once. Raft
         // must tolerate duplicates of all other messages.
         let forwarded = packet.message().msg_type() == MessageType::MsgPropose;
-        let repeatable = !forwarded || self.plant == Some(Plant::ForwardTwice);
+        let repeatable = !forwarded || self.bug == Some(InjectedBug::ForwardTwice);
         let again = match &packet {
-            Packet::Message(message) if repeatable && self.unreliable && dice.percent(3) => Some(message.clone()),
+            Packet::Message(message) if repeatable && self.unreliable && rng.percent(3) => Some(message.clone()),
             _ => None,
         };
-        self.fly(now, packet, dice);
+        self.fly(now, packet, rng);
         if let Some(message) = again {
-            self.fly(now, Packet::Message(message), dice);
+            self.fly(now, Packet::Message(message), rng);
         }
     }
 
@@ -70,11 +70,11 @@ impl Network {
         }
     }
 
-    fn fly(&mut self, now: u64, packet: Packet, dice: &mut Dice) {
+    fn fly(&mut self, now: u64, packet: Packet, rng: &mut Rng) {
         let delay = match &packet {
-            Packet::Snapshot(_) => dice.within(5..200),
-            Packet::Message(_) if self.unreliable && dice.percent(5) => dice.within(20..400),
-            Packet::Message(_) => dice.within(1..10),
+            Packet::Snapshot(_) => rng.within(5..200),
+            Packet::Message(_) if self.unreliable && rng.percent(5) => rng.within(20..400),
+            Packet::Message(_) => rng.within(1..10),
         };
         self.sent += 1;
         self.flying.insert((now + delay, self.sent), packet);
@@ -95,10 +95,10 @@ impl Network {
     }
 
     /// Partitions a random group of members from the rest, in one or both directions.
-    pub fn partition(&mut self, ids: &[u64], dice: &mut Dice) {
+    pub fn partition(&mut self, ids: &[u64], rng: &mut Rng) {
         self.heal();
-        let side: Vec<u64> = ids.iter().copied().filter(|_| dice.percent(50)).collect();
-        let one_way = dice.percent(30);
+        let side: Vec<u64> = ids.iter().copied().filter(|_| rng.percent(50)).collect();
+        let one_way = rng.percent(30);
         for a in &side {
             for b in ids.iter().filter(|b| !side.contains(b)) {
                 self.cut.insert((*a, *b));

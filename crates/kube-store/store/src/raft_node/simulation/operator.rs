@@ -3,7 +3,7 @@
 use tokio::sync::oneshot;
 
 use super::clients::permit;
-use super::dice::Dice;
+use super::rng::Rng;
 use crate::pb::etcdserverpb as pb;
 use crate::pb::kvraft::command::Op;
 use crate::pb::kvraft::{MemberChange, member_change::Kind};
@@ -17,7 +17,7 @@ const MAX_VOTERS: usize = 5;
 /// Voters are removed only from a cluster with at least this many. Going from two to one is unsafe, because the removed
 /// member may exit before the other learns that the change is committed.
 const MIN_VOTERS: usize = 3;
-const PATIENCE: u64 = 1_500;
+const TIMEOUT: u64 = 1_500;
 
 pub struct Operator {
     pub next_at: u64,
@@ -43,8 +43,8 @@ impl Operator {
     }
 
     /// Returns the next request for the member whose state is `shared`. `down` lists the members that are not running.
-    pub fn act(&mut self, now: u64, shared: &Shared, down: &[u64], dice: &mut Dice) -> Option<(&'static str, Input)> {
-        self.next_at = now + dice.within(50..600);
+    pub fn act(&mut self, now: u64, shared: &Shared, down: &[u64], rng: &mut Rng) -> Option<(&'static str, Input)> {
+        self.next_at = now + rng.within(50..600);
         if let Some((until, answer)) = &mut self.pending {
             match answer.try_recv() {
                 Err(oneshot::error::TryRecvError::Empty) if now < *until => return None,
@@ -59,12 +59,12 @@ impl Operator {
             let ids = |members: Vec<&pb::Member>| members.iter().map(|m| m.id).collect::<Vec<_>>();
             (ids(voters), ids(learners))
         };
-        if dice.percent(20) {
-            return Some(("leader transfers", Input::TransferLeader(dice.pick(&voters)?)));
+        if rng.percent(20) {
+            return Some(("leader transfers", Input::TransferLeader(rng.pick(&voters)?)));
         }
-        let (what, change) = self.choose(&voters, &learners, down, dice)?;
+        let (what, change) = self.choose(&voters, &learners, down, rng)?;
         let (answer, answered) = oneshot::channel();
-        self.pending = Some((now + PATIENCE, answered));
+        self.pending = Some((now + TIMEOUT, answered));
         let op = Op::MemberChange(change);
         Some((what, Input::Propose(Proposal { op, only_in: None, answer, _permit: permit() })))
     }
@@ -74,13 +74,13 @@ impl Operator {
         voters: &[u64],
         learners: &[u64],
         down: &[u64],
-        dice: &mut Dice,
+        rng: &mut Rng,
     ) -> Option<(&'static str, MemberChange)> {
         // Prefer to remove a member that is down.
         let dead: Vec<u64> = voters.iter().copied().filter(|id| down.contains(id)).collect();
-        let victim = if dead.is_empty() || dice.percent(30) { dice.pick(voters)? } else { dice.pick(&dead)? };
-        if let Some(learner) = dice.pick(learners).filter(|_| dice.percent(70)) {
-            return Some(match dice.within(0..6) {
+        let victim = if dead.is_empty() || rng.percent(30) { rng.pick(voters)? } else { rng.pick(&dead)? };
+        if let Some(learner) = rng.pick(learners).filter(|_| rng.percent(70)) {
+            return Some(match rng.within(0..6) {
                 0 => ("learners removed", of(Kind::Remove, learner)),
                 1 | 2 if voters.len() >= MIN_VOTERS => {
                     let and = vec![of(Kind::Remove, victim)];
@@ -91,14 +91,14 @@ impl Operator {
         }
         let id = self.next_id;
         self.next_id += 1;
-        Some(match dice.within(0..6) {
+        Some(match rng.within(0..6) {
             0 | 1 if learners.is_empty() => ("learners added", add(id, true)),
             2 if voters.len() < MAX_VOTERS => ("voters added", add(id, false)),
             3 if voters.len() >= MIN_VOTERS => {
                 let and = vec![add(id, false)];
                 ("replaced in a joint change", MemberChange { and, ..of(Kind::Remove, victim) })
             }
-            _ if voters.len() > MIN_VOTERS || (voters.len() == MIN_VOTERS && dice.percent(20)) => {
+            _ if voters.len() > MIN_VOTERS || (voters.len() == MIN_VOTERS && rng.percent(20)) => {
                 ("voters removed", of(Kind::Remove, victim))
             }
             _ => return None,

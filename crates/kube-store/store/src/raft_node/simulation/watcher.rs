@@ -4,7 +4,7 @@ use history::{Event, Keys, Message, Response, Watch};
 use mvcc::{Filter, Limits};
 
 use super::clients::{everything, shown};
-use super::plant::Plant;
+use super::injected_bug::InjectedBug;
 use crate::shared::Shared;
 
 const LIMITS: Limits = Limits { events: 100, bytes: 1 << 20 };
@@ -17,7 +17,7 @@ pub struct Watcher {
     ended: Vec<Watch>,
     moved: bool,
     arrives: bool,
-    plant: Option<Plant>,
+    bug: Option<InjectedBug>,
 }
 
 fn begun(client: u32, call: u64, start_revision: i64, revision: i64) -> Watch {
@@ -36,17 +36,9 @@ fn begun(client: u32, call: u64, start_revision: i64, revision: i64) -> Watch {
 
 impl Watcher {
     /// `from` may be a revision that does not exist yet.
-    pub fn new(number: u32, member: u64, from: i64, plant: Option<Plant>) -> Watcher {
-        let next = if plant == Some(Plant::IgnoreStartRevision) { 2 } else { from };
-        Watcher {
-            member,
-            next,
-            watch: begun(number, 0, from, 1),
-            ended: Vec::new(),
-            moved: false,
-            arrives: true,
-            plant,
-        }
+    pub fn new(number: u32, member: u64, from: i64, bug: Option<InjectedBug>) -> Watcher {
+        let next = if bug == Some(InjectedBug::IgnoreStartRevision) { 2 } else { from };
+        Watcher { member, next, watch: begun(number, 0, from, 1), ended: Vec::new(), moved: false, arrives: true, bug }
     }
 
     /// Resumes the watch on another member.
@@ -55,10 +47,10 @@ impl Watcher {
         (self.moved, self.arrives) = (true, true);
     }
 
-    fn planted(&mut self) {
-        match self.plant {
-            Some(Plant::DropEvent) if std::mem::take(&mut self.moved) => self.next += 1,
-            Some(Plant::RepeatEvent) if std::mem::take(&mut self.moved) => self.next = (self.next - 1).max(2),
+    fn with_bug(&mut self) {
+        match self.bug {
+            Some(InjectedBug::DropEvent) if std::mem::take(&mut self.moved) => self.next += 1,
+            Some(InjectedBug::RepeatEvent) if std::mem::take(&mut self.moved) => self.next = (self.next - 1).max(2),
             _ => {}
         }
     }
@@ -70,7 +62,7 @@ impl Watcher {
         if revision < self.next {
             return;
         }
-        self.planted();
+        self.with_bug();
         let filter = Filter { range: everything().keys, no_put: false, no_delete: false };
         loop {
             let history = state.kv.history();

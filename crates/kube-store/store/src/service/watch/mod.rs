@@ -29,8 +29,8 @@ use crate::pb::etcdserverpb as pb;
 use crate::pb::etcdserverpb::watch_create_request::FilterType;
 use crate::pb::etcdserverpb::watch_request::RequestUnion;
 use crate::server;
-use reading::Behind;
-use responses::{Answer, Driven, Responses};
+use reading::Unsynced;
+use responses::{Answer, ResponseStream, Responses};
 
 const SERVICE: &str = "etcdserverpb.Watch";
 /// The watch ID in responses that concern the whole stream, or a watch that could not be created.
@@ -61,26 +61,26 @@ impl pb::watch_server::Watch for Watch {
             next_id: 0,
             to_notify: 0,
             responses: responses.clone(),
-            said: 0,
-            owed: 0,
-            behind: Behind::default(),
-            looked_at: 0,
+            last_sent: 0,
+            progress_requests: 0,
+            unsynced: Unsynced::default(),
+            scanned: 0,
         };
-        let stream: Answers = Box::pin(Driven::new(task.run(r.into_inner()), responses));
+        let stream: Answers = Box::pin(ResponseStream::new(task.run(r.into_inner()), responses));
         self.0.answer_stream(SERVICE, "Watch", Ok(stream))
     }
 }
 
 /// One watch of a stream.
-struct Place {
+struct WatchState {
     filter: Filter,
     prev_kv: bool,
     fragment: bool,
     progress_notify: bool,
     /// Whether anything was sent since the last progress notification.
-    spoke: bool,
+    sent_since_notify: bool,
     /// The revision of the newest event sent.
-    said: i64,
+    last_sent: i64,
     /// The first revision not read yet.
     next: i64,
     /// The compact revision when the watch was created. Events up to it carry no previous value, because that may have
@@ -94,7 +94,7 @@ struct Task {
     credentials: Credentials,
     requires_leader: bool,
     stream: Arc<hub::Stream>,
-    watches: BTreeMap<i64, Place>,
+    watches: BTreeMap<i64, WatchState>,
     /// The watches that a compaction has cancelled. Their IDs are reserved until the client cancels them too.
     cancelled: BTreeSet<i64>,
     next_id: i64,
@@ -102,12 +102,12 @@ struct Task {
     to_notify: usize,
     responses: Responses,
     /// The revision of the newest event sent.
-    said: i64,
+    last_sent: i64,
     /// The number of progress requests that are not answered yet.
-    owed: usize,
-    behind: Behind,
+    progress_requests: usize,
+    unsynced: Unsynced,
     /// The number of events scanned since the task last yielded.
-    looked_at: usize,
+    scanned: usize,
 }
 
 impl Task {
@@ -146,7 +146,7 @@ impl Task {
                     self.read_marked().await;
                     self.progress().await;
                 }
-                () = ready(()), if !self.behind.is_empty() => {
+                () = ready(()), if !self.unsynced.is_empty() => {
                     self.catch_up().await;
                     self.progress().await;
                 }
@@ -164,7 +164,7 @@ impl Task {
             Some(RequestUnion::CreateRequest(r)) => self.create(r).await,
             Some(RequestUnion::CancelRequest(r)) => self.cancel(r.watch_id).await,
             Some(RequestUnion::ProgressRequest(_)) => {
-                self.owed += 1;
+                self.progress_requests += 1;
             }
             None => {}
         }
@@ -206,18 +206,18 @@ impl Task {
             };
             (kv.revision(), kv.compacted(), next, kv.history().admit(next))
         };
-        let place = Place {
+        let watch = WatchState {
             filter,
             prev_kv: r.prev_kv,
             fragment: r.fragment,
             progress_notify: r.progress_notify,
-            spoke: false,
-            said: 0,
+            sent_since_notify: false,
+            last_sent: 0,
             next,
             compacted,
         };
-        self.to_notify += usize::from(place.progress_notify);
-        self.watches.insert(id, place);
+        self.to_notify += usize::from(watch.progress_notify);
+        self.watches.insert(id, watch);
         let created = pb::WatchResponse { created: true, ..self.response(id, revision) };
         self.send(created).await;
         if let Err(mvcc::Error::Compacted { compact_revision }) = admitted {
@@ -229,8 +229,8 @@ impl Task {
     }
 
     async fn permit(&self, keys: &KeyRange) -> Result<(), Refusal> {
-        let asker = self.context.identify(&self.credentials).await?;
-        Ok(self.context.shared.state.read().auth.guard(&asker).read(keys)?)
+        let principal = self.context.identify(&self.credentials).await?;
+        Ok(self.context.shared.state.read().auth.guard(&principal).read(keys)?)
     }
 
     fn is_taken(&self, id: i64) -> bool {
@@ -258,12 +258,12 @@ impl Task {
     }
 
     fn forget(&mut self, id: i64) -> bool {
-        let Some(place) = self.watches.remove(&id) else {
+        let Some(watch) = self.watches.remove(&id) else {
             return false;
         };
-        self.to_notify -= usize::from(place.progress_notify);
-        self.behind.remove(id);
-        self.context.shared.hub.unregister(&place.filter.range, &self.stream, id);
+        self.to_notify -= usize::from(watch.progress_notify);
+        self.unsynced.remove(id);
+        self.context.shared.hub.unregister(&watch.filter.range, &self.stream, id);
         true
     }
 
@@ -280,13 +280,13 @@ impl Task {
     /// It takes the hub's published revision and first sends all marked events. If that sent a later event, which is
     /// about to be published, it tries again, so that the reported revision is never below a delivered event's.
     async fn progress(&mut self) {
-        while self.owed > 0 && self.behind.is_empty() {
+        while self.progress_requests > 0 && self.unsynced.is_empty() {
             let revision = self.context.shared.hub.published();
             self.read_marked().await;
-            if self.said > revision {
+            if self.last_sent > revision {
                 tokio::task::yield_now().await;
-            } else if self.behind.is_empty() {
-                for _ in 0..std::mem::take(&mut self.owed) {
+            } else if self.unsynced.is_empty() {
+                for _ in 0..std::mem::take(&mut self.progress_requests) {
                     self.send(self.response(NO_WATCH, revision)).await;
                 }
             }
@@ -297,9 +297,13 @@ impl Task {
         let revision = self.context.shared.hub.published();
         self.read_marked().await;
         let mut quiet = Vec::new();
-        for (id, place) in &mut self.watches {
-            let spoke = std::mem::take(&mut place.spoke);
-            if place.progress_notify && !spoke && place.said <= revision && !self.behind.contains(*id) {
+        for (id, watch) in &mut self.watches {
+            let sent_since_notify = std::mem::take(&mut watch.sent_since_notify);
+            if watch.progress_notify
+                && !sent_since_notify
+                && watch.last_sent <= revision
+                && !self.unsynced.contains(*id)
+            {
                 quiet.push(*id);
             }
         }
@@ -312,8 +316,8 @@ impl Task {
 impl Drop for Task {
     fn drop(&mut self) {
         let hub = &self.context.shared.hub;
-        for (id, place) in &self.watches {
-            hub.unregister(&place.filter.range, &self.stream, *id);
+        for (id, watch) in &self.watches {
+            hub.unregister(&watch.filter.range, &self.stream, *id);
         }
         hub.stream_closed();
     }

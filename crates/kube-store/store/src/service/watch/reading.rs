@@ -18,9 +18,9 @@ use crate::shared::Shared;
 /// The limits of one response. It may exceed them to complete a transaction.
 const LIMITS: mvcc::Limits = mvcc::Limits { events: 1_000, bytes: 1 << 20 };
 /// A watch that is this many revisions behind catches up together with the other unsynced watches.
-const FAR: i64 = 1_000;
+const UNSYNCED_REVISIONS: i64 = 1_000;
 /// The number of events that are scanned before the task yields.
-const TURN_EVENTS: usize = 8_192;
+const EVENTS_PER_YIELD: usize = 8_192;
 /// The limit of events times watches in one part of the history, because every watch may match every event.
 const PART_WORK: usize = 1 << 20;
 const MIN_PART_EVENTS: usize = 256;
@@ -31,13 +31,13 @@ impl Task {
     pub(super) async fn read_marked(&mut self) {
         let newest = self.context.shared.state.read().kv.revision();
         for (id, marked) in self.stream.take_marked() {
-            let Some(place) = self.watches.get_mut(&id).filter(|_| !self.behind.contains(id)) else { continue };
+            let Some(watch) = self.watches.get_mut(&id).filter(|_| !self.unsynced.contains(id)) else { continue };
             // No event for this watch precedes the mark.
-            place.next = place.next.max(marked);
-            if newest - place.next < FAR {
-                self.read_on(id, i64::MAX).await;
+            watch.next = watch.next.max(marked);
+            if newest - watch.next < UNSYNCED_REVISIONS {
+                self.send_from_history(id, i64::MAX).await;
             } else {
-                self.behind.insert(id, place.filter.range.clone());
+                self.unsynced.insert(id, watch.filter.range.clone());
             }
         }
     }
@@ -45,17 +45,17 @@ impl Task {
     /// Scans one part of the history for all unsynced watches, and sends the events to those that match. Marks that are
     /// set meanwhile can be ignored, because the scan will still reach their revisions.
     pub(super) async fn catch_up(&mut self) {
-        let places = self.behind.ids().filter_map(|id| self.watches.get(&id));
-        let Some(from) = places.map(|place| place.next).min() else { return };
+        let states = self.unsynced.ids().filter_map(|id| self.watches.get(&id));
+        let Some(from) = states.map(|watch| watch.next).min() else { return };
         // Scan in a separate task. This one is not polled while its client reads nothing, and would hold the scan
         // permit.
-        let (shared, behind) = (self.context.shared.clone(), std::mem::take(&mut self.behind));
-        let looking = tokio::spawn(look_through(shared, behind, from));
-        let (behind, part) = looking.await.expect("it neither panics nor is stopped");
-        self.behind = behind;
+        let (shared, unsynced) = (self.context.shared.clone(), std::mem::take(&mut self.unsynced));
+        let looking = tokio::spawn(scan_part(shared, unsynced, from));
+        let (unsynced, part) = looking.await.expect("it neither panics nor is stopped");
+        self.unsynced = unsynced;
         match part {
             Ok(part) => self.take_part(part).await,
-            Err(mvcc::Error::Compacted { compact_revision }) => self.fallen_behind(from, compact_revision).await,
+            Err(mvcc::Error::Compacted { compact_revision }) => self.cancel_compacted(from, compact_revision).await,
             Err(error) => unreachable!("reading the history answered {error}"),
         }
         tokio::task::yield_now().await;
@@ -63,36 +63,36 @@ impl Task {
 
     async fn take_part(&mut self, part: Part) {
         for (id, revisions) in part.concerned {
-            if let Some(place) = self.watches.get_mut(&id) {
-                place.next = place.next.max(revisions.start);
-                self.read_on(id, revisions.end).await;
+            if let Some(watch) = self.watches.get_mut(&id) {
+                watch.next = watch.next.max(revisions.start);
+                self.send_from_history(id, revisions.end).await;
             }
         }
-        for id in self.behind.ids() {
-            if let Some(place) = self.watches.get_mut(&id) {
-                place.next = place.next.max(part.next);
+        for id in self.unsynced.ids() {
+            if let Some(watch) = self.watches.get_mut(&id) {
+                watch.next = watch.next.max(part.next);
             }
         }
         if part.done {
-            self.behind = Behind::default();
+            self.unsynced = Unsynced::default();
         }
     }
 
     /// Cancels the unsynced watches whose position `from` was compacted.
-    async fn fallen_behind(&mut self, from: i64, compact_revision: i64) {
-        let is_there = |id: &i64| self.watches.get(id).is_some_and(|place| place.next == from);
-        for id in self.behind.ids().filter(is_there).collect::<Vec<_>>() {
+    async fn cancel_compacted(&mut self, from: i64, compact_revision: i64) {
+        let is_there = |id: &i64| self.watches.get(id).is_some_and(|watch| watch.next == from);
+        for id in self.unsynced.ids().filter(is_there).collect::<Vec<_>>() {
             self.compacted(id, compact_revision).await;
         }
     }
 
     /// Sends the events from the watch's position up to the revision `end`, or to the end of the history.
-    async fn read_on(&mut self, id: i64, end: i64) {
-        while let Some(place) = self.watches.get_mut(&id) {
+    async fn send_from_history(&mut self, id: i64, end: i64) {
+        while let Some(watch) = self.watches.get_mut(&id) {
             let (read, revision) = {
                 let state = self.context.shared.state.read();
                 (
-                    state.kv.history().read_with(place.next..end, &place.filter, LIMITS, place.prev_kv),
+                    state.kv.history().read_with(watch.next..end, &watch.filter, LIMITS, watch.prev_kv),
                     state.kv.revision(),
                 )
             };
@@ -101,28 +101,28 @@ impl Task {
                 Err(mvcc::Error::Compacted { compact_revision }) => return self.compacted(id, compact_revision).await,
                 Err(error) => unreachable!("reading the history answered {error}"),
             };
-            place.next = batch.next;
+            watch.next = batch.next;
             if !batch.events.is_empty() {
-                place.spoke = true;
-                place.said = batch.events.last().map_or(0, |last| last.kv.mod_revision);
-                self.said = self.said.max(place.said);
-                let tells = |e: &mvcc::Event| place.prev_kv && e.kv.mod_revision > place.compacted;
+                watch.sent_since_notify = true;
+                watch.last_sent = batch.events.last().map_or(0, |last| last.kv.mod_revision);
+                self.last_sent = self.last_sent.max(watch.last_sent);
+                let tells = |e: &mvcc::Event| watch.prev_kv && e.kv.mod_revision > watch.compacted;
                 let events = batch.events.iter().map(|e| convert::event(e, tells(e))).collect();
-                let fragment = place.fragment;
+                let fragment = watch.fragment;
                 let response = pb::WatchResponse { events, ..self.response(id, revision) };
                 self.send_events(response, fragment).await;
             }
-            self.let_others_work(batch.scanned + READING_EVENTS).await;
+            self.maybe_yield(batch.scanned + READING_EVENTS).await;
             if batch.done {
                 return;
             }
         }
     }
 
-    async fn let_others_work(&mut self, looked_at: usize) {
-        self.looked_at += looked_at;
-        if self.looked_at >= TURN_EVENTS {
-            self.looked_at = 0;
+    async fn maybe_yield(&mut self, scanned: usize) {
+        self.scanned += scanned;
+        if self.scanned >= EVENTS_PER_YIELD {
+            self.scanned = 0;
             tokio::task::yield_now().await;
         }
     }
@@ -160,26 +160,26 @@ struct Part {
     done: bool,
 }
 
-async fn look_through(shared: Arc<Shared>, behind: Behind, from: i64) -> (Behind, Result<Part, mvcc::Error>) {
-    let events = (PART_WORK / behind.watches.len().max(1)).clamp(MIN_PART_EVENTS, TURN_EVENTS);
-    let _turn = shared.hub.turn().await;
+async fn scan_part(shared: Arc<Shared>, unsynced: Unsynced, from: i64) -> (Unsynced, Result<Part, mvcc::Error>) {
+    let events = (PART_WORK / unsynced.watches.len().max(1)).clamp(MIN_PART_EVENTS, EVENTS_PER_YIELD);
+    let _turn = shared.hub.scan_permit().await;
     let part = shared.state.read().kv.history().part_keys(from, events);
     let part = part.map(|part| Part {
-        concerned: behind.ranges.concerned(&part.transactions),
+        concerned: unsynced.ranges.concerned(&part.transactions),
         next: part.next,
         done: part.done,
     });
-    (behind, part)
+    (unsynced, part)
 }
 
 /// The watches of a stream that are far behind.
 #[derive(Default)]
-pub struct Behind {
+pub struct Unsynced {
     watches: BTreeMap<i64, KeyRange>,
     ranges: Registry<i64>,
 }
 
-impl Behind {
+impl Unsynced {
     fn insert(&mut self, id: i64, range: KeyRange) {
         self.ranges.insert(range.clone(), id);
         self.watches.insert(id, range);

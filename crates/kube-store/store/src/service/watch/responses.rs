@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use tonic::Status;
 
 use crate::pb::etcdserverpb as pb;
-use crate::wakes::Wakes;
+use crate::wake_flag::WakeFlag;
 
 /// The most responses that are buffered per stream.
 const MAX_UNSENT: usize = 16;
@@ -39,26 +39,26 @@ impl Responses {
 }
 
 /// The stream of a task's responses. Polling it drives the task.
-pub struct Driven<F> {
+pub struct ResponseStream<F> {
     task: Option<Pin<Box<F>>>,
     responses: Responses,
     /// Avoids polling the task needlessly, because the transport polls three times per response.
-    wakes: Wakes,
+    wakes: WakeFlag,
     /// The buffer was full, so the task may be waiting for room.
     filled: bool,
 }
 
-impl<F> Driven<F> {
-    pub fn new(task: F, responses: Responses) -> Driven<F> {
-        Driven { task: Some(Box::pin(task)), responses, wakes: Wakes::new(), filled: false }
+impl<F> ResponseStream<F> {
+    pub fn new(task: F, responses: Responses) -> ResponseStream<F> {
+        ResponseStream { task: Some(Box::pin(task)), responses, wakes: WakeFlag::new(), filled: false }
     }
 }
 
-impl<F: Future<Output = ()>> Stream for Driven<F> {
+impl<F: Future<Output = ()>> Stream for ResponseStream<F> {
     type Item = Answer;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut std::task::Context<'_>) -> Poll<Option<Answer>> {
-        let Driven { task, responses, wakes, filled } = &mut *self;
+        let ResponseStream { task, responses, wakes, filled } = &mut *self;
         if wakes.take() || *filled {
             task.take_if(|task| task.as_mut().poll(&mut wakes.context()).is_ready());
             *filled = !responses.has_room();
@@ -89,6 +89,6 @@ mod tests {
                 responses.send(Ok(pb::WatchResponse::default())).await;
             }
         };
-        assert_eq!(Driven::new(task, responses.clone()).count().now_or_never(), Some(3 * MAX_UNSENT));
+        assert_eq!(ResponseStream::new(task, responses.clone()).count().now_or_never(), Some(3 * MAX_UNSENT));
     }
 }

@@ -3,23 +3,23 @@
 use tokio::sync::oneshot;
 
 use super::Cluster;
-use crate::auth::Asker;
+use crate::auth::Principal;
 use crate::pb::etcdserverpb as pb;
 use crate::pb::kvraft::command::Op;
 use crate::raft_node::handle::Proposal;
 use crate::raft_node::input::Input;
 use crate::raft_node::simulation::clients::permit;
-use crate::raft_node::simulation::plant::Plant;
+use crate::raft_node::simulation::injected_bug::InjectedBug;
 
 /// The longest interval between two checks for expired leases.
-const PATIENCE: u64 = 60;
+const MAX_CHECK_INTERVAL: u64 = 60;
 /// The longest delay until a revocation reaches the Raft thread.
 const DELAY: u64 = 20;
 
 impl Cluster {
     /// Sets the lessors' clocks. They have no drift, because leases depend only on durations.
-    pub fn tell_the_time(&self) {
-        let now = if self.plant == Some(Plant::HastyLeases) { 2 * self.now } else { self.now };
+    pub fn set_lease_clocks(&self) {
+        let now = if self.bug == Some(InjectedBug::HastyLeases) { 2 * self.now } else { self.now };
         self.members.iter().for_each(|member| member.shared.lessor.set_now_ms(now));
     }
 
@@ -28,16 +28,16 @@ impl Cluster {
         let now = self.now;
         let member = &mut self.members[n];
         if member.leads() && member.expire_at <= now {
-            member.expire_at = now + self.dice.within(1..PATIENCE);
-            let (term, heard) = (member.shared.status.term(), now + self.dice.within(0..DELAY));
+            member.expire_at = now + self.rng.within(1..MAX_CHECK_INTERVAL);
+            let (term, heard) = (member.shared.status.term(), now + self.rng.within(0..DELAY));
             let expired = member.shared.lessor.expired_now();
-            self.figures.add("leases found to have run out", u64::try_from(expired.len()).expect("a few"));
+            self.stats.add("leases found to have run out", u64::try_from(expired.len()).expect("a few"));
             member.expired.extend(expired.into_iter().map(|id| (heard, term, id)));
         }
         while let Some((_, term, id)) = self.members[n].expired.pop_front_if(|(heard, ..)| *heard <= now) {
-            let op = Asker::Member.sign(Op::LeaseRevoke(pb::LeaseRevokeRequest { id }));
+            let op = Principal::Member.sign(Op::LeaseRevoke(pb::LeaseRevokeRequest { id }));
             // The result is ignored, because the next check finds the lease again if this fails.
-            let only_in = (self.plant != Some(Plant::EndLeasesAsAnyone)).then_some(term);
+            let only_in = (self.bug != Some(InjectedBug::EndLeasesAsAnyone)).then_some(term);
             let proposal = Proposal { op, only_in, answer: oneshot::channel().0, _permit: permit() };
             self.input(n, Input::Propose(proposal))?;
         }

@@ -6,7 +6,7 @@ use std::task::{Context, Wake, Waker};
 
 use futures::task::AtomicWaker;
 
-pub struct Wakes {
+pub struct WakeFlag {
     flag: Arc<Flag>,
     waker: Waker,
 }
@@ -27,11 +27,11 @@ impl Wake for Flag {
     }
 }
 
-impl Wakes {
+impl WakeFlag {
     /// Starts in the woken state, so that the future gets its first poll.
-    pub fn new() -> Wakes {
+    pub fn new() -> WakeFlag {
         let flag = Arc::new(Flag { woken: AtomicBool::new(true), task: AtomicWaker::new() });
-        Wakes { waker: flag.clone().into(), flag }
+        WakeFlag { waker: flag.clone().into(), flag }
     }
 
     /// Returns the context with which to poll the future.

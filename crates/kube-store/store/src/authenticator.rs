@@ -16,7 +16,7 @@ const MAX_HASHES: usize = 4;
 /// bcrypt would truncate a longer password.
 const MAX_PASSWORD_BYTES: usize = 72;
 
-pub struct Gate {
+pub struct Authenticator {
     /// A copy of the replicated setting, used only to skip parsing credentials. Authorization uses the replicated
     /// state.
     enabled: AtomicBool,
@@ -24,10 +24,10 @@ pub struct Gate {
     passwords: Passwords,
 }
 
-impl Gate {
-    pub fn new(tokens: Config, bcrypt_cost: u32) -> Gate {
+impl Authenticator {
+    pub fn new(tokens: Config, bcrypt_cost: u32) -> Authenticator {
         let passwords = Passwords { cost: bcrypt_cost, permits: Arc::new(Semaphore::new(MAX_HASHES)) };
-        Gate { enabled: AtomicBool::new(false), tokens: tokens.into(), passwords }
+        Authenticator { enabled: AtomicBool::new(false), tokens: tokens.into(), passwords }
     }
 
     pub fn enabled(&self) -> bool {
@@ -56,12 +56,12 @@ impl Gate {
                 self.set_enabled(false);
                 tokens.forget_all();
             }
-            (Effect::Voided(user), Tokens::Simple(tokens)) => tokens.forget(user),
+            (Effect::Revoked(user), Tokens::Simple(tokens)) => tokens.forget(user),
             (Effect::Assigned { token, user }, Tokens::Simple(tokens)) => {
                 tokens.assign(token.clone(), user.clone(), Instant::now());
             }
             // A JWT carries its auth revision, which invalidates it.
-            (Effect::None, _) | (Effect::Voided(_) | Effect::Assigned { .. }, Tokens::Jwt(_)) => {}
+            (Effect::None, _) | (Effect::Revoked(_) | Effect::Assigned { .. }, Tokens::Jwt(_)) => {}
         }
     }
 

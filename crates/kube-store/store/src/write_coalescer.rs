@@ -22,7 +22,7 @@ const MAX_HELD_BYTES: usize = 64 << 10;
 /// Writes of at least this size bypass the buffer.
 const LARGE_BYTES: usize = 16 << 10;
 
-pub struct Gather<T> {
+pub struct WriteCoalescer<T> {
     inner: T,
     traffic: Traffic,
     held: BytesMut,
@@ -30,9 +30,9 @@ pub struct Gather<T> {
     due: bool,
 }
 
-impl<T: AsyncWrite + Unpin> Gather<T> {
-    pub fn new(inner: T, traffic: Traffic) -> Gather<T> {
-        Gather { inner, traffic, held: BytesMut::new(), due: false }
+impl<T: AsyncWrite + Unpin> WriteCoalescer<T> {
+    pub fn new(inner: T, traffic: Traffic) -> WriteCoalescer<T> {
+        WriteCoalescer { inner, traffic, held: BytesMut::new(), due: false }
     }
 
     /// Writes and flushes the buffer.
@@ -50,7 +50,7 @@ impl<T: AsyncWrite + Unpin> Gather<T> {
     }
 }
 
-impl<T: AsyncRead + AsyncWrite + Unpin> AsyncRead for Gather<T> {
+impl<T: AsyncRead + AsyncWrite + Unpin> AsyncRead for WriteCoalescer<T> {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         if self.due {
             // If the socket is full, the task is woken when it becomes writable, and gets here again.
@@ -63,7 +63,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> AsyncRead for Gather<T> {
     }
 }
 
-impl<T: AsyncWrite + Unpin> AsyncWrite for Gather<T> {
+impl<T: AsyncWrite + Unpin> AsyncWrite for WriteCoalescer<T> {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         self.poll_write_vectored(cx, &[IoSlice::new(buf)])
     }
@@ -152,26 +152,26 @@ mod tests {
     }
 
     #[derive(Default)]
-    struct Wakes(AtomicUsize);
+    struct WakeFlag(AtomicUsize);
 
-    impl Wake for Wakes {
+    impl Wake for WakeFlag {
         fn wake(self: Arc<Self>) {
             self.0.fetch_add(1, Ordering::Relaxed);
         }
     }
 
     struct Driven {
-        gather: Gather<Socket>,
-        wakes: Arc<Wakes>,
+        gather: WriteCoalescer<Socket>,
+        wakes: Arc<WakeFlag>,
     }
 
     impl Driven {
         fn new(room: usize) -> Driven {
-            let gather = Gather::new(Socket { writes: Vec::new(), room }, Traffic::default());
+            let gather = WriteCoalescer::new(Socket { writes: Vec::new(), room }, Traffic::default());
             Driven { gather, wakes: Arc::default() }
         }
 
-        fn poll<R>(&mut self, step: impl FnOnce(Pin<&mut Gather<Socket>>, &mut Context<'_>) -> R) -> R {
+        fn poll<R>(&mut self, step: impl FnOnce(Pin<&mut WriteCoalescer<Socket>>, &mut Context<'_>) -> R) -> R {
             let waker = Waker::from(self.wakes.clone());
             step(Pin::new(&mut self.gather), &mut Context::from_waker(&waker))
         }

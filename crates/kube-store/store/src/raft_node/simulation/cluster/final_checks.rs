@@ -6,8 +6,8 @@ use history::{At, Keys};
 
 use super::Cluster;
 use crate::raft_node::simulation::clients::{Client, read};
-use crate::raft_node::simulation::figures::Figures;
 use crate::raft_node::simulation::member::Member;
+use crate::raft_node::simulation::stats::Stats;
 use crate::shared::Shared;
 
 impl Cluster {
@@ -27,7 +27,7 @@ impl Cluster {
         ready && conf.voters.iter().chain(&conf.learners).all(same) && self.clients.iter().all(Client::is_idle)
     }
 
-    pub fn judge(mut self) -> Result<Figures, String> {
+    pub fn judge(mut self) -> Result<Stats, String> {
         let (first, conf) = match self.leader() {
             Some(leader) => (leader.shared.clone(), leader.conf()),
             None => return Err("nobody leads".to_owned()),
@@ -47,7 +47,7 @@ impl Cluster {
             return Err(report.to_string());
         }
         self.count();
-        Ok(self.figures)
+        Ok(self.stats)
     }
 
     /// Checks that members which applied the same entries hold the same data.
@@ -67,11 +67,11 @@ impl Cluster {
         let all = self.history.operations.len();
         let answered = self.history.operations.iter().filter(answered).count();
         let number = |n: usize| u64::try_from(n).expect("usize fits u64");
-        self.figures.add("operations answered", number(answered));
-        self.figures.add("operations not answered", number(all - answered));
-        self.figures.add("messages dropped", self.network.dropped);
-        self.figures.add("elections", number(self.checks.elections()));
-        self.figures.add("entries", self.checks.entries());
-        self.figures.add("changes of members", self.operator.done);
+        self.stats.add("operations answered", number(answered));
+        self.stats.add("operations not answered", number(all - answered));
+        self.stats.add("messages dropped", self.network.dropped);
+        self.stats.add("elections", number(self.checks.elections()));
+        self.stats.add("entries", self.checks.entries());
+        self.stats.add("changes of members", self.operator.done);
     }
 }

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
-pub struct Figures(BTreeMap<&'static str, u64>);
+pub struct Stats(BTreeMap<&'static str, u64>);
 
-impl Figures {
+impl Stats {
     pub fn count(&mut self, what: &'static str) {
         self.add(what, 1);
     }
@@ -19,14 +19,14 @@ impl Figures {
         self.0.get(what).copied().unwrap_or_default()
     }
 
-    pub fn merge(&mut self, other: &Figures) {
+    pub fn merge(&mut self, other: &Stats) {
         for (what, number) in &other.0 {
             self.add(what, *number);
         }
     }
 }
 
-impl fmt::Display for Figures {
+impl fmt::Display for Stats {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.iter().try_for_each(|(what, number)| write!(f, "\n  {what}: {number}"))
     }

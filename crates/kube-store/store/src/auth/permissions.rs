@@ -57,14 +57,14 @@ fn span(keys: &KeyRange) -> (Bytes, End) {
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Rights {
+pub struct Permissions {
     read: Ranges,
     write: Ranges,
 }
 
-impl Rights {
+impl Permissions {
     /// Merges permissions. An empty range permits nothing.
-    pub fn merge<'a>(permissions: impl IntoIterator<Item = (&'a KeyRange, Type)>) -> Rights {
+    pub fn merge<'a>(permissions: impl IntoIterator<Item = (&'a KeyRange, Type)>) -> Permissions {
         let (mut read, mut write) = (Vec::new(), Vec::new());
         for (keys, kind) in permissions {
             if keys.is_empty() {
@@ -77,7 +77,7 @@ impl Rights {
                 write.push(span(keys));
             }
         }
-        Rights { read: Ranges::merge(read), write: Ranges::merge(write) }
+        Permissions { read: Ranges::merge(read), write: Ranges::merge(write) }
     }
 
     pub fn may_read(&self, keys: &KeyRange) -> bool {
@@ -106,7 +106,7 @@ mod tests {
     /// `outside`.
     fn check(permissions: &[(&str, &str)], inside: &[(&str, &str)], outside: &[(&str, &str)]) {
         let ranges: Vec<KeyRange> = permissions.iter().map(|(key, end)| keys(key, end)).collect();
-        let rights = Rights::merge(ranges.iter().map(|range| (range, Type::Read)));
+        let rights = Permissions::merge(ranges.iter().map(|range| (range, Type::Read)));
         for (key, end) in inside {
             assert!(rights.may_read(&keys(key, end)), "{permissions:?} cover {key:?}..{end:?}");
         }
@@ -147,7 +147,7 @@ mod tests {
     #[test]
     fn kinds_of_permission() {
         let (b, c, d) = (keys("b", ""), keys("c", ""), keys("d", ""));
-        let rights = Rights::merge([(&b, Type::Read), (&c, Type::Write), (&d, Type::Readwrite)]);
+        let rights = Permissions::merge([(&b, Type::Read), (&c, Type::Write), (&d, Type::Readwrite)]);
         assert_eq!([&b, &c, &d].map(|k| rights.may_read(k)), [true, false, true]);
         assert_eq!([&b, &c, &d].map(|k| rights.may_write(k)), [false, true, true]);
     }

@@ -19,7 +19,7 @@ const CLOCK: &str = "clock-ms";
 const INCARNATION_FROM: &str = "incarnation-from";
 const INCARNATION_TO: &str = "incarnation-to";
 /// The minimum interval between warnings about clock skew.
-const SAY_AGAIN_MS: u64 = 10_000;
+const WARN_INTERVAL_MS: u64 = 10_000;
 /// etcd's error messages, which operators search for.
 const CLUSTER_MISMATCH: &str = "cluster ID mismatch";
 pub const REMOVED: &str = "the member has been permanently removed from the cluster";
@@ -28,7 +28,7 @@ const REPLACED: &str = "the member's data directory is not the one that it had, 
 
 /// This member's identity in peer requests.
 #[derive(Debug, Clone, Default)]
-pub struct Hello {
+pub struct Identity {
     pub cluster_id: u64,
     pub from: u64,
     pub incarnations: Arc<Incarnations>,
@@ -44,7 +44,7 @@ pub fn clock_ms() -> u64 {
     u64::try_from(now.as_millis()).unwrap_or(u64::MAX)
 }
 
-impl Hello {
+impl Identity {
     pub fn introduce<T>(&self, message: T, to: u64) -> Request<T> {
         let mut request = Request::new(message);
         let text = |value: String| value.parse().expect("digits are valid metadata");
@@ -106,7 +106,7 @@ impl Hello {
     fn compare_clocks(&self, from: u64, metadata: &MetadataMap) {
         let theirs = metadata.get(CLOCK).and_then(|v| v.to_str().ok()?.parse::<u64>().ok());
         let Some(skew) = theirs.map(|theirs| theirs.abs_diff(clock_ms())) else { return };
-        if skew > MAX_CLOCK_SKEW_MS && may_say() {
+        if skew > MAX_CLOCK_SKEW_MS && may_warn() {
             let peer = format!("{from:x}");
             tracing::warn!(
                 peer,
@@ -122,10 +122,10 @@ fn number(metadata: &MetadataMap, key: &str) -> Option<u64> {
 }
 
 /// Rate-limits the warning about clock skew.
-fn may_say() -> bool {
+fn may_warn() -> bool {
     static SAID_MS: AtomicU64 = AtomicU64::new(0);
     let (now, said) = (clock_ms(), SAID_MS.load(Ordering::Relaxed));
-    let due = now.abs_diff(said) >= SAY_AGAIN_MS;
+    let due = now.abs_diff(said) >= WARN_INTERVAL_MS;
     due && SAID_MS.compare_exchange(said, now, Ordering::Relaxed, Ordering::Relaxed).is_ok()
 }
 
@@ -136,9 +136,9 @@ mod tests {
 
     #[test]
     fn only_the_own_cluster_is_heard() {
-        let member = |cluster_id, from| Hello { cluster_id, from, ..Hello::default() };
+        let member = |cluster_id, from| Identity { cluster_id, from, ..Identity::default() };
         let me = member(0xabc, 1);
-        let check = |caller: Hello, to: u64, expected: Result<u64, Code>| {
+        let check = |caller: Identity, to: u64, expected: Result<u64, Code>| {
             let request = caller.introduce((), to);
             assert_eq!(me.check(request.metadata(), |id| id == 9).map_err(|s| s.code()), expected);
         };
@@ -154,10 +154,10 @@ mod tests {
         let dirs = [(); 3].map(|()| tempfile::tempdir().expect("a temporary directory"));
         let member = |from, dir: usize| {
             let incarnations = Arc::new(incarnations::open(dirs[dir].path()).expect("writable"));
-            Hello { cluster_id: 0xabc, from, incarnations }
+            Identity { cluster_id: 0xabc, from, incarnations }
         };
         let (one, two, two_anew) = (member(1, 0), member(2, 1), member(2, 2));
-        let check = |caller: &Hello, called: &Hello, expected: Result<u64, Code>, is_final: bool| {
+        let check = |caller: &Identity, called: &Identity, expected: Result<u64, Code>, is_final: bool| {
             let answer = called.check(caller.introduce((), called.from).metadata(), |_| false);
             assert_eq!(answer.as_ref().is_err_and(super::is_final), is_final, "{answer:?}");
             assert_eq!(answer.map_err(|s| s.code()), expected);
@@ -166,7 +166,7 @@ mod tests {
         check(&two_anew, &one, Err(Code::PermissionDenied), true);
         check(&one, &two_anew, Err(Code::FailedPrecondition), false);
         check(&one, &two, Ok(1), false);
-        let older_version = Hello { incarnations: Arc::default(), ..two };
+        let older_version = Identity { incarnations: Arc::default(), ..two };
         check(&older_version, &one, Ok(2), false);
     }
 }

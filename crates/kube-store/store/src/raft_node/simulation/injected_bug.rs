@@ -1,7 +1,7 @@
 //! Realistic bugs that can be injected around the core. The simulation must detect each of them.
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Plant {
+pub enum InjectedBug {
     /// Entries count as durable once they are written.
     AnswerBeforeSync,
     /// Votes and acknowledgments are sent before they are durable.

@@ -1,7 +1,7 @@
 //! Tests of members that shut down or are removed.
 
 use super::*;
-use crate::auth::Asker;
+use crate::auth::Principal;
 use crate::pb::kvraft::MemberChange;
 use crate::pb::kvraft::member_change::Kind;
 use crate::raft_node::entry::member_change_entry;
@@ -49,7 +49,7 @@ fn who_was_removed_keeps_nobody_waiting() {
     core.drive().expect("asks the leader");
     assert_eq!((core.proposals.in_flight(), core.reads.requests_in_flight()), (1, 1));
     let removal = MemberChange { kind: Kind::Remove.into(), member: Some(of(1)), ..MemberChange::default() };
-    let entry = member_change_entry(Asker::Member.sign(Op::MemberChange(removal)));
+    let entry = member_change_entry(Principal::Member.sign(Op::MemberChange(removal)));
     let entries = vec![Entry { index: 1, term: 1, ..entry }];
     let mut message = Message { from: 2, to: 1, term: 1, commit: 1, entries, ..Message::default() };
     message.set_msg_type(MessageType::MsgAppend);

@@ -10,13 +10,13 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::Context;
-use crate::auth::Asker;
+use crate::auth::Principal;
 use crate::error::Refusal;
 use crate::pb::etcdserverpb as pb;
 use crate::pb::kvraft::command::Op;
 
 #[derive(Debug, Default)]
-pub struct Room {
+pub struct Quota {
     /// The bytes that are reserved by requests in flight.
     taken: Mutex<usize>,
     freed: Notify,
@@ -26,12 +26,12 @@ pub struct Room {
 
 /// A reservation, held until the request has been applied or has failed.
 #[derive(Debug)]
-pub struct Taken {
-    room: Arc<Room>,
+pub struct Reservation {
+    room: Arc<Quota>,
     bytes: usize,
 }
 
-impl Drop for Taken {
+impl Drop for Reservation {
     fn drop(&mut self) {
         *self.room.taken.lock() -= self.bytes;
         self.room.freed.notify_one();
@@ -39,51 +39,51 @@ impl Drop for Taken {
 }
 
 #[derive(Debug)]
-enum Answer {
-    Fits(Taken),
+enum Admission {
+    Fits(Reservation),
     /// The request does not fit beside those in flight, and must wait for them.
     Later,
     Never,
 }
 
-impl Room {
-    fn take(self: &Arc<Room>, used: usize, bytes: usize, quota: u64) -> Answer {
+impl Quota {
+    fn take(self: &Arc<Quota>, used: usize, bytes: usize, quota: u64) -> Admission {
         let mut taken = self.taken.lock();
         let fits = |others: usize| used.saturating_add(others).saturating_add(bytes) as u64 <= quota;
         if fits(*taken) {
             *taken += bytes;
-            return Answer::Fits(Taken { room: self.clone(), bytes });
+            return Admission::Fits(Reservation { room: self.clone(), bytes });
         }
-        if *taken > 0 { Answer::Later } else { Answer::Never }
+        if *taken > 0 { Admission::Later } else { Admission::Never }
     }
 }
 
 impl Context {
     /// Reserves space for a write, or fails if the quota is exhausted. The first request that exceeds it raises the
     /// NOSPACE alarm.
-    pub(super) async fn check_space(&self, bytes: usize) -> Result<Taken, Refusal> {
-        match self.take_room(bytes)? {
-            Answer::Fits(taken) => Ok(taken),
-            Answer::Never => Err(self.raise().await?),
-            Answer::Later => {
+    pub(super) async fn check_space(&self, bytes: usize) -> Result<Reservation, Refusal> {
+        match self.try_reserve(bytes)? {
+            Admission::Fits(taken) => Ok(taken),
+            Admission::Never => Err(self.raise().await?),
+            Admission::Later => {
                 let waits = tokio::time::timeout(self.node.request_timeout, self.wait_for_room(bytes));
                 waits.await.map_err(|_| Refusal::TimedOut)?
             }
         }
     }
 
-    async fn wait_for_room(&self, bytes: usize) -> Result<Taken, Refusal> {
+    async fn wait_for_room(&self, bytes: usize) -> Result<Reservation, Refusal> {
         let _turn = self.room.turn.lock().await;
         loop {
-            match self.take_room(bytes)? {
-                Answer::Fits(taken) => return Ok(taken),
-                Answer::Never => return Err(self.raise().await?),
-                Answer::Later => self.room.freed.notified().await,
+            match self.try_reserve(bytes)? {
+                Admission::Fits(taken) => return Ok(taken),
+                Admission::Never => return Err(self.raise().await?),
+                Admission::Later => self.room.freed.notified().await,
             }
         }
     }
 
-    fn take_room(&self, bytes: usize) -> Result<Answer, Refusal> {
+    fn try_reserve(&self, bytes: usize) -> Result<Admission, Refusal> {
         let state = self.shared.state.read();
         // CORRUPT is reported first, because freeing space would not help while it is raised.
         for (alarm, refusal) in [(pb::AlarmType::Corrupt, Refusal::Corrupt), (pb::AlarmType::Nospace, Refusal::NoSpace)]
@@ -101,7 +101,7 @@ impl Context {
             member_id: self.shared.member_id,
             alarm: pb::AlarmType::Nospace.into(),
         };
-        self.propose(Asker::Member, Op::Alarm(alarm)).await?;
+        self.propose(Principal::Member, Op::Alarm(alarm)).await?;
         tracing::warn!(
             quota = self.limits.quota_bytes,
             "database space exceeded, NOSPACE alarm raised; compact or raise --quota-backend-bytes, then run `etcdctl \
@@ -117,13 +117,13 @@ mod tests {
 
     #[test]
     fn who_finds_no_room_beside_others_is_not_refused_for_them() {
-        let room = Arc::new(Room::default());
-        let Answer::Fits(first) = room.take(10, 60, 100) else { panic!("it fits") };
-        assert!(matches!(room.take(10, 30, 100), Answer::Fits(_)), "and is done at once");
-        assert!(matches!(room.take(10, 31, 100), Answer::Later));
+        let room = Arc::new(Quota::default());
+        let Admission::Fits(first) = room.take(10, 60, 100) else { panic!("it fits") };
+        assert!(matches!(room.take(10, 30, 100), Admission::Fits(_)), "and is done at once");
+        assert!(matches!(room.take(10, 31, 100), Admission::Later));
         drop(first);
-        assert!(matches!(room.take(10, 90, 100), Answer::Fits(_)), "the first has added nothing");
-        assert!(matches!(room.take(70, 31, 100), Answer::Never), "the first has added what it carried");
-        assert!(matches!(room.take(0, usize::MAX, u64::MAX), Answer::Fits(_)), "without a limit");
+        assert!(matches!(room.take(10, 90, 100), Admission::Fits(_)), "the first has added nothing");
+        assert!(matches!(room.take(70, 31, 100), Admission::Never), "the first has added what it carried");
+        assert!(matches!(room.take(0, usize::MAX, u64::MAX), Admission::Fits(_)), "without a limit");
     }
 }

@@ -23,33 +23,33 @@ pub fn common_name(certificate: &CertificateDer<'_>) -> Option<CommonName> {
 }
 
 #[derive(Debug, Clone, Default)]
-pub struct Members {
+pub struct PeerCertPolicy {
     /// The common name that peers must have (`--peer-cert-allowed-cn`).
     pub only: Option<Arc<str>>,
     /// Skips the check of SANs against the peer's address.
-    pub from_anywhere: bool,
+    pub skip_san_verification: bool,
 }
 
-impl Members {
+impl PeerCertPolicy {
     pub async fn admit(&self, certificate: &CertificateDer<'_>, from: IpAddr) -> Result<(), String> {
         if let Some(only) = &self.only
             && common_name(certificate).is_none_or(|name| name.0 != *only)
         {
             return Err(format!("the peer certificate's common name is not {only} (--peer-cert-allowed-cn)"));
         }
-        if self.from_anywhere {
+        if self.skip_san_verification {
             return Ok(());
         }
-        let (addresses, names) = places(certificate).ok_or("cannot parse the peer certificate")?;
+        let (addresses, names) = subject_alt_names(certificate).ok_or("cannot parse the peer certificate")?;
         let from = from.to_canonical();
-        if addresses.contains(&from) || (addresses.is_empty() && names.is_empty()) || is_called(from, &names).await {
+        if addresses.contains(&from) || (addresses.is_empty() && names.is_empty()) || resolves_to(from, &names).await {
             return Ok(());
         }
         Err(format!("the peer certificate is valid for {addresses:?} and {names:?}, not for {from}"))
     }
 }
 
-fn places(certificate: &CertificateDer<'_>) -> Option<(Vec<IpAddr>, Vec<String>)> {
+fn subject_alt_names(certificate: &CertificateDer<'_>) -> Option<(Vec<IpAddr>, Vec<String>)> {
     let (_, parsed) = x509_parser::parse_x509_certificate(certificate).ok()?;
     let (mut addresses, mut names) = (Vec::new(), Vec::new());
     let given = parsed.subject_alternative_name().ok()?;
@@ -68,7 +68,7 @@ fn places(certificate: &CertificateDer<'_>) -> Option<(Vec<IpAddr>, Vec<String>)
 
 /// Returns whether a reverse or forward DNS lookup connects the address to one of the names. `*.x` matches any name
 /// below `x`.
-async fn is_called(from: IpAddr, names: &[String]) -> bool {
+async fn resolves_to(from: IpAddr, names: &[String]) -> bool {
     if names.is_empty() {
         return false;
     }
@@ -114,17 +114,17 @@ mod tests {
 
     #[tokio::test]
     async fn a_member_calls_from_where_its_certificate_is_for() {
-        let check = async |places: &[&str], from: &str, members: &Members, expected: bool| {
-            let names: Vec<String> = places.iter().map(ToString::to_string).collect();
+        let check = async |subject_alt_names: &[&str], from: &str, members: &PeerCertPolicy, expected: bool| {
+            let names: Vec<String> = subject_alt_names.iter().map(ToString::to_string).collect();
             let mut params = CertificateParams::new(names).expect("names");
             params.distinguished_name.push(DnType::CommonName, "member");
             let certificate = params
                 .self_signed(&KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key"))
                 .expect("a certificate");
             let admitted = members.admit(certificate.der(), from.parse().expect("an address")).await;
-            assert_eq!(admitted.is_ok(), expected, "{places:?} from {from}: {admitted:?}");
+            assert_eq!(admitted.is_ok(), expected, "{subject_alt_names:?} from {from}: {admitted:?}");
         };
-        let all = Members::default();
+        let all = PeerCertPolicy::default();
         check(&[], "10.0.0.1", &all, true).await;
         check(&["10.0.0.1"], "10.0.0.1", &all, true).await;
         check(&["10.0.0.1"], "::ffff:10.0.0.1", &all, true).await;
@@ -132,9 +132,9 @@ mod tests {
         check(&["10.0.0.2", "localhost"], "127.0.0.1", &all, true).await;
         check(&["*.invalid", "LOCALHOST"], "127.0.0.1", &all, true).await;
         check(&["elsewhere.invalid"], "127.0.0.1", &all, false).await;
-        check(&["10.0.0.2"], "10.0.0.1", &Members { from_anywhere: true, ..all.clone() }, true).await;
-        check(&[], "10.0.0.1", &Members { only: Some("member".into()), ..all.clone() }, true).await;
-        check(&[], "10.0.0.1", &Members { only: Some("other".into()), ..all }, false).await;
+        check(&["10.0.0.2"], "10.0.0.1", &PeerCertPolicy { skip_san_verification: true, ..all.clone() }, true).await;
+        check(&[], "10.0.0.1", &PeerCertPolicy { only: Some("member".into()), ..all.clone() }, true).await;
+        check(&[], "10.0.0.1", &PeerCertPolicy { only: Some("other".into()), ..all }, false).await;
         assert!(covers("*.etcd.svc", "a.etcd.svc") && !covers("*.etcd.svc", "etcd.svc") && covers("a", "a"));
     }
 }

@@ -135,7 +135,7 @@ fn who_asks_for_a_change_that_the_leader_cannot_take_yet_is_told() {
     follower.take(Input::Messages(vec![message])).expect("taken");
     follower.drive().expect("goes on");
     persist(&mut follower);
-    assert_eq!(delivered(&mut follower), [Err(Refusal::ChangeUnderWay)]);
+    assert_eq!(delivered(&mut follower), [Err(Refusal::ConfChangePending)]);
     assert_eq!(follower.shared.state.read().conf.learners, [4]);
 }
 
@@ -151,5 +151,5 @@ fn of_two_changes_at_once_both_are_answered() {
     core.drive().expect("proposed");
     persist(&mut core);
     persist(&mut core);
-    assert_eq!(delivered(&mut core), [Ok(()), Err(Refusal::ChangeUnderWay)]);
+    assert_eq!(delivered(&mut core), [Ok(()), Err(Refusal::ConfChangePending)]);
 }

@@ -13,7 +13,7 @@ const LOGGERS: [&str; 2] = ["zap", "capnslog"];
 const NOTHING: &[&str] = &[""];
 const ANY: &[&str] = &[];
 /// Each unsupported flag, with the values that are accepted and ignored. An empty list accepts any value.
-const FOREIGN: [(&str, &[&str]); 44] = [
+const UNSUPPORTED: [(&str, &[&str]); 44] = [
     ("auto-tls", NO),
     ("backend-batch-interval", ANY),
     ("backend-batch-limit", ANY),
@@ -60,11 +60,11 @@ const FOREIGN: [(&str, &[&str]); 44] = [
     ("warning-unary-request-duration", ANY),
 ];
 pub(super) fn is_known(name: &str) -> bool {
-    FOREIGN.iter().any(|(flag, _)| *flag == name)
+    UNSUPPORTED.iter().any(|(flag, _)| *flag == name)
 }
 
-pub(super) fn asks_for_nothing(name: &str, value: &str) -> bool {
-    let known = FOREIGN.iter().find(|(flag, _)| *flag == name);
+pub(super) fn is_ignorable(name: &str, value: &str) -> bool {
+    let known = UNSUPPORTED.iter().find(|(flag, _)| *flag == name);
     known.is_some_and(|(_, values)| values.is_empty() || values.contains(&value))
 }
 
@@ -75,11 +75,11 @@ pub(super) fn strip(line: Vec<OsString>) -> Vec<OsString> {
     while let Some(word) = words.next() {
         let flag = word.to_str().and_then(|word| word.strip_prefix("--").or_else(|| word.strip_prefix('-')));
         let nothing = match flag.map(|flag| flag.split_once('=').ok_or(flag)) {
-            Some(Ok((name, value))) => asks_for_nothing(name, value),
+            Some(Ok((name, value))) => is_ignorable(name, value),
             Some(Err(name)) => {
-                let given = words.next_if(|value| value.to_str().is_some_and(|value| asks_for_nothing(name, value)));
+                let given = words.next_if(|value| value.to_str().is_some_and(|value| is_ignorable(name, value)));
                 // A boolean flag without a value means true.
-                given.is_some() || FOREIGN.contains(&(name, YES))
+                given.is_some() || UNSUPPORTED.contains(&(name, YES))
             }
             None => false,
         };
@@ -93,12 +93,12 @@ pub(super) fn strip(line: Vec<OsString>) -> Vec<OsString> {
 /// Fails if an environment variable requests an unsupported etcd feature. Ignoring it could change who may connect, or
 /// which cluster the member joins.
 pub fn check_environment(variable: impl Fn(&str) -> Option<OsString>) -> Result<()> {
-    for (flag, _) in FOREIGN {
+    for (flag, _) in UNSUPPORTED {
         let name = variable_of(flag);
         let value = variable(&name).unwrap_or_default();
         let value = value.to_string_lossy();
         ensure!(
-            value.is_empty() || asks_for_nothing(flag, &value),
+            value.is_empty() || is_ignorable(flag, &value),
             "{name}={value}: etcd's --{flag} is not supported; unset the variable"
         );
     }
@@ -106,7 +106,7 @@ pub fn check_environment(variable: impl Fn(&str) -> Option<OsString>) -> Result<
 }
 
 pub(super) fn is_variable(name: &str) -> bool {
-    FOREIGN.iter().any(|(flag, _)| variable_of(flag) == name)
+    UNSUPPORTED.iter().any(|(flag, _)| variable_of(flag) == name)
 }
 
 pub(super) fn variable_of(flag: &str) -> String {
@@ -114,7 +114,7 @@ pub(super) fn variable_of(flag: &str) -> String {
 }
 
 impl Settings {
-    pub(super) fn check_foreign(&self) -> Result<()> {
+    pub(super) fn check_unsupported(&self) -> Result<()> {
         let Settings { logger, enable_v2, enable_pprof, .. } = self;
         ensure!(LOGGERS.contains(&logger.as_str()), "--logger={logger} must be one of {}", LOGGERS.join(", "));
         ensure!(!enable_v2, "--enable-v2=true: the etcd v2 API is not supported");
@@ -212,7 +212,7 @@ mod tests {
     #[test]
     fn none_of_them_is_known_here() {
         let command = Flags::command();
-        for (flag, _) in FOREIGN {
+        for (flag, _) in UNSUPPORTED {
             assert!(command.get_arguments().all(|known| !names(known).contains(&flag)), "{flag}");
         }
     }

@@ -39,7 +39,7 @@ pub fn pages(shared: &Arc<Shared>, quota_bytes: u64) -> Health {
 }
 
 /// Makes `/health` and `/readyz` run a linearizable read before they respond.
-pub fn read_first(health: &Health, shared: &Arc<Shared>, node: Handle) {
+pub fn probe_before_health_checks(health: &Health, shared: &Arc<Shared>, node: Handle) {
     let shared = shared.clone();
     health.prepare(move |path, query| {
         let reads = matches!(path, "/health" | "/readyz") && !asks(query, ("serializable", "true"));
@@ -88,14 +88,14 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::gate::Gate;
+    use crate::authenticator::Authenticator;
     use crate::state::State;
     use crate::token;
 
     #[test]
     fn health_leaves_out_what_it_is_asked_to() {
         let tokens = token::Config::parse("simple", Duration::from_secs(1)).expect("etcd's default");
-        let shared = Shared::new(1, State::default(), Gate::new(tokens, 4));
+        let shared = Shared::new(1, State::default(), Authenticator::new(tokens, 4));
         shared.state.write().alarms.insert((1, AlarmType::Nospace.into()));
         let check = |query: &str, expected: Option<&str>| assert_eq!(unhealthy(&shared, query), expected, "{query}");
         check("", Some("RAFT NO LEADER"));
@@ -115,7 +115,7 @@ mod tests {
         let tokens = token::Config::parse("simple", Duration::from_secs(1)).expect("etcd's default");
         let mut state = State::default();
         state.conf.voters = vec![1];
-        let shared = Shared::new(1, state, Gate::new(tokens, 4));
+        let shared = Shared::new(1, state, Authenticator::new(tokens, 4));
         shared.status.set_leader(1);
         assert_eq!(unhealthy(&shared, ""), None);
         for disk in [&shared.gauges.log_disk, &shared.gauges.checkpoint_disk] {

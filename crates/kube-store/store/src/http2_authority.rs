@@ -47,7 +47,7 @@ const fn code(codes: &[(u64, u32)]) -> u64 {
 }
 
 /// The server's side of a plaintext connection, with the `:authority` of its first request rewritten.
-pub struct Authority<T> {
+pub struct AuthorityRewriter<T> {
     inner: T,
     /// Bytes that were read but not passed on yet. Unused after the first request.
     held: BytesMut,
@@ -60,13 +60,13 @@ pub struct Authority<T> {
     done: bool,
 }
 
-impl<T: AsyncRead + Unpin> Authority<T> {
-    pub fn new(inner: T) -> Authority<T> {
-        Authority { inner, held: BytesMut::new(), clear: 0, preface: 0, skip: 0, done: false }
+impl<T: AsyncRead + Unpin> AuthorityRewriter<T> {
+    pub fn new(inner: T) -> AuthorityRewriter<T> {
+        AuthorityRewriter { inner, held: BytesMut::new(), clear: 0, preface: 0, skip: 0, done: false }
     }
 
     /// Parses the held bytes, and advances `clear` over those that may be passed on.
-    fn look(&mut self) {
+    fn scan(&mut self) {
         let begun = self.held[self.clear..].iter().zip(&PREFACE[self.preface..]).take_while(|(a, b)| a == b).count();
         self.preface += begun;
         self.clear += begun;
@@ -88,7 +88,7 @@ impl<T: AsyncRead + Unpin> Authority<T> {
             } else if rest.len() < length {
                 return;
             } else {
-                blot_out(&mut rest[FRAME_HEADER..length]);
+                replace_scheme(&mut rest[FRAME_HEADER..length]);
                 self.done = true;
             }
         }
@@ -96,7 +96,7 @@ impl<T: AsyncRead + Unpin> Authority<T> {
     }
 }
 
-fn blot_out(headers: &mut [u8]) {
+fn replace_scheme(headers: &mut [u8]) {
     let found = |window: &[u8]| {
         let url = &window[2..];
         window[0] == AUTHORITY
@@ -116,7 +116,7 @@ fn bits(mut bytes: &[u8]) -> u64 {
     bytes.get_u64()
 }
 
-impl<T: AsyncRead + Unpin> AsyncRead for Authority<T> {
+impl<T: AsyncRead + Unpin> AsyncRead for AuthorityRewriter<T> {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, out: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let this = &mut *self;
         while !this.done && this.clear == 0 {
@@ -124,7 +124,7 @@ impl<T: AsyncRead + Unpin> AsyncRead for Authority<T> {
             let mut read = ReadBuf::new(&mut room);
             ready!(Pin::new(&mut this.inner).poll_read(cx, &mut read))?;
             this.held.extend_from_slice(read.filled());
-            this.look();
+            this.scan();
             if read.filled().is_empty() {
                 // End of stream: pass on whatever is held.
                 this.done = true;
@@ -141,7 +141,7 @@ impl<T: AsyncRead + Unpin> AsyncRead for Authority<T> {
     }
 }
 
-impl<T: AsyncWrite + Unpin> AsyncWrite for Authority<T> {
+impl<T: AsyncWrite + Unpin> AsyncWrite for AuthorityRewriter<T> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.inner).poll_write(cx, bytes)
     }
@@ -188,7 +188,7 @@ mod tests {
         }
         drop(client);
         let mut seen = Vec::new();
-        Authority::new(server).read_to_end(&mut seen).await.expect("reads to the end");
+        AuthorityRewriter::new(server).read_to_end(&mut seen).await.expect("reads to the end");
         seen
     }
 
@@ -219,9 +219,9 @@ mod tests {
         headers.extend([0xaa; 8]);
         let mut expected = headers.clone();
         expected[3..11].copy_from_slice(&(NAME | 0x2a_aaaa).to_be_bytes());
-        blot_out(&mut headers);
+        replace_scheme(&mut headers);
         assert_eq!(headers, expected);
-        blot_out(&mut headers[..4]);
+        replace_scheme(&mut headers[..4]);
     }
 
     #[tokio::test]
@@ -229,7 +229,7 @@ mod tests {
         for sent in [&b"GET /health HTTP/1.1\r\n\r\n"[..], b"PUT /health HTTP/1.1\r\nhost: a\r\n\r\n"] {
             for piece in [1, 7, 1000] {
                 let (mut client, server) = duplex(1 << 10);
-                let mut server = Authority::new(server);
+                let mut server = AuthorityRewriter::new(server);
                 let mut seen = vec![0; sent.len()];
                 for piece in sent.chunks(piece) {
                     client.write_all(piece).await.expect("there is room");

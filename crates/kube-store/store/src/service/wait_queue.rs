@@ -13,7 +13,7 @@ use tonic::{Code, Status};
 
 use super::Context;
 use super::kv::Kv;
-use crate::auth::{Asker, Caller};
+use crate::auth::{Caller, Principal};
 use crate::error::Refusal;
 use crate::hub;
 use crate::pb::etcdserverpb as pb;
@@ -31,15 +31,15 @@ const LIMITS: mvcc::Limits = mvcc::Limits { events: 100, bytes: 1 << 20 };
 const WATCH: i64 = 0;
 
 /// The waiters for one lock or election name.
-pub struct Queue {
+pub struct WaitQueue {
     context: Context,
-    asker: Asker,
+    principal: Principal,
     prefix: Bytes,
 }
 
 /// A waiter's key in the queue, and its create revision.
 #[derive(Debug, Clone)]
-pub struct Place {
+pub struct Waiter {
     pub key: Bytes,
     pub revision: i64,
     pub lease: i64,
@@ -48,10 +48,10 @@ pub struct Place {
     pub header: Option<pb::ResponseHeader>,
 }
 
-impl Queue {
-    pub fn new(context: &Context, asker: Asker, name: &[u8]) -> Queue {
+impl WaitQueue {
+    pub fn new(context: &Context, principal: Principal, name: &[u8]) -> WaitQueue {
         let prefix = [name, b"/"].concat().into();
-        Queue { context: context.clone(), asker, prefix }
+        WaitQueue { context: context.clone(), principal, prefix }
     }
 
     fn keys(&self) -> KeyRange {
@@ -59,28 +59,28 @@ impl Queue {
     }
 
     async fn txn(&self, txn: pb::TxnRequest) -> Result<pb::TxnResponse, Status> {
-        Kv(self.context.clone()).txn_as(self.asker.clone(), txn).await
+        Kv(self.context.clone()).txn_as(self.principal.clone(), txn).await
     }
 
     fn check_readable(&self) -> Result<(), Refusal> {
-        Ok(self.context.shared.state.read().auth.guard(&self.asker).read(&self.keys())?)
+        Ok(self.context.shared.state.read().auth.guard(&self.principal).read(&self.keys())?)
     }
 
     /// Checks permissions at the current auth revision. Users and roles may have changed during the wait, and that
     /// alone must not fail the request.
     fn check_still_readable(&self) -> Result<(), Refusal> {
         let state = self.context.shared.state.read();
-        let asker = match &self.asker {
-            Asker::User(caller) => Asker::User(Caller { revision: state.auth.revision(), ..caller.clone() }),
+        let principal = match &self.principal {
+            Principal::User(caller) => Principal::User(Caller { revision: state.auth.revision(), ..caller.clone() }),
             other => other.clone(),
         };
-        Ok(state.auth.guard(&asker).read(&self.keys())?)
+        Ok(state.auth.guard(&principal).read(&self.keys())?)
     }
 
     /// Creates the lease's key in the queue, or finds the existing one.
-    pub async fn join(&self, lease: i64, value: Bytes) -> Result<Place, Status> {
+    pub async fn join(&self, lease: i64, value: Bytes) -> Result<Waiter, Status> {
         self.check_readable()?;
-        let lease = self.context.session(&self.asker, lease).await?;
+        let lease = self.context.session(&self.principal, lease).await?;
         let key = Bytes::from([&self.prefix, format!("{lease:x}").as_bytes()].concat());
         let put = pb::PutRequest { key: key.clone(), value, lease, ..pb::PutRequest::default() };
         let get = pb::RangeRequest { key: key.clone(), ..pb::RangeRequest::default() };
@@ -95,19 +95,19 @@ impl Queue {
             None => joined.header.as_ref().map_or(0, |header| header.revision),
         };
         let taken = found.map(|kv| kv.value.clone());
-        Ok(Place { key, revision, lease, taken, header: joined.header })
+        Ok(Waiter { key, revision, lease, taken, header: joined.header })
     }
 
     /// Returns when the waiter is first in the queue. If the wait fails or is canceled, its key is deleted.
-    pub async fn turn(self, place: &Place) -> Result<pb::ResponseHeader, Status> {
-        let mut waiting = Waiting { queue: Some(self), place: place.clone() };
+    pub async fn wait_until_first(self, waiter: &Waiter) -> Result<pb::ResponseHeader, Status> {
+        let mut waiting = LeaveOnDrop { queue: Some(self), waiter: waiter.clone() };
         let queue = waiting.queue.as_ref().expect("not given up yet");
-        queue.wait(place).await?;
+        queue.wait(waiter).await?;
         queue.check_still_readable()?;
         // The local state may be stale, and the waiter's lease may have expired meanwhile.
         queue.context.read_index().await?;
-        let (first, at) = queue.find(KeyRange::Single(place.key.clone()), Bounds::default(), Order::None)?;
-        if first.is_none_or(|kv| kv.create_revision != place.revision) {
+        let (first, at) = queue.find(KeyRange::Single(waiter.key.clone()), Bounds::default(), Order::None)?;
+        if first.is_none_or(|kv| kv.create_revision != waiter.revision) {
             return Err(Refusal::SessionExpired.into());
         }
         let header = queue.context.shared.header(at);
@@ -117,8 +117,8 @@ impl Queue {
 
     /// Waits until all older keys are deleted. The local state suffices: it holds the waiter's key, so it has seen
     /// every older one.
-    async fn wait(&self, place: &Place) -> Result<(), Refusal> {
-        let older = Bounds { max_create: place.revision - 1, ..Bounds::default() };
+    async fn wait(&self, waiter: &Waiter) -> Result<(), Refusal> {
+        let older = Bounds { max_create: waiter.revision - 1, ..Bounds::default() };
         while let (Some(before), at) = self.find(self.keys(), older, Order::Descend)? {
             match self.gone(before.key.clone(), at).await {
                 // If the event was already compacted, look at the keys again.
@@ -131,7 +131,7 @@ impl Queue {
 
     /// Waits for the deletion of a key that existed at the revision `at`.
     async fn gone(&self, key: Bytes, at: i64) -> Result<(), Refusal> {
-        let mut end = Follow::new(&self.context, KeyRange::Single(key), at + 1);
+        let mut end = InternalWatch::new(&self.context, KeyRange::Single(key), at + 1);
         while !end.next().await?.iter().any(Event::is_delete) {}
         Ok(())
     }
@@ -152,8 +152,8 @@ impl Queue {
     }
 
     /// Watches all keys of the queue, starting at the revision `from`.
-    pub fn follow(&self, from: i64) -> Follow {
-        Follow::new(&self.context, self.keys(), from)
+    pub fn follow(&self, from: i64) -> InternalWatch {
+        InternalWatch::new(&self.context, self.keys(), from)
     }
 
     /// Runs `change` if the key still has this create revision.
@@ -163,15 +163,15 @@ impl Queue {
 
     /// Retries deleting the waiter's key until that succeeds or its lease is gone, because the key blocks later
     /// waiters.
-    async fn leave_surely(&self, place: &Place) {
+    async fn leave_with_retries(&self, waiter: &Waiter) {
         let shared = &self.context.shared;
-        while let Err(error) = self.leave(&place.key, place.revision).await {
+        while let Err(error) = self.leave(&waiter.key, waiter.revision).await {
             tracing::debug!(%error, "failed to delete the key of a lock or election waiter; retrying");
             tokio::select! {
                 () = tokio::time::sleep(LEAVE_RETRY) => {}
                 () = self.context.drain.cancelled() => return,
             }
-            if shared.state.read().kv.leases().get(place.lease).is_none() {
+            if shared.state.read().kv.leases().get(waiter.lease).is_none() {
                 return;
             }
         }
@@ -204,38 +204,38 @@ fn successor(prefix: &[u8]) -> Bytes {
 }
 
 /// Deletes the waiter's key if it is dropped before the wait succeeds, after a disconnect or an error.
-struct Waiting {
-    queue: Option<Queue>,
-    place: Place,
+struct LeaveOnDrop {
+    queue: Option<WaitQueue>,
+    waiter: Waiter,
 }
 
-impl Drop for Waiting {
+impl Drop for LeaveOnDrop {
     fn drop(&mut self) {
         let Some(queue) = self.queue.take() else { return };
         // Delete as the server, because the client may have lost its permissions.
-        let queue = Queue { asker: Asker::Member, ..queue };
+        let queue = WaitQueue { principal: Principal::Member, ..queue };
         let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
-        let place = self.place.clone();
-        runtime.spawn(async move { queue.leave_surely(&place).await });
+        let waiter = self.waiter.clone();
+        runtime.spawn(async move { queue.leave_with_retries(&waiter).await });
     }
 }
 
 /// A watch that is used inside the server.
-pub struct Follow {
+pub struct InternalWatch {
     context: Context,
     stream: Arc<hub::Stream>,
     filter: Filter,
     next: i64,
 }
 
-impl Follow {
-    pub fn new(context: &Context, range: KeyRange, from: i64) -> Follow {
+impl InternalWatch {
+    pub fn new(context: &Context, range: KeyRange, from: i64) -> InternalWatch {
         let stream = Arc::new(hub::Stream::new(ConnectionId::default()));
         context.shared.hub.register(range.clone(), &stream, WATCH);
         // There may already be events at or after `from`.
         stream.mark(WATCH, from);
         let filter = Filter { range, no_put: false, no_delete: false };
-        Follow { context: context.clone(), stream, filter, next: from }
+        InternalWatch { context: context.clone(), stream, filter, next: from }
     }
 
     /// Waits for the next events. The result may be empty.
@@ -256,7 +256,7 @@ impl Follow {
     }
 }
 
-impl Drop for Follow {
+impl Drop for InternalWatch {
     fn drop(&mut self) {
         self.context.shared.hub.unregister(&self.filter.range, &self.stream, WATCH);
     }
@@ -264,7 +264,7 @@ impl Drop for Follow {
 
 /// Converts an error of a lock or election as etcd does, whose services call its own KV API and return the message with
 /// the code UNKNOWN. UNAVAILABLE is kept, because clients retry on it.
-pub fn from_inside(status: Status) -> Status {
+pub fn to_etcd_status(status: Status) -> Status {
     match status.code() {
         Code::Unavailable => status,
         _ => Status::unknown(status.message()),
@@ -273,11 +273,11 @@ pub fn from_inside(status: Status) -> Status {
 
 impl Context {
     /// Returns `lease`, or grants a new one if it is 0.
-    pub async fn session(&self, asker: &Asker, lease: i64) -> Result<i64, Status> {
+    pub async fn session(&self, principal: &Principal, lease: i64) -> Result<i64, Status> {
         if lease != 0 {
             return Ok(lease);
         }
         let grant = pb::LeaseGrantRequest { ttl: SESSION_TTL_SECONDS, ..pb::LeaseGrantRequest::default() };
-        Ok(self.grant(asker.clone(), grant).await?.id)
+        Ok(self.grant(principal.clone(), grant).await?.id)
     }
 }
