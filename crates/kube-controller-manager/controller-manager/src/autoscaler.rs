@@ -12,7 +12,7 @@ use client::queue::Outcome;
 use client::{Change, Key};
 use controllers::Kind;
 use controllers::autoscaler::replicas::{Reading, WarmUp};
-use controllers::autoscaler::{Custom, Memory, Observed, Scale, Usage, Values, action, lost_with, plan_with};
+use controllers::autoscaler::{Custom, Memory, Observed, Scale, Usage, Values, action, lost, plan};
 use controllers::meta::Meta;
 use controllers::metrics::{AUTOSCALING_DURATION, AUTOSCALINGS, COMPUTATION_DURATION, Sample};
 use controllers::plan::{EventType, Plan, Target, Verb};
@@ -77,7 +77,7 @@ impl Autoscalers {
                 Some(decided) => decided,
                 None => return Outcome::Retry,
             },
-            Err(why) => (lost_with(self.features, &hpa, &why, (self.clock)()), "none"),
+            Err(why) => (lost(self.features, &hpa, &why, (self.clock)()), "none"),
         };
         let failed = self.executor.execute(&plan).await.error.is_some();
         let is_troubled = failed || plan.events.iter().any(|event| event.kind == EventType::Warning);
@@ -111,7 +111,7 @@ impl Autoscalers {
         let observed =
             Observed { scale: &read, pods, usage, custom, tolerance, warm_up, selector, claimants, refusal: None };
         let (mut memory, now) = (before.clone(), (self.clock)());
-        let mut decision = plan_with(self.features, hpa, &observed, &mut memory, now);
+        let mut decision = plan(self.features, hpa, &observed, &mut memory, now);
         if let Some(replicas) = decision.replicas {
             if replicas == 0 && self.features.is_on(Gate::HPAScaleToZero) && !self.is_current(hpa).await {
                 return None;
@@ -123,7 +123,7 @@ impl Autoscalers {
                 Err(error) => {
                     memory = before;
                     let refused = Observed { refusal: Some(&words(&error)), ..observed };
-                    decision = plan_with(self.features, hpa, &refused, &mut memory, now);
+                    decision = plan(self.features, hpa, &refused, &mut memory, now);
                 }
             }
         }

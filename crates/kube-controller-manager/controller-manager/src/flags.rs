@@ -16,7 +16,7 @@ use gosyntax::duration::parse as duration;
 use ipnet::IpNet;
 
 use crate::authorities::{self, Authorities};
-use crate::controllers::{ABSENT, GATED, ONLY_BY_NAME};
+use crate::names::{ABSENT, GATED, ONLY_BY_NAME};
 use crate::signer::Signer;
 
 /// Upstream flags without effect: there are no cloud providers, no FlexVolumes, and no polling or periodic resyncs.
@@ -436,17 +436,6 @@ mod tests {
         assert!(flags(&["--controllers", "nonsense"]).is_err());
         let named = |list: &str| flags(&["--controllers", list]).expect("valid").enables(ONLY_BY_NAME[0], "");
         assert!(!named("*") && named("*,bootstrap-signer-controller"));
-    }
-
-    #[test]
-    fn a_gated_controller_is_off_without_its_gate() {
-        let is_off = |args: &[&str], name| flags(args).expect("valid").is_gated_off(name);
-        let names = crate::manager::names();
-        for name in GATED.iter().flat_map(|(names, _)| *names) {
-            assert!(names.iter().any(|known| [known.0, known.1].contains(name)), "{name}");
-            assert!(is_off(&["--controllers", name], name) && !is_off(&["--emulated-version=1.37"], name));
-        }
-        assert!(!is_off(&[], "job"));
     }
 
     #[test]

@@ -37,7 +37,7 @@ impl Gauges {
 impl Collector for Gauges {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> std::fmt::Result {
         let Some(caches) = self.caches.lock().upgrade() else { return Ok(()) };
-        let running = crate::manager::names()
+        let running = crate::controllers::names()
             .into_iter()
             .filter(|(name, alias)| self.flags.enables(name, alias) && !self.flags.is_gated_off(name));
         let observed = Observed {

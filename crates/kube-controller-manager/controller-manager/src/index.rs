@@ -8,15 +8,9 @@ use std::sync::Arc;
 
 use client::Change;
 use client::informer::Cached;
-use controllers::meta::Meta;
-use controllers::{in_use, pods};
-use k8s_openapi::api::apps::v1::{ControllerRevision, ReplicaSet};
-use k8s_openapi::api::batch::v1::Job;
-use k8s_openapi::api::core::v1::Pod;
 use parking_lot::RwLock;
 
-use crate::informers::{Cache, Feed, Informers, Object};
-use crate::label_index::LabelIndex;
+use crate::informers::{Cache, Feed, Object};
 
 type Bucket<K> = HashSet<Cached<K>>;
 
@@ -81,69 +75,12 @@ impl<K: Object> Index<K> {
     }
 }
 
-/// Objects by their controller's UID, and orphans by namespace.
-pub struct Owned<K> {
-    by_owner: Index<K>,
-    orphans: Index<K>,
-}
-
-impl<K> Clone for Owned<K> {
-    fn clone(&self) -> Self {
-        Self { by_owner: self.by_owner.clone(), orphans: self.orphans.clone() }
-    }
-}
-
-impl<K: Object> Owned<K> {
-    fn follow(feed: &mut Feed<K>) -> Self {
-        Self {
-            by_owner: Index::follow(feed, |object| object.controller().map(|owner| owner.uid.clone())),
-            orphans: Index::follow(feed, |object| object.controller().is_none().then(|| object.namespace().to_owned())),
-        }
-    }
-
-    pub fn of(&self, uid: &str) -> Vec<Arc<K>> {
-        self.by_owner.get(uid)
-    }
-
-    pub fn candidates(&self, uid: &str, namespace: &str) -> Vec<Arc<K>> {
-        let mut all = self.of(uid);
-        all.extend(self.orphans.get(namespace));
-        all
-    }
-}
-
-#[derive(Clone)]
-pub struct Indexes {
-    pub pods: Owned<Pod>,
-    pub pods_by_node: Index<Pod>,
-    pub labels: LabelIndex,
-    /// Pods by `namespace/name` of their PVCs.
-    pub pods_by_claim: Index<Pod>,
-    pub replica_sets: Owned<ReplicaSet>,
-    pub revisions: Owned<ControllerRevision>,
-    pub jobs: Owned<Job>,
-}
-
-impl Indexes {
-    pub fn follow(informers: &mut Informers) -> Self {
-        let node = |pod: &Pod| Some(pods::node_name(pod).to_owned()).filter(|name| !name.is_empty());
-        Self {
-            pods: Owned::follow(&mut informers.pods),
-            pods_by_node: Index::follow(&mut informers.pods, node),
-            labels: LabelIndex::follow(informers),
-            pods_by_claim: Index::follow(&mut informers.pods, |pod| {
-                Vec::from_iter(in_use::claims(pod).map(|name| format!("{}/{name}", pod.namespace())))
-            }),
-            replica_sets: Owned::follow(&mut informers.replica_sets),
-            revisions: Owned::follow(&mut informers.controller_revisions),
-            jobs: Owned::follow(&mut informers.jobs),
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use k8s_openapi::api::core::v1::Pod;
+
     use super::*;
+    use crate::informers::Informers;
 
     fn pod(node: Option<&str>) -> Arc<Pod> {
         let mut pod = Pod::default();

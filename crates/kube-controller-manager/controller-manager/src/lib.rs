@@ -15,10 +15,12 @@ pub mod flags;
 mod garbage;
 mod gauges;
 mod index;
+mod indexes;
 mod informers;
 mod kinds;
 mod label_index;
 pub mod manager;
+mod names;
 mod namespace;
 mod ownership;
 mod request;
@@ -73,7 +75,7 @@ fn checked(mut args: Args) -> anyhow::Result<Flags> {
         &mut args.leader_elect_renew_deadline,
         &mut args.leader_elect_retry_period,
     );
-    Flags::check(args, &manager::names())
+    Flags::check(args, &controllers::names())
 }
 
 async fn run_controllers(args: Args, token: CancellationToken) -> anyhow::Result<()> {

@@ -20,16 +20,17 @@ use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
 use crate::autoscaler::{self, Autoscalers};
-use crate::controllers::{AUTOSCALER, Built, GARBAGE_COLLECTOR, MIGRATOR, NAMESPACE, Row, Setup, TABLE};
+use crate::controllers::{Built, Row, Setup, TABLE};
 use crate::counted::Counted;
 use crate::executor::Executor;
 use crate::expectations::Expectations;
 use crate::flags::Flags;
 use crate::garbage::Collector;
 use crate::gauges::Gauges;
-use crate::index::Indexes;
+use crate::indexes::Indexes;
 use crate::informers::{Caches, Informers};
 use crate::kinds::Kinds;
+use crate::names::{AUTOSCALER, GARBAGE_COLLECTOR, MIGRATOR, NAMESPACE};
 use crate::namespace::{self, Namespaces};
 use crate::samples::Samples;
 use crate::storage_migration::{self, Migrator};
@@ -72,11 +73,6 @@ pub struct Standby<'a> {
 
 /// Starts the workers of a controller.
 type Crew = Box<dyn Fn() -> BoxFuture<'static, ()> + Send + Sync>;
-
-/// All controllers by name and alias.
-pub fn names() -> Vec<(&'static str, &'static str)> {
-    TABLE.iter().map(|row| (row.name, row.alias)).chain([NAMESPACE, GARBAGE_COLLECTOR, AUTOSCALER, MIGRATOR]).collect()
-}
 
 impl Manager {
     pub fn new(client: Client, flags: Arc<Flags>, health: &Health) -> Self {

@@ -1,6 +1,5 @@
 //! Signs the tokens in ServiceAccount token Secrets.
 
-use jsonwebtoken::errors::ErrorKind;
 use pki::jws;
 use serde::Serialize;
 use serde_json::json;
@@ -10,17 +9,13 @@ pub enum Error {
     #[error("expected a PEM-encoded {} private key", jws::SUPPORTED)]
     Key,
     #[error("failed to sign the token")]
-    Sign(#[source] jsonwebtoken::errors::Error),
+    Sign(#[source] Box<dyn std::error::Error + Send + Sync>),
 }
 
 #[derive(Debug)]
 pub struct Signer {
     key: jws::SigningKey,
 }
-
-// Released API. The key is immutable, so a panic cannot leave it inconsistent.
-impl std::panic::UnwindSafe for Signer {}
-impl std::panic::RefUnwindSafe for Signer {}
 
 impl Signer {
     /// Signs once as a test, so that an unusable key fails at startup.
@@ -31,7 +26,7 @@ impl Signer {
 
     pub fn sign<C: Serialize>(&self, claims: &C) -> Result<String, Error> {
         let json = serde_json::to_vec(claims).map_err(|error| Error::Sign(error.into()))?;
-        self.key.sign(None, &json).map_err(|error| Error::Sign(ErrorKind::Signing(error.to_string()).into()))
+        self.key.sign(None, &json).map_err(|error| Error::Sign(error.to_string().into()))
     }
 }
 

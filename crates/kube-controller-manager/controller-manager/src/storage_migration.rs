@@ -86,11 +86,12 @@ impl Migrator {
             Ok(observed) => observed,
             Err(error) => return retry(&key, &words(&error)),
         };
-        let step = logic::step(&migrations, crd.as_ref(), (self.clock)());
-        let Step::Rewrite(migration) = step else {
-            self.positions.lock().remove(&key);
-            let Step::Plan(plan) = step else { return Outcome::Done };
-            return if plan.is_empty() { Outcome::Done } else { self.execute(&key, &plan).await };
+        let migration = match logic::step(&migrations, crd.as_ref(), (self.clock)()) {
+            Step::Rewrite(migration) => migration,
+            Step::Plan(plan) => {
+                self.positions.lock().remove(&key);
+                return if plan.is_empty() { Outcome::Done } else { self.execute(&key, &plan).await };
+            }
         };
         let known = self.positions.lock().remove(&key).filter(|position| position.uid == migration.uid());
         let mut position = known.unwrap_or_else(|| Position { uid: migration.uid().to_owned(), ..Position::default() });

@@ -7,9 +7,9 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use k8s_openapi::{Metadata, Resource};
 use serde_json::json;
 
-use crate::job::TRACKING_FINALIZER;
 use crate::meta::{Meta, controller_reference};
 use crate::plan::{Guard, Op, PatchType, Target};
+use crate::pods::TRACKING_FINALIZER;
 use crate::selector::Labels;
 
 /// The objects that belong to the owner, and the patches that adopt or release objects.

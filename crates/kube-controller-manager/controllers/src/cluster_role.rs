@@ -14,7 +14,7 @@ pub fn plan(role: &ClusterRole, all: &[Arc<ClusterRole>]) -> Plan {
     }
     let mut all = Vec::from_iter(all.iter().map(Arc::as_ref));
     all.sort_by_key(|&part| part.name());
-    let rules = api::rbac::gathered(role, &all);
+    let rules = api::rbac::aggregated_rules(role, &all);
     if role.rules.clone().unwrap_or_default() != rules {
         plan.push(Op::update(&ClusterRole { rules: Some(rules), ..role.clone() }));
     }

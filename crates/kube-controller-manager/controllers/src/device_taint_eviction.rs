@@ -21,17 +21,8 @@ pub struct Observed<'a> {
     pub pod: &'a dyn Fn(&str) -> Option<Arc<Pod>>,
 }
 
-pub fn plan(claim: &ResourceClaim, observed: &Observed, now: Timestamp) -> Plan {
-    plan_with_rules(claim, observed, &[], now)
-}
-
 /// Evicts a ResourceClaim's pods for the taints in ResourceSlices and DeviceTaintRules.
-pub fn plan_with_rules(
-    claim: &ResourceClaim,
-    observed: &Observed,
-    rules: &[Arc<DeviceTaintRule>],
-    now: Timestamp,
-) -> Plan {
+pub fn plan(claim: &ResourceClaim, observed: &Observed, rules: &[Arc<DeviceTaintRule>], now: Timestamp) -> Plan {
     let mut plan = Plan::default();
     let devices = allocation(claim).map(results).unwrap_or_default();
     let by_slices = devices.iter().filter_map(|device| due(device, observed, now)).min();
@@ -140,7 +131,7 @@ mod tests {
             |_: &str, _: &str| vec![Arc::new(object(slice.clone()))],
             |name: &str| Some(pod(name, "o", json!({}), "Running", true)),
         );
-        let plan = plan(&claim, &Observed { slices: &slices, pod: &pod }, at(110));
+        let plan = plan(&claim, &Observed { slices: &slices, pod: &pod }, &[], at(110));
         assert_eq!(writes(&plan), Vec::from_iter(expected.0.then_some("delete pods/a")));
         assert_eq!(plan.requeue_after.map(|after| after.as_secs()), expected.1);
     }

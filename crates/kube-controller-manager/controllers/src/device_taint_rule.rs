@@ -120,7 +120,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::device_taint_eviction::{Observed, plan_with_rules};
+    use crate::device_taint_eviction::{self, Observed};
     use crate::testing::{at, object, pod, status, writes, written};
 
     /// One pod in this phase uses device `x`, and tolerates the key `slow` for 30 seconds.
@@ -167,7 +167,7 @@ mod tests {
         let check = |rule: DeviceTaintRule, expected: (bool, Option<u64>)| {
             let cluster = OnePod("Running");
             let observed = Observed { slices: &|_, _| Vec::new(), pod: &|name| cluster.pod("", name) };
-            let plan = plan_with_rules(&cluster.claims()[0], &observed, &[Arc::new(rule)], at(10));
+            let plan = device_taint_eviction::plan(&cluster.claims()[0], &observed, &[Arc::new(rule)], at(10));
             assert!(plan.ops.iter().all(|op| op.guard.is_some()));
             assert_eq!((!writes(&plan).is_empty(), plan.requeue_after.map(|after| after.as_secs())), expected);
         };

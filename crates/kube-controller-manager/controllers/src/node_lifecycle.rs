@@ -67,14 +67,9 @@ pub struct Observed<'a> {
     pub turn: Turn,
 }
 
-/// `heartbeat` is kept by the caller per node; `None` for a node not seen before.
-pub fn plan(observed: &Observed, heartbeat: &mut Option<Heartbeat>, config: &Config, now: Timestamp) -> Plan {
-    plan_with(observed, heartbeat, config, true, now)
-}
-
 /// The caller keeps `heartbeat` per node, starting with `None`. An expired grace period counts only if `is_confirmed`:
 /// see [`lease_checks`].
-pub fn plan_with(
+pub fn plan(
     observed: &Observed,
     heartbeat: &mut Option<Heartbeat>,
     config: &Config,
@@ -317,7 +312,7 @@ mod tests {
         let mut heartbeat = Some(Heartbeat { signs, seen: at(heard) });
         let pods = [crate::testing::pod("p", "o", json!({}), "Running", true)];
         let observed = Observed { node, lease: None, pods: &pods, turn };
-        let plan = plan(&observed, &mut heartbeat, &CONFIG, at(1000));
+        let plan = plan(&observed, &mut heartbeat, &CONFIG, true, at(1000));
         assert_eq!(plan.ops.iter().map(line).collect::<Vec<_>>(), expected);
     }
 
@@ -331,7 +326,7 @@ mod tests {
     fn an_unconfirmed_timeout_changes_nothing() {
         let mut heartbeat = Some(Heartbeat { signs: (Some(at(0)), None), seen: at(0) });
         let observed = Observed { node: &node("True", json!([])), lease: None, pods: &[], turn: Turn::Now };
-        assert!(plan_with(&observed, &mut heartbeat, &CONFIG, false, at(1000)).ops.is_empty());
+        assert!(plan(&observed, &mut heartbeat, &CONFIG, false, at(1000)).ops.is_empty());
     }
 
     #[test]
@@ -409,6 +404,6 @@ mod tests {
     fn denied_taints_keep_no_pod_ready() {
         let silent = node("Unknown", json!([]));
         let observed = Observed { node: &silent, lease: None, pods: &[], turn: Turn::Now };
-        assert!(plan(&observed, &mut None, &CONFIG, at(0)).ops[0].denied_is_ok);
+        assert!(plan(&observed, &mut None, &CONFIG, true, at(0)).ops[0].denied_is_ok);
     }
 }

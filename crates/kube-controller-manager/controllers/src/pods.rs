@@ -12,6 +12,8 @@ use serde_json::json;
 use crate::meta::{Meta, after_seconds, controller_reference, seconds_since};
 use crate::plan::{Op, PatchType, Plan, Target};
 
+/// The finalizer that keeps a pod until its Job has counted it.
+pub const TRACKING_FINALIZER: &str = "batch.kubernetes.io/job-tracking";
 const DELETION_COST: &str = "controller.kubernetes.io/pod-deletion-cost";
 
 /// Removes the large parts of a pod that no controller reads, before it is cached. A plan may therefore patch a pod,

@@ -46,59 +46,8 @@ pub(crate) fn replacement_delayed_until(pod: &Pod, now: Timestamp) -> Option<Tim
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
-    use crate::meta::time;
-    use crate::testing::{at, object, writes};
-    use crate::{Plan, replica_set, replication_controller, stateful_set};
-
-    fn pod(owner: &str, phase: &str, message: &str, created: i64) -> Arc<Pod> {
-        let mut pod = Pod::clone(&crate::testing::pod("set-0", owner, json!({"a": "b"}), phase, false));
-        pod.metadata.creation_timestamp = Some(time(at(created)));
-        pod.status.get_or_insert_default().message = Some(message.into());
-        Arc::new(pod)
-    }
-
-    fn rejected(created: i64) -> Arc<Pod> {
-        pod("u", "Failed", "Pod was rejected: Pod was rejected as the node is shutting down.", created)
-    }
-
-    fn set<K: serde::de::DeserializeOwned>(selector: serde_json::Value) -> K {
-        object(json!({
-            "metadata": {"name": "set", "namespace": "ns", "uid": "u"},
-            "spec": {"replicas": 1, "selector": selector,
-                "template": {"metadata": {"labels": {"a": "b"}}, "spec": {"containers": []}}},
-        }))
-    }
-
-    /// Rejects each pod at once for 200 s, and returns the seconds at which the controller created one.
-    fn creations(plan: impl Fn(&[Arc<Pod>], Timestamp) -> Plan) -> Vec<i64> {
-        let (mut seconds, mut now) = (Vec::new(), 0);
-        while now < 200 && seconds.len() < 100 {
-            let plan = plan(&Vec::from_iter(seconds.iter().copied().map(rejected)), at(now));
-            if writes(&plan).is_empty() {
-                now += i64::try_from(plan.requeue_after.expect("a retry").as_secs()).expect("small");
-            } else {
-                seconds.push(now);
-            }
-        }
-        seconds
-    }
-
-    #[test]
-    fn replica_sets_and_replication_controllers_back_off() {
-        let (set, controller) = (&set(json!({"matchLabels": {"a": "b"}})), &set(json!({"a": "b"})));
-        let expected = [0, 1, 3, 7, 15, 31, 63, 127, 191];
-        let of_set = creations(|pods, now| {
-            replica_set::plan(&replica_set::Observed { set, pods, related: pods, failure: None }, now)
-        });
-        assert_eq!(of_set, expected);
-        let of_controller = creations(|pods, now| {
-            replication_controller::plan(&replication_controller::Observed { controller, pods, failure: None }, now)
-        });
-        assert_eq!(of_controller, expected);
-    }
+    use crate::testing::{at, pod_with_message as pod, rejected};
 
     #[test]
     fn only_recent_attempts_of_the_same_set_count() {
@@ -109,15 +58,5 @@ mod tests {
         assert_eq!(until(&[rejected(997), rejected(998), pod("u", "Running", "", 999)]), None);
         assert_eq!(until(&[pod("u", "Failed", "The node was low on resource: memory.", 1000)]), None);
         assert_eq!(until(&[pod("other", "Failed", MESSAGE_PREFIX, 1000)]), None);
-    }
-
-    #[test]
-    fn a_stateful_set_waits_before_it_replaces_a_rejected_pod() {
-        let (set, pods) = (&set(json!({"matchLabels": {"a": "b"}})), &[rejected(1000)]);
-        let observed = stateful_set::Observed { set, pods, revisions: &[], name_taken: &|_| false, claims: &[] };
-        let deletes = |plan: &Plan| writes(plan).contains(&"delete pods/set-0".to_owned());
-        let early = stateful_set::plan(&observed, at(1001));
-        assert_eq!((deletes(&early), early.requeue_after.map(|after| after.as_secs())), (false, Some(4)));
-        assert!(deletes(&stateful_set::plan(&observed, at(1005))));
     }
 }

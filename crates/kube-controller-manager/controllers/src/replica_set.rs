@@ -86,7 +86,9 @@ fn conditions(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::replication_controller;
     use crate::testing::{at, object, said, status, writes};
+    use crate::testing::{rejected, workload};
     use serde_json::{Value, json};
 
     fn set(replicas: i32) -> ReplicaSet {
@@ -188,5 +190,31 @@ mod tests {
     #[test]
     fn what_has_ended_is_not_adopted() {
         check(0, &[edited(&pod("ended", "Succeeded", false), |pod| pod.metadata.owner_references = None)], &[]);
+    }
+
+    /// Rejects each pod at once for 200 s, and returns the seconds at which the controller created one.
+    fn creations(plan: impl Fn(&[Arc<Pod>], Timestamp) -> Plan) -> Vec<i64> {
+        let (mut seconds, mut now) = (Vec::new(), 0);
+        while now < 200 && seconds.len() < 100 {
+            let plan = plan(&Vec::from_iter(seconds.iter().copied().map(rejected)), at(now));
+            if writes(&plan).is_empty() {
+                now += i64::try_from(plan.requeue_after.expect("a retry").as_secs()).expect("small");
+            } else {
+                seconds.push(now);
+            }
+        }
+        seconds
+    }
+
+    #[test]
+    fn replica_sets_and_replication_controllers_back_off() {
+        let (set, controller) = (&workload(json!({"matchLabels": {"a": "b"}})), &workload(json!({"a": "b"})));
+        let expected = [0, 1, 3, 7, 15, 31, 63, 127, 191];
+        let of_set = creations(|pods, now| plan(&Observed { set, pods, related: pods, failure: None }, now));
+        assert_eq!(of_set, expected);
+        let of_controller = creations(|pods, now| {
+            replication_controller::plan(&replication_controller::Observed { controller, pods, failure: None }, now)
+        });
+        assert_eq!(of_controller, expected);
     }
 }

@@ -77,3 +77,22 @@ pub fn said(plan: &Plan) -> Vec<String> {
     let with_writes = plan.ops.iter().filter_map(|op| op.announce.success.as_ref());
     plan.events.iter().chain(with_writes).map(|event| format!("{}: {}", event.reason, event.message)).collect()
 }
+
+pub fn pod_with_message(owner: &str, phase: &str, message: &str, created: i64) -> Arc<Pod> {
+    let mut pod = Pod::clone(&pod("set-0", owner, json!({"a": "b"}), phase, false));
+    pod.metadata.creation_timestamp = Some(crate::meta::time(at(created)));
+    pod.status.get_or_insert_default().message = Some(message.into());
+    Arc::new(pod)
+}
+
+pub fn rejected(created: i64) -> Arc<Pod> {
+    pod_with_message("u", "Failed", "Pod was rejected: Pod was rejected as the node is shutting down.", created)
+}
+
+pub fn workload<K: serde::de::DeserializeOwned>(selector: serde_json::Value) -> K {
+    object(json!({
+        "metadata": {"name": "set", "namespace": "ns", "uid": "u"},
+        "spec": {"replicas": 1, "selector": selector,
+            "template": {"metadata": {"labels": {"a": "b"}}, "spec": {"containers": []}}},
+    }))
+}

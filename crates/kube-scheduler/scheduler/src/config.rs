@@ -9,12 +9,12 @@ use std::time::Duration;
 use anyhow::{Context, bail, ensure};
 use features::Features;
 use scheduling::Profile;
-use scheduling::profile::{PluginSet, Point, ProfileConfig};
+use scheduling::extension_point::Point;
+use scheduling::profile::{PluginSet, ProfileConfig};
 use serde::Deserialize;
 use serde_json::Value;
 
 use crate::extender::{self, ExtenderConfig};
-pub use crate::go_duration::duration;
 use crate::queue::Backoff;
 
 pub const API_VERSION: &str = "kubescheduler.config.k8s.io/v1";
@@ -46,11 +46,11 @@ pub struct File {
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 pub struct LeaderElection {
     pub leader_elect: bool,
-    #[serde(deserialize_with = "duration")]
+    #[serde(deserialize_with = "gosyntax::duration::deserialize")]
     pub lease_duration: Duration,
-    #[serde(deserialize_with = "duration")]
+    #[serde(deserialize_with = "gosyntax::duration::deserialize")]
     pub renew_deadline: Duration,
-    #[serde(deserialize_with = "duration")]
+    #[serde(deserialize_with = "gosyntax::duration::deserialize")]
     pub retry_period: Duration,
     pub resource_lock: String,
     pub resource_name: String,
@@ -146,12 +146,8 @@ pub struct Config {
 }
 
 impl Config {
-    pub fn load(path: Option<&Path>) -> anyhow::Result<Self> {
-        Self::load_with(path, Features::DEFAULT)
-    }
-
     /// Loads the configuration file, or the defaults if there is none.
-    pub fn load_with(path: Option<&Path>, features: Features) -> anyhow::Result<Self> {
+    pub fn load(path: Option<&Path>, features: Features) -> anyhow::Result<Self> {
         match path {
             None => File::default().check(features),
             Some(path) => {

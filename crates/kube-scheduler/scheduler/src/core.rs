@@ -15,8 +15,7 @@
 //! | `preemption` | Nominated nodes, and an overview of how victims are chosen and evicted |
 //! | `reserve` | `reserve`, `permit`, assuming the pod, and the results of the writes that follow |
 
-pub(crate) mod binder;
-mod compat;
+mod binder;
 mod effect;
 mod event_handlers;
 mod preemption;
@@ -31,23 +30,15 @@ use scheduling::{Profile, Snapshot};
 
 use crate::algorithm::Algorithm;
 use crate::cache::PodCache;
-pub use crate::devices::{Claimed, Claiming};
 use crate::extender::ExtenderConfig;
-pub use crate::extender::nodes::{Choice, FilterRequest};
-pub use crate::extender::victims::{PreemptRequest, Victims};
 use crate::metrics::Metrics;
-pub use crate::pod_groups::extender_rounds::ExtenderRounds;
-pub use crate::pod_groups::{Groups, SCHEDULED};
+use crate::pod_groups::Groups;
 use crate::profiles::Profiles;
 use crate::queue::{Backoff, Order, Place, Queue};
 use crate::records::Records;
-pub use crate::report::Report;
 use crate::volumes::AssumedPvcs;
-pub use crate::volumes::Selection;
 use crate::waiting_pods::WaitingPods;
-use binder::{Binder, ProfileBinders};
-#[allow(deprecated)]
-pub use compat::{Consultation, Hearing, Plea};
+use binder::ProfileBinders;
 pub use effect::{Binding, Effect, Grouping};
 
 /// The state of the scheduler. See the [module documentation](self).
@@ -91,8 +82,8 @@ impl Core {
     }
 
     /// Replaces the built-in binders.
-    #[must_use]
-    pub fn with_binders(self, table: &[&'static dyn Binder]) -> Self {
+    #[cfg(test)]
+    fn with_binders(self, table: &[&'static dyn binder::Binder]) -> Self {
         Core { binders: ProfileBinders::new(&self.profiles, table), ..self }
     }
 

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use api::devices::{allocation, results};
 use k8s_openapi::api::resource::v1::ResourceClaim;
-use scheduling::devices::{Devices, Step, steps_within};
-use scheduling::snapshot::Key;
+use scheduling::devices::{Devices, Step, steps};
+use scheduling::key::Key;
 use scheduling::{PodInfo, Snapshot};
 
 use crate::profiles::Profiles;
@@ -39,7 +39,7 @@ pub(crate) fn pending_steps(
         return Ok(Vec::new());
     }
     let node = snapshot.node(node).ok_or("the node no longer exists")?;
-    steps_within(&snapshot.devices, pod, node, seed, profiles.device_timeout(pod), jiff::Timestamp::now())
+    steps(&snapshot.devices, pod, node, seed, profiles.device_timeout(pod), jiff::Timestamp::now())
 }
 
 /// Returns the drivers of the allocated devices that have binding conditions.

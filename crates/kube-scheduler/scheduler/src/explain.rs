@@ -42,19 +42,19 @@ pub async fn explain(
     // The scheduler's flags are not known here, so use the default feature gates of the API server's version.
     let version = client.apiserver_version().await.ok().and_then(|info| info.git_version.parse().ok());
     let features = Features::of(version.unwrap_or_default());
-    let (file, config) = (config, Config::load_with(config, features)?);
+    let (file, config) = (config, Config::load(config, features)?);
     let pods: Api<Pod> = Api::namespaced(client.clone(), namespace);
     let unread = |error| anyhow!("failed to get pod {namespace}/{name}: {}", error_message(&error));
     let pod = PodInfo::new(&pods.get(name).await.map_err(unread)?);
     let shared = Shared::new(Core::new(
-        Config::load_with(file, features)?.profiles,
+        Config::load(file, features)?.profiles,
         config.backoff,
         0,
         Metrics::new(&Registry::default()),
     ));
     let token = CancellationToken::new();
     let _stops = token.clone().drop_guard();
-    let informers = informers::start_with(&client, &shared, features, &token);
+    let informers = informers::start(&client, &shared, features, &token);
     ensure!(
         tokio::time::timeout(PATIENCE, informers.synced()).await.is_ok(),
         "timed out after {PATIENCE:?} listing cluster state from the API server"
@@ -110,7 +110,7 @@ pub fn replay(file: &Path, config: Option<&Path>) -> anyhow::Result<(String, Exp
     let record = Record::read(&json)
         .with_context(|| format!("{} is not a scheduling decision recorded by this release", file.display()))?;
     let features = Features::DEFAULT.with(Gate::StorageCapacityScoring, record.snapshot.csi.scores_capacity);
-    let config = Config::load_with(config, features)?;
+    let config = Config::load(config, features)?;
     let profile = profile(&config, &record.pod)?;
     let (pod, then, now) = (record.pod.key(), &record.outcome, record.replay(profile));
     ensure!(
@@ -136,7 +136,7 @@ mod tests {
 
     #[test]
     fn groups_and_extenders_are_told_of() {
-        let mut config = Config::load(None).expect("the defaults");
+        let mut config = Config::load(None, Features::DEFAULT).expect("the defaults");
         let said = json!({"type": "PodScheduled", "status": "False", "message": "no"});
         let mut pod = PodInfo::new(&from_value(json!({"status": {"conditions": [said]}})).expect("a pod"));
         assert_eq!(beside_plugins(&config, &pod, None, &[]), []);

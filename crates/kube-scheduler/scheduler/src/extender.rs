@@ -17,12 +17,10 @@ use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::api::ListParams;
 use kube::client::Body;
 use kube::{Api, Client};
-use scheduling::PodInfo;
-use scheduling::framework::Rejection;
+use scheduling::{PodInfo, Rejection};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::go_duration::duration;
 use nodes::{Choice, FilterRequest};
 
 #[derive(Clone, Debug, Deserialize)]
@@ -37,7 +35,7 @@ pub struct ExtenderConfig {
     #[serde(rename = "enableHTTPS")]
     enable_https: bool,
     tls_config: Option<TlsConfig>,
-    #[serde(rename = "httpTimeout", deserialize_with = "duration")]
+    #[serde(rename = "httpTimeout", deserialize_with = "gosyntax::duration::deserialize")]
     timeout: Duration,
     node_cache_capable: bool,
     managed_resources: Vec<ManagedResource>,

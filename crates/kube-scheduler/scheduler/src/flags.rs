@@ -7,11 +7,10 @@ use clap::Parser;
 use daemon::LogArgs;
 use daemon::flags::BooleanArg as _;
 use daemon::gates::Gates;
-use gosyntax::duration::compat::parse as duration;
+use gosyntax::duration::parse as duration;
 
 use crate::config::LeaderElection;
 use crate::pod_groups::Groups;
-use crate::queue::UNSCHEDULABLE_FLUSH;
 
 const GENERIC_WORKLOAD: &str = "GenericWorkload";
 const GANG_SCHEDULING: &str = "GangScheduling";
@@ -70,9 +69,24 @@ pub struct Flags {
     pub serving: client::secure_port::Args,
     #[command(flatten)]
     pub log: LogArgs,
+    /// URL of the API server. Overrides the server in the kubeconfig
+    #[arg(long, default_value = "", hide_default_value = true)]
+    pub master: String,
+    /// How long an unschedulable pod waits before it is retried when nothing relevant has changed; at least 1s
+    #[arg(long, value_parser = duration, default_value = "5m0s")]
+    pub pod_max_in_unschedulable_pods_duration: Duration,
+    #[command(flatten)]
+    pub candidacy: client::leader::candidate::Args,
+    #[command(flatten)]
+    emulation: daemon::emulation::Emulation,
 }
 
 impl Flags {
+    /// Returns what `--emulated-version` and `--feature-gates` select.
+    pub fn features(&self) -> features::Features {
+        self.feature_gates.features(self.emulation.version())
+    }
+
     /// Returns `None` if PodGroups are disabled.
     pub fn groups(&self) -> anyhow::Result<Option<Groups>> {
         let [groups, gangs] = [GENERIC_WORKLOAD, GANG_SCHEDULING].map(|gate| self.feature_gates.is_on(gate));
@@ -81,11 +95,7 @@ impl Flags {
     }
 
     /// Overrides the file's leader election settings with the flags, and validates the result.
-    pub fn elect(&self, config: &mut LeaderElection) -> anyhow::Result<()> {
-        self.elect_with(&Options::default(), config)
-    }
-
-    pub(crate) fn elect_with(&self, options: &Options, config: &mut LeaderElection) -> anyhow::Result<()> {
+    pub(crate) fn override_election(&self, config: &mut LeaderElection) -> anyhow::Result<()> {
         config.leader_elect = self.leader_elect.unwrap_or(config.leader_elect);
         config.lease_duration = self.leader_elect_lease_duration.unwrap_or(config.lease_duration);
         config.renew_deadline = self.leader_elect_renew_deadline.unwrap_or(config.renew_deadline);
@@ -93,51 +103,8 @@ impl Flags {
         config.resource_name = self.leader_elect_resource_name.as_ref().unwrap_or(&config.resource_name).clone();
         let namespace = self.leader_elect_resource_namespace.as_ref();
         config.resource_namespace = namespace.unwrap_or(&config.resource_namespace).clone();
-        options.candidacy.fit_defaults(config.lease_duration, &mut config.renew_deadline, &mut config.retry_period);
+        self.candidacy.fit_defaults(config.lease_duration, &mut config.renew_deadline, &mut config.retry_period);
         config.check()
-    }
-}
-
-/// The Kubernetes scheduler: assigns pods to nodes
-#[derive(Debug, Parser)]
-#[command(name = "kube-scheduler")]
-pub struct CommandLine {
-    #[command(flatten)]
-    pub flags: Flags,
-    #[command(flatten)]
-    pub options: Options,
-}
-
-/// The less common flags.
-#[derive(Debug, clap::Args)]
-pub struct Options {
-    /// URL of the API server. Overrides the server in the kubeconfig
-    #[arg(long, default_value = "", hide_default_value = true)]
-    pub(crate) master: String,
-    /// How long an unschedulable pod waits before it is retried when nothing relevant has changed; at least 1s
-    #[arg(long, value_parser = gosyntax::duration::parse, default_value = "5m0s")]
-    pub(crate) pod_max_in_unschedulable_pods_duration: Duration,
-    #[command(flatten)]
-    pub(crate) candidacy: client::leader::candidate::Args,
-    #[command(flatten)]
-    emulation: daemon::emulation::Emulation,
-}
-
-impl Options {
-    /// Returns what `--emulated-version` and `--feature-gates` select.
-    pub fn features(&self, flags: &Flags) -> features::Features {
-        flags.feature_gates.features(self.emulation.version())
-    }
-}
-
-impl Default for Options {
-    fn default() -> Self {
-        Self {
-            master: String::new(),
-            pod_max_in_unschedulable_pods_duration: UNSCHEDULABLE_FLUSH,
-            candidacy: Default::default(),
-            emulation: Default::default(),
-        }
     }
 }
 
@@ -145,17 +112,9 @@ impl Default for Options {
 mod tests {
     use super::*;
 
-    // Fails to compile if a field is added, which would break struct literals.
-    #[rustfmt::skip]
-    const _: fn(Flags) = |Flags {
-        config: _, kubeconfig: _, leader_elect: _, leader_elect_lease_duration: _, leader_elect_renew_deadline: _,
-        leader_elect_retry_period: _, leader_elect_resource_name: _, leader_elect_resource_namespace: _, writes: _,
-        feature_gates: _, record_decisions_dir: _, secure_port: _, serving: _, log: _,
-    }| ();
-
     #[test]
     fn every_upstream_flag_is_known() {
-        let mut command = <CommandLine as clap::CommandFactory>::command();
+        let mut command = <Flags as clap::CommandFactory>::command();
         command.build();
         let names = include_str!("../testdata/upstream-flags.txt").lines().skip(1).flat_map(str::split_whitespace);
         let unknown =

@@ -15,7 +15,7 @@ use scheduling::pod::Owner;
 use scheduling::storage::{Capacity, Storage};
 
 use crate::objects::{
-    CSIDriver, CSINode, CSIStorageCapacity, DeviceClass, DeviceTaintRule, DisruptionBudget, Namespace, NodeWithRoom,
+    CSIDriver, CSINode, CSIStorageCapacity, DeviceClass, DeviceTaintRule, DisruptionBudget, Namespace, Node,
     PersistentVolume, PersistentVolumeClaim, Pod, PodGroup, Reduced, ReplicaSet, ReplicationController, ResourceClaim,
     ResourceSlice, Service, StatefulSet, StorageClass, VolumeAttachment, Watched, Workload,
 };
@@ -116,18 +116,8 @@ async fn not_served(api: &Api<Watched<DeviceTaintRule>>) {
     }
 }
 
-/// Starts watching everything a decision depends on.
-pub fn start(client: &kube::Client, shared: &Arc<Shared>, token: &CancellationToken) -> Informers {
-    start_with(client, shared, Features::DEFAULT, token)
-}
-
 /// Starts watching everything that a decision depends on.
-pub fn start_with(
-    client: &kube::Client,
-    shared: &Arc<Shared>,
-    features: Features,
-    token: &CancellationToken,
-) -> Informers {
+pub fn start(client: &kube::Client, shared: &Arc<Shared>, features: Features, token: &CancellationToken) -> Informers {
     let requires_drivers = features.is_on(Gate::VolumeLimitScaling);
     shared.core.lock().snapshot.csi.scores_capacity = features.is_on(Gate::StorageCapacityScoring);
     let starter = Starter { client, shared, token };
@@ -136,7 +126,7 @@ pub fn start_with(
         starter.start::<DisruptionBudget>(plain(), budget),
         starter.start::<CSINode>(plain(), move |shared, change| volume_limits(shared, change, requires_drivers)),
         starter.start::<VolumeAttachment>(plain(), attachment),
-        starter.start::<NodeWithRoom>(plain(), node),
+        starter.start::<Node>(plain(), node),
         starter.start::<Pod>(plain().fields(UNFINISHED), pod),
         starter.start::<Namespace>(plain(), namespace),
         starter.start::<Service>(plain(), service),
@@ -167,7 +157,7 @@ fn key<T: Reduced>(change: &Change<Watched<T>>) -> (Box<str>, Box<str>) {
     (text(&meta.namespace), text(&meta.name))
 }
 
-fn node(shared: &Shared, change: &Change<Watched<NodeWithRoom>>) {
+fn node(shared: &Shared, change: &Change<Watched<Node>>) {
     let mut core = shared.core.lock();
     let (old, new) = states(change);
     let room = new.and_then(|node| node.1.as_ref());

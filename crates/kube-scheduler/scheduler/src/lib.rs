@@ -8,7 +8,6 @@
 mod algorithm;
 mod binding_cycle;
 mod cache;
-mod compat;
 pub mod config;
 pub mod core;
 mod devices;
@@ -16,7 +15,6 @@ pub mod explain;
 pub mod extender;
 mod fencing;
 pub mod flags;
-mod go_duration;
 pub mod informers;
 pub mod metrics;
 mod metrics_collector;
@@ -35,8 +33,6 @@ mod volumes;
 mod waiting_pods;
 pub mod writer;
 
-pub use compat::*;
-
 use std::sync::{Arc, OnceLock};
 
 use anyhow::Context;
@@ -50,7 +46,7 @@ use crate::config::{Config, LeaderElection};
 use crate::core::Core;
 use crate::extender::Extenders;
 use crate::fencing::fenced;
-use crate::flags::{CommandLine, Flags, Options};
+use crate::flags::Flags;
 use crate::informers::Informers;
 use crate::metrics::Metrics;
 use crate::scheduler::Shared;
@@ -62,39 +58,26 @@ const NAME: &str = "kube-scheduler";
 ///
 /// # Errors
 /// Returns the error with which the scheduler would refuse them.
-pub fn validate(CommandLine { flags, options }: &CommandLine) -> anyhow::Result<()> {
-    flags.elect_with(
-        options,
-        &mut Config::load_with(flags.config.as_deref(), options.features(flags))?.leader_election,
-    )?;
+pub fn validate(flags: &Flags) -> anyhow::Result<()> {
+    flags.override_election(&mut Config::load(flags.config.as_deref(), flags.features())?.leader_election)?;
     flags.groups().map(drop)
 }
 
 /// Runs until the token is cancelled.
-pub async fn run(flags: Flags, config: Config, token: CancellationToken) -> anyhow::Result<()> {
-    run_with(flags, Options::default(), config, token).await
-}
-
-/// Runs until the token is cancelled.
-pub async fn run_with(
-    mut flags: Flags,
-    options: Options,
-    mut config: Config,
-    token: CancellationToken,
-) -> anyhow::Result<()> {
-    flags.elect_with(&options, &mut config.leader_election)?;
-    let features = options.features(&flags);
+pub async fn run(mut flags: Flags, mut config: Config, token: CancellationToken) -> anyhow::Result<()> {
+    flags.override_election(&mut config.leader_election)?;
+    let features = flags.features();
     let kubeconfig = flags.kubeconfig.clone().or(config.kubeconfig).unwrap_or_default();
     flags.serving.inherit_in_cluster(&kubeconfig);
-    let client = client::connect::connect_at(&kubeconfig, &options.master, NAME)?;
+    let client = client::connect::connect_at(&kubeconfig, &flags.master, NAME)?;
     let health = Health::new();
-    daemon::z_pages::register(&health, NAME, CommandLine::command);
+    daemon::z_pages::register(&health, NAME, Flags::command);
     let names = Vec::from_iter(config.profiles.iter().map(|profile| profile.scheduler_name.to_string()));
     let extenders =
         Extenders::connect(&config.extenders, client.clone()).context("failed to set up scheduler extenders")?;
     let metrics = Metrics::new(health.metrics());
     let mut core = Core::new(config.profiles, config.backoff, rand::random(), metrics.clone());
-    core.queue.flush_after(options.pod_max_in_unschedulable_pods_duration);
+    core.queue.flush_after(flags.pod_max_in_unschedulable_pods_duration);
     let core = core.with_records(flags.record_decisions_dir.clone().map(records::start).transpose()?);
     let shared = Shared::new(core.with_extenders(config.extenders).with_groups(flags.groups()?));
     metrics.collect_from(health.metrics(), &shared);
@@ -119,7 +102,7 @@ pub async fn run_with(
     }
     if elect {
         let work = |tenure, leading| worker.take_over(tenure, leading);
-        contend(&worker.client, &config.leader_election, &options.candidacy, &token, work).await;
+        contend(&worker.client, &config.leader_election, &flags.candidacy, &token, work).await;
     } else {
         worker.work(0, Tenure::default(), token).await;
     }
@@ -201,7 +184,7 @@ impl Worker {
     /// Starts the informers on the first call.
     fn watch(&self) -> &Informers {
         self.informers.get_or_init(|| {
-            let informers = Arc::new(informers::start_with(&self.client, &self.shared, self.features, &self.token));
+            let informers = Arc::new(informers::start(&self.client, &self.shared, self.features, &self.token));
             let (shared, started) = (self.shared.clone(), informers.clone());
             tokio::spawn(async move {
                 started.synced().await;

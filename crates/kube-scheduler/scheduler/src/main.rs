@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use daemon::flags::Validatable;
 use scheduler::config::Config;
-use scheduler::flags::CommandLine;
+use scheduler::flags::Flags;
 use scheduling::devices::STACK_BYTES;
 
 // jemalloc, because decoding watch events makes many small allocations (docs/design/build.md).
@@ -12,12 +12,12 @@ use scheduling::devices::STACK_BYTES;
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 fn main() -> anyhow::Result<ExitCode> {
-    let Validatable::<CommandLine> { line, validate_only, .. } = daemon::empty_flags::parse();
-    daemon::telemetry::init(&line.flags.log);
+    let Validatable::<Flags> { line: flags, validate_only, .. } = daemon::empty_flags::parse();
+    daemon::telemetry::init(&flags.log);
     if validate_only {
-        return scheduler::validate(&line).map(|()| ExitCode::SUCCESS);
+        return scheduler::validate(&flags).map(|()| ExitCode::SUCCESS);
     }
-    Ok(match start(line) {
+    Ok(match start(flags) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             tracing::error!("{error:#}");
@@ -26,14 +26,13 @@ fn main() -> anyhow::Result<ExitCode> {
     })
 }
 
-fn start(CommandLine { flags, options }: CommandLine) -> anyhow::Result<()> {
-    daemon::emulation::report(options.features(&flags).version());
-    let config = Config::load_with(flags.config.as_deref(), options.features(&flags))?;
+fn start(flags: Flags) -> anyhow::Result<()> {
+    daemon::emulation::report(flags.features().version());
+    let config = Config::load(flags.config.as_deref(), flags.features())?;
     // CEL device selectors need a large stack. The main thread's size cannot be set, so everything runs on worker
     // threads.
     let runtime = tokio::runtime::Builder::new_multi_thread().thread_stack_size(STACK_BYTES).enable_all().build()?;
-    let running =
-        runtime.spawn(async { scheduler::run_with(flags, options, config, daemon::shutdown::token()?).await });
+    let running = runtime.spawn(async { scheduler::run(flags, config, daemon::shutdown::token()?).await });
     let outcome = runtime.block_on(running)?;
     runtime.block_on(client::recorder::flush());
     outcome

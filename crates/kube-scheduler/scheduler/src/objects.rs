@@ -128,8 +128,9 @@ fn shared(labels: Labels) -> Labels {
     }
 }
 
+/// A Node, and its room for limited volumes.
 #[derive(Clone, Debug)]
-pub struct Node(pub Arc<NodeInfo>);
+pub struct Node(pub Arc<NodeInfo>, pub Option<Report>);
 
 impl Reduced for Node {
     type Scope = ClusterResourceScope;
@@ -140,25 +141,8 @@ impl Reduced for Node {
 
     fn reduce(node: core::Node) -> (ObjectMeta, Self) {
         let info = Arc::new(NodeInfo::new(&node));
-        (node.metadata, Node(info))
-    }
-}
-
-/// A Node, and its room for limited volumes.
-#[derive(Clone, Debug)]
-pub(crate) struct NodeWithRoom(pub Arc<NodeInfo>, pub Option<Report>);
-
-impl Reduced for NodeWithRoom {
-    type Scope = ClusterResourceScope;
-    type Source = core::Node;
-    const GROUP: &'static str = Node::GROUP;
-    const KIND: &'static str = Node::KIND;
-    const PLURAL: &'static str = Node::PLURAL;
-
-    fn reduce(node: core::Node) -> (ObjectMeta, Self) {
-        let (metadata, Node(info)) = Node::reduce(node);
-        let room = Report::of(&metadata);
-        (metadata, Self(info, room))
+        let room = Report::of(&node.metadata);
+        (node.metadata, Node(info, room))
     }
 }
 

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 use k8s_openapi::api::scheduling::v1alpha2::PodGroup;
 use scheduling::PodInfo;
-use scheduling::snapshot::Key;
+use scheduling::key::Key;
 
 use crate::cache::PodCache;
 use crate::queue::Queue;

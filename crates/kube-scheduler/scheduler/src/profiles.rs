@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use scheduling::devices::BINDING_TIMEOUT;
+use scheduling::extension_point::Point;
 use scheduling::framework::{Cycle, Permit};
 use scheduling::plugins::{dynamic_resources, volume_binding};
-use scheduling::profile::Point;
 use scheduling::{PodInfo, Profile, Snapshot};
 
 pub(crate) struct Profiles(Vec<Profile>);
@@ -51,7 +51,7 @@ impl Profiles {
 
     /// How long the pod may wait for the binding conditions of its devices.
     pub fn device_timeout(&self, pod: &PodInfo) -> Duration {
-        self.get(pod).map_or(BINDING_TIMEOUT.unsigned_abs(), |profile| profile.device_timeout)
+        self.get(pod).map_or(BINDING_TIMEOUT, |profile| profile.device_timeout)
     }
 
     fn has_filter(&self, pod: &PodInfo, plugin: &str) -> bool {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use scheduling::PodInfo;
 use scheduling::devices::Step;
-use scheduling::schedule::Nomination;
+use scheduling::post_filter::Nomination;
 
 /// The PodScheduled condition and FailedScheduling event of a pod, and the preemption to carry out for it.
 #[derive(Debug)]

@@ -13,7 +13,9 @@ use prometheus_client::metrics::gauge::Gauge;
 use tokio::sync::Notify;
 use tokio_util::task::TaskTracker;
 
-use crate::core::{Binding, Claiming, Core, Effect, ExtenderRounds, Grouping};
+use crate::core::{Binding, Core, Effect, Grouping};
+use crate::devices::Claiming;
+use crate::pod_groups::extender_rounds::ExtenderRounds;
 use crate::slots::{Held, Slots};
 use crate::writer::{Bound, Writer};
 

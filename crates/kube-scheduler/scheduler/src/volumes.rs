@@ -9,8 +9,8 @@ use std::sync::Arc;
 use api::volumes::{SELECTED_NODE, claim_ref, is_bound, selected_node, volume_name};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use kube::Resource as _;
+use scheduling::key::Key;
 use scheduling::plugins::volume_binding::{Match, matches};
-use scheduling::snapshot::Key;
 use scheduling::storage::{Claims, Storage};
 use scheduling::{PodInfo, Snapshot};
 

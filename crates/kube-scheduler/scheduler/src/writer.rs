@@ -16,7 +16,7 @@ use kube::Api;
 use kube::api::{DeleteParams, Patch, PatchParams, Preconditions};
 use kube::core::{Request, request};
 use scheduling::PodInfo;
-use scheduling::schedule::Nomination;
+use scheduling::post_filter::Nomination;
 use serde_json::{Value, json};
 
 use crate::extender::Extenders;

@@ -193,7 +193,7 @@ async fn start_with(api: &Api, extenders: &[ExtenderConfig]) -> Running {
     let core = Core::new(vec![Profile::default()], Backoff::default(), 7, metrics);
     let shared = Shared::new(core.with_extenders(extenders.to_vec()));
     let token = CancellationToken::new();
-    let informers = scheduler::informers::start(&client, &shared, &token);
+    let informers = scheduler::informers::start(&client, &shared, features::Features::DEFAULT, &token);
     tokio::time::timeout(DEADLINE, informers.synced()).await.expect("synced");
     let extenders = Extenders::connect(extenders, client.clone()).expect("valid");
     let writer = Arc::new(Writer::new(client, ["default-scheduler"].into_iter(), None).with_extenders(extenders));

@@ -3,12 +3,15 @@
 
 use std::sync::Arc;
 
-use crate::framework::{Cycle, Filter, PreFilter, Rejection};
+use crate::framework::attempt::Attempt;
+use crate::framework::{Cycle, Filter, PreFilter};
 use crate::node::NodeInfo;
 use crate::plugins::{default_preemption, volume_binding};
 use crate::pod::PodInfo;
+use crate::post_filter::Nomination;
 use crate::profile::Profile;
-use crate::schedule::{Attempt, Nomination, search, select};
+use crate::rejection::Rejection;
+use crate::schedule::{search, select};
 use crate::snapshot::Snapshot;
 use crate::storage::Claims;
 

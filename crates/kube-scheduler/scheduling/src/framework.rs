@@ -12,11 +12,11 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::event::Event;
-pub use crate::memory::Kept;
+use crate::memory::Kept;
 use crate::node::NodeInfo;
 use crate::pod::PodInfo;
 use crate::post_filter::PostFilter;
-pub use crate::rejection::Rejection;
+use crate::rejection::Rejection;
 use crate::snapshot::Snapshot;
 use attempt::Attempt;
 

@@ -4,7 +4,6 @@
 //! seed, so it can be recorded, replayed and explained. A plugin is one file under `plugins/` and one row of
 //! [`plugins::TABLE`]. Preemption victims are chosen in [`plugins::default_preemption`].
 
-mod annotations;
 mod census;
 pub mod devices;
 pub mod diagnosis;
@@ -12,9 +11,9 @@ pub mod disks;
 pub mod event;
 pub mod explain;
 mod extended_resources;
-mod extension_point;
+pub mod extension_point;
 pub mod framework;
-mod key;
+pub mod key;
 pub mod labels;
 pub mod memory;
 mod migration;
@@ -22,7 +21,7 @@ pub mod node;
 pub mod plugins;
 pub mod pod;
 pub mod ports;
-mod post_filter;
+pub mod post_filter;
 pub mod profile;
 pub mod quantity;
 pub mod record;
@@ -43,10 +42,10 @@ mod topology;
 
 pub use diagnosis::Diagnosis;
 pub use event::Event;
-pub use framework::Rejection;
 pub use memory::Memory;
 pub use node::NodeInfo;
 pub use pod::PodInfo;
 pub use profile::Profile;
+pub use rejection::Rejection;
 pub use schedule::{Decision, Outcome, candidates, schedule, schedule_remembering};
 pub use snapshot::Snapshot;

@@ -8,7 +8,6 @@ use k8s_openapi::api::core::v1 as core;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use serde::{Deserialize, Serialize};
 
-use crate::annotations::RECORD;
 use crate::disks::Disk;
 use crate::extended_resources::{Counted, counted};
 use crate::labels::{Labels, digest};
@@ -18,6 +17,8 @@ use crate::selector::{NodeTerm, Selector};
 use crate::taints::Toleration;
 
 pub const DEFAULT_SCHEDULER_NAME: &str = "default-scheduler";
+/// The annotation that asks the scheduler to record its decisions about a pod. It needs `--record-decisions-dir`.
+const RECORD: &str = "coxswain.io/record-decisions";
 const PREEMPTED_BY_SCHEDULER: &str = "PreemptionByScheduler";
 
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]

@@ -8,11 +8,12 @@ use features::{Features, Gate, Version};
 use serde_json::Value;
 
 use crate::event::Event;
-pub use crate::extension_point::Point;
-use crate::framework::{Cycle, Permit, Plugin, Rejection};
+use crate::extension_point::Point;
+use crate::framework::{Cycle, Permit, Plugin};
 use crate::node::NodeInfo;
 use crate::plugins::{ArgsError, Row, TABLE, dynamic_resources, volume_binding};
 use crate::pod::{DEFAULT_SCHEDULER_NAME, PodInfo};
+use crate::rejection::Rejection;
 
 /// A change to the default set. A name of `*` in `disabled` clears the point.
 #[derive(Clone, Debug, Default)]
@@ -98,7 +99,7 @@ impl Profile {
         }
         let args = |plugin: &str| config.args.get(plugin).unwrap_or(&Value::Null);
         let failed = |plugin: &str, source| ProfileError::Args { profile: name.into(), plugin: plugin.into(), source };
-        let bind_timeout = volume_binding::bind_timeout_with(features, args(volume_binding::NAME));
+        let bind_timeout = volume_binding::bind_timeout(features, args(volume_binding::NAME));
         let device_timeout = dynamic_resources::binding_timeout(args(dynamic_resources::NAME));
         let mut profile = Profile {
             scheduler_name: name.into(),

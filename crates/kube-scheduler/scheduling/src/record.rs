@@ -2,7 +2,6 @@
 
 use serde::{Deserialize, Serialize};
 
-pub use crate::annotations::RECORD;
 use crate::memory::Memory;
 use crate::pod::PodInfo;
 use crate::profile::Profile;

@@ -7,13 +7,14 @@ use std::sync::Arc;
 use features::Version;
 
 use crate::diagnosis::Diagnosis;
-pub use crate::framework::attempt::Attempt;
-use crate::framework::{Cycle, PreFilter, Rejection};
+use crate::framework::attempt::Attempt;
+use crate::framework::{Cycle, PreFilter};
 use crate::memory::{Class, Group, Memory};
 use crate::node::NodeInfo;
 use crate::pod::PodInfo;
-pub use crate::post_filter::{Nomination, PostFilter};
+use crate::post_filter::{Nomination, PostFilter};
 use crate::profile::Profile;
+use crate::rejection::Rejection;
 use crate::seed::mix;
 use crate::snapshot::Snapshot;
 

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::census::{Census, Hosts};
 use crate::devices::Devices;
-pub use crate::key::Key;
+use crate::key::Key;
 use crate::labels::Labels;
 use crate::node::NodeInfo;
 use crate::pod::{Owner, PodInfo};

@@ -33,7 +33,6 @@ pub struct Storage {
 /// Further storage state: what the VolumeLimitScaling and StorageCapacityScoring gates need, and each node's room for
 /// limited volumes.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
-#[non_exhaustive]
 pub struct Csi {
     /// The drivers with `preventPodSchedulingIfMissing`.
     pub required: HashSet<Box<str>>,

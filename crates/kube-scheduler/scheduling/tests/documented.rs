@@ -6,7 +6,7 @@
 use std::io::Write;
 use std::sync::Arc;
 
-use scheduling::schedule::{Nomination, PostFilter};
+use scheduling::post_filter::{Nomination, PostFilter};
 use scheduling::{Memory, NodeInfo, Outcome, PodInfo, Profile, Snapshot, candidates};
 use serde_json::{Value, json};
 

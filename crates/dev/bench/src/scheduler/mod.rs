@@ -87,7 +87,7 @@ fn report(load: &Load, nodes: usize, measured: &Measured) -> Value {
 }
 
 fn measure(load: &Load, nodes: usize, seed: u64) -> anyhow::Result<Measured> {
-    let config = Config::load(None)?;
+    let config = Config::load(None, Default::default())?;
     let mut core = Core::new(config.profiles, config.backoff, seed, Metrics::new(&Registry::default()));
     let now = Instant::now();
     for index in 0..nodes {

@@ -9,7 +9,7 @@ use jiff::tz::TimeZone;
 use k8s_openapi::api::batch::v1::{CronJob, Job};
 
 use super::{Built, Setup, built};
-use crate::index::Indexes;
+use crate::indexes::Indexes;
 use crate::informers::Cache;
 use crate::work::Controller;
 

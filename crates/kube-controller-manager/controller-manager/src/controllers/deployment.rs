@@ -11,7 +11,7 @@ use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet};
 use k8s_openapi::api::core::v1::Pod;
 
 use super::{Built, Setup, built};
-use crate::index::Indexes;
+use crate::indexes::Indexes;
 use crate::informers::{Cache, Caches};
 use crate::work::{Controller, owner_key};
 

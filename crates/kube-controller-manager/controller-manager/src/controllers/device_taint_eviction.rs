@@ -155,8 +155,7 @@ impl Controller for Shell {
         let slices = |driver: &str, name: &str| self.pools.get(&pool(driver, name));
         let pod = |name: &str| self.caches.pods.get(&Key::new(&key.namespace, name));
         let rules = self.caches.taint_rules.list();
-        let plan =
-            device_taint_eviction::plan_with_rules(&claim, &Observed { slices: &slices, pod: &pod }, &rules, now);
+        let plan = device_taint_eviction::plan(&claim, &Observed { slices: &slices, pod: &pod }, &rules, now);
         for (rule, _) in evicting_rules(&claim, &rules, now).filter(|(_, due)| *due <= now) {
             self.note_evictions(rule, &plan);
         }

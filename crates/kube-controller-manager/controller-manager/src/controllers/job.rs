@@ -5,10 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use client::{Change, Key};
-use controllers::job::{self, Observed, Streak, TRACKING_FINALIZER};
+use controllers::job::{self, Observed, Streak};
 use controllers::meta::Meta;
 use controllers::metrics::{JOB_SKIPS, Metric, Sample};
 use controllers::plan::Op;
+use controllers::pods::TRACKING_FINALIZER;
 use controllers::{Failure, Plan, selector};
 use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::Job;
@@ -16,7 +17,7 @@ use k8s_openapi::api::core::v1::Pod;
 use parking_lot::Mutex;
 
 use super::{Built, Setup, built};
-use crate::index::Indexes;
+use crate::indexes::Indexes;
 use crate::informers::Caches;
 use crate::work::{Controller, Work};
 

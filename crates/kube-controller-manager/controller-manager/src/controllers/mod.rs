@@ -5,8 +5,9 @@ use std::sync::Arc;
 
 use crate::counted::Counted;
 use crate::flags::Flags;
-use crate::index::Indexes;
+use crate::indexes::Indexes;
 use crate::informers::{Caches, Informers};
+use crate::names::{AUTOSCALER, GARBAGE_COLLECTOR, MIGRATOR, NAMESPACE};
 use crate::samples::Samples;
 use crate::work::{Controller, Metrics, Work};
 
@@ -82,33 +83,10 @@ const fn row([name, alias]: [&'static str; 2], component: &'static str, account:
     Row { name, alias, component, account, build }
 }
 
-pub const NAMESPACE: (&str, &str) = ("namespace-controller", "namespace");
-pub const AUTOSCALER: (&str, &str) = ("horizontal-pod-autoscaler-controller", "horizontalpodautoscaling");
-pub(crate) const MIGRATOR: (&str, &str) = (crate::storage_migration::NAME, "svm");
-pub const GARBAGE_COLLECTOR: (&str, &str) = ("garbage-collector-controller", "garbagecollector");
-
-/// The controllers that need a feature gate, by name and alias.
-pub(crate) const GATED: &[(&[&str], features::Gate)] = &[
-    (&["kube-apiserver-serving-clustertrustbundle-publisher-controller"], features::Gate::ClusterTrustBundle),
-    (&["podcertificaterequest-cleaner-controller"], features::Gate::PodCertificateRequest),
-    (&[MIGRATOR.0, MIGRATOR.1], features::Gate::StorageVersionMigrator),
-];
-
-/// Controllers that `--controllers=*` does not enable, because they are only needed with bootstrap tokens.
-pub const ONLY_BY_NAME: [&str; 2] = ["bootstrap-signer-controller", "token-cleaner-controller"];
-
-/// The names and aliases of upstream controllers that do not exist here. `--controllers` may disable them.
-pub const ABSENT: &[&str] = &[
-    "cloud-node-lifecycle",
-    "cloud-node-lifecycle-controller",
-    "node-route-controller",
-    "resourcepoolstatusrequest-controller",
-    "route",
-    "selinux-warning-controller",
-    "storage-version-gc",
-    "storageversion-garbage-collector-controller",
-    "validatingadmissionpolicy-status-controller",
-];
+/// Returns the names and aliases of all controllers.
+pub fn names() -> Vec<(&'static str, &'static str)> {
+    TABLE.iter().map(|row| (row.name, row.alias)).chain([NAMESPACE, GARBAGE_COLLECTOR, AUTOSCALER, MIGRATOR]).collect()
+}
 
 pub const TABLE: &[Row] = &[
     row(["deployment-controller", "deployment"], "deployment-controller", "deployment-controller", deployment::build),
@@ -308,4 +286,27 @@ impl Setup<'_> {
 
 pub fn built(work: Work, workers: usize, controller: impl Controller) -> Built {
     Built { work, workers, controller: Arc::new(controller) }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser as _;
+
+    use super::*;
+    use crate::flags::Args;
+    use crate::names::GATED;
+
+    #[test]
+    fn a_gated_controller_is_off_without_its_gate() {
+        let is_off = |args: &[&str], name| {
+            let args = Args::parse_from(["kube-controller-manager", "--kubeconfig", "x"].iter().chain(args));
+            Flags::check(args, &names()).expect("valid").is_gated_off(name)
+        };
+        let names = names();
+        for name in GATED.iter().flat_map(|(names, _)| *names) {
+            assert!(names.iter().any(|known| [known.0, known.1].contains(name)), "{name}");
+            assert!(is_off(&["--controllers", name], name) && !is_off(&["--emulated-version=1.37"], name));
+        }
+        assert!(!is_off(&[], "job"));
+    }
 }

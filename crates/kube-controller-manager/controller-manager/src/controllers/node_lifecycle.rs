@@ -17,7 +17,8 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::{Built, Setup, built};
-use crate::index::{Index, Indexes};
+use crate::index::Index;
+use crate::indexes::Indexes;
 use crate::informers::{Caches, Feed, NODE_LEASES};
 use crate::work::{Controller, Work};
 
@@ -173,7 +174,7 @@ impl Controller for Shell {
         let lease = self.caches.leases.get(&Key::new(NODE_LEASES, &key.name));
         let pods = if is_ready(&node) { Vec::new() } else { self.indexes.pods_by_node.get(&key.name) };
         let observed = Observed { node: &node, lease: lease.as_deref(), pods: &pods, turn: self.turn(&node, now) };
-        let mut plan = node_lifecycle::plan_with(&observed, &mut heartbeat, &self.config, is_confirmed, now);
+        let mut plan = node_lifecycle::plan(&observed, &mut heartbeat, &self.config, is_confirmed, now);
         if let Some(beat) = heartbeat.as_ref().filter(|_| !is_marked) {
             let mut checks = self.checks.lock();
             if !checks.confirms(beat.seen, grace) || !is_confirmed {

@@ -12,7 +12,7 @@ use k8s_openapi::api::apps::v1::ReplicaSet;
 use k8s_openapi::api::core::v1::Pod;
 
 use super::{Built, Setup, built};
-use crate::index::Indexes;
+use crate::indexes::Indexes;
 use crate::informers::Cache;
 use crate::work::Controller;
 

@@ -10,7 +10,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, ReplicationController};
 
 use super::{Built, Setup, built};
-use crate::index::Indexes;
+use crate::indexes::Indexes;
 use crate::informers::Cache;
 use crate::work::Controller;
 

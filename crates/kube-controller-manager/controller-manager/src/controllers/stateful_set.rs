@@ -18,7 +18,8 @@ use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
 use parking_lot::Mutex;
 
 use super::{Built, Setup, built};
-use crate::index::{Index, Indexes};
+use crate::index::Index;
+use crate::indexes::Indexes;
 use crate::informers::Caches;
 use crate::request;
 use crate::work::Controller;
@@ -100,7 +101,7 @@ impl Controller for Shell {
             let class = self.caches.storage_classes.get(&Key::new("", name));
             class.is_some_and(|class| class.allow_volume_expansion == Some(true))
         };
-        let mut plan = stateful_set::plan_with(self.features, &observed, &can_expand, now);
+        let mut plan = stateful_set::plan(self.features, &observed, &can_expand, now);
         // `volumes move` recreates this PVC itself, possibly with another class than the template's.
         let is_moving = |op: &Op| self.incoming.count(&in_namespace(&op.target.name).to_string()) > 0;
         plan.ops

@@ -10,7 +10,7 @@ use k8s_openapi::api::core::v1::Node;
 use parking_lot::Mutex;
 
 use super::{Built, Setup, built};
-use crate::index::Indexes;
+use crate::indexes::Indexes;
 use crate::informers::Caches;
 use crate::work::Controller;
 

@@ -52,7 +52,7 @@ pub fn build(setup: &mut Setup) -> Built {
             None => waker.add_each(&waiting.get("")),
         }
     });
-    let pinned = Index::follow(&mut feeds.volumes, |volume| local_reclaim::node_name(volume).map(str::to_owned));
+    let pinned = Index::follow(&mut feeds.volumes, |volume| local_volumes::node_name(volume).map(str::to_owned));
     let waker = work.clone();
     feeds.nodes.on_change(move |change| waker.add_each(&pinned.get(change.object().name())));
     let waker = work.clone();
@@ -83,7 +83,7 @@ impl Controller for Shell {
         if key.namespace.is_empty() {
             let Some(volume) = volumes.get(key) else { return Plan::default() };
             let claim = claim_key(&volume).and_then(|key| claims.get(&key));
-            let node = local_reclaim::node_name(&volume).and_then(|name| nodes.get(&Key::new("", name)));
+            let node = local_volumes::node_name(&volume).and_then(|name| nodes.get(&Key::new("", name)));
             let (claim, node) = (claim.as_deref(), node.as_deref());
             let usual = host_path::reclaim(&volume, claim).unwrap_or_else(|| local_reclaim::plan(&volume, claim, node));
             let observed = moves::Observed {
@@ -107,7 +107,7 @@ impl Controller for Shell {
             named => Vec::from_iter(volumes.get(&Key::new("", named))),
         };
         let (classes, users) = (&storage_classes.list(), &self.pods_by_claim.get(&key.to_string()));
-        claim::plan_with(
+        claim::plan(
             &found,
             &claim::Observed { volumes, class: class.as_deref(), classes, node: node.as_deref(), users },
             self.provisions_host_paths,

@@ -149,7 +149,7 @@ fn flags(scene: &Scene) -> Arc<Flags> {
     let off = LEFT_OUT.get().map(|name| format!("-{name},")).unwrap_or_default();
     let all = format!("--controllers={off}*,bootstrapsigner,tokencleaner");
     let args = Args::parse_from(["kube-controller-manager", "--kubeconfig=none", &all].iter().chain(scene.flags));
-    let mut flags = Flags::check(args, &manager::names()).expect("valid flags");
+    let mut flags = Flags::check(args, &controller_manager::controllers::names()).expect("valid flags");
     (scene.equip)(&mut flags);
     Arc::new(flags)
 }
@@ -181,13 +181,13 @@ pub async fn controllers(world: Arc<World>, line: Arc<Line>, token: Cancellation
 
 pub async fn schedulers(world: Arc<World>, line: Arc<Line>, token: CancellationToken) {
     let client = line.client("kube-scheduler");
-    let config = Config::load_with(None, world.scene.features()).expect("the defaults are valid");
+    let config = Config::load(None, world.scene.features()).expect("the defaults are valid");
     let health = Health::new();
     let names = config.profiles.iter().map(|profile| &*profile.scheduler_name);
     let writer = Arc::new(Writer::new(client.clone(), names, None));
     let core = Core::new(config.profiles, config.backoff, world.dice.roll(), Metrics::new(health.metrics()));
     let shared = Shared::new(core);
-    let informers = scheduler::informers::start_with(&client, &shared, world.scene.features(), &token);
+    let informers = scheduler::informers::start(&client, &shared, world.scene.features(), &token);
     tokio::select! { () = informers.synced() => {}, () = token.cancelled() => return }
     scheduler::scheduler::run(shared, writer, token).await;
 }

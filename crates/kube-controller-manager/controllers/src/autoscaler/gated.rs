@@ -92,7 +92,7 @@ mod tests {
     use features::{Features, Version};
     use serde_json::json;
 
-    use super::super::{Custom, Memory, Observed, Scale, Usage, Values, WarmUp, plan_with};
+    use super::super::{Custom, Memory, Observed, Scale, Usage, Values, WarmUp, plan};
     use super::*;
     use crate::testing::{at, object, status};
 
@@ -127,8 +127,7 @@ mod tests {
                 claimants: &[],
                 refusal: None,
             };
-            let decision =
-                plan_with(self.features, &object(cached), &observed, &mut Memory::new(Duration::ZERO), at(9));
+            let decision = plan(self.features, &object(cached), &observed, &mut Memory::new(Duration::ZERO), at(9));
             self.replicas = decision.replicas.unwrap_or(self.replicas);
             status(&decision.plan).map(|status| self.hpa["status"] = status).is_some()
         }

@@ -91,12 +91,8 @@ struct View<'a> {
     set_conditions: Vec<&'static str>,
 }
 
-pub fn plan(hpa: &HorizontalPodAutoscaler, observed: &Observed, memory: &mut Memory, now: Timestamp) -> Decision {
-    plan_with(Features::DEFAULT, hpa, observed, memory, now)
-}
-
-/// Like [`plan`], with the given feature gates.
-pub fn plan_with(
+/// Computes the new replica count and the status of an HPA.
+pub fn plan(
     features: Features,
     hpa: &HorizontalPodAutoscaler,
     observed: &Observed,
@@ -111,12 +107,7 @@ pub fn plan_with(
 }
 
 /// Reports that the target's scale could not be read.
-pub fn lost(hpa: &HorizontalPodAutoscaler, why: &str, now: Timestamp) -> Plan {
-    lost_with(Features::DEFAULT, hpa, why, now)
-}
-
-/// Like [`lost`], with the given feature gates.
-pub fn lost_with(features: Features, hpa: &HorizontalPodAutoscaler, why: &str, now: Timestamp) -> Plan {
+pub fn lost(features: Features, hpa: &HorizontalPodAutoscaler, why: &str, now: Timestamp) -> Plan {
     let (usage, custom) = (Ok(Usage::new()), Custom::new());
     let (scale, usage, custom) = (&Scale::default(), &usage, &custom);
     let observed = Observed {

@@ -63,7 +63,7 @@ fn run_changed(
     change(&mut observed);
     let mut memory = Memory::default();
     memory.pace(None, replicas, replicas, at(0));
-    plan(&autoscaler(spec), &observed, &mut memory, at(NOW))
+    plan(Features::DEFAULT, &autoscaler(spec), &observed, &mut memory, at(NOW))
 }
 
 fn condition(decision: &Decision, kind: &str) -> Value {

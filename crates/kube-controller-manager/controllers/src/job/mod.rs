@@ -14,7 +14,8 @@ use k8s_openapi::api::core::v1::Pod;
 use crate::claim::claim;
 use crate::meta::Meta;
 use crate::plan::{Event, Guard, Kind, Op, Plan, Target};
-use crate::{pods, selector};
+use crate::pods::{self, TRACKING_FINALIZER};
+use crate::selector;
 use policy::Verdict;
 pub use streak::Streak;
 
@@ -29,7 +30,6 @@ pub mod tally;
 #[cfg(test)]
 mod tests;
 
-pub const TRACKING_FINALIZER: &str = "batch.kubernetes.io/job-tracking";
 pub const COMPLETION_INDEX: &str = "batch.kubernetes.io/job-completion-index";
 
 pub struct Observed<'a> {

@@ -52,23 +52,8 @@ struct View<'a> {
     now: jiff::Timestamp,
 }
 
-/// Like [`plan_with_classes`] in a cluster without StorageClasses.
-pub fn plan(observed: &Observed, now: jiff::Timestamp) -> Plan {
-    plan_with_classes(observed, &|_| false, now)
-}
-
 /// Plans the next step of a StatefulSet. `can_expand` reports whether a StorageClass allows volume expansion.
-pub fn plan_with_classes(observed: &Observed, can_expand: &dyn Fn(&str) -> bool, now: jiff::Timestamp) -> Plan {
-    plan_with(Features::DEFAULT, observed, can_expand, now)
-}
-
-/// Plans the next step of a StatefulSet. `can_expand` reports whether a StorageClass allows volume expansion.
-pub fn plan_with(
-    features: Features,
-    observed: &Observed,
-    can_expand: &dyn Fn(&str) -> bool,
-    now: jiff::Timestamp,
-) -> Plan {
+pub fn plan(features: Features, observed: &Observed, can_expand: &dyn Fn(&str) -> bool, now: jiff::Timestamp) -> Plan {
     let mut plan = Plan::default();
     let (set, Some(spec)) = (observed.set, &observed.set.spec) else { return plan };
     if selector::is_empty(&spec.selector) {

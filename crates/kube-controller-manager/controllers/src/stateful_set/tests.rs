@@ -34,7 +34,7 @@ fn run(spec: Value, pods: &[Given], claims: &[Arc<PersistentVolumeClaim>]) -> Pl
         .collect();
     let observed =
         Observed { set: &set, pods: &pods, revisions: &[Arc::new(revision)], name_taken: &|_| false, claims };
-    plan_with_classes(&observed, &|class| class == "elastic", at(1000))
+    plan(Features::DEFAULT, &observed, &|class| class == "elastic", at(1000))
 }
 
 #[test]
@@ -106,7 +106,7 @@ fn creating_is_announced() {
     }));
     let observed = Observed { set: &set, pods: &[], revisions: &[], name_taken: &|_| false, claims: &[] };
     let expected = ["SuccessfulCreate: create Pod db-0 in StatefulSet db successful"];
-    assert_eq!(said(&plan(&observed, at(0))), expected);
+    assert_eq!(said(&plan(Features::DEFAULT, &observed, &|_| false, at(0))), expected);
 }
 
 #[test]
@@ -180,7 +180,10 @@ fn a_set_without_its_pods_has_not_been_updated() {
     let name = old.name().to_owned();
     set.status.get_or_insert_default().current_revision = Some(name.clone());
     let observed = Observed { set: &set, pods: &[], revisions: &[Arc::new(old)], name_taken: &|_| false, claims: &[] };
-    assert_eq!(crate::testing::status(&plan(&observed, at(0))).expect("written")["currentRevision"], name);
+    assert_eq!(
+        crate::testing::status(&plan(Features::DEFAULT, &observed, &|_| false, at(0))).expect("written")["currentRevision"],
+        name
+    );
 }
 
 #[test]
@@ -247,7 +250,9 @@ fn without_a_partition_a_pod_lost_before_its_turn_comes_back_as_it_was() {
     for (left, expected) in [("db-1", "old"), ("db-0", "new")] {
         let pods = [crate::testing::pod(left, "u", labels.clone(), "Running", true)];
         let observed = Observed { set: &set, pods: &pods, revisions: &revisions, name_taken: &|_| false, claims: &[] };
-        let made: Pod = crate::testing::written(plan(&observed, at(0)).ops.last().expect("a create"));
+        let made: Pod = crate::testing::written(
+            plan(Features::DEFAULT, &observed, &|_| false, at(0)).ops.last().expect("a create"),
+        );
         assert_eq!(made.label("version"), Some(expected));
     }
 }
@@ -304,10 +309,11 @@ fn unready_pods_of_the_current_and_update_revisions_stay() {
     {
         let pods = [pod("db-0", first, false), pod("db-1", update, second_is_ready)];
         let observed = Observed { set: &set, pods: &pods, revisions: &revisions, name_taken: &|_| false, claims: &[] };
-        let preconditions = plan(&observed, at(1000)).ops.into_iter().filter_map(|op| match op.verb {
-            crate::plan::Verb::Delete { resource_version, .. } => Some(resource_version),
-            _ => None,
-        });
+        let preconditions =
+            plan(Features::DEFAULT, &observed, &|_| false, at(1000)).ops.into_iter().filter_map(|op| match op.verb {
+                crate::plan::Verb::Delete { resource_version, .. } => Some(resource_version),
+                _ => None,
+            });
         assert_eq!(Vec::from_iter(preconditions), Vec::from_iter(is_replaced.then(|| Some("7".to_owned()))), "{first}");
     }
 }
@@ -327,7 +333,7 @@ fn on_delete_completes_an_update_from_1_37() {
     {
         let pods = [crate::testing::pod("db-0", "u", json!({"app": "db", HASH_LABEL: running}), "Running", true)];
         let observed = Observed { set: &set, pods: &pods, revisions: &revisions, name_taken: &|_| false, claims: &[] };
-        let plan = plan_with(Features::of(version), &observed, &|_| false, at(1000));
+        let plan = plan(Features::of(version), &observed, &|_| false, at(1000));
         assert_eq!(crate::testing::status(&plan).expect("a status")["currentRevision"], expected, "{version}");
     }
 }
@@ -395,4 +401,15 @@ fn a_new_default_does_not_create_a_revision() {
     let old = revision::ensure(&set, &template, &[], None, &|_| false).expect("no collision").revision;
     registry::defaults::template::template(&mut template);
     assert!(revision::ensure(&set, &template, &[Arc::new(old)], None, &|_| false).expect("found").op.is_none());
+}
+
+#[test]
+fn a_stateful_set_waits_before_it_replaces_a_rejected_pod() {
+    let (set, pods) =
+        (&crate::testing::workload(json!({"matchLabels": {"a": "b"}})), &[crate::testing::rejected(1000)]);
+    let observed = Observed { set, pods, revisions: &[], name_taken: &|_| false, claims: &[] };
+    let deletes = |plan: &Plan| writes(plan).contains(&"delete pods/set-0".to_owned());
+    let early = plan(Features::DEFAULT, &observed, &|_| false, at(1001));
+    assert_eq!((deletes(&early), early.requeue_after.map(|after| after.as_secs())), (false, Some(4)));
+    assert!(deletes(&plan(Features::DEFAULT, &observed, &|_| false, at(1005))));
 }

@@ -32,7 +32,6 @@ const MAX_ERROR_CHARS: usize = 1024;
 
 /// What to do next for one resource.
 #[derive(Debug)]
-#[non_exhaustive]
 pub enum Step<'a> {
     /// Execute the plan. If it is empty, no migration is left.
     Plan(Plan),

@@ -4,15 +4,15 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 
 use api::volumes::{
-    BOUND, DEFAULT_MARKS, NO_PROVISIONER, OLD_CLASS, SELECTED_NODE, candidates, claim_ref, class_of, is_promised,
-    misfit, selected_node, volume_name,
+    BOUND, BY_CONTROLLER, DEFAULT_MARKS, NO_PROVISIONER, OLD_CLASS, SELECTED_NODE, candidates, claim_ref, class_of,
+    is_promised, misfit, selected_node, volume_name,
 };
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod};
 use k8s_openapi::api::storage::v1::StorageClass;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use local_volumes::moves;
 
-use super::{BY_CONTROLLER, host_path, migration, provision, release};
+use super::{host_path, migration, provision, release};
 use crate::meta::Meta;
 use crate::metrics::{LATE_CLASS_ERRORS, LATE_CLASSES};
 use crate::node_match::reaches;
@@ -34,13 +34,8 @@ pub struct Observed<'a> {
     pub users: &'a [Arc<Pod>],
 }
 
-/// Binds a PVC, or provisions a volume for it.
-pub fn plan(claim: &PersistentVolumeClaim, observed: &Observed) -> Plan {
-    plan_with(claim, observed, false)
-}
-
 /// Binds a PVC, or provisions a volume for it. `provisions_host_paths` is `--enable-hostpath-provisioner`.
-pub fn plan_with(claim: &PersistentVolumeClaim, observed: &Observed, provisions_host_paths: bool) -> Plan {
+pub fn plan(claim: &PersistentVolumeClaim, observed: &Observed, provisions_host_paths: bool) -> Plan {
     let mut plan = Plan::default();
     if let Some(op) = migration::annotate_claim(claim) {
         plan.push(op);
@@ -269,7 +264,7 @@ mod tests {
     }
 
     fn check(claim: &PersistentVolumeClaim, volumes: &[Arc<PersistentVolume>], ops: &[&str], events: &[&str]) {
-        let plan = plan(claim, &Observed { volumes, class: None, classes: &[], node: None, users: &[] });
+        let plan = plan(claim, &Observed { volumes, class: None, classes: &[], node: None, users: &[] }, false);
         assert_eq!(plan.ops.iter().map(line).collect::<Vec<_>>(), ops);
         let said: Vec<String> =
             said(&plan).iter().map(|e| e.split(':').next().unwrap_or_default().to_owned()).collect();
@@ -309,11 +304,11 @@ mod tests {
             let volumes = [Arc::new(far.clone())];
             let observed =
                 Observed { volumes: &volumes, class: Some(&class), classes: &[], node: Some(&node), users: &[] };
-            assert_eq!(plan(&claim, &observed).ops.iter().map(line).collect::<Vec<_>>(), expected, "{claim:?}");
+            assert_eq!(plan(&claim, &observed, false).ops.iter().map(line).collect::<Vec<_>>(), expected, "{claim:?}");
         };
         let here = || json!({SELECTED_NODE: "here"});
         check(json!({}), NO_PROVISIONER, &[]);
-        check(here(), provision::LOCAL, &["create persistentvolumes/pvc-u"]);
+        check(here(), api::volumes::LOCAL, &["create persistentvolumes/pvc-u"]);
         check(here(), NO_PROVISIONER, &["update persistentvolumeclaims/x"]);
     }
 
@@ -338,7 +333,7 @@ mod tests {
         for (named, writes) in [(Value::Null, 1), (json!(""), 0)] {
             let claim = object(json!({"spec": {"storageClassName": named}, "status": {"phase": "Pending"}}));
             assert_eq!(
-                plan(&claim, &Observed { volumes: &[], class: None, classes: &classes, node: None, users: &[] })
+                plan(&claim, &Observed { volumes: &[], class: None, classes: &classes, node: None, users: &[] }, false)
                     .ops
                     .len(),
                 writes

@@ -7,10 +7,9 @@ use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as Text;
 use serde_json::json;
 
-use super::PROVISIONED_BY;
-use super::provision::LOCAL;
 use crate::meta::Meta;
 use crate::plan::{Op, PatchType, Plan, Target, normal, reference};
+use api::volumes::{LOCAL, PROVISIONED_BY};
 
 type Amounts = std::collections::BTreeMap<String, Text>;
 

@@ -2,14 +2,14 @@
 //!
 //! The kubelet creates a volume's directory, and the controller manager deletes it from its own file system.
 
-use api::volumes::{claim_ref, volume_name};
+use api::volumes::{BY_CONTROLLER, PROVISIONED_BY, claim_ref, volume_name};
 use k8s_openapi::api::core::v1::{HostPathVolumeSource, PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::api::storage::v1::StorageClass;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
+use super::IN_TREE_FINALIZER;
 use super::provision::{beyond_a_directory, create, requested};
 use super::release::{phase, policy};
-use super::{BY_CONTROLLER, IN_TREE_FINALIZER, PROVISIONED_BY};
 use crate::meta::Meta;
 use crate::plan::{Op, Plan, reference, warning};
 

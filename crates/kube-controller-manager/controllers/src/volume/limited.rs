@@ -164,7 +164,7 @@ mod tests {
             let (class, node, volumes) = (class(), node("a", json!(1u64 << 40)), [Arc::new(incoming)]);
             let observed =
                 claim::Observed { volumes: &volumes, class: Some(&class), classes: &[], node: Some(&node), users: &[] };
-            let plan = claim::plan(&claim(json!({SELECTED_NODE: "a"}), json!({"phase": "Pending"})), &observed);
+            let plan = claim::plan(&claim(json!({SELECTED_NODE: "a"}), json!({"phase": "Pending"})), &observed, false);
             assert_eq!(Vec::from_iter(plan.ops.iter().map(line)), expected, "{reserved_for:?}");
         }
     }

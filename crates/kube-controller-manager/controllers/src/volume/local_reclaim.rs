@@ -4,13 +4,11 @@
 
 use api::volumes::claim_ref;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
-use local_volumes::{CREATED, FINALIZER, HELD};
+use local_volumes::{CREATED, FINALIZER, HELD, node_name};
 
 use super::release::{self, phase, policy};
 use crate::meta::Meta;
 use crate::plan::{Guard, Op, Plan, normal, reference, warning};
-
-pub use local_volumes::node_name;
 
 /// Returns the node's list of the PVs whose data it holds. Kubelets that predate the list report none.
 fn held_by(node: &Node) -> Option<&str> {

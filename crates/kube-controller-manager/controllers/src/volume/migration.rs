@@ -4,10 +4,11 @@ use csi_translation::Plugin;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use serde_json::json;
 
+use super::IN_TREE_FINALIZER;
 use super::provision::ASKED;
-use super::{IN_TREE_FINALIZER, PROVISIONED_BY};
 use crate::meta::Meta;
 use crate::plan::{Op, PatchType, Plan, Target, normal, reference};
+use api::volumes::PROVISIONED_BY;
 
 pub const MIGRATED_TO: &str = "pv.kubernetes.io/migrated-to";
 const RESIZER: &str = "volume.kubernetes.io/storage-resizer";

@@ -16,9 +16,5 @@ pub mod release;
 pub mod tally;
 pub mod unused;
 
-use api::volumes::BY_CONTROLLER;
-
-pub use api::volumes::PROVISIONED_BY;
-
 /// Keeps a PV until the in-tree plugin that provisioned it has deleted its data.
 const IN_TREE_FINALIZER: &str = "kubernetes.io/pv-controller";

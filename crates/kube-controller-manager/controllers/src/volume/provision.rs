@@ -10,8 +10,6 @@ use crate::meta::Meta;
 use crate::metrics::VOLUME_ERRORS;
 use crate::plan::{Op, Plan, normal, reference, warning};
 
-pub use api::volumes::LOCAL;
-
 pub(super) const ASKED: [&str; 2] =
     ["volume.kubernetes.io/storage-provisioner", "volume.beta.kubernetes.io/storage-provisioner"];
 
@@ -118,6 +116,7 @@ pub(super) fn requested(claim: &PersistentVolumeClaim, class: &StorageClass) -> 
 mod tests {
     use std::collections::BTreeMap;
 
+    use api::volumes::LOCAL;
     use local_volumes::HELD;
     use serde_json::json;
 

@@ -1,11 +1,10 @@
 //! Updates a PV's phase, and reclaims the PV when its PVC is gone.
 
-use api::volumes::{claim_ref, volume_name};
+use api::volumes::{BY_CONTROLLER, LOCAL, PROVISIONED_BY, claim_ref, volume_name};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use local_volumes::limited::PROVISIONER as LIMITED;
 
-use super::provision::LOCAL;
-use super::{BY_CONTROLLER, PROVISIONED_BY, migration, tally};
+use super::{migration, tally};
 use crate::meta::Meta;
 use crate::metrics::VOLUME_ERRORS;
 use crate::plan::{Event, Guard, Kind, Op, Plan, Target, reference, warning};

@@ -1,11 +1,11 @@
 //! The volume controllers' metric samples. For an operation in progress, the caller measures the duration and sets the
 //! sample's value.
 
-use api::volumes::is_bound;
+use api::volumes::{PROVISIONED_BY, is_bound};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::api::storage::v1::VolumeAttachment;
 
-use super::{PROVISIONED_BY, provision, release};
+use super::{provision, release};
 use crate::meta::Meta;
 use crate::metrics::{ATTACHING, Metric, Sample, VOLUME_OPERATIONS};
 

@@ -41,7 +41,7 @@ fn sync(world: &mut World) {
         name_taken: &|name| revisions.iter().any(|revision| revision.name() == name),
         claims: &claims,
     };
-    let plan = stateful_set::plan(&observed, world.now);
+    let plan = stateful_set::plan(features::Features::DEFAULT, &observed, &|_| false, world.now);
     world.apply(&plan);
 }
 

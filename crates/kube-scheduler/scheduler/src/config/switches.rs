@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context, ensure};
+use scheduling::extension_point::Point;
 use scheduling::plugins;
-use scheduling::profile::{PluginSet, Point};
+use scheduling::profile::PluginSet;
 
 const CLAIMING: &[&str] = &["VolumeBinding", "DynamicResources"];
 const PRE_FILTERING: &[&str] = &[

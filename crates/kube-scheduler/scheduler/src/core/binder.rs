@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use futures::future::BoxFuture;
-use scheduling::profile::Point;
+use scheduling::extension_point::Point;
 use scheduling::{PodInfo, Profile};
 
 use super::{Binding, Core, Effect};

@@ -7,8 +7,8 @@ use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use k8s_openapi::api::resource::v1::{DeviceClass, ResourceClaim};
 use k8s_openapi::api::scheduling::v1alpha2::PodGroup;
 use scheduling::devices::Devices;
+use scheduling::key::Key;
 use scheduling::labels::Labels;
-use scheduling::snapshot::Key;
 use scheduling::storage::Storage;
 use scheduling::{Event, NodeInfo, PodInfo};
 

@@ -14,13 +14,14 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use scheduling::schedule::Nomination;
+use scheduling::post_filter::Nomination;
 use scheduling::{Event, Outcome, PodInfo};
 
-use super::{Core, PreemptRequest, Report, Victims};
-use crate::extender::victims::select_candidate;
+use super::Core;
+use crate::extender::victims::{PreemptRequest, Victims, select_candidate};
 use crate::pod_groups;
 use crate::queue::{Failure, Place};
+use crate::report::Report;
 
 impl Core {
     /// Continues a preemption with the extenders' response to [`Effect::Plead`](super::Effect::Plead).

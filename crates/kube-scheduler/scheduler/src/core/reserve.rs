@@ -12,8 +12,11 @@ use scheduling::schedule::keeps;
 use scheduling::{Event, PodInfo};
 
 use super::binder::Binders;
-use super::{Binding, Claimed, Claiming, Core, Effect, Report, Selection};
+use super::{Binding, Core, Effect};
+use crate::devices::{Claimed, Claiming};
 use crate::queue::{Failure, Taken};
+use crate::report::Report;
+use crate::volumes::Selection;
 use crate::{devices, volumes};
 
 impl Core {

@@ -8,14 +8,18 @@ use std::time::Instant;
 
 use k8s_openapi::api::scheduling::v1alpha2::PodGroup;
 use scheduling::plugins::volume_binding;
-use scheduling::schedule::{Nomination, PostFilter};
+use scheduling::post_filter::{Nomination, PostFilter};
 use scheduling::storage::Claims;
 use scheduling::{Outcome, PodInfo};
 
-use super::{Choice, Core, Effect, ExtenderRounds, Grouping, Report, Victims};
+use super::{Core, Effect, Grouping};
+use crate::extender::nodes::Choice;
+use crate::extender::victims::Victims;
 use crate::pod_groups::PendingGroup;
+use crate::pod_groups::extender_rounds::ExtenderRounds;
 use crate::pod_groups::simulation::{Placement, Simulation};
 use crate::queue::{Failure, Taken};
+use crate::report::Report;
 use crate::{devices, volumes};
 
 const INCOMPLETE: &str = "pod group is missing or has too few pods";

@@ -7,12 +7,15 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use scheduling::framework::Cycle;
-use scheduling::schedule::{Nomination, PostFilter};
+use scheduling::post_filter::{Nomination, PostFilter};
 use scheduling::{Outcome, PodInfo};
 
-use super::{Choice, Core, Effect, FilterRequest, PreemptRequest, Report};
+use super::{Core, Effect};
 use crate::extender;
+use crate::extender::nodes::{Choice, FilterRequest};
+use crate::extender::victims::PreemptRequest;
 use crate::queue::{Failure, Place, Taken};
+use crate::report::Report;
 
 impl Core {
     /// Pops the next pod. A pod whose group became incomplete while the pod was in flight is gated instead.

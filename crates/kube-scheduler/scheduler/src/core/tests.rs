@@ -2,7 +2,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use scheduling::devices::Step;
-use scheduling::schedule::Nomination;
+use scheduling::post_filter::Nomination;
 use scheduling::{NodeInfo, PodInfo};
 use serde_json::{Value, json};
 
@@ -358,7 +358,7 @@ fn room_is_made_elsewhere_when_extenders_refuse_the_free_nodes() {
     rig.pod(&on(&pod("low", 800, 1), "full"));
     rig.pod(&pod("high", 800, 9));
     let Some(Effect::Consult(asked)) = rig.step() else { panic!("extenders are asked") };
-    let no = Choice::Unfit([("free".into(), scheduling::framework::Rejection::unschedulable("no"))].into());
+    let no = Choice::Unfit([("free".into(), scheduling::Rejection::unschedulable("no"))].into());
     let Some(Effect::Report(report)) = rig.core.chosen(asked, no, rig.now) else { panic!("it has no node yet") };
     assert_eq!(Vec::from_iter(report.victims.iter().map(|victim| &*victim.name)), ["low"]);
 }

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Instant;
 
-use scheduling::framework::{Cycle, Rejection};
+use scheduling::framework::Cycle;
 use scheduling::schedule::{overruled, select};
-use scheduling::{Outcome, PodInfo, Profile};
+use scheduling::{Outcome, PodInfo, Profile, Rejection};
 
 use crate::queue::Taken;
 

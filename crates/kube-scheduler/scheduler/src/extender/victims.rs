@@ -5,8 +5,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use scheduling::plugins::default_preemption::{Candidate, best};
-use scheduling::schedule::{Nomination, PostFilter};
+use scheduling::post_filter::{Candidate, Nomination, PostFilter, best};
 use scheduling::{Diagnosis, PodInfo, Snapshot};
 
 /// A request to the extenders to process preemption candidates (upstream's `ProcessPreemption`).

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use scheduling::framework::Cycle;
-use scheduling::plugins::default_preemption::Candidate;
-use scheduling::schedule::{PostFilter, select};
+use scheduling::post_filter::{Candidate, PostFilter};
+use scheduling::schedule::select;
 use scheduling::{Diagnosis, Outcome, PodInfo, Profile, Snapshot};
 
 use crate::extender::nodes::{Choice, FilterRequest};

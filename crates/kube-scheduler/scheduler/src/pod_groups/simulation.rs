@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use scheduling::devices::Step;
-use scheduling::schedule::Nomination;
+use scheduling::post_filter::Nomination;
 use scheduling::{Outcome, PodInfo, Snapshot};
 
 use super::extender_rounds::ExtenderRounds;

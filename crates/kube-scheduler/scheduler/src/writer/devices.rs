@@ -13,7 +13,7 @@ use kube::Api;
 use kube::api::{DeleteParams, Patch, PatchParams, PostParams, Preconditions};
 use scheduling::PodInfo;
 use scheduling::devices::Step;
-use scheduling::schedule::Nomination;
+use scheduling::post_filter::Nomination;
 use serde_json::json;
 
 use super::{Writer, error_message};

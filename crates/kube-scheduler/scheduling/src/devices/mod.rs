@@ -20,7 +20,6 @@ use std::sync::{Arc, OnceLock};
 use api::devices::{allocation, results};
 use k8s_openapi::api::resource::v1::{AllocationResult, DeviceClass, ResourceClaim, ResourceSlice};
 
-pub use crate::extended_resources::Counted;
 use crate::key::Key;
 use crate::node::NodeInfo;
 use crate::pod::PodInfo;
@@ -31,7 +30,7 @@ use capacity::Amounts;
 pub use extended::extended_status;
 use pool::{Pool, PoolId};
 pub use schema::cel::STACK_BYTES;
-pub use steps::{BINDING_TIMEOUT, Step, steps, steps_within};
+pub use steps::{BINDING_TIMEOUT, Step, steps};
 pub(crate) use steps::{Needs, release_deleted};
 
 /// The node name under which pools that are not local to one node are indexed.

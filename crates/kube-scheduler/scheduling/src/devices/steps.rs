@@ -8,7 +8,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use api::devices::{MAX_CONSUMERS, consumers, is_reserved_for, results, tolerates};
-use jiff::{SignedDuration, Timestamp};
+use jiff::Timestamp;
 use k8s_openapi::api::resource::v1::{AllocationResult, DeviceRequestAllocationResult, ResourceClaim};
 
 use super::allocator::Effort;
@@ -19,7 +19,7 @@ use crate::pod::{DeviceClaim, PodInfo};
 use crate::selector::NodeTerm;
 
 /// How long a driver may take to prepare devices, by default as upstream. It is checked on each scheduling attempt.
-pub const BINDING_TIMEOUT: SignedDuration = SignedDuration::from_mins(10);
+pub const BINDING_TIMEOUT: Duration = Duration::from_mins(10);
 /// Limits a pod's extended resource requests, because mapping them to containers takes quadratic time for each node.
 const MAX_EXTENDED: usize = 128;
 
@@ -232,20 +232,9 @@ pub(crate) fn release_deleted(devices: &Devices, pod: &PodInfo) -> Option<Step> 
     held.filter(|claim| claim.object.metadata.deletion_timestamp.is_some()).find_map(|claim| release(claim, pod))
 }
 
-/// For a node that the filters have let through; none when the pod can be bound. An error: it does not fit there.
-pub fn steps(
-    devices: &Devices,
-    pod: &PodInfo,
-    node: &NodeInfo,
-    seed: u64,
-    now: Timestamp,
-) -> Result<Vec<Step>, String> {
-    steps_within(devices, pod, node, seed, BINDING_TIMEOUT.unsigned_abs(), now)
-}
-
 /// Returns the steps before the pod can be bound to a node that passed the filters, or an error if it does not fit
 /// there. `timeout` applies to binding conditions.
-pub fn steps_within(
+pub fn steps(
     devices: &Devices,
     pod: &PodInfo,
     node: &NodeInfo,

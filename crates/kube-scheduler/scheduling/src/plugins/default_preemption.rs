@@ -16,17 +16,15 @@ use serde_json::Value;
 use super::{ArgsError, parse};
 use crate::diagnosis::Diagnosis;
 use crate::event::Event;
+use crate::framework::Plugin;
 use crate::framework::attempt::Attempt;
-use crate::framework::{Plugin, Rejection};
 use crate::node::NodeInfo;
 use crate::pod::PodInfo;
-pub use crate::post_filter::{Candidate, best};
+use crate::post_filter::{Candidate, best};
 use crate::post_filter::{Nomination, PostFilter, more_important_first};
+use crate::rejection::Rejection;
 use crate::seed::mix;
 use crate::snapshot::{Budget, Snapshot};
-
-#[deprecated(note = "renamed to `Candidate`")]
-pub type Room = Candidate;
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]

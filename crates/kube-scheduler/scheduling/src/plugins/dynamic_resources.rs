@@ -12,10 +12,11 @@ use super::{ArgsError, parse};
 use crate::devices::{BINDING_TIMEOUT, GIVEN_UP, Needs, Wanted, allocate, release_deleted};
 use crate::event::Event;
 use crate::framework::attempt::Attempt;
-use crate::framework::{Cycle, Filter, Plugin, PreFilter, Rejection, Score, normalize_to_max};
+use crate::framework::{Cycle, Filter, Plugin, PreFilter, Score, normalize_to_max};
 use crate::node::NodeInfo;
 use crate::pod::PodInfo;
 use crate::post_filter::{Nomination, PostFilter};
+use crate::rejection::Rejection;
 
 pub const NAME: &str = "DynamicResources";
 
@@ -41,7 +42,7 @@ pub fn binding_timeout(args: &Value) -> Result<Duration, ArgsError> {
         Some(timeout) if timeout < Duration::from_secs(1) => {
             Err(ArgsError::Invalid("bindingTimeout: must be at least 1 second".into()))
         }
-        timeout => Ok(timeout.unwrap_or(BINDING_TIMEOUT.unsigned_abs())),
+        timeout => Ok(timeout.unwrap_or(BINDING_TIMEOUT)),
     }
 }
 

@@ -7,10 +7,12 @@ use serde_json::Value;
 
 use super::{ArgsError, parse};
 use crate::event::Event;
-use crate::framework::{Cycle, Filter, Kept, MAX_NODE_SCORE, Plugin, PreFilter, Rejection, Score};
+use crate::framework::{Cycle, Filter, MAX_NODE_SCORE, Plugin, PreFilter, Score};
 use crate::labels::Labels;
+use crate::memory::Kept;
 use crate::node::NodeInfo;
 use crate::pod::{AffinityTerm, PodInfo};
+use crate::rejection::Rejection;
 use crate::snapshot::Snapshot;
 use crate::topology::TopologySums;
 

@@ -8,9 +8,10 @@ use serde_json::Value;
 
 use super::{ArgsError, parse};
 use crate::event::Event;
-use crate::framework::{Cycle, Filter, Plugin, PreFilter, Rejection, Score, normalize_to_max};
+use crate::framework::{Cycle, Filter, Plugin, PreFilter, Score, normalize_to_max};
 use crate::node::NodeInfo;
 use crate::pod::{NodeAffinity as Affinity, PodInfo};
+use crate::rejection::Rejection;
 use crate::selector::NodeTerm;
 
 #[derive(Default, Deserialize)]

@@ -1,9 +1,10 @@
 //! NodeDeclaredFeatures: rejects nodes whose kubelet lacks a feature that the pod's spec needs (KEP-5328).
 
 use crate::event::Event;
-use crate::framework::{Cycle, Filter, Plugin, PreFilter, Rejection};
+use crate::framework::{Cycle, Filter, Plugin, PreFilter};
 use crate::node::NodeInfo;
 use crate::pod::PodInfo;
+use crate::rejection::Rejection;
 
 pub struct NodeDeclaredFeatures;
 

@@ -1,9 +1,10 @@
 //! NodeName: a pod that names its node goes nowhere else.
 
 use crate::event::Event;
-use crate::framework::{Cycle, Filter, Plugin, PreFilter, Rejection};
+use crate::framework::{Cycle, Filter, Plugin, PreFilter};
 use crate::node::NodeInfo;
 use crate::pod::PodInfo;
+use crate::rejection::Rejection;
 
 pub struct NodeName;
 

@@ -1,10 +1,11 @@
 //! NodePorts: two pods cannot listen on the same port of a node.
 
 use crate::event::Event;
-use crate::framework::{Cycle, Filter, Plugin, PreFilter, Rejection};
+use crate::framework::{Cycle, Filter, Plugin, PreFilter};
 use crate::node::NodeInfo;
 use crate::pod::PodInfo;
 use crate::ports::HostPort;
+use crate::rejection::Rejection;
 
 pub struct NodePorts;
 

@@ -6,9 +6,10 @@ use serde_json::Value;
 use super::resource_scoring::{ResourceSpec, Usage, default_resources, or_default, usages, validate};
 use super::{ArgsError, parse};
 use crate::event::Event;
-use crate::framework::{Cycle, Filter, MAX_NODE_SCORE, Plugin, PreFilter, Rejection, Score};
+use crate::framework::{Cycle, Filter, MAX_NODE_SCORE, Plugin, PreFilter, Score};
 use crate::node::NodeInfo;
 use crate::pod::PodInfo;
+use crate::rejection::Rejection;
 use crate::resources::{CPU, EPHEMERAL_STORAGE, MEMORY, Resources};
 
 #[derive(Default, Deserialize)]

@@ -1,9 +1,10 @@
 //! NodeUnschedulable: a cordoned node takes only pods that tolerate the cordon.
 
 use crate::event::Event;
-use crate::framework::{Cycle, Filter, Plugin, PreFilter, Rejection};
+use crate::framework::{Cycle, Filter, Plugin, PreFilter};
 use crate::node::NodeInfo;
 use crate::pod::PodInfo;
+use crate::rejection::Rejection;
 use crate::taints::{Effect, Taint, UNSCHEDULABLE};
 
 pub struct NodeUnschedulable;

@@ -7,10 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use api::volumes::{class_of, is_bound, volume_name};
 
 use crate::event::Event;
-use crate::framework::{Cycle, Filter, Plugin, PreFilter, Rejection};
+use crate::framework::{Cycle, Filter, Plugin, PreFilter};
 use crate::migration;
 use crate::node::NodeInfo;
 use crate::pod::PodInfo;
+use crate::rejection::Rejection;
 use crate::storage::{Csi, Storage};
 
 pub struct NodeVolumeLimits;

@@ -11,8 +11,9 @@ use serde_json::Value;
 
 use super::{ArgsError, parse};
 use crate::event::Event;
-use crate::framework::{Cycle, Kept, Plugin, PreFilter, Score};
+use crate::framework::{Cycle, Plugin, PreFilter, Score};
 use crate::labels::Labels;
+use crate::memory::Kept;
 use crate::node::{HOSTNAME_LABEL, NodeInfo, ZONE_LABEL};
 use crate::pod::{PodInfo, SpreadConstraint, spread};
 use crate::selector::Selector;

@@ -1,8 +1,9 @@
 //! SchedulingGates: a pod with gates does not enter the queue until the last is removed.
 
 use crate::event::Event;
-use crate::framework::{Plugin, Rejection};
+use crate::framework::Plugin;
 use crate::pod::PodInfo;
+use crate::rejection::Rejection;
 
 pub struct SchedulingGates;
 

@@ -1,9 +1,10 @@
 //! TaintToleration: taints keep pods off a node, or make it a worse choice.
 
 use crate::event::Event;
-use crate::framework::{Cycle, Filter, Plugin, PreFilter, Rejection, Score, normalize_to_max};
+use crate::framework::{Cycle, Filter, Plugin, PreFilter, Score, normalize_to_max};
 use crate::node::NodeInfo;
 use crate::pod::PodInfo;
+use crate::rejection::Rejection;
 use crate::taints::{Toleration, untolerated};
 
 pub struct TaintToleration;

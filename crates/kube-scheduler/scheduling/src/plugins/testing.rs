@@ -4,10 +4,11 @@ use std::sync::Arc;
 
 use serde_json::Value;
 
-use crate::framework::{Cycle, PreFilter, Rejection, Score};
+use crate::framework::{Cycle, PreFilter, Score};
 use crate::node::NodeInfo;
 use crate::plugins;
 use crate::pod::PodInfo;
+use crate::rejection::Rejection;
 use crate::snapshot::Snapshot;
 
 pub fn cluster(

@@ -19,10 +19,11 @@ use self::local_room::LocalRoom;
 use super::node_resources_fit::ShapePoint;
 use super::{ArgsError, parse};
 use crate::event::Event;
-use crate::framework::{Cycle, Filter, Plugin, PreFilter, Rejection};
+use crate::framework::{Cycle, Filter, Plugin, PreFilter};
 use crate::node::NodeInfo;
 use crate::pod::PodInfo;
 use crate::quantity;
+use crate::rejection::Rejection;
 use crate::selector::{NodeTerm, Selector};
 use crate::storage::{Capacity, Storage};
 
@@ -38,11 +39,7 @@ struct Args {
 }
 
 /// Returns how long a node stays reserved for a pod whose PVCs are being bound.
-pub fn bind_timeout(args: &Value) -> Result<Duration, ArgsError> {
-    bind_timeout_with(Features::DEFAULT, args)
-}
-
-pub(crate) fn bind_timeout_with(features: Features, args: &Value) -> Result<Duration, ArgsError> {
+pub(crate) fn bind_timeout(features: Features, args: &Value) -> Result<Duration, ArgsError> {
     let args: Args = parse(args)?;
     if !features.is_on(Gate::StorageCapacityScoring) && args.shape.is_some_and(|points| !points.is_empty()) {
         return Err(ArgsError::Invalid("shape: remove it or turn on the feature gate StorageCapacityScoring".into()));

@@ -6,9 +6,10 @@ use api::volumes::{is_bound, volume_name};
 use k8s_openapi::api::core::v1::PersistentVolume;
 
 use crate::event::Event;
-use crate::framework::{Cycle, Filter, Plugin, PreFilter, Rejection};
+use crate::framework::{Cycle, Filter, Plugin, PreFilter};
 use crate::node::NodeInfo;
 use crate::pod::PodInfo;
+use crate::rejection::Rejection;
 
 const CONFLICT: &str = "node(s) had no available volume zone";
 /// The topology labels, each with its beta name.

@@ -6,7 +6,7 @@ use api::devices::results;
 use k8s_openapi::api::resource::v1::{AllocationResult, ResourceClaim, ResourceSlice};
 use serde_json::{Value, json};
 
-use crate::devices::{Step, extended_status, steps, steps_within};
+use crate::devices::{BINDING_TIMEOUT, Step, extended_status, steps, steps_within};
 use crate::key::Key;
 use crate::node::NodeInfo;
 use crate::plugins::testing::{cluster, scores, verdicts};
@@ -79,7 +79,14 @@ impl Rig {
     }
 
     fn steps(&self, claim: &str) -> Result<Vec<Step>, String> {
-        steps(&self.0.devices, &user(claim), &self.0.nodes()[0], 1, "2026-01-01T00:10:00Z".parse().expect("a time"))
+        steps(
+            &self.0.devices,
+            &user(claim),
+            &self.0.nodes()[0],
+            1,
+            BINDING_TIMEOUT,
+            "2026-01-01T00:10:00Z".parse().expect("a time"),
+        )
     }
 
     /// A new claim gets its devices on `a`, and keeps them.
@@ -354,7 +361,9 @@ fn a_claim_is_made_where_no_plugin_serves_and_discarded_where_one_does() {
         |rig: &Rig, plugin, pod| Vec::from_iter(verdicts(plugin, Value::Null, &rig.0, pod).iter().map(Option::is_none));
     assert_eq!([fits(&rig, "NodeResourcesFit", &p), fits(&rig, "DynamicResources", &p)], [[true, true], [true, false]]);
     let (bare, now) = (rig.0.nodes()[0].clone(), jiff::Timestamp::UNIX_EPOCH);
-    let next = |rig: &Rig, node: &NodeInfo| steps(&rig.0.devices, &p, node, 1, now).expect("it fits").remove(0);
+    let next = |rig: &Rig, node: &NodeInfo| {
+        steps(&rig.0.devices, &p, node, 1, BINDING_TIMEOUT, now).expect("it fits").remove(0)
+    };
     let Step::Allocate(new, allocation) = next(&rig, &bare) else { panic!("it has no claim yet") };
     let name = key(new.metadata.name.as_deref().expect("a name"));
     rig.0.devices.assume(&name, &new, Some(allocation));

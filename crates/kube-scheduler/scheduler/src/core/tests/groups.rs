@@ -1,4 +1,4 @@
-use scheduling::schedule::Nomination;
+use scheduling::post_filter::Nomination;
 
 use super::*;
 

@@ -3,12 +3,13 @@
 use std::cell::RefCell;
 
 use scheduling::Rejection;
+use scheduling::extension_point::Point;
 use scheduling::framework::{Cycle, Permit, Plugin};
 use scheduling::plugins::{self, Row};
-use scheduling::profile::{Point, ProfileConfig};
+use scheduling::profile::ProfileConfig;
 
 use super::*;
-use crate::core::binder::Requests;
+use crate::core::binder::{Binder, Requests};
 use crate::writer::{Bound, Writer};
 
 thread_local!(static CALLS: RefCell<Vec<String>> = RefCell::default());

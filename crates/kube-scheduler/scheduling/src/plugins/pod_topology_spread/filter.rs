@@ -4,9 +4,11 @@ use std::any::Any;
 use std::collections::BTreeMap;
 
 use super::has_all_keys;
-use crate::framework::{Cycle, Filter, Kept, Rejection};
+use crate::framework::{Cycle, Filter};
+use crate::memory::Kept;
 use crate::node::NodeInfo;
 use crate::pod::{PodInfo, SpreadConstraint};
+use crate::rejection::Rejection;
 
 /// The number of matching pods in each domain, per constraint.
 ///

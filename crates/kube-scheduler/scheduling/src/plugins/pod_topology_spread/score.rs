@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use super::has_all_keys;
 use crate::census::Hosts;
-use crate::framework::{Cycle, Kept, MAX_NODE_SCORE, Score};
+use crate::framework::{Cycle, MAX_NODE_SCORE, Score};
+use crate::memory::Kept;
 use crate::node::{HOSTNAME_LABEL, NodeInfo};
 use crate::pod::{PodInfo, SpreadConstraint};
 
