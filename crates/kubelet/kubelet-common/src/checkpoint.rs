@@ -1,7 +1,7 @@
-//! What a pod holds of a driver, written down in the pod's directory before the driver is asked for it.
+//! Checkpoint files in a pod's directory, such as the record of a volume or device that the pod holds.
 //!
-//! So whatever a driver may have done is undone in the end, also by a kubelet that has started anew, and the records of all pods
-//! tell who else uses the same thing.
+//! A record is written before the driver is called, so that even a restarted kubelet undoes whatever the driver did.
+//! The records of all pods together show which pods share a resource.
 
 use std::io::{ErrorKind, Write as _};
 use std::path::{Path, PathBuf};
@@ -10,7 +10,7 @@ use std::sync::LazyLock;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// What was set up before the machine last started is gone.
+/// The kernel's boot ID. Mounts and devices that were set up under another ID are gone.
 pub static BOOT: LazyLock<String> =
     LazyLock::new(|| std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default().trim().to_owned());
 
@@ -31,12 +31,12 @@ fn file<R: Checkpoint>(pod_dir: &Path, name: &str) -> PathBuf {
     folder::<R>(pod_dir).join(format!("{name}.json"))
 }
 
-/// All of it or nothing, and on the disk when this returns.
+/// Writes a checkpoint atomically, and syncs it to disk.
 pub fn write<R: Checkpoint>(pod_dir: &Path, name: &str, record: &R) -> Result<(), String> {
     store(pod_dir, name, record, std::fs::File::sync_all)
 }
 
-/// Without waiting for the disk: it outlives this process, but perhaps not a power cut.
+/// Writes a checkpoint without syncing it. It survives a kubelet restart, but may not survive a power loss.
 pub fn jot<R: Checkpoint>(pod_dir: &Path, name: &str, record: &R) -> Result<(), String> {
     store(pod_dir, name, record, |_| Ok(()))
 }
@@ -60,7 +60,7 @@ fn store<R: Checkpoint>(
     write().map_err(|error| format!("failed to write checkpoint {}: {error}", file.display()))
 }
 
-/// One that cannot be read counts as none.
+/// Reads a checkpoint. An unreadable one is logged and treated as absent.
 pub fn read<R: Checkpoint>(pod_dir: &Path, name: &str) -> Option<R> {
     let file = file::<R>(pod_dir, name);
     let record = std::fs::read(&file).and_then(|text| Ok(serde_json::from_slice(&text)?));
@@ -81,21 +81,21 @@ pub fn remove<R: Checkpoint>(pod_dir: &Path, name: &str) -> Result<(), String> {
     }
 }
 
-/// And the pod's directory, if nothing else is in it.
+/// Removes all checkpoints of this type, and then the pod's directory if it is empty.
 pub fn remove_all<R: Checkpoint>(pod_dir: &Path) -> std::io::Result<()> {
     let folder = folder::<R>(pod_dir);
     std::fs::remove_dir_all(&folder)?;
     folder.ancestors().skip(1).take(2).try_for_each(std::fs::remove_dir)
 }
 
-/// Those of one pod, by their names.
+/// Returns one pod's checkpoints of this type, with their names.
 pub fn of_pod<R: Checkpoint>(pod_dir: &Path) -> Vec<(String, R)> {
     let files = std::fs::read_dir(folder::<R>(pod_dir)).into_iter().flatten().flatten();
     let names = files.filter_map(|file| Some(file.file_name().to_str()?.strip_suffix(".json")?.to_owned()));
     names.filter_map(|name| Some((name.clone(), read(pod_dir, &name)?))).collect()
 }
 
-/// Those of all pods.
+/// Returns all pods' checkpoints of this type.
 pub fn of_node<R: Checkpoint>(pods_dir: &Path) -> Vec<R> {
     let pods = std::fs::read_dir(pods_dir).into_iter().flatten().flatten();
     pods.flat_map(|pod| of_pod(&pod.path())).map(|(_, record)| record).collect()

@@ -1,4 +1,4 @@
-//! Events about pods and the node, in upstream's words.
+//! Records and logs Events about pods, volumes and the node.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 
 use crate::log_limiter::LogLimiter;
 
-/// Probe output can be much longer.
+/// The maximum length of a logged message. Probe output can be much longer.
 const MAX_LOGGED_CHARS: usize = 1024;
 
 /// Records Events, if there is an API server. Warnings and Events about the node are also logged.
@@ -36,7 +36,7 @@ impl Events {
         self.send(&reference(pod), None, kind, reason, message);
     }
 
-    /// About one container: `spec.containers{name}` tells which.
+    /// Records an Event about one container, which its `fieldPath` identifies.
     pub fn container(&self, pod: &Pod, name: &str, kind: Type, reason: &str, message: &str) {
         let mut about = reference(pod);
         about.field_path = Some(field_path(pod, name));
@@ -91,7 +91,7 @@ fn field_path(pod: &Pod, name: &str) -> String {
     format!("spec.{list}{{{name}}}")
 }
 
-/// The recorder's subject for events about the node: upstream uses its name as uid.
+/// Returns the subject of Events about the node. As upstream, the node's name is used as its UID.
 pub fn node_reference(name: &str) -> ObjectReference {
     let mut node = Node::default();
     node.metadata.name = Some(name.to_owned());

@@ -7,12 +7,12 @@ use std::path::Path;
 
 use nix::fcntl::OFlag;
 
-/// For a file of a container's, which may have taken a lease on it: then an open waits for 45 s.
+/// Opens a file for reading without blocking. A normal open waits 45 s if a container holds a lease on the file.
 pub fn open_at_once(path: &Path) -> io::Result<File> {
     at_once().read(true).open(path)
 }
 
-/// An open with these fails with [`io::ErrorKind::WouldBlock`] instead.
+/// Returns options with which an open of a leased file fails with [`io::ErrorKind::WouldBlock`].
 pub fn at_once() -> std::fs::OpenOptions {
     let mut options = File::options();
     options.custom_flags(OFlag::O_NONBLOCK.bits());

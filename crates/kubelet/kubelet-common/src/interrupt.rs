@@ -1,7 +1,7 @@
-//! Ends the waits of work that a pod no longer needs.
+//! Cancels the waits in work that a pod no longer needs.
 //!
-//! Dropping the whole future is unsafe: a CSI driver or a blocking mount would finish unseen, after the cleanup. So the
-//! work runs in a [`scope`] and marks each wait that can be abandoned with [`interruptible`].
+//! Dropping the whole future is unsafe, because a CSI call or a blocking mount could then complete after the cleanup.
+//! So the work runs in a [`scope`], and marks each wait that can be abandoned with [`interruptible`].
 
 use daemon::CancellationToken;
 

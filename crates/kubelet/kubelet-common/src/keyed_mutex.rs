@@ -6,7 +6,7 @@ use std::sync::{Arc, Weak};
 use parking_lot::Mutex;
 use tokio::sync::OwnedMutexGuard;
 
-/// One pod at a time takes or gives back what several may share.
+/// Serializes the acquisition and release of resources that several pods can share.
 #[derive(Default)]
 pub struct KeyedMutex(Mutex<HashMap<String, Weak<tokio::sync::Mutex<()>>>>);
 

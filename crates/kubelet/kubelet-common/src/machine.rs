@@ -10,9 +10,9 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 pub struct Machine {
     pub ips: Vec<IpAddr>,
     pub capacity: BTreeMap<String, Quantity>,
-    /// The capacity less what is reserved: what all pods together are held to.
+    /// The capacity minus the reserved resources, which is the limit of all pods together.
     pub enforced: BTreeMap<String, Quantity>,
-    /// What is left of that above the eviction thresholds.
+    /// `enforced` minus the hard eviction thresholds.
     pub allocatable: BTreeMap<String, Quantity>,
     pub memory_bytes: i64,
 }

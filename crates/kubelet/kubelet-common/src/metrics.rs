@@ -1,4 +1,4 @@
-//! How long the kubelet's own work takes, under upstream's names and with its buckets.
+//! The kubelet's own metrics, with upstream's names and histogram buckets.
 
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};

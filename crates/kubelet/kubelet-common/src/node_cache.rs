@@ -1,4 +1,4 @@
-//! This node as the API server has it.
+//! The cached Node object of this node.
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ impl NodeCache {
         self.known.borrow().clone()
     }
 
-    /// The watch and the answers to writes overtake each other: what is older than the known is passed over.
+    /// Stores the Node unless the cached one is newer. Watch events and responses to writes can arrive in any order.
     pub fn learn(&self, node: Arc<Node>) {
         self.known.send_if_modified(|known| {
             let is_news = known.as_ref().is_none_or(|known| version(known) < version(&node));
@@ -31,7 +31,8 @@ impl NodeCache {
         });
     }
 
-    /// A step of the watch. It goes back when the store has been restored, and then what was known is void.
+    /// Applies a watch event. If the resource version decreased, the store was restored, and the cached Node is
+    /// replaced.
     pub fn follow(&self, old: &Node, new: Arc<Node>) {
         if version(&new) < version(old) {
             self.known.send_replace(Some(new));
@@ -45,11 +46,11 @@ impl NodeCache {
     }
 
     pub async fn until(&self, holds: impl Fn(&Node) -> bool) {
-        // The sender is `self`: it cannot be gone.
+        // This cannot fail, because `self` owns the sender.
         let _ = self.known.subscribe().wait_for(|known| known.as_deref().is_some_and(&holds)).await;
     }
 
-    /// Has its status looked at now.
+    /// Requests an immediate sync of the node's status.
     pub fn report(&self) {
         self.due.notify_one();
     }

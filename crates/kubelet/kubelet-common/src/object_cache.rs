@@ -1,5 +1,5 @@
-//! ConfigMaps and secrets that pods refer to: read when needed, then watched one by one so that a
-//! change reaches the pods at once.
+//! Caches the ConfigMaps and Secrets that pods reference. Each is read on first use and then watched individually, so
+//! that changes reach the pods immediately.
 
 use std::collections::HashMap;
 use std::fmt::Debug;
@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use tokio::sync::broadcast;
 
-/// Changes waiting to be told; a receiver that lags looks at everything.
+/// The capacity of the channel of changes. If a receiver lags behind, it refreshes all pods.
 const CHANGES: usize = 256;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -25,7 +25,7 @@ pub enum Kind {
     Secret,
 }
 
-/// One object of interest.
+/// The kind, namespace and name of a referenced object.
 pub type Reference = (Kind, Key);
 
 struct Watched<K> {
@@ -75,7 +75,7 @@ impl ObjectCache {
     {
         let Some(client) = self.api.as_ref().filter(|_| is_name(&key.name)) else { return Ok(None) };
         let known = table.lock().get(&key).map(|watched| watched.informer.clone());
-        // That it has none is an answer, too: a watch tells when there is one, and marks the pods that lack it.
+        // A synced informer is also trusted if it has no object, because its watch will report the creation.
         if let Some(informer) = known.filter(Informer::is_synced) {
             return Ok(informer.get(&key));
         }
@@ -99,7 +99,7 @@ impl ObjectCache {
         let config = watcher::Config::default().fields(&format!("metadata.name={}", key.name));
         let informer = Informer::builder(api, config)
             .on_change(move |_| {
-                // Nobody listening is fine: the next reader sees the new state.
+                // It is fine if there is no receiver, because the next read sees the new state.
                 let _ = changes.send((kind, told.clone()));
             })
             .start(token.clone());
@@ -113,7 +113,7 @@ impl ObjectCache {
     }
 }
 
-/// A pod may name anything, which would go into a URL as it is.
+/// Validates an object name from a pod's spec, which would otherwise go into a URL unchecked.
 pub fn is_name(text: &str) -> bool {
     api::names::dns_1123_subdomain(text).is_empty()
 }
@@ -138,7 +138,7 @@ mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering};
     use tokio::sync::oneshot;
 
-    /// An API server without objects, until its watch sends the line it is given. Counts what is read directly.
+    /// A fake API server that has no objects until its watch sends `line`. Counts the direct reads.
     fn server(line: oneshot::Receiver<String>) -> (kube::Client, Arc<AtomicUsize>) {
         let (line, reads) = (Arc::new(Mutex::new(Some(line))), Arc::new(AtomicUsize::new(0)));
         let count = reads.clone();

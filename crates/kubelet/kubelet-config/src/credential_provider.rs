@@ -1,5 +1,5 @@
-//! Programs of the node that know passwords of registries, as clouds bring them.
-//! https://kubernetes.io/docs/tasks/administer-cluster/kubelet-credential-provider/
+//! Image credential provider plugins: programs on the node that return registry credentials, typically for a cloud.
+//! <https://kubernetes.io/docs/tasks/administer-cluster/kubelet-credential-provider/>
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -28,7 +28,7 @@ struct File {
 #[derive(Clone, Debug, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Provider {
-    /// The program.
+    /// The plugin's executable.
     name: PathBuf,
     match_images: Vec<String>,
     #[serde(deserialize_with = "gosyntax::duration::compat::deserialize")]
@@ -200,7 +200,7 @@ impl Provider {
         let mut command = tokio::process::Command::new(&self.name);
         command.args(&self.args).envs(self.env.iter().map(|var| (&var.name, var.value.as_deref().unwrap_or_default())));
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true).spawn()?;
-        // One that answers the same to all need not read it.
+        // A provider that always gives the same response may exit without reading the request.
         let _ = child
             .stdin
             .take()
@@ -209,7 +209,7 @@ impl Provider {
             .await;
         let output = child.wait_with_output().await?;
         ensure!(output.status.success(), "{}", output.status);
-        // The parser's words may quote a password.
+        // The parser's error is dropped, because it may quote a password.
         serde_json::from_slice(&output.stdout).ok().context("output is not a valid CredentialProviderResponse")
     }
 }

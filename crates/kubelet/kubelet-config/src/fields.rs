@@ -29,7 +29,7 @@ pub struct KubeletConfiguration {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub static_pod_path: Option<PathBuf>,
     pub cgroup_root: String,
-    /// Counts only with a runtime that does not tell its own.
+    /// Used only if the runtime does not report its cgroup driver.
     pub cgroup_driver: Driver,
     #[serde(rename = "cgroupsPerQOS")]
     pub cgroups_per_qos: bool,
@@ -45,7 +45,7 @@ pub struct KubeletConfiguration {
     pub authentication: Authentication,
     pub authorization: Authorization,
     pub max_pods: u32,
-    /// None unless it is above zero.
+    /// Zero or less means no limit.
     pub pod_pids_limit: i64,
     pub seccomp_default: bool,
     pub protect_kernel_defaults: bool,
@@ -92,7 +92,7 @@ pub struct KubeletConfiguration {
     pub container_log_max_files: u32,
     #[serde(with = "go_duration")]
     pub container_log_monitor_interval: Duration,
-    /// Ours alone, for several kubelets on one host.
+    /// Not an upstream field. It lets several kubelets run on one host.
     pub container_log_links_dir: PathBuf,
     pub serialize_image_pulls: Option<bool>,
     pub max_parallel_image_pulls: Option<u16>,
@@ -109,7 +109,7 @@ pub struct KubeletConfiguration {
     #[serde(rename = "makeIPTablesUtilChains")]
     pub make_iptables_util_chains: bool,
     pub pods_per_core: u32,
-    /// All, if it is negative.
+    /// A negative value reports all images.
     pub node_status_max_images: i32,
     pub merge_default_eviction_settings: bool,
     pub local_storage_capacity_isolation: bool,
@@ -225,7 +225,7 @@ impl Default for CrashLoopBackOff {
     }
 }
 
-/// Upstream's other fields are about its buffers.
+/// The `logging` field. Upstream's other subfields configure log buffers, and are ignored.
 #[derive(Debug, Clone, Default, Deserialize, Serialize)]
 #[serde(default)]
 pub struct Logging {

@@ -1,4 +1,4 @@
-//! Command-line flags. A flag given wins over the configuration file.
+//! Command-line flags. They take precedence over the configuration file.
 
 use std::path::PathBuf;
 

@@ -1,5 +1,5 @@
-//! Passwords of registries, in the formats of Docker's configuration, and which images they are for.
-//! https://kubernetes.io/docs/concepts/containers/images/#config-json
+//! Registry credentials in Docker's configuration formats, and the matching of images to them.
+//! <https://kubernetes.io/docs/concepts/containers/images/#config-json>
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -9,7 +9,7 @@ use cri::v1::AuthConfig;
 use k8s_openapi::api::core::v1::Secret;
 use serde::Deserialize;
 
-/// By the patterns of their images.
+/// Credentials by image pattern.
 pub type Keyring = BTreeMap<String, Login>;
 
 type Fields = Option<BTreeMap<String, serde_json::Value>>;
@@ -23,7 +23,7 @@ pub struct Login {
     identitytoken: String,
 }
 
-/// As Go reads it: names in any case, and `null` for nothing.
+/// Decodes as Go does: field names are case-insensitive, and `null` counts as empty.
 impl From<Fields> for Login {
     fn from(fields: Fields) -> Self {
         let text = |name: &str| {
@@ -53,7 +53,7 @@ pub fn of_secret(secret: &Secret) -> Keyring {
         .unwrap_or_default()
 }
 
-/// For all of its pods.
+/// Reads the node's `config.json`, whose credentials apply to all pods.
 pub fn of_node(root_dir: &Path) -> Keyring {
     let home = PathBuf::from(std::env::var_os("HOME").unwrap_or("/".into())).join(".docker");
     [root_dir, &home]
@@ -62,7 +62,7 @@ pub fn of_node(root_dir: &Path) -> Keyring {
         .unwrap_or_default()
 }
 
-/// The most specific first.
+/// Returns the credentials that match an image, most specific pattern first.
 pub fn matching(keyring: &Keyring, image: &str) -> Vec<AuthConfig> {
     let mut found: Vec<_> = keyring.iter().filter(|(pattern, _)| is_for(pattern, image)).collect();
     found.sort_by_key(|(pattern, _)| std::cmp::Reverse(split(pattern)));
@@ -90,7 +90,7 @@ impl Login {
     }
 }
 
-/// Host with port, and path.
+/// Splits a pattern into its host, including the port, and its path.
 fn split(pattern: &str) -> (&str, &str) {
     let bare = pattern.trim_start_matches("https://").trim_start_matches("http://");
     let (host, path) = bare.split_once('/').unwrap_or((bare, ""));
@@ -105,14 +105,14 @@ pub fn registry(image: &str) -> &str {
     canonical(podsync::image_name::split_domain(image).0.unwrap_or("docker.io"))
 }
 
-/// With its registry, and without tag or digest.
+/// Returns an image's full repository name, with its registry and without tag or digest.
 pub fn repository(image: &str) -> String {
     let path = podsync::image_name::split_domain(image).1.split([':', '@']).next().unwrap_or_default();
     let official = if registry(image) == "docker.io" && !path.contains('/') { "library/" } else { "" };
     format!("{}/{official}{path}", registry(image))
 }
 
-/// Each label of the host may have stars; the port must be the same, and the path begin alike.
+/// Matches an image against a pattern. Host labels can contain `*`, the ports must be equal, and the path is a prefix.
 pub fn is_for(pattern: &str, image: &str) -> bool {
     let ((allowed, beginning), host) = (split(pattern), registry(image));
     let [(allowed, wanted_port), (name, port)] = [allowed, host].map(|of| of.rsplit_once(':').unwrap_or((of, "")));

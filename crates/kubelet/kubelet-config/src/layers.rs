@@ -1,4 +1,4 @@
-//! The configuration from its layers: `--config`, then the files of `--config-dir`, then the flags that stand for fields.
+//! Merges the configuration layers: `--config`, then the files in `--config-dir`, then the flags that override fields.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -12,7 +12,7 @@ use crate::overrides::{FLAGS, Shape};
 use crate::unsupported::{self, Field};
 use crate::{lenient, memory_qos};
 
-/// Relative to the file that names them.
+/// The fields whose paths are relative to the file that contains them.
 const PATHS: [&str; 6] = [
     "/staticPodPath",
     "/podLogsDir",
@@ -88,7 +88,7 @@ fn finish(mut all: Layers, flags: &Flags) -> anyhow::Result<Merged> {
     Ok(Merged { config, memory_qos: all.memory_qos, idle: all.idle })
 }
 
-/// In the order of their paths, from directories below as well.
+/// Lists the `*.conf` files in `dir` and its subdirectories, sorted by path.
 fn drop_ins(dir: &Path) -> std::io::Result<Vec<PathBuf>> {
     let mut all = Vec::new();
     for entry in std::fs::read_dir(dir)? {
@@ -142,7 +142,7 @@ impl Layers {
                 let mut strict = self.fields.clone();
                 strict.retain(|field, value| !lenient::covers(field, value));
                 if let Err(error) = serde_json::from_value::<KubeletConfiguration>(strict.into()) {
-                    // The list of all fields helps nobody.
+                    // Drops serde's list of all known fields, which is too long to be useful.
                     bail!("{}", error.to_string().split(", expected one of").next().unwrap_or_default());
                 }
             }
@@ -162,7 +162,7 @@ fn unset_zeros(field: &str, value: &Value) -> Value {
     }
 }
 
-/// `cpu: 1` is a number to YAML.
+/// Converts quantities and options to strings, because YAML parses `cpu: 1` as a number.
 fn quote_amounts(field: &str, value: &mut Value) {
     let is_text = field.ends_with("Reserved")
         || field.ends_with("PolicyOptions")

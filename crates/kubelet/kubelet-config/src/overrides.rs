@@ -13,7 +13,7 @@ pub(crate) enum Shape {
     Number,
     Switch,
     List,
-    /// With what stands between a key and its value.
+    /// Key and value pairs, with this separator.
     Pairs(char),
     /// Named booleans, which are merged with those of the files.
     Switches,

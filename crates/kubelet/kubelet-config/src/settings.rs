@@ -1,6 +1,6 @@
-//! `KubeletConfiguration` v1beta1, and the settings made of it and the flags.
+//! The kubelet's settings, built from `KubeletConfiguration` v1beta1 and the flags.
 //!
-//! Everything is checked here, before a port is bound.
+//! Everything is validated here, before a port is bound.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -21,7 +21,7 @@ use crate::layers::{self, Merged};
 use crate::memory_qos;
 use crate::resource_managers::{CpuOptions, validate_reservations};
 
-/// Everything the daemon is told, checked.
+/// The validated configuration and flags.
 #[derive(Debug, Clone)]
 pub struct Settings {
     pub config: KubeletConfiguration,
@@ -31,10 +31,10 @@ pub struct Settings {
     pub cert_dir: PathBuf,
     pub kubeconfig: Option<PathBuf>,
     pub bootstrap_kubeconfig: Option<PathBuf>,
-    /// A cloud's controller completes the node, and tells its addresses.
+    /// Whether an external cloud controller manager initializes the node and sets its addresses.
     pub has_cloud: bool,
     pub credential_providers: Vec<Provider>,
-    /// Fields that were given and change nothing.
+    /// The configuration fields that were set but have no effect.
     pub idle: Vec<String>,
     pub node_labels: BTreeMap<String, String>,
     pub taints: Vec<Taint>,
@@ -101,7 +101,7 @@ impl Settings {
         }
         config.register_with_taints.clone_from(&taints);
         ensure!(flags.node_ip.len() <= 2, "--node-ip: specify at most one IPv4 and one IPv6 address");
-        // Scripts give the flag with a variable that may be empty.
+        // Scripts pass the flag with a variable that may be empty.
         let named = flags.node_ip.iter().filter(|text| !text.is_empty());
         let node_ips =
             named.map(|text| text.parse().with_context(|| format!("--node-ip={text}"))).collect::<Result<_, _>>()?;
@@ -137,7 +137,7 @@ impl Settings {
         })
     }
 
-    /// The flags count more, unless they say nothing.
+    /// Merges the `logging` field into the logging flags. A non-zero `--v` takes precedence.
     pub fn log(&self, flags: &daemon::LogArgs) -> daemon::LogArgs {
         let (logging, mut log) = (&self.config.logging, flags.clone());
         log.verbosity = if log.verbosity == 0 { logging.verbosity } else { log.verbosity };
@@ -156,7 +156,8 @@ impl Settings {
     }
 }
 
-/// As upstream, writable layers follow the thresholds of the disk that they are on. Returns the removed fields.
+/// Removes the `containerfs` thresholds and returns their names. As upstream, writable layers follow the thresholds of
+/// the disk that they are on.
 fn remove_containerfs_thresholds(config: &mut KubeletConfiguration) -> Vec<String> {
     let mut removed = Vec::new();
     for (field, thresholds) in

@@ -83,7 +83,7 @@ pub fn flags() -> Vec<clap::Arg> {
     [daemon::flags::ignored(IGNORED_FLAGS), daemon::flags::refused(REFUSED_FLAGS), daemon::flags::common()].concat()
 }
 
-/// Periods of polls, limits of rates, profiles, and the cgroups of daemons, which are systemd's business.
+/// Ignored fields: polling periods, rate limits, profiling, and the cgroups of daemons, which systemd manages.
 const IDLE: &[&str] = &[
     "configMapAndSecretChangeDetectionStrategy",
     "containerLogMaxWorkers",
@@ -118,7 +118,7 @@ const IDLE: &[&str] = &[
     "volumeStatsAggPeriod",
 ];
 
-/// They go with something that is refused or not there.
+/// Ignored fields that only apply to a refused or missing feature.
 const DEPENDENT: &[&str] = &["podCIDR", "showHiddenMetricsForVersion", "staticPodURLHeader", "volumePluginDir"];
 
 /// Each field with its only supported value in JSON, and the reason.
@@ -136,7 +136,7 @@ const REFUSED_FIELDS: &[(&str, &str, &str)] = &[
 pub enum Field {
     Ours,
     Idle,
-    /// It asks for nothing, or for what is so.
+    /// The field is unset, or has the value that describes what the kubelet does anyway.
     Met,
 }
 

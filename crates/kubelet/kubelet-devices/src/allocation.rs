@@ -1,4 +1,4 @@
-//! A pod's devices: those that are counted, from device plugins, those of its ResourceClaims, and processors of its own.
+//! Allocates everything that a pod gets exclusively: device plugin devices, ResourceClaims, CPUs and pinned memory.
 
 use cri::v1::{CdiDevice, ContainerConfig};
 use k8s_openapi::api::core::v1::{Container, Pod};
@@ -13,7 +13,7 @@ dependencies! {
     pub trait AllocationDeps: DraDeps + TopologyDeps {}
 }
 
-/// Has all of them made ready, unless they are. The error is the reason and the message of an event.
+/// Allocates and prepares whatever the pod does not have yet. The error is the reason and message of an event.
 pub async fn prepare(
     deps: &dyn AllocationDeps,
     pod: &Pod,
@@ -29,7 +29,7 @@ pub fn is_rejection(reason: &str) -> bool {
     [AFFINITY_ERROR, SMT_ERROR].contains(&reason)
 }
 
-/// Gives a container that is about to be made what has been made ready for it.
+/// Adds a container's allocated CPUs, memory and devices to its CRI configuration.
 pub async fn equip(
     deps: &dyn AllocationDeps,
     pod: &Pod,
@@ -45,7 +45,7 @@ pub async fn equip(
     Ok(())
 }
 
-/// Gives back what takes no driver for that.
+/// Releases the allocations that need no driver call, which are all but ResourceClaims.
 pub fn release(pod_dir: &std::path::Path) -> Result<(), String> {
     device_manager::release(pod_dir).and(cpu_manager::release(pod_dir)).and(memory_manager::release(pod_dir))
 }

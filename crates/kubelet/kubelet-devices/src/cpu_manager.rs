@@ -1,5 +1,5 @@
-//! Processors that containers have to themselves, under `cpuManagerPolicy: static`. All other containers share the rest, and are
-//! moved whenever that changes.
+//! Assigns exclusive CPUs under `cpuManagerPolicy: static`. All other containers share the remaining CPUs, and their
+//! cpusets are updated whenever those change.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -32,7 +32,7 @@ dependencies! {
 const CPUS: &str = "/sys/devices/system/cpu";
 const NAME: &str = "all";
 
-/// By container.
+/// A pod's exclusive CPUs, by container name.
 #[derive(Serialize, Deserialize)]
 struct CpuAssignments(BTreeMap<String, Set>);
 
@@ -42,14 +42,14 @@ impl Checkpoint for CpuAssignments {
 
 pub struct CpuManager {
     layout: Layout,
-    /// Never anybody's own, so that there are always some to share.
+    /// CPUs that are never assigned exclusively, so that the shared pool is never empty.
     reserved: Set,
-    /// What the containers have been told, by id.
+    /// The cpuset that was last applied to each container, by ID.
     told: tokio::sync::Mutex<HashMap<String, Set>>,
 }
 
 impl CpuManager {
-    /// `None`: the policy is `none`.
+    /// Returns `None` if the policy is `none`.
     pub fn new(config: &KubeletConfiguration) -> anyhow::Result<Option<Self>> {
         if config.cpu_manager_policy == "none" {
             return Ok(None);
@@ -209,13 +209,13 @@ pub fn equip(
     let Some((processors, resources)) = cpu_manager.zip(resources) else { return };
     let own = own(settings, spec::uid(pod), container);
     if own.is_some() {
-        // A quota would only throttle who has nobody to share with.
+        // A CFS quota would needlessly throttle a container with exclusive CPUs.
         resources.cpu_quota = 0;
     }
     resources.cpuset_cpus = cpus::format(&own.unwrap_or_else(|| processors.shared(settings)));
 }
 
-/// Moves the containers that share to the processors that are nobody's own. What fails is tried again the next time.
+/// Sets the cpuset of each running container to its exclusive CPUs or the shared pool. The next call retries failures.
 pub async fn confine(deps: &dyn CpuManagerDeps) {
     let Some(processors) = deps.cpu_manager() else { return };
     let mut told = processors.told.lock().await;
@@ -226,7 +226,7 @@ pub async fn confine(deps: &dyn CpuManagerDeps) {
         else {
             continue;
         };
-        // One that ran before its pod was given processors is moved to its own.
+        // A container that started before its pod got exclusive CPUs is moved to them.
         let due = own(deps.settings(), uid, name).unwrap_or_else(|| shared.clone());
         if before.get(&container.id) != Some(&due) {
             let linux = Some(LinuxContainerResources { cpuset_cpus: cpus::format(&due), ..Default::default() });

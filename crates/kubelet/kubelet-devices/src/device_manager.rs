@@ -1,4 +1,4 @@
-//! The devices of device plugins. A device is a pod's for as long as the pod's record says so.
+//! Allocates the devices of device plugins. A device belongs to a pod as long as the pod's checkpoint lists it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -33,7 +33,7 @@ dependencies! {
 const ASK: Duration = Duration::from_secs(30);
 const NAME: &str = "all";
 
-/// All that one pod has. After a restart of the machine devices may be others, and are asked for again.
+/// The checkpoint of one pod's devices. After a reboot the devices may have changed, so they are allocated again.
 #[derive(Serialize, Deserialize)]
 struct Grants {
     boot: String,
@@ -46,7 +46,7 @@ struct Grant {
     resource: String,
     ids: Vec<String>,
     how: ContainerAllocateResponse,
-    /// Unless its plugin is to hear of every start, a container restarts without it.
+    /// Whether the plugin requires `PreStartContainer`. If not, the container can restart while the plugin is down.
     is_announced: bool,
 }
 
@@ -59,7 +59,7 @@ fn granted(settings: &Settings, pod: &Pod) -> Option<Vec<Grant>> {
     (grants.boot == *BOOT).then_some(grants.all)
 }
 
-/// Adds to each container's status what device plugins and DRA drivers say of its devices (KEP-4680).
+/// Adds the device health that device plugins and DRA drivers report to each container's status (KEP-4680).
 pub fn tell_health(settings: &Settings, plugins: &Plugins, pod: &Pod, status: &mut PodStatus) {
     let grants = if needs(pod).is_empty() { None } else { granted(settings, pod) };
     let told = |grant: &Grant| {
@@ -250,7 +250,7 @@ pub async fn equip(
     Ok(())
 }
 
-/// What the pod says itself wins.
+/// Adds a plugin's `Allocate` response to a container's configuration. The pod's own settings take precedence.
 fn add(how: ContainerAllocateResponse, config: &mut ContainerConfig) {
     for (key, value) in BTreeMap::from_iter(how.envs) {
         if !config.envs.iter().any(|set| set.key == key) {

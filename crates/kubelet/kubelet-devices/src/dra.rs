@@ -1,5 +1,7 @@
-//! The devices of ResourceClaims (KEP-4381). Their drivers prepare a claim for every pod that comes, and undo that when the last
-//! has gone; a container gets the devices by their CDI names, which its runtime must know.
+//! Prepares the devices of ResourceClaims (KEP-4381).
+//!
+//! A claim is prepared for every pod that uses it, and unprepared after the last one has stopped. Containers get the
+//! devices by their CDI names, so the runtime must support CDI.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -28,20 +30,22 @@ dependencies! {
 }
 
 const ASK: Duration = Duration::from_secs(45);
-/// A driver that is being replaced is back within this; its devices stay on offer meanwhile.
+/// How long the ResourceSlices of an unregistered driver are kept. A driver that is being upgraded returns within this
+/// time.
 const ABSENCE: Duration = Duration::from_secs(30);
 
-/// Stands for the entry of the claim for extended resources, which has none. No entry can have this name.
+/// The checkpoint name of the claim for extended resources, which has no entry in the pod. It is not a valid entry
+/// name.
 const EXTENDED: &str = "_extended";
 
-/// A claim of a pod, kept by the name of its entry there.
+/// The checkpoint of a pod's claim, stored under the name of its entry in `resourceClaims`.
 #[derive(Serialize, Deserialize)]
 struct ClaimState {
     namespace: String,
     name: String,
     uid: String,
     drivers: BTreeSet<String>,
-    /// The boot in which all drivers have prepared it, and what they answered.
+    /// The ID of the boot in which all drivers prepared the claim, and the devices that they returned.
     prepared: Option<(String, Vec<Device>)>,
     /// The driver of each prepared device. Older checkpoints lack this.
     #[serde(default)]
@@ -91,7 +95,8 @@ fn check_predecessor(settings: &Settings, new: &ClaimState) -> Result<(), String
     }
 }
 
-/// `anew`: also what was prepared before. Whatever has ended the pod's sandbox may have undone that, under the same kernel.
+/// Prepares the pod's claims. With `anew`, claims that were already prepared are prepared again, because whatever
+/// destroyed the pod's sandbox may have undone that without a reboot.
 pub async fn prepare(deps: &dyn DraDeps, pod: &Pod, anew: bool) -> Result<(), String> {
     let dir = deps.settings().pod_dir(spec::uid(pod));
     let for_extended = extended::status(pod).map(|status| (EXTENDED, Named::Own(&status.resource_claim_name)));
@@ -102,7 +107,8 @@ pub async fn prepare(deps: &dyn DraDeps, pod: &Pod, anew: bool) -> Result<(), St
         }
         let Some(mut held) = look_up(deps.api(), pod, named).await? else { continue };
         check_predecessor(deps.settings(), &held)?;
-        // A pod that no driver has heard of can go without one.
+        // The checkpoint is written only once all drivers are registered, so that until then the pod can be deleted
+        // without them.
         let clients = held.drivers.iter().map(|name| driver(deps.plugins(), name)).collect::<Result<Vec<_>, _>>()?;
         let _turn = deps.locks().take(&held.uid).await;
         checkpoint::write(&dir, entry, &held)?;
@@ -169,7 +175,7 @@ fn claims_of<'a>(
     claims.map(|asked| (&*asked.name, asked.request.as_deref())).chain(mapped).filter_map(read).collect()
 }
 
-/// The CDI names of what a container asks for: whole claims, or single requests of them.
+/// Returns the CDI device names of the claims, or single requests of claims, that a container uses.
 pub fn devices(settings: &Settings, pod: &Pod, container: &Container) -> Vec<String> {
     let claims = claims_of(settings, pod, container);
     let devices = claims.iter().flat_map(|(_, request, held)| held.serving(*request));
@@ -229,7 +235,7 @@ pub fn are_held(settings: &Settings, uid: &str) -> bool {
     !checkpoint::of_pod::<ClaimState>(&settings.pod_dir(uid)).is_empty()
 }
 
-/// Nothing of the pod runs any more.
+/// Unprepares the claims of a stopped pod, unless other pods still use them.
 pub async fn release(deps: &dyn DraDeps, uid: &str) -> Result<(), String> {
     let dir = deps.settings().pod_dir(uid);
     for (entry, held) in checkpoint::of_pod::<ClaimState>(&dir) {
@@ -258,8 +264,8 @@ pub(crate) fn driver_left(deps: Arc<dyn DraDeps>, name: String) {
     tokio::spawn(withdraw_slices(deps, Some(name)));
 }
 
-/// Pods are not to be sent here for devices that nobody prepares: the ResourceSlices of a driver that stays away are deleted.
-/// `None`: of all drivers, as after a start.
+/// Deletes the ResourceSlices of a driver that stays unregistered, so that no pod is scheduled for devices that cannot
+/// be prepared. `None` checks all drivers, as at startup.
 pub async fn withdraw_slices(deps: Arc<dyn DraDeps>, driver: Option<String>) {
     let Some(client) = deps.api().cloned() else { return };
     let slices = Api::<ResourceSlice>::all(client);

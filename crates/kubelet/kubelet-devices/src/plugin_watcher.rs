@@ -1,5 +1,5 @@
-//! Plugins make themselves known by a socket in `plugins_registry`, and leave by removing it.
-//! https://github.com/kubernetes/kubernetes/tree/master/pkg/kubelet/pluginmanager/pluginwatcher
+//! Registers each plugin that creates a socket in `plugins_registry`, and unregisters it when the socket is removed.
+//! <https://github.com/kubernetes/kubernetes/tree/master/pkg/kubelet/pluginmanager/pluginwatcher>
 
 use std::collections::BTreeMap;
 use std::os::fd::AsFd;
@@ -31,20 +31,20 @@ dependencies! {
 }
 
 const ASK: Duration = Duration::from_secs(10);
-/// A socket is there before anybody listens.
+/// The first retry delay of a registration. A socket file exists shortly before its plugin listens.
 const RETRY_FIRST: Duration = Duration::from_millis(50);
 const RETRY_MOST: Duration = Duration::from_secs(120);
-/// How long a start waits for the plugins that are there.
+/// How long startup waits for the existing plugins to register.
 const SETTLE: Duration = Duration::from_secs(2);
 
-/// Tells a socket from the one that had its name before.
+/// Distinguishes a socket from an earlier one with the same path.
 type Identity = (u64, i64, i64);
 
 pub struct Watcher {
     deps: Arc<dyn WatcherDeps>,
     dir: PathBuf,
     inotify: Inotify,
-    /// The same descriptor, to wait on. What the events say does not matter.
+    /// The same inotify descriptor, for async waits. The contents of the events are ignored.
     events: pipe::Receiver,
     known: BTreeMap<PathBuf, (Identity, JoinHandle<()>)>,
 }
@@ -59,7 +59,7 @@ impl Watcher {
         Ok(Self { deps, dir, inotify, events, known: BTreeMap::new() })
     }
 
-    /// Returns when every plugin that is there has been asked once, so that the node is not reported without them.
+    /// Waits until registration was attempted for each existing plugin, so that the node is not reported without them.
     pub async fn settle(&mut self) {
         let (asking, mut asked) = mpsc::channel(1);
         self.look(&asking).await;
@@ -107,7 +107,7 @@ impl Watcher {
     }
 }
 
-/// `asking` is dropped after the first attempt.
+/// Registers the plugin at `socket`, with retries. `asking` is dropped after the first attempt.
 async fn welcome(deps: Arc<dyn WatcherDeps>, socket: PathBuf, asking: mpsc::Sender<()>) {
     let (mut asking, mut pause) = (Some(asking), RETRY_FIRST);
     let mut client = RegistrationClient::new(cri::lazy_channel(&socket));
@@ -180,7 +180,7 @@ async fn take(plugins: &Plugins, socket: &Path, info: &PluginInfo) -> Result<(),
             info.name, info.supported_versions
         )),
     };
-    // The name becomes that of a directory.
+    // The name is validated because it is used as a directory name.
     let is_named = || match api::names::dns_1123_subdomain(&info.name.to_lowercase()).first() {
         Some(why) => Err(format!("invalid plugin name {:?}: {why}", info.name)),
         None => Ok(()),

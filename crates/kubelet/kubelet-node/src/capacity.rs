@@ -1,4 +1,4 @@
-//! What the host has to give.
+//! Computes the node's capacity and allocatable resources.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -29,7 +29,7 @@ fn disk_bytes(settings: &Settings) -> anyhow::Result<i64> {
 }
 
 pub fn machine(settings: &Settings) -> anyhow::Result<Machine> {
-    // Not those that this process may use: it is often kept to a few.
+    // All online CPUs count, not this process's affinity, which is often restricted to a few.
     let cpus = podsync::cpus::parse(&first_line("/sys/devices/system/cpu/online")).map_or(0, |online| online.len());
     ensure!(cpus > 0, "failed to read the CPU count from /sys/devices/system/cpu/online");
     let by_cores = Some(settings.config.pods_per_core as usize * cpus).filter(|most| *most > 0).unwrap_or(usize::MAX);
@@ -66,7 +66,7 @@ fn enforced(capacity: &List, settings: &Settings) -> anyhow::Result<List> {
     less(capacity, reserved, "kubeReserved and systemReserved")
 }
 
-/// Less what the eviction thresholds keep, too: pods that use all they may are not to bring the node under pressure.
+/// Also subtracts the hard eviction thresholds, so that pods which use all of allocatable cause no node pressure.
 fn allocatable(enforced: &List, capacity: &List, settings: &Settings) -> anyhow::Result<List> {
     let kept = |name: &str| -> i64 {
         let signal = match name {
@@ -103,7 +103,7 @@ fn default_ip(is_ipv6: bool) -> anyhow::Result<IpAddr> {
     daemon::flags::own_address(is_ipv6, None).context("failed to detect the node IP address; set --node-ip")
 }
 
-/// Of each size that the kernel has, the bytes that are set aside.
+/// Returns the preallocated bytes of each huge page size.
 fn huge_pages() -> impl Iterator<Item = (String, Quantity)> {
     std::fs::read_dir("/sys/kernel/mm/hugepages").into_iter().flatten().flatten().filter_map(|size| {
         let kib: i64 = size.file_name().to_str()?.strip_prefix("hugepages-")?.strip_suffix("kB")?.parse().ok()?;

@@ -21,7 +21,7 @@ enum Support {
     Versions(Vec<Value>),
     /// The file is not a program for this host.
     NotRunnable,
-    /// The plugin gave no answer, which the runtime may still get.
+    /// The plugin did not respond to the probe, but may still work for the runtime.
     Unknown,
 }
 

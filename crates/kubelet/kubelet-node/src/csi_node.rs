@@ -1,5 +1,5 @@
-//! Tells the cluster which CSI drivers this node has: in its CSINode, and by its labels where it is in their topology.
-//! https://kubernetes-csi.github.io/docs/csi-node-object.html
+//! Publishes this node's CSI drivers in its CSINode object, and their topology in the Node's labels.
+//! <https://kubernetes-csi.github.io/docs/csi-node-object.html>
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ const NODE_IDS: &str = "csi.volume.kubernetes.io/nodeid";
 /// The CSINode annotation that lists the in-tree plugins whose volumes this node mounts through CSI.
 const MIGRATED_PLUGINS: &str = "storage.alpha.kubernetes.io/migrated-plugins";
 
-/// What each driver has said of this node.
+/// Each driver's `NodeGetInfo` response, by driver name.
 pub type Drivers = BTreeMap<String, Info>;
 
 fn topology(info: &Info) -> BTreeMap<&String, &String> {
@@ -31,13 +31,13 @@ fn entry((name, info): (&String, &Info)) -> CSINodeDriver {
     }
 }
 
-/// The labels come first: who reads the CSINode looks for them.
+/// Publishes the drivers. The labels are written first, because readers of the CSINode expect them.
 pub async fn publish(client: &kube::Client, node: &Node, drivers: &Drivers) -> kube::Result<()> {
     let name = node.metadata.name.as_deref().unwrap_or_default();
     let ids: BTreeMap<_, _> = drivers.iter().map(|(driver, info)| (driver, &info.node_id)).collect();
     let ids = (!ids.is_empty()).then(|| json!(ids).to_string());
     if ids.is_some() || node.metadata.annotations.as_ref().is_some_and(|all| all.contains_key(NODE_IDS)) {
-        // A label that somebody has set stays: volumes may be tied to it.
+        // An existing label is never overwritten, because volumes may have an affinity to it.
         let is_new = |(key, _): &(&String, _)| node.metadata.labels.as_ref().is_none_or(|all| !all.contains_key(*key));
         let labels: BTreeMap<_, _> = drivers.values().flat_map(topology).filter(is_new).collect();
         let patch = json!({"metadata": {"labels": labels, "annotations": {NODE_IDS: ids}}});

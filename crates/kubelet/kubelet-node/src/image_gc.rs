@@ -1,4 +1,4 @@
-//! Removes images that nobody uses when their disk fills up.
+//! Removes unused images when the image filesystem fills up.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -24,17 +24,17 @@ dependencies! {
     pub trait ImageGcDeps: HasCri + HasEvents + HasImageUsage + HasImages + HasSettings {}
 }
 
-/// Upstream's.
+/// The same interval as upstream's.
 const INTERVAL: Duration = Duration::from_secs(300);
 
 pub async fn run(deps: Arc<dyn ImageGcDeps>, pods: Arc<Pods>, token: CancellationToken) {
     let config = &deps.settings().config;
     let (high, low) = (config.image_gc_high_threshold_percent, config.image_gc_low_threshold_percent);
     let work = async {
-        // Until then the images of pods that are still to start would seem to be nobody's.
+        // Before the pods are known, the images of those that have not started yet would look unused.
         pods.sources_become_ready().await;
         loop {
-            // Also to learn what is in use.
+            // This runs even if nothing has to be freed, to record which images are in use.
             let level = pressure::image_disk(deps.cri()).await;
             let wanted = level.map_or(0, |l| image_gc::wanted(l.capacity, l.available, high, low));
             let freed = traces::Span::root("Images/GarbageCollect").run(Box::pin(collect(&*deps, &pods, wanted))).await;
@@ -51,7 +51,7 @@ pub async fn run(deps: Arc<dyn ImageGcDeps>, pods: Arc<Pods>, token: Cancellatio
     tokio::select! { () = token.cancelled() => {}, () = work => {} }
 }
 
-/// Frees as many bytes, if there are images for it; returns how many it did.
+/// Tries to free `wanted` bytes, and returns how many were freed.
 pub async fn collect(deps: &dyn ImageGcDeps, pods: &Pods, wanted: u64) -> u64 {
     let now = Timestamp::now();
     let (images, in_use) = match survey(deps.cri(), deps.images(), pods).await {
@@ -91,7 +91,7 @@ async fn survey(cri: &cri::Client, images: &Images, pods: &Pods) -> cri::Result<
     for pod in pods.active_except("") {
         let volumes = pod.spec.as_ref().and_then(|s| s.volumes.as_deref()).unwrap_or_default();
         names.extend(volumes.iter().filter_map(|volume| volume.image.as_ref()?.reference.clone()));
-        // Those that are to start, too.
+        // The images of containers that have not been created yet are in use too.
         let made_of = podsync::pod::containers(&pod).iter().chain(podsync::pod::init_containers(&pod));
         names.extend(made_of.filter_map(|container| container.image.clone()));
     }

@@ -1,9 +1,9 @@
-//! `protectKernelDefaults`: the settings of the kernel that a kubelet expects. Upstream's changes them unless it is told not
-//! to; this one never does.
+//! `protectKernelDefaults`: checks the sysctls that a kubelet expects. Upstream sets them unless that field is true;
+//! this kubelet never does.
 
 use anyhow::ensure;
 
-/// With the least value, and the greatest.
+/// Each sysctl with its minimum and maximum value.
 const EXPECTED: [(&str, i64, i64); 6] = [
     ("vm/overcommit_memory", 1, 1),
     ("vm/panic_on_oom", 0, 0),
@@ -23,7 +23,7 @@ pub fn check() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// What a kernel does not have is not amiss.
+/// Returns the expected setting of each sysctl that is out of range. Those that the kernel lacks are skipped.
 fn amiss(read: impl Fn(&str) -> Option<i64>) -> Vec<String> {
     let amiss =
         EXPECTED.iter().filter(|(key, least, most)| read(key).is_some_and(|value| !(*least..=*most).contains(&value)));

@@ -21,7 +21,7 @@ dependencies! {
 const NAMESPACE: &str = "kube-node-lease";
 const RETRY_FIRST: Duration = Duration::from_millis(200);
 const RETRY_MOST: Duration = Duration::from_secs(7);
-/// The API server gives a request up after a minute, when the node counts as lost.
+/// The timeout of a renewal. The API server's own is one minute, by which time the node would be marked unreachable.
 const PATIENCE: Duration = Duration::from_secs(10);
 
 pub async fn run(deps: Arc<dyn LeaseDeps>, client: kube::Client, token: CancellationToken) {
@@ -81,7 +81,7 @@ async fn renew(
     }
 }
 
-/// So that it goes with the node.
+/// Returns an owner reference to the Node, so that the Lease is deleted with it.
 fn owner(node: &NodeCache) -> Option<Vec<OwnerReference>> {
     let node = node.get()?;
     Some(vec![OwnerReference {

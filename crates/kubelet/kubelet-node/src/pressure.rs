@@ -1,4 +1,4 @@
-//! What is left of the node's memory, disks and process ids.
+//! Measures the eviction signals: available memory, disk space, inodes and PIDs.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt as _;
@@ -17,7 +17,7 @@ dependencies! {
     pub trait PressureDeps: HasCgroups + HasCri + HasPressure + HasSettings {}
 }
 
-/// The pressures that the node is under, and what pods have to end for.
+/// Observes the signals. Returns the node's pressure conditions, and the thresholds that require evictions.
 pub async fn look(deps: &dyn PressureDeps) -> (Vec<Pressure>, Vec<Crossed>) {
     let levels = levels(deps).await;
     let transition = deps.settings().config.eviction_pressure_transition_period;
@@ -101,7 +101,7 @@ fn most_tasks(read: impl Fn(&str) -> Option<u64>) -> Option<u64> {
     ["pid_max", "threads-max"].into_iter().filter_map(read).min()
 }
 
-/// Nothing where the file system cannot be measured, or (of its inodes) where it has no fixed number of them.
+/// Measures a file system. Omits inodes if it has no fixed number of them, and both signals if it cannot be read.
 fn disk(path: &Path, bytes: Signal, inodes: Signal) -> Vec<(Signal, Level)> {
     let Ok(stat) = nix::sys::statvfs::statvfs(path) else { return Vec::new() };
     let size = stat.fragment_size();

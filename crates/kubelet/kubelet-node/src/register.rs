@@ -35,15 +35,15 @@ const ATTACHED_BY_CONTROLLER: &str = "volumes.kubernetes.io/controller-managed-a
 const PROVIDED_IP: &str = "alpha.kubernetes.io/provided-node-ip";
 const UNINITIALIZED: &str = "node.cloudprovider.kubernetes.io/uninitialized";
 const RETRY: Duration = Duration::from_secs(1);
-/// While the node is not Ready its status is looked at more often.
+/// How often the status is synced while the node is not Ready.
 const UNREADY: Duration = Duration::from_millis(500);
 
-/// A runtime that does not answer counts as down after this; upstream's patience. Until then its containers go on, and so
-/// does what was last seen of it.
+/// How long the runtime may be unresponsive before it is reported as down, as upstream. Until then its last observed
+/// state is reported, since its containers keep running.
 const RUNTIME_PATIENCE: Duration = Duration::from_secs(30);
 
-/// A node is registered once. One that is deleted was meant to go: made again, it would be without its cordon, its taints and
-/// perhaps its pods' range.
+/// The node is registered only once. A deleted Node is not recreated, because it would lose its cordon, its taints and
+/// possibly its pod CIDR.
 enum Registration {
     New,
     Registered,
@@ -53,21 +53,22 @@ enum Registration {
 pub struct Registrar {
     deps: Arc<dyn RegistrarDeps>,
     api: Api<Node>,
-    /// The uid of the node that the CSI drivers were last published for, and these.
+    /// The CSI drivers that were last published, with the UID of the Node at that time.
     published: Option<(Option<String>, Drivers)>,
     announced: Option<String>,
     reported: Option<Instant>,
     standing: Registration,
-    /// The uid of the node whose labels have been put right.
+    /// The UID of the Node whose labels have been reconciled.
     reconciled: Option<String>,
     was_ready: bool,
     was_cordoned: bool,
-    /// When the runtime last answered, and what.
+    /// The time and result of the last successful observation of the runtime.
     last_seen: Option<(Instant, Observed)>,
     cni_plugins: cni_plugins::Plugins,
 }
 
-/// Nearly every workload of the system selects by these, so they come back when they are taken off.
+/// Returns whether the Node has its OS and architecture labels. They are restored if removed, because most system
+/// workloads select on them.
 fn tells_its_platform(node: &Node) -> bool {
     let labels = node.metadata.labels.as_ref();
     labels.is_some_and(|all| all.contains_key("kubernetes.io/os") && all.contains_key("kubernetes.io/arch"))
@@ -112,7 +113,7 @@ impl Registrar {
         let Some(node) = self.find(&name).await? else { return Ok(()) };
         self.standing = Registration::Registered;
         self.reconciled.clone_from(&node.metadata.uid);
-        // A runtime that hangs is told the next time.
+        // If the runtime hangs, it gets the pod CIDR at the next sync.
         let _ = tokio::time::timeout(RUNTIME_PATIENCE / 6, self.announce(&node)).await;
         let mut seen = self.observe_patiently().await;
         if self.deps.is_shutting_down().load(std::sync::atomic::Ordering::Relaxed) {
@@ -213,7 +214,8 @@ impl Registrar {
         }
         let patch = Patch::Strategic(patch);
         let written = self.api.patch_status(name, &PatchParams::default(), &patch).await;
-        // The answer to an earlier write may have come after the news of the deletion.
+        // The cache can hold a deleted Node, if the response to an earlier write arrived after the watch event of its
+        // deletion.
         if matches!(&written, Err(kube::Error::Api(refusal)) if refusal.code == 404) {
             self.deps.node().forget();
         }
@@ -273,7 +275,8 @@ impl Registrar {
         Ok(node)
     }
 
-    /// A node object that was here before: our labels may have changed. Those of `--node-labels` are the administrator's by now.
+    /// Updates the kubelet's labels and annotations on an existing Node. `--node-labels` apply only at registration,
+    /// since an administrator may have changed them.
     async fn reconcile(&self, node: Node) -> kube::Result<Node> {
         let (mut labels, annotations) = (self.labels(), self.annotations());
         labels.retain(|key, _| !self.deps.settings().node_labels.contains_key(key));
@@ -289,7 +292,7 @@ impl Registrar {
         self.api.patch(&self.deps.settings().node_name, &PatchParams::default(), &patch).await
     }
 
-    /// Runtimes that write their own CNI configuration want to know the pod range.
+    /// Sends the pod CIDR to the runtime, which needs it if it writes its own CNI configuration.
     async fn announce(&mut self, node: &Node) {
         let Some(cidr) = node.spec.as_ref().and_then(|s| s.pod_cidrs.clone()).map(|all| all.join(",")) else { return };
         if self.announced.as_ref() == Some(&cidr) {
@@ -304,7 +307,7 @@ impl Registrar {
     }
 
     async fn observe_patiently(&mut self) -> Observed {
-        // A runtime that hangs would hold the report up for as long as its calls may take, and the node would seem well.
+        // Without a timeout, a hung runtime would delay the status update, and the node would keep looking healthy.
         let seen = tokio::time::timeout(RUNTIME_PATIENCE / 2, self.observe()).await.unwrap_or_else(|_| Observed {
             pressures: self.last_seen.as_ref().map(|(_, last)| last.pressures.clone()).unwrap_or_default(),
             ..self.observe_plugins()
@@ -352,7 +355,7 @@ impl Registrar {
     }
 }
 
-/// Compared in what we report only: the server keeps more in a status than this node writes.
+/// Compares only the fields that the kubelet reports. The stored status also has those of other controllers.
 fn differs_from(old: &k8s_openapi::api::core::v1::NodeStatus, new: &k8s_openapi::api::core::v1::NodeStatus) -> bool {
     let mut base = new.clone();
     let own = new.conditions.iter().flatten();
@@ -361,7 +364,7 @@ fn differs_from(old: &k8s_openapi::api::core::v1::NodeStatus, new: &k8s_openapi:
     base.addresses = base.addresses.and(Some(old.addresses.clone().unwrap_or_default()));
     for (base, old) in [(&mut base.capacity, &old.capacity), (&mut base.allocatable, &old.allocatable)] {
         for (name, amount) in base.iter_mut().flatten() {
-            // The server writes amounts in its own way: 1000 is 1k.
+            // Quantities are compared by value, because the API server normalizes them: 1000 becomes 1k.
             let known = podsync::quantity::get(old.as_ref(), name).map(podsync::quantity::milli);
             if known != Some(podsync::quantity::milli(amount)) {
                 return true;

@@ -103,7 +103,8 @@ async fn end_pods(settings: &Settings, periods: &[Period], pods: &Pods) {
             due.iter().filter_map(|pod| Some((pods.get(spec::uid(pod))?, spec::grace_period(pod)))).collect();
         entries.iter().for_each(|(entry, own)| entry.evict(shutdown::ended(), i64::from(seconds).min(*own)));
         let ended = async {
-            // The drivers' own pods may be next.
+            // The period also waits for volumes and claims to be released, because their drivers' pods may be
+            // terminated next.
             let holds = |uid| csi::are_held(settings, uid) || dra::are_held(settings, uid);
             while entries.iter().any(|(entry, _)| entry.view().runtime.any_running() || holds(&entry.uid)) {
                 tokio::time::sleep(Duration::from_millis(100)).await;

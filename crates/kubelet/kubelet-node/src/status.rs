@@ -1,4 +1,4 @@
-//! The node's status, from facts gathered just before.
+//! Builds the node's status from an observation of the runtime and the host.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ use crate::capacity;
 
 /// Names reported per image.
 const MAX_NAMES: usize = 5;
-/// Sorted. The API server refuses changes of pods that need any other.
+/// The node's declared features, sorted. The API server refuses pod updates that need any other.
 const FEATURES: [&str; 4] = [
     "ExtendWebSocketsToKubelet",
     node_features::POD_RESIZE,
@@ -25,14 +25,14 @@ const FEATURES: [&str; 4] = [
     node_features::RESTART_ALL,
 ];
 
-/// What the runtime and the host say right now.
+/// The current state of the runtime and the host.
 #[derive(Debug, Clone, Default)]
 pub struct Observed {
     /// `None` when the runtime cannot be reached.
     pub runtime_version: Option<String>,
     /// Why the runtime, or its network, is not ready.
     pub not_ready: Vec<String>,
-    /// The largest.
+    /// The largest images.
     pub images: Vec<cri::v1::Image>,
     pub pressures: Vec<Pressure>,
     /// By resource: how many devices its plugin has, and how many of them are healthy.
@@ -78,7 +78,8 @@ pub fn build(
 
 type Amounts = BTreeMap<String, Quantity>;
 
-/// Capacity and allocatable. What somebody has written into the capacity by hand can all be had.
+/// Returns capacity and allocatable. Extended resources that an administrator added to the capacity are fully
+/// allocatable.
 fn amounts(machine: &Machine, before: Option<&NodeStatus>, seen: &Observed) -> (Amounts, Amounts) {
     let (mut capacity, mut allocatable) = (machine.capacity.clone(), machine.allocatable.clone());
     let given = before.into_iter().flat_map(|status| status.capacity.iter().flatten());
@@ -98,7 +99,8 @@ pub(crate) fn removed_resources<'a>(old: &'a NodeStatus, new: &NodeStatus) -> Ve
     names.filter(|name| podsync::devices::is_extended(name) && !is_kept(name)).collect()
 }
 
-/// Conditions merge by type. So would addresses, of which two may be of one type: their list is replaced.
+/// Builds the status patch. Addresses are replaced as a whole, because they would merge by type, and two can have the
+/// same.
 pub fn patch(status: &NodeStatus) -> serde_json::Value {
     let mut patch = serde_json::json!({"status": status});
     if let Some(list) = patch.pointer_mut("/status/addresses").and_then(serde_json::Value::as_array_mut) {
@@ -123,7 +125,7 @@ fn address(type_: &str, address: &str) -> NodeAddress {
     NodeAddress { type_: type_.into(), address: address.into() }
 }
 
-/// What is empty is left out, as the server does: else the status would never be found unchanged.
+/// Converts the image list. Empty fields are omitted as the API server does, or the status would always look changed.
 fn images(all: &[cri::v1::Image]) -> Vec<ContainerImage> {
     let names = |image: &cri::v1::Image| {
         let both = image.repo_digests.iter().chain(&image.repo_tags);
@@ -137,7 +139,7 @@ fn images(all: &[cri::v1::Image]) -> Vec<ContainerImage> {
         .collect()
 }
 
-/// Not those of others: a copy would undo what they have written meanwhile.
+/// Returns only the kubelet's conditions. Copying those of other controllers could undo their concurrent updates.
 fn conditions(before: Option<&NodeStatus>, seen: &Observed, now: Timestamp) -> Vec<NodeCondition> {
     let old = before.and_then(|s| s.conditions.as_deref()).unwrap_or_default();
     let pressure = |type_: &str, of: Pressure, yes: (&str, &str), no: (&str, &str)| {
@@ -193,7 +195,8 @@ fn condition(
     }
 }
 
-/// The events about pressures and readiness that have come or gone; of a new node, what it has enough of.
+/// Returns the event reasons for changes of the pressure and Ready conditions. For a new node, every condition is a
+/// change.
 pub fn condition_events(old: &NodeStatus, new: &NodeStatus) -> Vec<&'static str> {
     let holds = |status: &NodeStatus, kind: &str| {
         let found = status.conditions.iter().flatten().find(|c| c.type_ == kind);

@@ -1,4 +1,4 @@
-//! Whether this node takes a pod.
+//! Admits or rejects pods and their resizes, and preempts pods for critical ones.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -31,8 +31,8 @@ dependencies! {
 
 const RECORD: &str = "pod";
 
-/// The pods that are being ended to make room for it, or why it is refused. A pod that already has something running here
-/// was admitted by an earlier kubelet.
+/// Runs admission. Returns the pods that are preempted for this one, or the reason for its rejection. A pod that
+/// already has a sandbox was admitted before a kubelet restart, and is not checked again.
 pub async fn take(
     deps: &dyn AdmissionDeps,
     pods: &Pods,
@@ -53,7 +53,8 @@ pub async fn take(
     let verdict = if is_new { decide(deps, pods, pod, &turn) } else { Ok(Vec::new()) };
     pods.get(spec::uid(pod)).inspect(|entry| *entry.is_admitted.lock() = Some(verdict.is_ok()));
     drop(turn);
-    // The next kubelet may find another spec, and a status that lags. After a power cut that status has to do.
+    // The allocation is checkpointed because a restarted kubelet may find a resized spec and an outdated status. The
+    // write is not synced, so after a power loss the status is used instead.
     if verdict.is_ok()
         && !over
         && !spec::is_static(pod)
@@ -69,7 +70,8 @@ pub async fn take(
     verdict
 }
 
-/// Static pods that an earlier kubelet has started come before a new one; what this one was before is ended.
+/// Prepares the admission of a new static pod: counts the static pods that already run as admitted, and stops earlier
+/// versions of this one.
 async fn look_around(cri: &cri::Client, locks: &KeyedMutex, pods: &Pods, pod: &Pod) -> cri::Result<()> {
     let mut sandboxes = cri.list_pod_sandbox(ListPodSandboxRequest::default()).await?.items;
     sandboxes.retain(|sandbox| sandbox.annotations.get(labels::CONFIG_SOURCE).is_some_and(|source| source == "file"));
@@ -80,7 +82,7 @@ async fn look_around(cri: &cri::Client, locks: &KeyedMutex, pods: &Pods, pod: &P
 fn decide(deps: &dyn AdmissionDeps, pods: &Pods, pod: &Pod, turn: &AdmissionState) -> Result<Vec<Arc<Entry>>, Reason> {
     let (mut others, node) = (pods.staying_beside(pod), deps.node().get());
     if spec::is_static(pod) && !turn.is_room_made {
-        // However many of the others happen to be known by now.
+        // Only static pods count, so that the result does not depend on how many API pods are known yet.
         others.iter_mut().for_each(|all| all.retain(|other| spec::is_static(other)));
     }
     let allocatable = &deps.machine().allocatable;
@@ -113,7 +115,8 @@ fn preempt(events: &Events, pods: &Pods, victim: &Pod) -> Option<Arc<Entry>> {
     Some(entry)
 }
 
-/// Static pods do not wait for the API server, which may be one of them: they get their room when its pods are known.
+/// Preempts pods for the static pods, once the API server's pods are known. Static pods are admitted without waiting
+/// for the API server, which may be one of them.
 pub async fn make_room_for_static(deps: Arc<dyn AdmissionDeps>, pods: Arc<Pods>) {
     pods.sources_become_ready().await;
     for entry in pods.all() {
@@ -131,12 +134,13 @@ pub async fn make_room_for_static(deps: Arc<dyn AdmissionDeps>, pods: Arc<Pods>)
     }
 }
 
-/// What an earlier kubelet has promised.
+/// Reads a pod's checkpointed allocation.
 pub fn recalled(settings: &Settings, uid: &str) -> Option<Allocation> {
     checkpoint::read(&settings.pod_dir(uid), RECORD)
 }
 
-/// A pod keeps what it is promised while the node has no room for what it asks for; `unresized` says why.
+/// Admits a pending resize, and returns the pod with its allocated resources. If the resize does not fit, the pod keeps
+/// its old allocation and `unresized` is set to the reason.
 pub fn granted(
     deps: &dyn AdmissionDeps,
     pods: &Pods,

@@ -1,4 +1,4 @@
-//! What is known about one pod, shared between its worker, its sources and the HTTPS API.
+//! The state of one pod that its worker, its source and the kubelet API share.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock, Weak};
@@ -15,7 +15,7 @@ use tokio::sync::{Notify, Semaphore, watch};
 use crate::checkpoint_writer::CheckpointWriter;
 use crate::sandbox_record::SandboxRecord;
 
-/// What the kubelet says of a pod, and nobody else.
+/// The pod conditions that only the kubelet writes.
 pub const OWN_CONDITIONS: [&str; 7] = [
     "PodReadyToStartContainers",
     "Initialized",
@@ -26,7 +26,7 @@ pub const OWN_CONDITIONS: [&str; 7] = [
     "PodResizeInProgress",
 ];
 
-/// Of one pod at a time: each takes two open files and some buffers.
+/// The limit on concurrent log readers per pod. Each uses two open files and some buffers.
 const MAX_LOG_READERS: usize = 256;
 
 static CHANGES: LazyLock<watch::Sender<()>> = LazyLock::new(watch::Sender::default);
@@ -40,17 +40,17 @@ pub(crate) fn notify_change() {
     CHANGES.send_replace(());
 }
 
-/// The newest word of the pod's source.
+/// The latest version of the pod from its source: the API server or a static pod file.
 #[derive(Debug, Clone)]
 pub struct Desired {
     pub pod: Arc<Pod>,
-    /// The source does not have it any more.
+    /// Whether the source no longer has the pod.
     pub removed: bool,
-    /// The object standing for a static pod at the API server.
+    /// The mirror pod of a static pod.
     pub mirror: Option<Arc<Pod>>,
 }
 
-/// What the worker saw last.
+/// The result of the worker's last sync.
 #[derive(Debug, Clone, Default)]
 pub struct View {
     pub runtime: PodRuntime,
@@ -61,30 +61,30 @@ pub struct View {
 pub struct Entry {
     pub uid: String,
     desired: Mutex<Desired>,
-    /// Verdicts by container id.
+    /// The probe results by container ID.
     pub probes: Mutex<BTreeMap<String, Probed>>,
-    /// How often probes have ended how: by container, kind and result.
+    /// The number of probes by container, probe type and result.
     pub probed: Mutex<BTreeMap<(String, String, &'static str), u64>>,
     view: Mutex<View>,
-    /// Cancelled by the first view: until then there is only the status that the pod came with.
+    /// Cancelled when the worker sets the first view. Until then only the pod's initial status is known.
     unseen: CancellationToken,
-    /// The status that the API server last took, and the version that the object had then.
+    /// The last status that the API server accepted, and the pod's resource version after that write.
     pub written: Mutex<Option<(PodStatus, u64)>>,
     /// Held during a status write, so that a newer status cannot overtake an older one.
     pub(crate) status_write: tokio::sync::Mutex<()>,
     pub(crate) checkpoints: Arc<CheckpointWriter>,
     pub(crate) sandbox: SandboxRecord,
-    /// Where its volumes are, while they are set up.
+    /// The pod's volumes, while they are set up.
     pub volumes: Mutex<Option<Volumes>>,
     pub measured: UsageCache,
     pub log_readers: Arc<Semaphore>,
-    /// Whether the node has taken it; `None` until that is decided.
+    /// Whether the pod was admitted. `None` until admission has run.
     pub is_admitted: Mutex<Option<bool>>,
-    /// Changes only under the lock of admissions, and after it is on the disk.
+    /// Changed only under the admission lock, and only after it has been checkpointed.
     pub allocation: Mutex<Allocation>,
-    /// Why the node ends the pod, and how many seconds it has for that.
+    /// The reason and the grace period in seconds, if the pod is being evicted.
     eviction: Mutex<Option<(Reason, i64)>>,
-    /// Pods that are to have its room, by their uids.
+    /// The pods that preempted this one and wait for it to stop, by UID.
     heirs: Mutex<BTreeMap<String, Weak<Entry>>>,
     wake: Notify,
     updated: Notify,
@@ -136,7 +136,8 @@ impl Entry {
         self.wake();
     }
 
-    /// By an earlier kubelet's word, which counts if there is no other, or if it is an end that the API server has not heard of.
+    /// Applies a checkpointed status. It is used if the pod has no other, or if it is terminal and the API server's is
+    /// not.
     pub fn has_reached(&self, status: PodStatus) {
         self.probes.lock().extend(seed(Some(&status)));
         let said = &mut self.view.lock().status;
@@ -157,7 +158,8 @@ impl Entry {
         self.wake.notified().await;
     }
 
-    /// By its source, which is no reason to ask the runtime anew: most often it is the echo of our own status.
+    /// Waits for an update from the pod's source. That needs no new query to the runtime, as it is usually caused by
+    /// the kubelet's own status write.
     pub async fn updated(&self) {
         self.updated.notified().await;
     }
@@ -166,7 +168,7 @@ impl Entry {
         self.view.lock().clone()
     }
 
-    /// Returns when the runtime has been asked about it.
+    /// Waits until the worker has read the pod's state from the runtime for the first time.
     pub async fn seen(&self) {
         self.unseen.cancelled().await;
     }
@@ -181,32 +183,32 @@ impl Entry {
         }
     }
 
-    /// Whether anything of it runs, or may for all that is known yet; the heir is woken when nothing does.
+    /// Returns whether a container of this pod runs, or its state is not known yet. `heir` is woken once none runs.
     pub fn holds_up(&self, heir: &Arc<Entry>) -> bool {
         self.heirs.lock().insert(heir.uid.clone(), Arc::downgrade(heir));
         !self.unseen.is_cancelled() || self.view.lock().runtime.any_running()
     }
 
-    /// [`Entry::pod`] by the room that it takes: what it has asked for counts only once that is granted.
+    /// Returns [`Entry::pod`] with its allocated resources, so a resize counts only once it is admitted.
     pub fn sized(&self) -> Pod {
         let pod = self.pod();
         self.allocation.lock().put_into(pod)
     }
 
-    /// The pod as this node knows it: the source's spec, with what containers have from their pod, under our own status.
+    /// Returns the source's pod with the kubelet's own status, and with pod-level limits copied to its containers.
     pub fn pod(&self) -> Pod {
         let mut pod = Pod::clone(&self.desired.lock().pod);
         podsync::resources::inherit(&mut pod);
         let Some(mut own) = self.view.lock().status.clone() else { return pod };
         let shown = pod.status.take().unwrap_or_default();
         if is_final(&shown) && !is_final(&own) {
-            // Whoever ended it: from there is no way back.
+            // A terminal phase is final, even if another client set it.
             own = PodStatus { phase: shown.phase, reason: shown.reason, message: shown.message, ..own };
         }
         let mut theirs = shown.conditions.unwrap_or_default();
         let conditions = own.conditions.get_or_insert_default();
         theirs.retain(|their| conditions.iter().all(|known| known.type_ != their.type_));
-        // Readiness gates and the like are others' to say.
+        // Other controllers own the remaining conditions, such as readiness gates.
         conditions.extend(theirs.into_iter().filter(|c| !OWN_CONDITIONS.contains(&c.type_.as_str())));
         own.resource_claim_statuses = shown.resource_claim_statuses;
         own.extended_resource_claim_status = shown.extended_resource_claim_status;

@@ -17,7 +17,7 @@ dependencies! {
     pub trait HookDeps: HasCri + HasEvents {}
 }
 
-/// A request without a limit of its own; this one only catches a server that never answers.
+/// The timeout of a hook request that has no time limit. It only catches a server that never responds.
 const LONGEST_REQUEST: Duration = Duration::from_secs(3600);
 /// How often a hook that is still running checks on its container.
 const EXIT_CHECK: Duration = Duration::from_secs(1);
@@ -85,7 +85,7 @@ async fn run_handler(
         };
     }
     let timeout = if limit.is_zero() { LONGEST_REQUEST } else { limit };
-    // Upstream takes the field, and fails every hook that has it.
+    // Upstream accepts `tcpSocket` in a hook, but always fails it.
     if let Some(tcp) = &handler.tcp_socket {
         let host = tcp.host.as_deref().filter(|host| !host.is_empty()).or(pod_ip).unwrap_or_default();
         return http::connect(host, http::port(container, &tcp.port)?, timeout).await.map(drop);
@@ -113,8 +113,8 @@ enum Transport {
     WithoutTls,
 }
 
-/// A hook tells something to the container, whose answer is its own affair: it is enough that there is one. Handlers
-/// that ask for TLS from a server without have been served in plain text since before `scheme` was heeded.
+/// Sends a hook's request. Any response counts as success. If an HTTPS request reaches a plain HTTP server, it is
+/// repeated without TLS, because hooks relied on that before Kubernetes honored `scheme`.
 async fn http_get(target: &http::Target, asking: &http::RequestOptions<'_>) -> Result<Transport, String> {
     match http::get(target, asking).await {
         Ok(_) => Ok(Transport::AsAsked),
@@ -122,7 +122,7 @@ async fn http_get(target: &http::Target, asking: &http::RequestOptions<'_>) -> R
             let action = without_credentials(asking.action);
             let plain =
                 http::RequestOptions { action: &action, user_agent: asking.user_agent, timeout: asking.timeout };
-            // The first error tells more than that of a second attempt.
+            // The first error is more informative than that of the fallback.
             http::get(&target.without_tls(), &plain).await.map(|_| Transport::WithoutTls).map_err(|_| error)
         }
         Err(error) => Err(error),

@@ -1,6 +1,6 @@
-//! Clears away what belongs to no pod: after a crash, or pods deleted while the kubelet was down.
+//! Removes the containers, volumes and files of orphaned pods, such as those deleted while the kubelet was down.
 //!
-//! Nothing is touched before every source has said which pods there are.
+//! Nothing is removed until every pod source has synced.
 
 use std::collections::{BTreeSet, HashSet};
 
@@ -32,7 +32,7 @@ dependencies! {
 /// Caps the grace period of an orphaned container, because other cleanup waits for it.
 const ORPHAN_GRACE_SECONDS: i64 = 30;
 
-/// Removes the instances and sandboxes that a plan has no more use for, with their logs and last words.
+/// Removes the containers and sandboxes that the plan lists, with their logs and termination messages.
 pub async fn collect(
     settings: &Settings,
     cri: &cri::Client,
@@ -51,12 +51,13 @@ pub async fn collect(
     }
 }
 
-/// `running` are the pods that the runtime had before this call.
+/// Removes all orphans. `running` are the UIDs of the pods that the runtime had before this call.
 pub async fn sweep(deps: &dyn HousekeepingDeps, pods: &Pods, running: impl Iterator<Item = &String>) {
     let dirs = std::fs::read_dir(deps.settings().pods_dir()).into_iter().flatten().flatten();
     let found = dirs.map(|entry| entry.file_name().to_string_lossy().into_owned()).chain(running.cloned());
     let orphans: BTreeSet<String> = found.filter(|uid| pods.get(uid).is_none()).collect();
-    // All at once: one whose driver hangs is not to keep the devices and processors of the others.
+    // They are removed concurrently, so that one whose driver hangs does not delay releasing the others' devices and
+    // CPUs.
     let ends = orphans.iter().map(|uid| async move { (!clear(deps, pods, uid).await).then_some(uid.as_str()) });
     let stuck = futures::future::join_all(ends).await;
     if !orphans.is_empty() {
@@ -78,7 +79,7 @@ pub async fn sweep(deps: &dyn HousekeepingDeps, pods: &Pods, running: impl Itera
     deps.objects().retain(|reference| used.contains(reference));
 }
 
-/// Whether the runtime has nothing left of the orphan.
+/// Removes an orphan. Returns whether its containers and sandboxes are gone.
 async fn clear(deps: &dyn HousekeepingDeps, pods: &Pods, uid: &str) -> bool {
     if let Err(error) = remove_runtime(deps.cri(), deps.locks(), uid, ORPHAN_GRACE_SECONDS).await {
         tracing::warn!(%error, pod = uid, "failed to remove orphaned pod");
@@ -93,8 +94,8 @@ async fn clear(deps: &dyn HousekeepingDeps, pods: &Pods, uid: &str) -> bool {
     true
 }
 
-/// Ends what a static pod was before its manifest changed while no kubelet ran. That needs no word of the API server, which
-/// may be this very pod.
+/// Stops the previous version of a static pod whose manifest changed while the kubelet was down. This does not wait for
+/// the API server, which may be this very pod.
 pub async fn end_predecessors(
     cri: &cri::Client,
     locks: &KeyedMutex,
@@ -114,7 +115,7 @@ pub async fn end_predecessors(
 
 /// Stops and removes a pod's containers and sandboxes. Each container gets its own grace period, up to `grace_seconds`.
 async fn remove_runtime(cri: &cri::Client, locks: &KeyedMutex, uid: &str, grace_seconds: i64) -> cri::Result<()> {
-    // Who comes second does not cut short the grace that the first has given.
+    // The lock keeps a second caller from shortening the grace period that the first has given.
     let _turn = locks.take(uid).await;
     let selector = std::collections::HashMap::from([(labels::POD_UID.to_owned(), uid.to_owned())]);
     let filter = ContainerFilter { label_selector: selector.clone(), ..ContainerFilter::default() };
@@ -137,7 +138,7 @@ async fn remove_runtime(cri: &cri::Client, locks: &KeyedMutex, uid: &str, grace_
     Ok(())
 }
 
-/// The containers, sandboxes, logs and groups of a pod that has ended. Whether they are gone.
+/// Removes the containers, sandboxes, logs and cgroups of a terminated pod. Returns whether all are gone.
 pub async fn remove_remains(
     settings: &Settings,
     cri: &cri::Client,
@@ -145,7 +146,7 @@ pub async fn remove_remains(
     pod: &Pod,
     runtime: &podsync::PodRuntime,
 ) -> bool {
-    // First: on a full disk the runtime cannot write down that it removes something.
+    // Logs go first, because on a full disk the runtime cannot record a removal.
     remove_logs(&sandbox::log_dir(settings, pod));
     let mut gone = true;
     for container in &runtime.containers {
@@ -166,7 +167,7 @@ fn remove_logs(dir: &std::path::Path) {
     }
 }
 
-/// Whether it is gone.
+/// Removes a container, and returns whether it is gone.
 pub async fn remove_container(cri: &cri::Client, id: &str) -> bool {
     let removed = cri.remove_container(RemoveContainerRequest { container_id: id.to_owned() }).await;
     is_gone(removed, id)

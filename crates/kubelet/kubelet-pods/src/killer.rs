@@ -25,9 +25,10 @@ dependencies! {
     pub trait KillerDeps: HookDeps + HasSettings {}
 }
 
-/// Every container gets this long between its stop signal and the kill, whatever a hook used up.
+/// The minimum time between the stop signal and the kill, even if the preStop hook used up the grace period.
 const MINIMUM_GRACE_SECONDS: i64 = 2;
-/// A runtime whose disk is full says that it has stopped a container, but cannot note that: it would be asked again at once.
+/// The pause after a stop that the runtime confirms but cannot record, as on a full disk. It prevents a busy retry
+/// loop.
 const UNNOTED_PAUSE: Duration = Duration::from_secs(5);
 /// How often a stop checkpoints its remaining grace. A stop request that lasts this long has sent its signal.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
@@ -145,7 +146,8 @@ async fn signal(deps: &dyn KillerDeps, kill: &Kill, grace: &GracePeriod) -> cri:
     }
 }
 
-/// A runtime whose disk is full may also wait for its own note, long after the kill.
+/// Stops a container. If that fails or is overdue, releases the disk reserve on a full disk, because the runtime may be
+/// blocked on recording the exit.
 async fn stop(settings: &Settings, cri: &cri::Client, id: &str, grace_seconds: i64) -> cri::Result<()> {
     let mut stopping = std::pin::pin!(cri.stop_container(id, grace_seconds));
     let overdue = Duration::from_secs(grace_seconds.unsigned_abs().saturating_add(1));
@@ -185,7 +187,7 @@ async fn pre_stop(
     };
     let Err(failure) = outcome else { return true };
     deps.events().log_failure(pod, &kill.name, "FailedPreStopHook", &format!("PreStopHook failed: {failure}"));
-    // Who may read events need not know what a hook says: there may be secrets in it.
+    // The Event omits the hook's output, which can contain secrets.
     deps.events().container(pod, &kill.name, Type::Warning, "FailedPreStopHook", "PreStopHook failed");
     false
 }

@@ -27,7 +27,8 @@ const CHECKS: u32 = 10;
 const FAST_CHECKS: u32 = 100;
 /// A log grows fast if it gains this fraction of its limit between two checks.
 const FAST_GROWTH_DIVISOR: u64 = 10;
-/// Logs that wait for compression. One that finds the queue full is compressed after its next rotation.
+/// The maximum number of logs that wait for compression. A log that is not queued is compressed after its next
+/// rotation.
 const MAX_QUEUED: usize = 256;
 
 /// The log of a running container.
@@ -36,7 +37,7 @@ struct Log {
     container: String,
     id: String,
     restart_count: u32,
-    /// At the last check.
+    /// The size at the last check.
     bytes: u64,
 }
 
@@ -72,7 +73,7 @@ async fn monitor(settings: &Settings, cri: &cri::Client, pods: &Pods, rotated: m
             if bytes.saturating_sub(log.bytes) > settings.log_max_bytes / FAST_GROWTH_DIVISOR {
                 fast_until = Instant::now() + interval;
             }
-            // A log whose rotation failed is tried again with the repairs.
+            // A failed rotation is retried when the next repair is due.
             let is_due = bytes >= settings.log_max_bytes && (log.bytes < settings.log_max_bytes || is_repair_due);
             log.bytes = bytes;
             if !is_due {
@@ -126,7 +127,7 @@ async fn rotate(settings: &Settings, cri: &cri::Client, path: &Path, id: &str) -
     let aside = path.with_added_extension(jiff::Timestamp::now().strftime("%Y%m%d-%H%M%S%3f").to_string());
     std::fs::rename(path, &aside)?;
     if let Err(error) = cri.reopen_container_log(ReopenContainerLogRequest { container_id: id.to_owned() }).await {
-        // The runtime still writes to the old file: give it its name back.
+        // The runtime still writes to the old file, so the rename is undone.
         std::fs::rename(&aside, path)?;
         return Err(error.into());
     }
@@ -144,7 +145,7 @@ fn rotated(path: &Path) -> std::io::Result<BTreeSet<PathBuf>> {
     Ok(std::fs::read_dir(path.with_file_name(""))?.flatten().filter_map(uncompressed).collect())
 }
 
-/// Rotation removes and compresses files at the same time.
+/// Ignores a missing file, because removal and compression run concurrently.
 fn ignore_missing(result: std::io::Result<()>) -> std::io::Result<()> {
     result.or_else(|error| if error.kind() == ErrorKind::NotFound { Ok(()) } else { Err(error) })
 }

@@ -21,11 +21,11 @@ pub(crate) struct Table {
     pub(crate) entries: BTreeMap<String, Arc<Entry>>,
     /// Mirror pods by namespace and name.
     pub(crate) mirrors: BTreeMap<(String, String), Arc<Pod>>,
-    /// Pods whose volumes are made of something that changed.
+    /// The UIDs of the pods whose volumes need a refresh, because a referenced object changed.
     pub(crate) stale: BTreeSet<String>,
-    /// The static pods in the directory, one of each name.
+    /// The static pods in the static pod path, with unique names.
     pub(crate) manifests: Vec<Arc<Pod>>,
-    /// Pods that their source has no more, and of which nothing runs.
+    /// The UIDs of the pods that were removed from their source and have no running containers.
     pub(crate) ended: BTreeSet<String>,
     /// Deleted pods that a store restore brought back, by UID. Each starts when its previous worker has finished.
     pub(crate) restored: BTreeMap<String, Arc<Pod>>,
@@ -34,7 +34,7 @@ pub(crate) struct Table {
 /// The UIDs of the node's pods in the API, or why they could not be listed.
 pub(crate) type Audit = Result<Arc<BTreeSet<String>>, String>;
 
-/// What the checks for stale sandboxes share.
+/// The shared state of the checks for stale sandboxes.
 #[derive(Default)]
 pub(crate) struct NetworkState {
     cni_conf_dir: tokio::sync::OnceCell<PathBuf>,
@@ -52,9 +52,9 @@ pub struct Pods {
     pub(crate) table: Mutex<Table>,
     /// Held while workers are started.
     pub(crate) starting: Mutex<()>,
-    /// Held while one is admitted or refused.
+    /// Held during the admission of a pod or a resize.
     pub(crate) admitting: Mutex<AdmissionState>,
-    /// Every source has said once which pods there are.
+    /// Whether every pod source has synced at least once.
     sources_ready: tokio::sync::watch::Sender<bool>,
 }
 
@@ -62,7 +62,8 @@ pub(crate) fn key(pod: &Pod) -> (String, String) {
     (spec::namespace(pod).to_owned(), spec::name(pod).to_owned())
 }
 
-/// A manifest may name its uid, and keep it when it changes.
+/// Returns whether a manifest defines the running pod. The hashes are compared too, because a manifest can set a fixed
+/// UID.
 pub(crate) fn is_same(manifest: &Pod, running: &Pod) -> bool {
     spec::uid(manifest) == spec::uid(running) && mirror::hash(manifest) == mirror::hash(running)
 }
@@ -73,7 +74,7 @@ impl Pods {
         Ok(ipam::of_conf_dir(self.network.cni_conf_dir.get_or_try_init(|| ipam::conf_dir(cri)).await?))
     }
 
-    /// Static pods that have not been refused, though their workers may be yet to look.
+    /// Marks running static pods as admitted before their workers have run admission, unless they were rejected.
     pub fn count_as_admitted<'a>(&self, uids: impl Iterator<Item = &'a String>) {
         let _all_have_entries = self.starting.lock();
         for entry in uids.filter_map(|uid| self.get(uid)) {
@@ -81,7 +82,8 @@ impl Pods {
         }
     }
 
-    /// Whether a manifest has the uid of this pod that was removed, and so cannot start before it is forgotten.
+    /// Returns whether this removed pod blocks a manifest with the same UID, which cannot start until the entry is
+    /// forgotten.
     pub fn is_awaited(&self, entry: &Entry) -> bool {
         entry.desired().removed && self.table.lock().manifests.iter().any(|pod| spec::uid(pod) == entry.uid)
     }
@@ -91,7 +93,7 @@ impl Pods {
     }
 
     pub async fn sources_become_ready(&self) {
-        // The sender is `self`: it cannot be gone.
+        // This cannot fail, because `self` owns the sender.
         let _ = self.sources_ready.subscribe().wait_for(|ready| *ready).await;
     }
 
@@ -103,12 +105,12 @@ impl Pods {
         self.table.lock().entries.get(uid).cloned()
     }
 
-    /// By the name clients use; of two by that name, the one that is to stay.
+    /// Finds a pod by name. If two have the name, prefers the one that was not removed.
     pub fn find(&self, namespace: &str, name: &str, uid: Option<&str>) -> Option<Arc<Entry>> {
         let mut found: Vec<Arc<Entry>> = self.all();
         found.retain(|entry| {
             let desired = entry.desired();
-            // A client knows a static pod by its mirror's uid.
+            // Clients know a static pod by the UID of its mirror pod.
             let known =
                 |wanted: &str| entry.uid == wanted || desired.mirror.as_ref().is_some_and(|m| spec::uid(m) == wanted);
             key(&desired.pod) == (namespace.to_owned(), name.to_owned()) && uid.is_none_or(known)
@@ -121,12 +123,13 @@ impl Pods {
         self.table.lock().entries.values().cloned().collect()
     }
 
-    /// Pods that take up room on the node, but for one.
+    /// Returns the admitted, active pods except `uid`.
     pub fn active_except(&self, uid: &str) -> Vec<Arc<Pod>> {
         self.active(|entry| entry.uid != uid && *entry.is_admitted.lock() == Some(true))
     }
 
-    /// Those that a pod must fit beside to grow. Who is yet to be admitted comes first: it would fail, where a resize waits.
+    /// Returns the other pods whose resources count against a resize. That includes pods that await admission, because
+    /// they would fail for lack of room, while a resize only waits.
     pub fn wanting_room_beside(&self, uid: &str) -> Vec<Wish> {
         let kept = self.active(|entry| entry.uid != uid && *entry.is_admitted.lock() != Some(false));
         let wish = |kept: Arc<Pod>| {
@@ -136,9 +139,11 @@ impl Pods {
         kept.into_iter().map(wish).collect()
     }
 
-    /// Those that a newcomer must fit beside. One that was deleted by force is still being stopped, but the scheduler has
-    /// given its room away, and a pod that is refused has failed for good.
-    /// First those that were admitted, then those that are yet to be.
+    /// Returns the other pods whose resources count against a new pod: the admitted ones, and those that await
+    /// admission.
+    ///
+    /// Force-deleted pods are left out even while they stop, because the scheduler has already reused their resources,
+    /// and a rejection is final.
     pub fn staying_beside(&self, pod: &Pod) -> [Vec<Arc<Pod>>; 2] {
         let stays = |entry: &Entry| entry.uid != spec::uid(pod) && !entry.desired().removed;
         [Some(true), None].map(|verdict| self.active(|entry| stays(entry) && *entry.is_admitted.lock() == verdict))
@@ -163,8 +168,7 @@ impl Pods {
         self.all().iter().for_each(|entry| entry.wake());
     }
 
-    /// An API object changed: the pods made of it bring their volumes up to date, and what failed for its lack is tried
-    /// again.
+    /// Makes the pods that reference a changed object refresh their volumes, and retry starts that failed without it.
     pub fn mark_stale(&self, changed: &Reference) {
         for entry in self.all() {
             if references(&entry.desired().pod).contains(changed) {
@@ -185,14 +189,14 @@ impl Pods {
         entry.wake();
     }
 
-    /// A driver has come, or a volume: pods that could not start, or not end, try again.
+    /// Makes all pods that are not running retry their start or cleanup, for example after a driver has registered.
     pub fn mark_waiting(&self) {
         let is_running =
             |entry: &Entry| entry.view().status.is_some_and(|status| status.phase.as_deref() == Some("Running"));
         self.all().iter().filter(|entry| !is_running(entry)).for_each(|entry| self.mark(entry));
     }
 
-    /// Changes were missed: every pod looks.
+    /// Makes every pod refresh its volumes. Used when object changes were missed.
     pub fn mark_all_stale(&self) {
         let all = self.all();
         self.table.lock().stale.extend(all.iter().map(|entry| entry.uid.clone()));
@@ -204,7 +208,7 @@ impl Pods {
     }
 }
 
-/// What is held while room is given out.
+/// The state behind the admission lock.
 #[derive(Default)]
 pub struct AdmissionState {
     /// Whether pods have been preempted for the static pods since startup.

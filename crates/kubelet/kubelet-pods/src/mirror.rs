@@ -1,4 +1,4 @@
-//! Mirror pods: objects at the API server that show static pods, made and removed by this node.
+//! Creates and deletes mirror pods, which represent static pods in the API server.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,7 +29,7 @@ fn mirrored_hash(pod: &Pod) -> Option<&String> {
     pod.metadata.annotations.as_ref()?.get(labels::CONFIG_MIRROR)
 }
 
-/// The object for a static pod.
+/// Builds the mirror pod of a static pod.
 fn mirror_of(pod: &Pod, node: Option<&k8s_openapi::api::core::v1::Node>) -> Pod {
     let mut mirror = pod.clone();
     mirror.metadata.uid = None;
@@ -56,7 +56,7 @@ async fn create(client: &kube::Client, pod: &Pod) -> kube::Result<Pod> {
     client.request(request.map_err(kube::Error::BuildRequest)?).await
 }
 
-/// Makes the mirror in the background if there is none, replaces one of another definition.
+/// In the background, creates the mirror pod if it is missing, or replaces it if its hash is outdated.
 pub fn ensure(deps: Arc<dyn MirrorDeps>, entry: &Arc<Entry>) {
     let Some(client) = deps.api().cloned() else { return };
     let entry = entry.clone();
@@ -74,7 +74,7 @@ pub fn ensure(deps: Arc<dyn MirrorDeps>, entry: &Arc<Entry>) {
                 {
                     return;
                 }
-                // Its deletion comes back by the watch, and then the new one is made.
+                // The new one is created when the watch reports this deletion.
                 Some(old) => match status_manager::delete(deps.api(), old).await {
                     Ok(()) => return,
                     Err(error) => Err(error),
@@ -86,14 +86,14 @@ pub fn ensure(deps: Arc<dyn MirrorDeps>, entry: &Arc<Entry>) {
                             entry.update(|desired| desired.mirror = Some(Arc::new(made)));
                             return;
                         }
-                        // The watch has not brought it yet, or the namespace is still missing.
+                        // The watch has not delivered the existing mirror pod yet, or the namespace is still missing.
                         Err(error) => Err(error),
                     }
                 }
             };
             let is_refused =
                 matches!(&outcome, Err(kube::Error::Api(status)) if matches!(status.code, 400 | 403 | 404 | 422));
-            // Before the node is known, a mirror has no owner and is refused for that.
+            // Until the Node is known, the mirror pod has no owner reference, so a refusal is expected.
             let is_refused = is_refused && knows_node;
             match outcome {
                 Err(error) if is_refused && !std::mem::replace(&mut has_warned, true) => {
@@ -109,7 +109,7 @@ pub fn ensure(deps: Arc<dyn MirrorDeps>, entry: &Arc<Entry>) {
     });
 }
 
-/// A mirror whose static pod is gone.
+/// Deletes, in the background, a mirror pod whose static pod is gone.
 pub fn remove(deps: Arc<dyn MirrorDeps>, pod: &Arc<Pod>) {
     let pod = pod.clone();
     tokio::spawn(async move {

@@ -1,4 +1,4 @@
-//! Checkpoints the container exits and the outcome of a pod, which neither the runtime nor a stale API status can tell.
+//! Checkpoints a pod's container exits and outcome, which neither the runtime nor an outdated API status can provide.
 //!
 //! A failed write delays nothing. The pod's worker retries it.
 
@@ -23,12 +23,12 @@ impl Checkpoint for LastInstance {
     const FOLDER: &str = "instances";
 }
 
-/// How far the pod has come.
+/// The checkpoint of a pod's progress.
 #[derive(Deserialize, Serialize)]
 enum PodState {
     /// A copy of [`Termination::Evicted`] in the place where older kubelets keep it.
     Evicted(Reason, i64),
-    /// Its last status; of a static pod, whose source has none, also those before.
+    /// The final status. For a static pod, which has no API status, earlier statuses are recorded too.
     Reached(Box<PodStatus>),
 }
 
@@ -71,7 +71,7 @@ fn keep_termination(settings: &Settings, entry: &Entry, record: Termination) {
     });
 }
 
-/// For [`podsync::Memory::seen`].
+/// Reads the checkpointed instances for [`podsync::Memory::seen`].
 pub fn instances(settings: &Settings, uid: &str) -> BTreeMap<String, Container> {
     checkpoint::of_pod(&settings.pod_dir(uid))
         .into_iter()

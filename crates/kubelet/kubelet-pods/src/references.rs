@@ -4,7 +4,7 @@ use k8s_openapi::api::core::v1::Pod;
 use kubelet_common::object_cache::Reference;
 use kubelet_volumes::volume_manager;
 
-/// Everything a pod may read: its volumes, environment and pull secrets.
+/// Returns the objects that a pod's volumes, environment and image pull secrets reference.
 pub fn references(pod: &Pod) -> Vec<Reference> {
     use client::Key;
     use kubelet_common::object_cache::Kind::{ConfigMap, Secret};

@@ -1,4 +1,4 @@
-//! Gives running containers other resources, without a restart.
+//! Resizes running containers in place.
 
 use std::time::Duration;
 
@@ -17,15 +17,15 @@ dependencies! {
     pub trait ResizerDeps: HasCgroups + HasCpuManager + HasCri + HasEvents + HasSettings {}
 }
 
-/// After something could not be changed.
+/// The delay before a failed resize is retried.
 pub const RETRY: Duration = Duration::from_secs(5);
 
-/// By a container's name: the runtime remembers only what an instance was made with.
+/// The checkpoint of a resized container, by name. The runtime remembers only the resources that it was created with.
 #[derive(serde::Serialize, serde::Deserialize)]
 pub struct Resized {
     pub id: String,
     pub resources: ResourceRequirements,
-    /// The runtime is being asked for others.
+    /// Whether an update to other resources has begun and is not known to have finished.
     #[serde(default)]
     pub is_changing: bool,
 }
@@ -34,14 +34,16 @@ impl Checkpoint for Resized {
     const FOLDER: &str = "resized";
 }
 
-/// Those that could be changed, and what the pod's own group is like now, if it could. That bounds those of the
-/// containers: it grows before them and shrinks after them. Last, the first thing that failed.
+/// Applies the resizes. Returns those that succeeded, the pod's cgroup settings if they were applied, and the first
+/// error.
+///
+/// The pod's cgroup limits those of its containers, so it grows before them and shrinks after them.
 pub async fn run(
     deps: &dyn ResizerDeps,
     pod: &Pod,
     mut resizes: Vec<Resize>,
 ) -> (Vec<Resize>, Option<Group>, Option<String>) {
-    // Not yet possible where it shrinks, and then no reason to stop.
+    // This can fail while the pod's cgroup has to shrink. It is repeated afterwards.
     let _ = deps.cgroups().create_pod(pod).await;
     // Memory is freed before it is given to other containers.
     resizes.sort_by_key(|resize| !resize.shrinks);
@@ -87,7 +89,7 @@ async fn one(deps: &dyn ResizerDeps, pod: &Pod, resize: &Resize) -> Result<(), S
     note(&resize.resources, false)
 }
 
-/// The kernel would kill a container that uses more than its new limit.
+/// Fails if the container uses more memory than its new limit, because the kernel would kill it.
 async fn leaves_room(cri: &cri::Client, resize: &Resize) -> Result<(), String> {
     let request = ContainerStatsRequest { container_id: resize.id.clone() };
     let stats = cri.container_stats(request).await.map_err(|error| error.to_string())?.stats;

@@ -26,15 +26,15 @@ dependencies! {
     pub trait ObserverDeps: HasCri + HasNode + HasSettings {}
 }
 
-/// Upstream's bounds on last words.
+/// Upstream's limits on termination messages.
 const MAX_MESSAGE_BYTES: u64 = 4096;
 const MAX_LOG_MESSAGE_BYTES: usize = 2048;
 const MAX_LOG_MESSAGE_LINES: usize = 80;
 
-/// Remembers what can no longer change, to ask for less.
+/// Reads a pod's state from the runtime, and caches the parts that can no longer change.
 #[derive(Default)]
 pub struct Observer {
-    /// Until something may have changed it.
+    /// The last observation, until [`Observer::forget`] invalidates it.
     last: Option<PodRuntime>,
     runtime_name: String,
     exited: BTreeMap<String, Container>,
@@ -114,7 +114,7 @@ impl Observer {
             }
             None => Vec::new(),
         };
-        // Without an address it is made anew.
+        // A sandbox with addresses from a former pod CIDR is reported without them, so that it is recreated.
         let had = found.annotations.get(pod_cidrs::ANNOTATION);
         let is_lost = had.is_some_and(|had| pod_cidrs::are_given_up(&ips, had, &pod_cidrs::of_node(deps.node())));
         let ips = if is_lost { Vec::new() } else { ips };
@@ -140,7 +140,7 @@ impl Observer {
         let request = ContainerStatusRequest { container_id: id.to_owned(), verbose: false };
         let status = match deps.cri().container_status(request).await {
             Ok(answer) => answer.status,
-            // Gone between the list and now.
+            // The container was removed after it was listed.
             Err(error) if error.is_not_found() => None,
             Err(error) => return Err(error),
         };
@@ -156,7 +156,7 @@ impl Observer {
     }
 }
 
-/// `None` when the sandbox has just been removed.
+/// Returns a sandbox's IP addresses, or `None` if it has just been removed.
 pub(crate) async fn addresses(cri: &cri::Client, id: &str) -> cri::Result<Option<Vec<String>>> {
     let request = PodSandboxStatusRequest { pod_sandbox_id: id.to_owned(), verbose: false };
     let network = match cri.pod_sandbox_status(request).await {
@@ -208,7 +208,8 @@ fn convert(settings: &Settings, uid: &str, sandbox: &str, status: ContainerStatu
     }
 }
 
-/// An image may name ids for which the API server would refuse the whole status.
+/// Converts the container's user. Drops it if an ID is out of range, since the API server would reject the whole
+/// status.
 fn user(told: cri::v1::ContainerUser) -> Option<LinuxContainerUser> {
     let cri::v1::LinuxContainerUser { uid, gid, supplemental_groups } = told.linux?;
     let is_valid = supplemental_groups.iter().chain([&uid, &gid]).all(|id| (0..=i64::from(i32::MAX)).contains(id));
@@ -231,7 +232,7 @@ fn last_words(pod_dir: &Path, name: &str, restart_count: u32, status: &Container
     Vec::from_iter([&*status.message, &own].into_iter().filter(|words| !words.is_empty())).join(": ")
 }
 
-/// A container can make the file as long as it likes, at no cost.
+/// Reads only the end of the file, because a container can make it arbitrarily large at no cost.
 fn end_of(path: &Path) -> io::Result<Vec<u8>> {
     let (mut file, mut end) = (open_at_once(path)?, Vec::new());
     file.seek(io::SeekFrom::Start(file.metadata()?.len().saturating_sub(MAX_MESSAGE_BYTES)))?;

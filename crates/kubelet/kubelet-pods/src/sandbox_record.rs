@@ -106,7 +106,7 @@ impl SandboxRecord {
         self.update(|it| (it.sandbox.id == seen.sandbox.id).then_some(State::Stale));
     }
 
-    /// Notes the API server's response to a status write.
+    /// Records the API server's response to a status write.
     pub fn confirm(&self, stored: &Pod) {
         let is_leaving_mirror = spec::is_mirror(stored) && stored.metadata.deletion_timestamp.is_some();
         let status = stored.status.as_ref().filter(|_| !is_leaving_mirror);
@@ -114,7 +114,7 @@ impl SandboxRecord {
         self.update(|it| Some(if is_described(it) { State::Reported } else { State::Unreported }));
     }
 
-    /// Notes that the report is about to be deleted with its mirror pod.
+    /// Records that the reported status is about to be deleted with its mirror pod.
     pub fn set_unreported(&self) {
         self.update(|_| Some(State::Unreported));
     }

@@ -38,7 +38,7 @@ dependencies! {
     pub trait StarterDeps: ContainerDeps + IsolationDeps + KillerDeps + VolumeDeps {}
 }
 
-/// For volumes under way when the pod is to end: time for a driver's call to be answered.
+/// How long a terminating pod waits for volume setup in progress, which is long enough for a driver call to return.
 const LAST_MOUNT: std::time::Duration = std::time::Duration::from_secs(130);
 
 /// How often a pod checks whether its predecessor has stopped.
@@ -49,7 +49,7 @@ const ATTACHMENT_LIMIT_EXCEEDED: &str = "VolumeAttachmentLimitExceeded";
 
 const CLASS: &str = "class";
 
-/// That of the pod's RuntimeClass, kept so that restarts need no API server.
+/// The handler of the pod's RuntimeClass. It is checkpointed so that container restarts need no API server.
 #[derive(serde::Deserialize, serde::Serialize)]
 struct Handler(String);
 
@@ -57,17 +57,17 @@ impl Checkpoint for Handler {
     const FOLDER: &str = "runtime";
 }
 
-/// News for the worker while the job runs.
+/// A progress report from a running job to its worker.
 #[derive(Debug)]
 pub enum Progress {
     Volumes(Volumes),
     Launching(Start),
-    /// It runs, and its postStart hook is to come.
+    /// The container is running, and its postStart hook is next.
     Running,
-    /// It runs, and its hook is through.
+    /// The container is running, and its postStart hook has finished.
     Started(String),
     Failed(String, Reason),
-    /// Nothing could be started at all; what the containers are to say of it.
+    /// The job failed before it tried any container. Holds the waiting reason to show for them, if any.
     Blocked(Option<Reason>),
 }
 
@@ -75,15 +75,15 @@ pub struct Starter {
     pub deps: Arc<dyn StarterDeps>,
     pub pod: Arc<Pod>,
     pub job: Job,
-    /// The sandbox in use and its addresses, unless the job makes one.
+    /// The ID, IP addresses and attempt number of the current sandbox, unless the job creates one.
     pub sandbox: Option<(String, Vec<String>, u32)>,
     /// The pod's volumes as they were set up last.
     pub volumes: Option<Volumes>,
     /// The newest instance of each container, by name.
     pub instances: BTreeMap<String, String>,
     pub notes: mpsc::Sender<Progress>,
-    /// The pod is to end: no further step is begun. A call to the runtime under way is not cut
-    /// off, because the runtime would finish it all the same, unseen.
+    /// Cancelled when the pod terminates, after which no new step begins. A runtime call in progress is not aborted,
+    /// because the runtime would complete it anyway without the kubelet knowing.
     pub cancel: CancellationToken,
 }
 
@@ -241,11 +241,12 @@ impl Starter {
                 let made = self.create_sandbox(attempt.unwrap_or(0), handler.clone(), &isolation).await;
                 let made = made.map_err(|e| failed(e.to_string()))?;
                 if !handler.is_empty() {
-                    // Only one that has worked: a class with a wrong one may be made anew.
+                    // The handler is recorded only once it has worked, because a RuntimeClass with a wrong one may be
+                    // recreated.
                     let dir = self.deps.settings().pod_dir(spec::uid(&self.pod));
                     checkpoint::jot(&dir, CLASS, &Handler(handler)).map_err(failed)?;
                 }
-                // Files made from the pod's address could not be right before.
+                // Downward API files that contain the pod's IP address can be written only now.
                 let facts = config::facts(&*self.deps, &made.1);
                 let again = volume_manager::setup(&*self.deps, &self.pod, &facts, Some(&volumes)).await;
                 volumes = again.map_err(|lack| ("FailedMount", lack.message))?;
@@ -284,14 +285,16 @@ impl Starter {
         Ok(failures)
     }
 
-    /// A static pod has no status to tell of instances that the runtime has lost; their logs are not to be written to again.
+    /// Raises a static pod's restart count above that of its existing log files, so that they are not appended to. It
+    /// has no API status that would record instances which the runtime has lost.
     fn counted(&self, start: &Start) -> Start {
         let logs = sandbox::log_dir(self.deps.settings(), &self.pod).join(&start.name);
         let logged = if spec::is_static(&self.pod) { logs::instances(&logs) } else { 0 };
         Start { restart_count: start.restart_count.max(logged), ..start.clone() }
     }
 
-    /// containerd 1.6 would leave half a sandbox, which it cannot stop until there is a network.
+    /// Fails if the runtime's network is not ready. containerd 1.6 would otherwise leave a partial sandbox, which it
+    /// cannot stop until there is a network.
     async fn check_network(&self) -> Result<(), String> {
         if spec::host_network(&self.pod) {
             return Ok(());
@@ -304,7 +307,8 @@ impl Starter {
         lack.map_or(Ok(()), |why| Err(format!("network is not ready: {why}")))
     }
 
-    /// A sandbox that runs has its group. Limits which that does not take are the resizer's affair, and hold up no restart.
+    /// Creates the pod's cgroup. If the sandbox already runs, the cgroup exists, and a failure to apply its limits is
+    /// left to the resizer so that it does not block container restarts.
     async fn group(&self) -> anyhow::Result<()> {
         self.deps.cgroups().settle().await?;
         let made = self.deps.cgroups().create_pod(&self.pod).await;
@@ -318,7 +322,7 @@ impl Starter {
         Isolation::new(&*self.deps, &self.pod, &self.runtime_handler().await?).await
     }
 
-    /// What the pod's class is called in the runtime's configuration; without a class it is the runtime's default.
+    /// Returns the handler of the pod's RuntimeClass, or an empty string for the runtime's default.
     async fn runtime_handler(&self) -> Result<String, String> {
         let name = self.pod.spec.as_ref().and_then(|s| s.runtime_class_name.as_deref()).unwrap_or_default();
         if name.is_empty() {
@@ -455,7 +459,7 @@ impl Launch<'_> {
         if has_hook {
             self.starter.note(Progress::Running).await;
         }
-        // Another pod may have been given processors while this container was being made.
+        // Another pod may have been given exclusive CPUs while this container was being created.
         Box::pin(cpu_manager::confine(deps)).await;
         let ip = self.ips.first().map(String::as_str);
         self.starter.post_start(self.container, &id, ip, clock::now(), self.lifecycle).await

@@ -1,4 +1,4 @@
-//! Writes a pod's status to the API server, newest state first, older ones dropped.
+//! Writes a pod's latest status to the API server. Statuses that are superseded before they are written are dropped.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,7 +21,7 @@ const RETRY_MOST: Duration = Duration::from_secs(10);
 /// Ready, as clients of upstream's kubelet expect.
 const REPLACEMENT_TIME: Duration = Duration::from_secs(1);
 
-/// The object that shows this pod at the API server, if there is one.
+/// Returns the pod's API object: the pod itself, or its mirror pod if it has one.
 pub fn shown(entry: &Entry) -> Option<Arc<Pod>> {
     let desired = entry.desired();
     if spec::is_static(&desired.pod) { desired.mirror } else { Some(desired.pod) }
@@ -110,7 +110,8 @@ async fn send(api: &Api<Pod>, entry: &Entry, pod: &Pod, status: &PodStatus) -> k
     match api.patch_status(spec::name(pod), &PatchParams::default(), &patch).await {
         Ok(taken) => {
             entry.sandbox.confirm(&taken);
-            // A server that does not keep what it is told is not told again and again.
+            // If the server changed the status while storing it, it is not treated as overwritten, which would repeat
+            // the write forever.
             let kept = !says_otherwise(&taken, status);
             *entry.written.lock() = kept.then(|| (status.clone(), version(&taken)));
             Ok(())
@@ -141,16 +142,17 @@ pub(crate) fn follow_restore(entry: &Entry, old: &Pod, new: &Pod) {
     }
 }
 
-/// Somebody else has changed what this node had said of the pod.
+/// Returns whether another client has changed the status that the kubelet wrote.
 pub fn was_overwritten(entry: &Entry, status: &PodStatus) -> bool {
     let Some(shown) = shown(entry) else { return false };
     let written = entry.written.lock();
-    // What is not newer than our own write only has not been heard of yet.
+    // If the cached object is not newer than our write, the informer just has not seen that write yet.
     let known = written.as_ref().is_some_and(|(last, at)| last == status && version(&shown) > *at);
     known && says_otherwise(&shown, status)
 }
 
-/// Compared in what the kubelet says; others add conditions of their own.
+/// Returns whether the stored status differs in the fields that the kubelet owns. Other clients add their own
+/// conditions.
 fn says_otherwise(shown: &Pod, status: &PodStatus) -> bool {
     let theirs = shown.status.clone().unwrap_or_default();
     let conditions = |status: &PodStatus| -> Vec<(String, String)> {
@@ -179,7 +181,7 @@ fn says_otherwise(shown: &Pod, status: &PodStatus) -> bool {
     conditions(&theirs) != conditions(status) || rest(&theirs) != rest(status)
 }
 
-/// As the server keeps it: empty is absent, and times have whole seconds.
+/// Normalizes a value as the API server does: empty fields are dropped, and times have whole seconds.
 fn settled(value: Value) -> Value {
     let empty = |v: &Value| match v {
         Value::Null => true,
@@ -208,8 +210,8 @@ fn has(status: &PodStatus, condition: &str) -> bool {
     status.conditions.iter().flatten().any(|c| c.type_ == condition)
 }
 
-/// Unset fields are spelled out as null, and lists of addresses replaced whole: a strategic
-/// merge leaves alone whatever it is not told about.
+/// Builds the status patch. Unset fields are sent as null and address lists are replaced whole, because a strategic
+/// merge patch keeps whatever it does not mention.
 fn patch(pod: &Pod, status: &PodStatus) -> Value {
     let mut body = codec::to_value(status).unwrap_or_default();
     for field in ["reason", "message", "podIP", "initContainerStatuses", "ephemeralContainerStatuses"] {
@@ -224,7 +226,7 @@ fn patch(pod: &Pod, status: &PodStatus) -> Value {
             }
         }
     }
-    // Said whether they are shown or not: what was written a moment ago may not have been heard of yet.
+    // They are deleted even if the cached pod lacks them, because the informer may not have seen the last write yet.
     let over = PASSING.iter().filter(|passing| !has(status, passing));
     let over = over.map(|passing| json!({"$patch": "delete", "type": passing}));
     if let Some(conditions) = body["conditions"].as_array_mut() {
@@ -241,7 +243,7 @@ fn patch(pod: &Pod, status: &PodStatus) -> Value {
     json!({"metadata": {"uid": pod.metadata.uid}, "status": body})
 }
 
-/// The last step of a deletion: nothing of the pod is left here, so the object may go.
+/// Deletes the Pod object with a grace period of zero. This is the last step of a pod's deletion.
 pub async fn delete(api: Option<&kube::Client>, pod: &Pod) -> kube::Result<()> {
     let Some(client) = api else { return Ok(()) };
     let api: Api<Pod> = Api::namespaced(client.clone(), spec::namespace(pod));

@@ -1,6 +1,7 @@
-//! What drivers are asked from time to time for a pod's published volumes: to publish them again, or to grow them.
+//! Periodically republishes and expands a pod's published volumes.
 //!
-//! In a task of its own, for a driver may take minutes to answer: that must hold up neither restarts nor projected files.
+//! It runs in its own task, because a driver can take minutes, which must not delay container restarts or projected
+//! files.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,7 +25,7 @@ pub struct VolumeRefresher {
 }
 
 impl VolumeRefresher {
-    /// Begins, if the pod may have such volumes; `is_urgent` brings the next round forward.
+    /// Starts the task if the pod may have such volumes. `is_urgent` triggers the next round immediately.
     pub fn keep(&mut self, deps: Arc<dyn CsiDeps>, entry: &Arc<Entry>, is_urgent: bool) {
         let may_have =
             || volume::list(&entry.desired().pod).iter().any(|one| pvc::is_one(one) || volume::is_inline_csi(one));
@@ -36,7 +37,8 @@ impl VolumeRefresher {
         }
     }
 
-    /// For good. A call under way is waited for: it could publish again what has been given back.
+    /// Stops the task permanently. Waits for a driver call in progress, which could otherwise republish a released
+    /// volume.
     pub async fn stop(&mut self) {
         self.cancel.cancel();
         if let Some(task) = self.task.take()
@@ -55,7 +57,8 @@ async fn run(deps: Arc<dyn CsiDeps>, entry: Arc<Entry>, asked: Arc<Notify>, canc
             if !desired.removed && !cancel.is_cancelled() {
                 Box::pin(pvc::expand_local(&*deps, &desired.pod, volume, &dir)).await;
             }
-            // All of them: a driver may have learnt to grow volumes, or be asked to publish them again, since.
+            // Every published volume is set up again, because its driver may have gained expansion or
+            // `requiresRepublish` since.
             if csi::standing(volume, &dir).is_some()
                 && !desired.removed
                 && !cancel.is_cancelled()

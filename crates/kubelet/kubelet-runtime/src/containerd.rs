@@ -1,21 +1,22 @@
-//! What containerd tells of itself and its images beyond CRI, in the `info` of verbose answers. Of another runtime that does
-//! not, the defaults hold.
+//! Reads details that CRI lacks from the `info` field of containerd's verbose responses. Other runtimes get the
+//! defaults.
 
 use cri::v1::{CgroupDriver, ImageSpec, ImageStatusRequest, RuntimeConfigRequest, StatusRequest};
 use kubelet_config::fields::Driver;
 use serde_json::Value;
 
-/// What layers are kept in unless the configuration says otherwise.
+/// containerd's default snapshotter.
 const SNAPSHOTTER: &str = "overlayfs";
 
 #[derive(Debug, Clone, PartialEq)]
 pub struct RuntimeInfo {
     pub snapshotter: String,
-    /// What sandboxes are made of: nobody names it, and none could start without it.
+    /// The pause image. No pod references it, but no sandbox can start without it.
     pub sandbox_image: Option<String>,
 }
 
-/// An error is no answer: whoever removes images must know what sandboxes are made of.
+/// Queries the runtime's configuration. Errors are not replaced by defaults, because image garbage collection must know
+/// the pause image.
 pub async fn facts(cri: &cri::Client) -> cri::Result<RuntimeInfo> {
     let info = cri.status(StatusRequest { verbose: true }).await?.info;
     Ok(read(&parsed(info.get("config"))))
@@ -29,7 +30,8 @@ fn read(config: &Value) -> RuntimeInfo {
     }
 }
 
-/// `None` of a runtime that does not tell. CRI has a question for it, which containerd answers from 2.0 on.
+/// Returns the runtime's cgroup driver, or `None` if it reports none. containerd implements `RuntimeConfig` from 2.0
+/// on.
 pub async fn cgroup_driver(cri: &cri::Client) -> cri::Result<Option<Driver>> {
     let is_systemd = match cri.runtime_config(RuntimeConfigRequest {}).await {
         Ok(answer) => answer.linux.map(|linux| linux.cgroup_driver() == CgroupDriver::Systemd),
@@ -50,7 +52,8 @@ fn parsed(text: Option<&String>) -> Value {
     text.and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default()
 }
 
-/// Whether a runtime takes images as mounts of a container. CRI has no way to ask; containerd does from 2.2 on: 2.1 overlooks a `subPath`.
+/// Returns whether a runtime can mount image volumes, which CRI cannot tell. containerd can from 2.2 on; 2.1 ignores
+/// `subPath`.
 pub fn mounts_images(runtime: &str, version: &str) -> bool {
     let numbers = version.trim_start_matches('v').split('.').map_while(|number| number.parse::<u32>().ok());
     runtime != "containerd" || numbers.ge([2, 2])

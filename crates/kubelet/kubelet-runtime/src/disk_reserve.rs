@@ -1,16 +1,16 @@
-//! A little of the node's disk, held back for when it is full to the last byte.
+//! A small file that reserves disk space for the runtime.
 //!
-//! A pod can fill the disk between two looks of the evictor. A runtime on the same disk then cannot note that the pod's
-//! containers have ended, so it will not remove them, and their files stay for good. This room ends that deadlock.
+//! A pod can fill the disk between two eviction checks. A runtime on the same disk then cannot record that the pod's
+//! containers have exited, so it never removes them and their files. Deleting the reserve breaks that deadlock.
 
 use std::fs::{self, File};
 use std::path::Path;
 
 const FILE_NAME: &str = "disk-reserve";
-/// Some blocks for each container's status, and for the runtime's database to grow by.
+/// Enough for a few blocks of each container's status, and for the runtime's database to grow.
 const BYTES: u32 = 4 << 20;
 
-/// Takes the room unless it is held, or scarce.
+/// Creates the reserve, unless it exists or the disk is nearly full.
 pub fn hold(root_dir: &Path) {
     let path = root_dir.join(FILE_NAME);
     if path.metadata().is_ok_and(|held| held.len() > 0) || has_less(root_dir, 4 * BYTES) {
@@ -21,7 +21,8 @@ pub fn hold(root_dir: &Path) {
     }
 }
 
-/// For when a container has been killed: until then it would take this, too.
+/// Deletes the reserve if the disk is full. Call it only after the container was killed, which would otherwise use the
+/// space.
 pub fn release_if_full(root_dir: &Path) {
     if has_less(root_dir, BYTES) && fs::remove_file(root_dir.join(FILE_NAME)).is_ok() {
         tracing::warn!("disk is full; deleted the disk reserve file to free space for the container runtime");

@@ -43,7 +43,7 @@ fn is_clusterwide(pod: &Pod) -> bool {
     policy(pod) == "ClusterFirstWithHostNet" || (policy(pod) == "ClusterFirst" && !podsync::pod::host_network(pod))
 }
 
-/// What is to be said if the pod asks for the cluster's servers and gets the host's.
+/// Returns the warning for a pod that wants cluster DNS but gets the host's, because `clusterDNS` is not set.
 pub fn missing(pod: &Pod, config: &KubeletConfiguration) -> Option<&'static str> {
     let text = "kubelet does not have ClusterDNS IP configured and cannot create Pod using \"ClusterFirst\" policy. \
         Falling back to \"Default\" policy.";
@@ -68,7 +68,7 @@ fn add_unique(list: &mut Vec<String>, extra: impl IntoIterator<Item = String>) {
     }
 }
 
-/// `host` is the text of the host's resolv.conf. With what is to be said of entries that are dropped.
+/// Returns a pod's DNS configuration, and warnings about dropped entries. `host` is the text of the host's resolv.conf.
 pub fn config(pod: &Pod, config: &KubeletConfiguration, host: &str) -> (DnsConfig, Vec<String>) {
     let mut dns = by_policy(pod, config, parse(host));
     if let Some(extra) = pod.spec.as_ref().and_then(|s| s.dns_config.clone()) {

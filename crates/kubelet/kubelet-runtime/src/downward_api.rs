@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::{Pod, ResourceFieldSelector};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use podsync::{quantity, resources};
 
-/// What a running pod knows beyond its spec.
+/// The downward API values that are not in the pod's spec.
 #[derive(Debug, Clone, Default)]
 pub struct DownwardValues {
     pub node_name: String,

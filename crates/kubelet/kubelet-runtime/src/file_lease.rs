@@ -3,7 +3,7 @@
 use std::io::Read as _;
 use std::path::Path;
 
-/// Has another process hold a lease on a file, for as long as the answer is kept.
+/// Makes another process hold a lease on a file until the returned handle is dropped.
 pub fn leased(path: &Path) -> std::process::ChildStdin {
     use std::process::{Command, Stdio};
     // Until it has called exec, a child of another test may have the file open, too.

@@ -15,7 +15,7 @@ const MAX_HOSTNAME: usize = 63;
 /// The pod's host name and, with a subdomain, its domain.
 pub fn hostname(pod: &Pod, cluster_domain: &str) -> (String, Option<String>) {
     let spec = pod.spec.as_ref();
-    // It stands for all of the name (KEP-4762); DNS records stay as `hostname` and `subdomain` make them.
+    // `hostnameOverride` replaces the whole name (KEP-4762). DNS records still follow `hostname` and `subdomain`.
     if let Some(whole) = spec.and_then(|s| s.hostname_override.clone()) {
         return (whole, None);
     }
@@ -30,7 +30,7 @@ pub fn hostname(pod: &Pod, cluster_domain: &str) -> (String, Option<String>) {
     (name, domain)
 }
 
-/// `host` is the node's own file, the base for pods on its network.
+/// Renders the file. `host` is the node's own `/etc/hosts`, which host-network pods get.
 pub fn render(pod: &Pod, ips: &[String], cluster_domain: &str, host: &str) -> String {
     let mut text = if podsync::pod::host_network(pod) {
         format!("# Kubernetes-managed hosts file (host network).\n{host}")
@@ -50,14 +50,15 @@ pub fn render(pod: &Pod, ips: &[String], cluster_domain: &str, host: &str) -> St
     text
 }
 
-/// For any user, whatever the umask. Containers that run have the same file, and find it empty while it is written.
+/// Writes the file world-readable, whatever the umask. It is rewritten only if it differs, because running containers
+/// share it and see it empty during a write.
 pub fn write(path: &Path, text: &str) -> std::io::Result<()> {
-    // They may also have made it of any size.
+    // The read is bounded, because a container may have made the file arbitrarily large.
     let mut found = Vec::new();
     let _ = open_at_once(path).and_then(|file| file.take(text.len() as u64 + 1).read_to_end(&mut found));
     if found != text.as_bytes() {
         match at_once().write(true).create(true).truncate(true).open(path) {
-            // One of them has taken a lease on it, and keeps what it has.
+            // A container holds a lease on the file, so it keeps the old contents.
             Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => {}
             file => file?.write_all(text.as_bytes())?,
         }
@@ -99,7 +100,7 @@ mod tests {
         assert_eq!((found.permissions().mode() & 0o777, found.modified().ok()), (0o644, Some(std::time::UNIX_EPOCH)));
     }
 
-    /// Two pods that did so stopped the whole kubelet.
+    /// Two pods that held such leases once blocked the whole kubelet.
     #[test]
     fn a_containers_lease_is_not_waited_for() {
         let file = tempfile::NamedTempFile::new().expect("a file").into_temp_path();

@@ -1,5 +1,8 @@
-//! What confines a pod only if its runtime can. A runtime passes over what it does not know, so the pod would run with less than it
-//! has asked for: it is asked first, and the pod does not start there.
+//! Security features that need runtime support: user namespaces, strict supplemental groups and recursive read-only
+//! mounts.
+//!
+//! A runtime ignores fields that it does not know, which would leave the pod less isolated than it requested. So the
+//! runtime's features are checked first, and the pod does not start without them.
 
 use cri::v1::{
     ContainerConfig, IdMapping, NamespaceMode, PodSandboxConfig, RuntimeHandlerFeatures, StatusRequest, UserNamespace,
@@ -23,7 +26,7 @@ dependencies! {
 
 const NAME: &str = "range";
 
-/// The first id on the host of a pod's user namespace (KEP-127).
+/// The first host ID of a pod's user namespace (KEP-127).
 #[derive(Serialize, Deserialize)]
 struct Range(u32);
 
@@ -51,7 +54,7 @@ pub fn has_strict_groups(pod: &Pod) -> bool {
 }
 
 impl Isolation {
-    /// Whether the runtime need be asked at all.
+    /// Returns whether the pod uses any of these features.
     pub fn is_asked(pod: &Pod) -> bool {
         let debuggers = spec::ephemeral_containers(pod);
         let mut all = spec::init_containers(pod).iter().chain(spec::containers(pod)).chain(&debuggers);
@@ -85,7 +88,8 @@ impl Isolation {
         }
     }
 
-    /// The container's own mounts are the first of `config`, in their order.
+    /// Applies the features to a container's configuration, whose first mounts must be the container's own, in their
+    /// order.
     pub fn confine(&self, container: &Container, config: &mut ContainerConfig) -> Result<(), String> {
         let context = config.linux.as_mut().and_then(|linux| linux.security_context.as_mut());
         if let Some(options) = context.and_then(|context| context.namespace_options.as_mut()) {

@@ -1,4 +1,4 @@
-//! `/var/log/containers`: a link to each container's log, from whose name shippers of logs know whose it is.
+//! The symlinks in `/var/log/containers`, whose names tell log shippers which container a log belongs to.
 
 use std::path::PathBuf;
 
@@ -8,7 +8,7 @@ use podsync::pod as spec;
 
 use crate::sandbox;
 
-/// Without `.log`, of the 255 bytes that a file's name may have.
+/// The 255 bytes of a file name, minus `.log`.
 const MAX_NAME: usize = 251;
 
 fn path(settings: &Settings, pod: &Pod, container: &str, id: &str) -> PathBuf {
@@ -16,7 +16,7 @@ fn path(settings: &Settings, pod: &Pod, container: &str, id: &str) -> PathBuf {
     settings.config.container_log_links_dir.join(format!("{name:.MAX_NAME$}.log"))
 }
 
-/// Once the runtime has made the log; a link that is there stays.
+/// Creates the link to a container's log, unless it exists. Call it after the runtime has created the log.
 pub fn ensure(settings: &Settings, pod: &Pod, container: &str, id: &str, restart_count: u32) {
     let log = sandbox::log_dir(settings, pod).join(format!("{container}/{restart_count}.log"));
     let made = std::fs::create_dir_all(&settings.config.container_log_links_dir);
@@ -28,7 +28,7 @@ pub fn ensure(settings: &Settings, pod: &Pod, container: &str, id: &str, restart
     }
 }
 
-/// Removes those whose log has gone. Not while a log is being rotated.
+/// Removes the links whose log is gone. It must not run while a log is being rotated.
 pub fn sweep(settings: &Settings) {
     for link in std::fs::read_dir(&settings.config.container_log_links_dir).into_iter().flatten().flatten() {
         if link.path().read_link().is_ok_and(|log| log.starts_with(&settings.config.pod_logs_dir) && !log.exists()) {

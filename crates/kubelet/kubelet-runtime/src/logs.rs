@@ -12,7 +12,7 @@ use crate::rotated_logs::{self, Content, Rotated};
 
 const READ: usize = 64 << 10;
 
-/// A line without an end is passed on in pieces of this size.
+/// A line without a newline is returned in pieces of this size.
 const MAX_LINE: usize = 1 << 20;
 
 /// One line: `2026-01-02T03:04:05.000000006Z stdout F text`. `P` marks a part of a longer line.
@@ -127,7 +127,7 @@ pub fn tail(path: &Path, lines: usize, max_bytes: usize) -> String {
     String::from_utf8_lossy(&out).into_owned()
 }
 
-/// How many instances there have been, by the newest log.
+/// Returns the number of container instances so far, from the name of the newest log.
 pub fn instances(dir: &Path) -> u32 {
     let files = std::fs::read_dir(dir).into_iter().flatten().flatten();
     let numbers = files.filter_map(|file| file.file_name().to_str()?.split_once(".log")?.0.parse::<u32>().ok());
@@ -148,7 +148,7 @@ pub fn remove(dir: &Path, restart_count: u32) {
 /// Reads one container log in chunks.
 pub struct Reader {
     path: PathBuf,
-    /// Who does not follow gets what there was when it asked.
+    /// Unless the client follows the log, reading stops at the size that the file had at the request.
     file: std::io::Take<std::fs::File>,
     /// The rotated files to read before `file`, oldest first, each with the number of lines to skip.
     backlog: VecDeque<(Rotated, usize)>,
@@ -233,7 +233,7 @@ impl Reader {
         }
     }
 
-    /// After rotation the name leads to another file, which continues this one.
+    /// Switches to the new log file if the log was rotated. Returns whether there may be more to read.
     pub fn follow_rotation(&mut self) -> std::io::Result<bool> {
         let Ok(named) = std::fs::metadata(&self.path) else { return Ok(false) };
         if named.ino() == self.file.get_ref().metadata()?.ino() {

@@ -1,23 +1,24 @@
-//! A node that is registered anew may have other pod ranges than before, and its old ones be another node's.
+//! Detects sandboxes with addresses from former pod CIDRs. A re-registered node can get new CIDRs, and another node its
+//! old ones.
 //!
-//! Not every network plugin goes by these ranges. So a sandbox is noted with those that the node had when it was made, and is lost
-//! only if its address was taken from them.
+//! Not every CNI plugin uses these CIDRs. So each sandbox is annotated with the node's CIDRs at its creation, and is
+//! replaced only if its address came from them.
 
 use std::net::IpAddr;
 
 use ipnet::IpNet;
 use kubelet_common::node_cache::NodeCache;
 
-/// Of a sandbox.
+/// The sandbox annotation with the node's pod CIDRs.
 pub const ANNOTATION: &str = "coxswain.io/pod-cidrs";
 
-/// With commas between them; empty while none is known.
+/// Returns the node's pod CIDRs, separated by commas. Empty while they are unknown.
 pub fn of_node(node: &NodeCache) -> String {
     let node = node.get();
     node.as_ref().and_then(|node| node.spec.as_ref()?.pod_cidrs.as_ref()).map(|all| all.join(",")).unwrap_or_default()
 }
 
-/// Whether one of the addresses is of a range that the node `had`, and of none that it `has`.
+/// Returns whether an address is in a CIDR that the node `had`, and in none that it `has` now.
 pub fn are_given_up(ips: &[String], had: &str, has: &str) -> bool {
     let is_in =
         |ranges: &str, ip: &IpAddr| ranges.split(',').flat_map(str::parse).any(|range: IpNet| range.contains(ip));

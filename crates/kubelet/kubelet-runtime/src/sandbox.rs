@@ -25,7 +25,7 @@ pub fn log_dir(settings: &Settings, pod: &Pod) -> PathBuf {
     settings.config.pod_logs_dir.join(name)
 }
 
-/// The pod's own labels and annotations, and those the kubelet finds it by again.
+/// Returns the pod's labels, plus those by which the kubelet identifies its sandboxes and containers.
 pub fn labels(pod: &Pod) -> HashMap<String, String> {
     let mut all: HashMap<String, String> = pod.metadata.labels.clone().unwrap_or_default().into_iter().collect();
     all.insert(labels::POD_NAME.into(), spec::name(pod).into());
@@ -85,7 +85,7 @@ fn hostname(settings: &Settings, pod: &Pod) -> String {
     }
 }
 
-/// The kernel would only say that it is invalid.
+/// Checks the hostname's length, because the kernel's error would only say "invalid argument".
 pub fn check_hostname(settings: &Settings, pod: &Pod) -> Result<(), String> {
     match hostname(settings, pod) {
         name if name.len() > 64 => {
@@ -95,7 +95,7 @@ pub fn check_hostname(settings: &Settings, pod: &Pod) -> Result<(), String> {
     }
 }
 
-/// As [`dns::config`].
+/// Returns [`dns::config`] for the host's current resolv.conf.
 pub fn resolver(settings: &Settings, pod: &Pod) -> (cri::v1::DnsConfig, Vec<String>) {
     let settings = &settings.config;
     dns::config(pod, settings, &daemon::text::read_lossy(&settings.resolv_conf).unwrap_or_default())

@@ -1,4 +1,4 @@
-//! Security contexts: the container's own before the pod's.
+//! Converts security contexts for CRI. A container's settings take precedence over its pod's.
 
 use std::path::Path;
 use std::sync::LazyLock;
@@ -31,7 +31,7 @@ const READ_ONLY: [&str; 5] = ["/proc/bus", "/proc/fs", "/proc/irq", "/proc/sys",
 
 static ALL_MASKED: LazyLock<Vec<String>> = LazyLock::new(|| masked(Path::new("/sys/devices/system/cpu")));
 
-/// How often a processor was too hot tells what others compute.
+/// Returns the masked paths. They include each CPU's thermal throttle counters, a side channel to other workloads.
 fn masked(processors: &Path) -> Vec<String> {
     let each = std::fs::read_dir(processors).into_iter().flatten().flatten();
     let counters = each.map(|cpu| cpu.path().join("thermal_throttle")).filter(|path| path.exists());
@@ -58,7 +58,7 @@ pub fn namespaces(pod: &Pod) -> NamespaceOption {
     }
 }
 
-/// A container made to look into another joins its process namespace, unless the pod's containers share one anyway.
+/// An ephemeral container joins its target's PID namespace, unless the pod's containers already share one.
 fn container_namespaces(pod: &Pod, target_id: Option<&str>) -> NamespaceOption {
     let all = namespaces(pod);
     match target_id.filter(|_| all.pid() == NamespaceMode::Container) {
@@ -128,10 +128,12 @@ fn runtime_default() -> SeccompProfile {
 
 pub fn sandbox(pod: &Pod, root: &Path) -> LinuxSandboxSecurityContext {
     let context = pod_context(pod);
-    // The runtime goes by what it is told of the sandbox with each container, not by what that was made with.
+    // Ephemeral containers count too, because the runtime checks the sandbox configuration that is sent with each
+    // container, not the original one.
     let debuggers = podsync::pod::ephemeral_containers(pod);
     let mut all = podsync::pod::containers(pod).iter().chain(podsync::pod::init_containers(pod)).chain(&debuggers);
-    // The sandbox's own process never needs more than the runtime's default profile, and the pod's may allow it too little.
+    // The pause process needs no more than the runtime's default profile, and the pod's profile may be too strict for
+    // it.
     let profile = runtime_default();
     LinuxSandboxSecurityContext {
         namespace_options: Some(namespaces(pod)),
@@ -146,7 +148,7 @@ pub fn sandbox(pod: &Pod, root: &Path) -> LinuxSandboxSecurityContext {
     }
 }
 
-/// `target_id` is the container that an ephemeral one was made for.
+/// Builds a container's security context. `target_id` is the target of an ephemeral container.
 pub fn container(
     pod: &Pod,
     container: &Container,
@@ -190,7 +192,7 @@ pub fn container(
     }
 }
 
-/// runAsNonRoot, against the user the container would really get.
+/// Checks `runAsNonRoot` against the container's effective user.
 pub fn check_non_root(pod: &Pod, container: &Container, image: &LocalImage) -> Result<(), String> {
     let (own, all) = (container.security_context.clone().unwrap_or_default(), pod_context(pod));
     if own.run_as_non_root.or(all.run_as_non_root) != Some(true) {

@@ -1,6 +1,6 @@
-//! Who asks, and may they: client certificates or tokens, then a SubjectAccessReview.
+//! Authenticates requests by client certificate or bearer token, and authorizes them with a SubjectAccessReview.
 //!
-//! Without an API server to ask nobody is authorized: this API is never open.
+//! Without an API server no request is authorized, so the kubelet API is never open.
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::{Duration, Instant};
@@ -17,7 +17,7 @@ use sha2::{Digest, Sha256};
 
 use crate::body::{Body, text};
 
-/// Answers remembered; emptied when full.
+/// The maximum number of cached review results. A full cache is cleared.
 const REMEMBERED: usize = 1024;
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -29,7 +29,7 @@ pub struct Identity {
 }
 
 impl Identity {
-    /// From a client certificate: CN is the user, O its groups. Whether it is believed is another question.
+    /// Reads the user from a client certificate's CN, and the groups from its O. Does not verify the certificate.
     pub fn of(certificate: &CertificateDer<'_>) -> Option<Identity> {
         let (_, parsed) = x509_parser::parse_x509_certificate(certificate).ok()?;
         let subject = parsed.subject();
@@ -50,18 +50,18 @@ impl Identity {
     }
 }
 
-/// What a connection's client certificate says.
+/// The result of checking a connection's client certificate.
 #[derive(Debug, Clone)]
 pub enum ClientCertificate {
-    /// There is none, or it names nobody.
+    /// There is no certificate, or it has no user name.
     Nobody,
     User(Identity),
-    /// It is not believed, or not any more.
+    /// The certificate is not trusted, or no longer is.
     Refused,
 }
 
 impl ClientCertificate {
-    /// As of now: a connection may outlive its certificate.
+    /// Checks the certificate at the current time, because a connection can outlive it.
     pub fn of(shown: Option<&PeerCertificates>) -> ClientCertificate {
         let named = shown.and_then(|shown| Some((shown, Identity::of(shown.certificate()?)?)));
         match named {
@@ -72,8 +72,7 @@ impl ClientCertificate {
     }
 }
 
-/// What is asked, in the API server's terms: a verb on subresources of this node, any one of
-/// which suffices.
+/// The authorization attributes of a request: a verb on subresources of this node, any one of which suffices.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Attributes {
     pub verb: &'static str,
@@ -106,7 +105,7 @@ impl Attributes {
     }
 }
 
-/// Who a token's digest stands for, if anyone, and until when that is believed.
+/// TokenReview results and their expiry, by the token's digest. `None` means that the token was rejected.
 type Reviewed = HashMap<[u8; 32], (Option<Identity>, Instant)>;
 type Question = (Identity, &'static str, &'static str);
 

@@ -30,7 +30,7 @@ impl Body {
         Body(StreamBody::new(frames.map(Ok)).boxed_unsync())
     }
 
-    /// What is sent into the channel, until its sender is dropped.
+    /// A body that streams the chunks of a channel until its sender is dropped.
     pub fn stream(chunks: mpsc::Receiver<Bytes>) -> Body {
         let frames = ReceiverStream::new(chunks).map(|chunk| Ok(Frame::data(chunk)));
         Body(StreamBody::new(frames).boxed_unsync())

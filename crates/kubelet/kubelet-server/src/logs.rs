@@ -19,9 +19,9 @@ use tokio::sync::mpsc;
 use crate::body::{Body, text};
 use crate::request::{self, Query};
 
-/// Chunks waiting for a slow client.
+/// The number of chunks that are buffered for a slow client.
 const CHUNKS: usize = 8;
-/// How often a follower looks. Not by inotify: all of root on the node has 128 of these.
+/// How often a followed log is polled. inotify is not used, because all of root's processes share only 128 instances.
 const FOLLOW_CHECK: Duration = Duration::from_millis(200);
 
 fn parse_options(query: &Query, now: Timestamp) -> Result<Options, Box<Response<Body>>> {
@@ -99,7 +99,7 @@ async fn try_serve(
     Ok(response)
 }
 
-/// The instance whose log is asked for; errors in upstream's words.
+/// Finds the container instance whose log is requested. The errors have upstream's messages.
 fn instance(entry: &Entry, name: &str, previous: bool) -> Result<Container, String> {
     let view = entry.view();
     let pod = spec::name(&entry.desired().pod).to_owned();

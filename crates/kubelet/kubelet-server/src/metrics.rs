@@ -1,5 +1,5 @@
-//! `/stats/summary`, and the pages for Prometheus: `/metrics`, and its `resource`, `cadvisor` and `probes`.
-//! https://kubernetes.io/docs/reference/instrumentation/metrics/
+//! Serves `/stats/summary`, `/metrics`, `/metrics/resource`, `/metrics/cadvisor` and `/metrics/probes`.
+//! <https://kubernetes.io/docs/reference/instrumentation/metrics/>
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -23,10 +23,10 @@ use crate::stats::cgroup::{self, DiskIo, Pressure, Swap, Totals};
 use crate::stats::kernel::{self, Interface, Throttling};
 use crate::stats::{self, Running, Sample, StatsDeps, summary, volumes};
 
-/// Name, help, and how it is read.
+/// A metric's name, its help text, and the function that reads its value.
 type Figure<T> = (&'static str, &'static str, fn(&T) -> Option<f64>);
 
-/// The first three are those of `/metrics/resource`, too.
+/// cAdvisor's container metrics. The first three are also in `/metrics/resource`.
 const CONTAINERS: [Figure<Sample>; 7] = [
     ("container_cpu_usage_seconds_total", "Cumulative CPU time consumed by the container in seconds", cpu_seconds),
     ("container_memory_working_set_bytes", "Memory working set of the container in bytes", working_set),
@@ -64,7 +64,7 @@ const THROTTLING: [Figure<Throttling>; 3] = [
     }),
 ];
 
-/// From the runtime's record of what a container was given.
+/// Metrics of the resources that were applied to a container.
 const LIMITS: [Figure<Limits>; 4] = [
     ("container_spec_cpu_shares", "CPU shares of the container", |it| Some(it.cpu_shares as f64)),
     ("container_spec_cpu_period", "CPU CFS period of the container in microseconds", |it| {
@@ -78,7 +78,7 @@ const LIMITS: [Figure<Limits>; 4] = [
     }),
 ];
 
-/// From the files of its cgroup, by their names in either version.
+/// Metrics from a container's memory cgroup, whose counters have different names in v1 and v2.
 const MEMORY: [Figure<String>; 3] = [
     ("container_memory_mapped_file", "Memory-mapped files of the container in bytes", |it| {
         kernel::field(it, "total_mapped_file").or(kernel::field(it, "file_mapped"))
@@ -144,7 +144,7 @@ fn working_set(of: &Sample) -> Option<f64> {
     Some(of.memory().working_set_bytes?.value as f64)
 }
 
-/// Prometheus' text, a family at a time.
+/// A response in the Prometheus text format, built one metric family at a time.
 #[derive(Default)]
 struct Page(String);
 
@@ -163,7 +163,7 @@ impl Page {
         self.family(name, help, [(String::new(), value)]);
     }
 
-    /// Every figure of everything, by its labels.
+    /// Adds one family per metric, with a sample for each labelled item.
     fn table<T>(&mut self, figures: &[Figure<T>], of: &[(String, impl std::borrow::Borrow<T>)]) {
         for (name, help, read) in figures {
             self.family(name, help, of.iter().filter_map(|(labels, it)| Some((labels.clone(), read(it.borrow())?))));
@@ -334,7 +334,7 @@ fn volume_counts(deps: &dyn StatsDeps, entries: &[Arc<Entry>]) -> BTreeMap<Strin
     counts
 }
 
-/// For a name that a pod may have chosen.
+/// Quotes and escapes a label value that a pod's author controls.
 fn quoted(value: &str) -> String {
     format!("\"{}\"", daemon::metrics::escaped(value))
 }
@@ -379,7 +379,7 @@ pub(crate) async fn own(
     own.family("volume_manager_total_volumes", "Number of pod volumes by state", volume_counts(&**deps, &entries));
     let volumes = Vec::from_iter(entries.iter().map(|entry| volumes::of(deps, entry, pvc::is_one)));
     let volumes = stream::iter(volumes).buffer_unordered(stats::AT_A_TIME).concat().await;
-    // Several pods may have one claim.
+    // Several pods can use one PVC, which is reported once.
     let claims = BTreeMap::from_iter(volumes.into_iter().filter_map(|volume| {
         let claim = volume.claim?;
         Some((format!("namespace={:?},persistentvolumeclaim={:?}", claim.namespace, claim.name), volume.disk))

@@ -1,6 +1,6 @@
-//! `/logs/`: the node's own log files.
+//! `/logs/`: serves the node's log files.
 //!
-//! Pods may be allowed to write to that directory, so a link in it is followed only to what lies in it as well.
+//! Pods may have write access to that directory, so symlinks are followed only to targets inside it.
 
 use std::fmt::Write;
 use std::fs::File;
@@ -16,13 +16,13 @@ use tokio::sync::mpsc;
 use crate::body::{Body, page, text};
 
 pub const ROOT: &str = "/var/log";
-/// What has a meaning of its own in a link, or in the page around it.
+/// The characters to escape in links, because they are special in URLs or HTML.
 const IN_LINKS: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/').remove(b'.').remove(b'-').remove(b'_');
 const CHUNK_BYTES: u64 = 64 * 1024;
-/// Read ahead of the client.
+/// The number of chunks that are read ahead of the client.
 const CHUNKS: usize = 4;
 
-/// `path` is the request's, `/logs` and what follows.
+/// Serves a file or directory listing. `path` is the request's whole path, starting with `/logs`.
 pub fn serve(root: &Path, path: &str) -> Response<Body> {
     let path = percent_decode_str(path).decode_utf8_lossy();
     let path = path.trim_start_matches('/');
@@ -44,7 +44,8 @@ fn open(root: &Path, below: &str) -> io::Result<File> {
     let real = root.join(relative).canonicalize()?;
     let relative = real.strip_prefix(&root).map_err(|_| outside())?;
     let relative = if relative.as_os_str().is_empty() { Path::new(".") } else { relative };
-    // What was resolved has no links; what has become one since is not followed. Nor does a pipe hold anybody up.
+    // The resolved path has no symlinks, so one swapped in since is refused. `O_NONBLOCK` keeps a FIFO from blocking
+    // the open.
     let flags = OFlag::O_RDONLY | OFlag::O_CLOEXEC | OFlag::O_NONBLOCK;
     let how = OpenHow::new().flags(flags).resolve(ResolveFlag::RESOLVE_BENEATH | ResolveFlag::RESOLVE_NO_SYMLINKS);
     Ok(File::from(openat2(File::open(&root)?, relative, how)?))
@@ -89,7 +90,7 @@ fn escape(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&#34;")
 }
 
-/// As long as it is now: a log that grows is no reason never to end.
+/// Streams the first `length` bytes, so that the response ends even if the log keeps growing.
 fn content(file: File, length: u64) -> Response<Body> {
     let (sender, chunks) = mpsc::channel(CHUNKS);
     tokio::task::spawn_blocking(move || {

@@ -1,4 +1,4 @@
-//! `/pods`: the pods of this node, static ones included. `/runningpods`: those of which the runtime runs something.
+//! `/pods` lists this node's pods, including static ones. `/runningpods` lists those with running containers.
 
 use std::collections::BTreeMap;
 

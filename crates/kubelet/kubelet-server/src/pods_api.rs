@@ -73,7 +73,7 @@ struct Service {
 impl grpc::Service for Service {
     fn call(self: Arc<Self>, method: String, message: Bytes) -> BoxFuture<'static, tonic::Result<Response<Body>>> {
         Box::pin(async move {
-            // A client would take a pod that is not known yet for deleted.
+            // Until all sources have synced, a client would mistake a missing pod for a deleted one.
             if !self.pods.sources_are_ready() {
                 return Err(Status::failed_precondition("the kubelet has not yet synced all pods on this node"));
             }

@@ -1,4 +1,4 @@
-//! Finding what a request is about.
+//! Parses query parameters, and finds the pod and container of a request.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use podsync::Container;
 
 use crate::body::{Body, text};
 
-/// How long a request waits for the runtime's first word of a pod.
+/// How long a request waits until the pod's state has been read from the runtime for the first time.
 const FIRST_LOOK: std::time::Duration = std::time::Duration::from_secs(10);
 
 /// Query parameters; repeated ones keep their order.
@@ -45,7 +45,8 @@ impl Query {
     }
 }
 
-/// A kubelet that has just started knows its pods before it knows their containers, and would deny that these run.
+/// Finds a pod, and waits for its first sync. A kubelet that has just started would otherwise report its containers as
+/// not running.
 pub async fn pod(
     pods: &Pods,
     namespace: &str,

@@ -30,10 +30,10 @@ use crate::request::Query;
 use crate::stats::StatsDeps;
 use crate::{checkpoint, log_query, logs, metrics, node_logs, pods, streams, tls, volume_moves};
 
-/// Connections on which nothing has been allowed yet. The others have no common bound, which one tenant's followers of logs
-/// could use up through the API server.
+/// The limit on connections without an authorized request. The others have no shared limit, because one tenant could
+/// exhaust it by following logs through the API server.
 const MAX_STRANGERS: usize = 512;
-/// The longest URL, which has the command of an `exec`, and a token.
+/// The maximum size of a request head. It has to hold a token and the URL, which includes the command of an `exec`.
 const MAX_HEAD: usize = 96 << 10;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 const KEEP_ALIVE_SECONDS: u32 = 15;
@@ -71,7 +71,7 @@ impl Server {
             let accepted =
                 tokio::select! { () = token.cancelled() => return, accepted = listener.accept() => accepted };
             let Ok((stream, peer)) = accepted else {
-                // Out of file descriptors, most likely: others need time to close theirs.
+                // The likely cause is a lack of file descriptors, so other connections get time to close.
                 tokio::time::sleep(Duration::from_millis(50)).await;
                 continue;
             };
@@ -106,7 +106,7 @@ impl Server {
             let (server, shown, known) = (self.clone(), shown.clone(), known.clone());
             async move { Ok::<_, std::convert::Infallible>(server.handle(request, shown.as_deref(), &known).await) }
         });
-        // HTTP/1.1 only: upgrades are what this API is mostly for.
+        // HTTP/1.1 only, because exec, attach and port-forward need connection upgrades.
         let connection = hyper::server::conn::http1::Builder::new()
             .timer(IdleTimer::new(move || trusted.is_cancelled()))
             .header_read_timeout(HANDSHAKE_TIMEOUT)
@@ -216,7 +216,8 @@ fn span(provider: &Provider, request: &Request<Incoming>) -> Span {
     span.with("http.request.method", request.method()).with("url.path", path)
 }
 
-/// A follower of a quiet log, or a shell, would stay for ever when its peer's machine has gone.
+/// Enables TCP keepalive. An idle log stream or shell would otherwise stay open forever after its client's host has
+/// gone.
 fn keep_alive(socket: &impl std::os::fd::AsFd) -> nix::Result<()> {
     setsockopt(socket, sockopt::TcpKeepIdle, &KEEP_ALIVE_SECONDS)?;
     setsockopt(socket, sockopt::TcpKeepInterval, &KEEP_ALIVE_SECONDS)?;

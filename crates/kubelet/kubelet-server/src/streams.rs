@@ -34,7 +34,8 @@ fn target<'a>(parts: &[&'a str]) -> Option<(&'a str, &'a str, Option<&'a str>, &
     }
 }
 
-/// The API server renames the client's `stdin`, `stdout`, `stderr`.
+/// Parses the requested streams. The API server renames `stdin`, `stdout` and `stderr` to `input`, `output` and
+/// `error`.
 fn streams(query: &Query) -> Result<Streams, Refusal> {
     let either = |one: &str, other: &str| query.flag(one) || query.flag(other);
     let tty = query.flag("tty");
@@ -110,7 +111,7 @@ async fn websocket(mut request: Request<Incoming>, url: &str, streams: Streams) 
     }
     let response = upgrade::accept_websocket(request.headers(), protocol)
         .ok_or_else(|| refuse(StatusCode::BAD_REQUEST, "invalid WebSocket handshake"))?;
-    // The runtime's protocol of v5 is v4's: the difference is only how a client closes stdin.
+    // The runtime gets v4 even for a v5 client, since the two differ only in how the client closes stdin.
     let runtime = upgrade::connect(url, &[V4]).await.map_err(bad_gateway)?;
     let upgraded = hyper::upgrade::on(&mut request);
     tokio::spawn(async move {
@@ -123,7 +124,7 @@ async fn websocket(mut request: Request<Incoming>, url: &str, streams: Streams) 
     Ok(response)
 }
 
-/// Both sides speak SPDY: nothing needs to be understood.
+/// Relays a SPDY client to the runtime without parsing its frames.
 async fn spdy(request: Request<Incoming>, url: &str) -> Result<Response<Body>, Refusal> {
     let offered: Vec<String> = request
         .headers()
@@ -195,7 +196,7 @@ async fn try_port_forward(
         Some(UpgradeProtocol::WebSocket) => {}
         None => return Err(refuse(StatusCode::BAD_REQUEST, "unable to upgrade: missing upgrade headers in request")),
     }
-    // Two channels for each port of the query, which the runtime speaks itself.
+    // The older WebSocket protocol, with two channels per port, is passed through because the runtime implements it.
     if upgrade::negotiate(request.headers(), &[TUNNEL]).is_none() {
         let runtime = upgrade::connect_as(&url, request.headers()).await.map_err(bad_gateway)?;
         return Ok(pass(request, runtime));
@@ -212,7 +213,7 @@ async fn try_port_forward(
     Ok(response)
 }
 
-/// `/run`: a command to its end, its output as the answer.
+/// Serves `/run`: runs a command to completion, and responds with its output.
 pub async fn run(cri: &cri::Client, pods: &Pods, request: &Request<Incoming>, parts: &[&str]) -> Response<Body> {
     let query = Query::of(request.uri());
     let outcome = async {

@@ -1,4 +1,4 @@
-//! The serving certificate: configured, or one made for this node when there is none.
+//! The serving certificate: the configured one, or else a self-signed one.
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
@@ -13,11 +13,11 @@ use kubelet_node::certificates::{Role, replace};
 
 pub struct Tls {
     pub config: Arc<rustls::ServerConfig>,
-    /// Whose client certificates name users, if anybody's do.
+    /// The CAs that verify client certificates, if any are configured.
     pub clients: Option<Arc<ClientTrust>>,
 }
 
-/// Needs a runtime.
+/// Loads the TLS configuration. Must be called inside a Tokio runtime.
 pub fn config(settings: &Settings) -> anyhow::Result<Tls> {
     let configured = settings.config.tls_cert_file.clone().zip(settings.config.tls_private_key_file.clone());
     let (cert, key) = match configured {
@@ -36,7 +36,7 @@ pub fn config(settings: &Settings) -> anyhow::Result<Tls> {
     })
 }
 
-/// Until the cluster has issued one, the given certificate serves.
+/// Returns the files of the rotated certificate. The given one is served until the cluster has issued one.
 fn bootstrapped(settings: &Settings, cert: &Path, key: &Path) -> anyhow::Result<(PathBuf, PathBuf)> {
     anyhow::ensure!(settings.kubeconfig.is_some(), "serverTLSBootstrap requires --kubeconfig");
     if !Role::Server.file(settings).exists() {

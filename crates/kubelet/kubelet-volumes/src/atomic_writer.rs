@@ -33,7 +33,7 @@ static REMOVAL: Mutex<()> = Mutex::new(());
 pub struct File {
     pub data: Vec<u8>,
     pub mode: u32,
-    /// An owner other than root.
+    /// The file's owner, if it is not root.
     pub uid: Option<u32>,
 }
 
@@ -60,7 +60,7 @@ pub(crate) fn write(dir: &Path, files: &Files, fs_group: Option<i64>, points: &[
     }
     inner.iter().map(|point| dir.join(point)).filter(|path| !path.exists()).try_for_each(std::fs::create_dir_all)?;
     let is_changed = publish(dir, files, gid)?;
-    // Also without a change, because the kubelet may have exited before these steps.
+    // These steps also run without a change, because the kubelet may have exited before them last time.
     let parents = points.iter().flat_map(|point| point.ancestors().skip(1)).chain([Path::new("")]);
     BTreeSet::from_iter(parents).into_iter().try_for_each(|parent| link_entries(dir, parent, files))?;
     remove_old_sets(dir)?;
@@ -75,7 +75,7 @@ fn publish(dir: &Path, files: &Files, gid: Option<u32>) -> io::Result<bool> {
     }
     let fresh = fresh_dir(dir)?;
     if current.is_none() {
-        // Programs that look find what upstream makes; the mount is read-only all the same.
+        // Mode 0777 matches upstream, for programs that check it. The mount is read-only anyway.
         std::fs::set_permissions(dir, std::fs::Permissions::from_mode(dir.metadata()?.permissions().mode() | 0o777))?;
     }
     give(dir, gid)?;
@@ -87,7 +87,7 @@ fn publish(dir: &Path, files: &Files, gid: Option<u32>) -> io::Result<bool> {
     Ok(true)
 }
 
-/// Removes the earlier sets, except those with a mounted directory. A mounted file outlives its name.
+/// Removes the earlier sets, except those with a mounted directory. A mounted file stays readable after it is unlinked.
 fn remove_old_sets(dir: &Path) -> io::Result<()> {
     let current = std::fs::read_link(dir.join(DATA))?;
     for entry in std::fs::read_dir(dir)?.flatten() {
@@ -161,7 +161,7 @@ pub fn is_published(dir: &Path) -> bool {
     dir.join(DATA).is_dir()
 }
 
-/// Paths come from users: relative, inside, and clear of our own names.
+/// Normalizes a user's path. It must be relative, stay inside the volume, and not start with `..` as our own names do.
 fn cleaned(path: &str) -> io::Result<String> {
     let parts = Vec::from_iter(path.split('/').filter(|part| !matches!(*part, "" | ".")));
     if path.starts_with('/') || parts.contains(&"..") || parts.first().is_none_or(|top| top.starts_with("..")) {
@@ -170,7 +170,7 @@ fn cleaned(path: &str) -> io::Result<String> {
     Ok(parts.join("/"))
 }
 
-/// A place within the volume for another mount, which the runtime cannot make in what is read-only.
+/// Creates a mount point in the volume, because the runtime cannot create one in a read-only mount.
 pub fn make_mount_point(dir: &Path, path: &str) -> io::Result<()> {
     let (path, set) = (cleaned(path)?, dir.join(DATA));
     // A `subPath` is taken from the current set if it exists there.
@@ -200,7 +200,7 @@ fn walk(dir: &Path) -> BTreeSet<PathBuf> {
     found
 }
 
-/// A name no earlier set has.
+/// Creates the directory of a new set, with a name that no earlier set has.
 fn fresh_dir(dir: &Path) -> io::Result<String> {
     let stamp = jiff::Timestamp::now().strftime("..%Y_%m_%d_%H_%M_%S").to_string();
     for serial in 0..10_000u32 {
@@ -236,12 +236,12 @@ fn set_access(path: &Path, file: &File, gid: Option<u32>) -> io::Result<()> {
     if file.uid.is_some() || gid.is_some() {
         chown(path, file.uid, gid)?;
     }
-    // The group may read everything.
+    // With `fsGroup`, the group can read every file.
     let mode = if gid.is_some() { file.mode | 0o440 } else { file.mode };
     std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode))
 }
 
-/// A directory of the pod's group: what is made in it later is the group's, too.
+/// Assigns a directory to the pod's group and sets setgid, so that files created later get that group too.
 fn give(dir: &Path, gid: Option<u32>) -> io::Result<()> {
     if gid.is_none() {
         return Ok(());

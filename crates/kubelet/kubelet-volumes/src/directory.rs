@@ -1,4 +1,4 @@
-//! emptyDir and hostPath: directories rather than projections.
+//! emptyDir and hostPath volumes.
 
 use std::os::unix::fs::{FileTypeExt, PermissionsExt};
 use std::path::{Path, PathBuf};
@@ -12,11 +12,11 @@ use nix::mount::MsFlags;
 use crate::mounts::{describe, is_mount};
 use crate::volume::Result;
 
-/// The pod tries again after that.
+/// The timeout of an operation on a host path. The pod retries afterwards.
 const HOST_PATIENCE: std::time::Duration = std::time::Duration::from_secs(5);
 
-/// Makes a directory, and tells whether it was there. One that was is not looked at: somebody may have mounted something on it
-/// that hangs, or has died.
+/// Creates a directory, and returns whether it already existed. An existing one is not accessed, because it may be the
+/// mount point of a hung or dead file system.
 pub(crate) fn was_there(path: &Path) -> Result<bool> {
     match path.parent().map_or(Ok(()), std::fs::create_dir_all).and_then(|()| std::fs::create_dir(path)) {
         Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => Ok(true),
@@ -24,17 +24,17 @@ pub(crate) fn was_there(path: &Path) -> Result<bool> {
     }
 }
 
-/// A directory that strangers cannot get through. What is below has the modes that containers need, whoever they run as: tokens
-/// that all may read, places that all may write, and whatever a pod has made setuid.
+/// Creates a directory that other users of the host cannot enter. The files below it have the modes that containers
+/// need, and so include world-readable tokens, world-writable directories and any setuid files that pods create.
 pub fn seclude(path: &Path) -> std::io::Result<()> {
     std::fs::create_dir_all(path)?;
     std::fs::set_permissions(path, std::fs::Permissions::from_mode(path.metadata()?.permissions().mode() & !0o007))
 }
 
-/// A directory in memory; already mounted is done.
+/// Mounts a tmpfs, unless the path is already mounted.
 pub fn tmpfs(path: &Path, size_bytes: Option<i64>) -> Result<()> {
     let size = size_bytes.map(|size| format!("size={size}"));
-    // Kernels before 6.4 do not know how to keep it from the swap.
+    // Kernels before 6.4 do not support `noswap`.
     mount("tmpfs", path, Some(format!("noswap,{}", size.as_deref().unwrap_or_default())))
         .or_else(|_| mount("tmpfs", path, size))
 }
@@ -48,10 +48,10 @@ fn mount(kind: &str, path: &Path, options: Option<String>) -> Result<()> {
     mounted.map_err(|e| format!("failed to mount {kind} at {}: {e}", path.display()))
 }
 
-/// What a new emptyDir is made with.
+/// The settings of a new emptyDir.
 pub struct EmptyDirOptions {
     pub fs_group: Option<i64>,
-    /// The size of one in memory, or of each of its huge pages.
+    /// The size of a memory-backed volume, or the page size of a huge page volume.
     pub memory_bytes: Option<i64>,
 }
 
@@ -66,7 +66,7 @@ pub(crate) fn empty_dir(
 ) -> Result<()> {
     let ready = meta.join("ready");
     let medium = source.medium.as_deref().unwrap_or_default();
-    // What was in memory is gone with a restart of the node.
+    // A memory-backed volume is lost when the node reboots.
     let standing = || if medium.is_empty() { was_there(path) } else { is_mount(path) };
     if ready.exists() && standing()? {
         return Ok(());
@@ -86,7 +86,7 @@ pub(crate) fn empty_dir(
     std::fs::create_dir_all(meta).and_then(|()| std::fs::write(&ready, "")).map_err(describe(meta))
 }
 
-/// Everybody may write, and what they make belongs to the pod's group if it has one.
+/// Makes a directory world-writable. With `fs_group`, new files in it belong to that group.
 pub(crate) fn give(path: &Path, fs_group: Option<i64>) -> Result<()> {
     let sticky = path.metadata().map_err(describe(path))?.permissions().mode() & 0o1000;
     set_access(path, fs_group, sticky | 0o777)
@@ -100,7 +100,8 @@ fn set_access(path: &Path, fs_group: Option<i64>, mode: u32) -> Result<()> {
     std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode)).map_err(describe(path))
 }
 
-/// For work on a path of the host, which may be of a server that is away. That holds one thread, however often it is tried.
+/// Runs blocking work on a host path with a timeout, because the path may be on an unreachable file server. A lock per
+/// path makes retries hold at most one thread.
 pub(crate) async fn apart<T: Send + 'static>(
     turns: &KeyedMutex,
     path: &Path,

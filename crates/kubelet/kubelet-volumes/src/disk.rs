@@ -1,4 +1,4 @@
-//! How full a file system is, and what a directory takes of it. Both block.
+//! Measures the usage of file systems and directories. All of it blocks.
 
 use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt as _};
@@ -14,7 +14,8 @@ use crate::mounts::{is_covered, mounts_below};
 
 const LONG_PATH: usize = 1_024;
 
-/// `FsStats` of the summary API. What is used may be one directory's; the rest is of the whole file system.
+/// `FsStats` of the summary API. The used bytes and inodes may be those of one directory; the rest is of the whole file
+/// system.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Disk {
@@ -34,7 +35,7 @@ pub struct Used {
 }
 
 impl Disk {
-    /// The file system that has this directory.
+    /// Measures the file system that contains this directory.
     pub fn at(dir: &Path) -> Option<Disk> {
         let stat = nix::sys::statvfs::statvfs(dir).ok().filter(|_| dir.is_dir())?;
         let size = stat.fragment_size();
@@ -49,12 +50,12 @@ impl Disk {
         })
     }
 
-    /// A directory that shares its file system with others.
+    /// Measures a directory that shares its file system with others.
     pub fn of_directory(dir: &Path) -> Option<Disk> {
         if is_covered(dir) { None } else { Some(Disk::at(dir)?.with(walk(dir))) }
     }
 
-    /// As a CSI driver says; `None` if it says nothing.
+    /// Converts the usage that a CSI driver reports. Returns `None` if that is empty.
     pub fn of_driver(usage: &[VolumeUsage]) -> Option<Disk> {
         let figures = |unit| {
             let said = usage.iter().find(|said| said.unit() == unit).copied().unwrap_or_default();
@@ -71,7 +72,7 @@ impl Disk {
         Disk { used_bytes: used.bytes, inodes_used: used.inodes, ..self }
     }
 
-    /// With what all of these use.
+    /// Sets the used bytes and inodes to the sum of `parts`.
     #[must_use]
     pub fn with_all<'a>(self, parts: impl Iterator<Item = &'a Disk>) -> Disk {
         let add =
@@ -80,7 +81,7 @@ impl Disk {
     }
 }
 
-/// What the files below a directory take of its own disk: what is mounted there is somebody else's.
+/// Returns the usage of the files below a directory, excluding other file systems that are mounted there.
 pub fn below(dir: &Path) -> Used {
     if is_covered(dir) { Used::default() } else { walk(dir) }
 }
@@ -90,11 +91,11 @@ pub(crate) fn walk(dir: &Path) -> Used {
     let mut used = Used::default();
     let Ok(dir) = dir.canonicalize() else { return used };
     let Ok(top) = std::fs::symlink_metadata(&dir) else { return used };
-    // Not even looked at: its server may be away.
+    // Mount points are skipped without a `stat`, because their server may be unreachable.
     let mounted = mounts_below(&dir).unwrap_or_default();
     let (mut open, mut linked) = (vec![(dir, None)], std::collections::HashSet::new());
     while let Some((mut dir, mut anchor)) = open.pop() {
-        // No path reaches further than 4 KiB, but a pod does.
+        // A pod can nest directories beyond the 4 KiB path limit, so deep ones are reached through a descriptor.
         if let Some(Ok(opened)) = (dir.as_os_str().len() > LONG_PATH).then(|| open_directory(&dir)) {
             (dir, anchor) = (format!("/proc/self/fd/{}", opened.as_raw_fd()).into(), Some(Rc::new(opened)));
         }

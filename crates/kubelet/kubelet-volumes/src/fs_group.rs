@@ -1,7 +1,7 @@
-//! `fsGroup`: the files of a volume are given to the pod's group, which may then read and write them.
+//! Applies `fsGroup`: assigns a volume's files to the pod's group, and gives the group read and write access.
 //!
-//! Another pod may be writing there. Nothing is reached by its path, only through the open directory that it is in, so no link
-//! leads out of the volume.
+//! Another pod may be writing to the volume. Each file is opened relative to its open parent directory, never by its
+//! full path, so no symlink can lead out of the volume.
 
 use std::fs::{File, Permissions};
 use std::io;
@@ -17,13 +17,14 @@ use nix::fcntl::OFlag;
 use crate::mounts::describe;
 use crate::volume::Result;
 
-/// Each level takes two descriptors.
+/// The maximum directory depth. Each level holds two file descriptors.
 const MAX_DEPTH: usize = 256;
 
 #[derive(Clone, Copy, Debug)]
 pub struct Group {
     pub id: u32,
-    /// A volume whose top is the group's already is left as it is.
+    /// Set by `fsGroupChangePolicy: OnRootMismatch`: a volume whose top directory already has the group is left
+    /// unchanged.
     pub trusts_top: bool,
 }
 
@@ -42,7 +43,8 @@ pub async fn hand_over(dir: &Path, group: Option<Group>) -> Result<()> {
     done.map_err(io::Error::other).flatten().map_err(|error| format!("applyFSGroup failed: {}", describe(dir)(error)))
 }
 
-/// A directory comes after what is in it, so the top tells that all is done.
+/// Applies the group recursively. A directory is changed after its contents, so a changed top directory means
+/// completion.
 fn give(path: &Path, group: Group, depth: usize, is_cancelled: &dyn Fn() -> bool) -> io::Result<()> {
     if is_cancelled() {
         return Err(io::Error::other(interrupt::CANCELED));
@@ -62,7 +64,8 @@ fn give(path: &Path, group: Group, depth: usize, is_cancelled: &dyn Fn() -> bool
             }
         }
     }
-    // Snapshots are read-only, and a file server may not let root do this: the pod can often run all the same.
+    // Errors are ignored, because snapshots are read-only and file servers may squash root, and the pod can often run
+    // anyway.
     let change = || {
         std::os::unix::fs::chown(&open, None, Some(group.id))?;
         std::fs::set_permissions(&open, Permissions::from_mode(mode))

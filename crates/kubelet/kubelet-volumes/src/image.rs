@@ -1,5 +1,5 @@
-//! Images as volumes (KEP-4639): their files, to be read. The runtime mounts them into containers; for a containerd that cannot yet,
-//! the kubelet mounts their layers.
+//! Image volumes (KEP-4639), which are read-only. The runtime mounts them into containers. If containerd is too old for
+//! that, the kubelet mounts the image's layers.
 
 use std::path::{Path, PathBuf};
 
@@ -26,10 +26,10 @@ dependencies! {
 }
 
 const PLUGIN: &str = "image";
-/// The kernel cuts the options of a mount off after a page.
+/// The kernel truncates mount options to one page.
 const MAX_OPTIONS_BYTES: usize = 4095;
 
-/// The id of an image that the runtime is to mount.
+/// The ID of an image that the runtime will mount.
 #[derive(Deserialize, Serialize)]
 struct Pulled(String);
 
@@ -37,17 +37,17 @@ impl Checkpoint for Pulled {
     const FOLDER: &str = "images";
 }
 
-/// What to ask the runtime for, if it mounts that volume itself.
+/// Returns the image for the CRI mount, if the runtime mounts this volume itself.
 pub fn of_runtime(pod_dir: &Path, volume: &str) -> Option<ImageSpec> {
     checkpoint::read(pod_dir, volume).map(|Pulled(image)| ImageSpec { image, ..ImageSpec::default() })
 }
 
-/// What the runtime knows a volume's files by.
+/// Returns the key of the volume's snapshot in containerd.
 fn key(uid: &str, name: &str) -> String {
     format!("volume-{uid}-{name}")
 }
 
-/// Pulls the image, once, and mounts it below the pod's directory if that is the kubelet's to do.
+/// Pulls the image once per pod, and mounts it in the pod's directory unless the runtime can.
 pub async fn setup(
     deps: &dyn ImageVolumeDeps,
     pod: &Pod,
@@ -97,7 +97,7 @@ async fn mount_layers(cri: &cri::Client, image: &str, key: &str, path: &Path) ->
     Ok(())
 }
 
-/// The directory that all layers are in, and the options with the layers as seen from there.
+/// Returns the common parent directory of all layers, and the options with layer paths relative to it.
 fn relative(all: &[String]) -> (PathBuf, Vec<String>) {
     let layers = || {
         all.iter().filter_map(|option| option.strip_prefix("lowerdir=")).flat_map(|list| list.split(':')).map(Path::new)
@@ -111,7 +111,7 @@ fn relative(all: &[String]) -> (PathBuf, Vec<String>) {
     (base.to_owned(), all.iter().map(one).collect())
 }
 
-/// In a thread with a working directory of its own.
+/// Runs `work` in a thread whose own working directory is `dir`.
 fn within(dir: &Path, work: impl FnOnce() -> nix::Result<()> + Send) -> nix::Result<()> {
     let apart =
         || nix::sched::unshare(CloneFlags::CLONE_FS).and_then(|()| nix::unistd::chdir(dir)).and_then(|()| work());
@@ -125,12 +125,12 @@ fn attach(source: &str, kind: &str, flags: MsFlags, data: &str, path: &Path) -> 
     if !flags.contains(MsFlags::MS_BIND) {
         return Ok(());
     }
-    // A directory that is mounted a second time has the bounds of the first until it is told.
+    // A bind mount inherits the flags of its source, and gets its own only through a remount.
     let again = MsFlags::MS_REMOUNT | MsFlags::MS_BIND | bounds;
     nix::mount::mount(None::<&str>, path, None::<&str>, again, None::<&str>)
 }
 
-/// Mount options are flags or what the file system itself understands.
+/// Splits mount options into flags and file system specific data.
 fn options(all: &[String]) -> (MsFlags, String) {
     let mut flags = MsFlags::empty();
     let mut data = Vec::new();
@@ -146,13 +146,13 @@ fn options(all: &[String]) -> (MsFlags, String) {
     (flags, data.join(","))
 }
 
-/// The volumes of images in a pod's directory.
+/// Lists the image volumes in a pod's directory.
 pub fn names(dir: &Path) -> Vec<String> {
     let entries = std::fs::read_dir(dir.join("volumes").join(format!("kubernetes.io~{PLUGIN}")));
     entries.into_iter().flatten().flatten().map(|entry| entry.file_name().to_string_lossy().into_owned()).collect()
 }
 
-/// Lets the runtime remove the layers that nobody else has.
+/// Releases the volumes' snapshots, so that the runtime can remove layers that nothing else uses.
 pub async fn forget(cri: &cri::Client, uid: &str, names: &[String]) {
     if names.is_empty() {
         return;

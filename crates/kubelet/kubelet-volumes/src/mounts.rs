@@ -31,12 +31,14 @@ pub(crate) fn unmount_below(dir: &Path) -> std::io::Result<()> {
     let flags = nix::mount::MntFlags::MNT_DETACH | nix::mount::MntFlags::UMOUNT_NOFOLLOW;
     for (top, has_more) in outermost(&mounts_below(dir)?) {
         if has_more {
-            // Those within a subPath are copies of the host's own mounts, which would be unmounted with them.
+            // Mounts within a subPath are propagated copies of the host's, which would be unmounted with them unless
+            // made private.
             let apart = nix::mount::MsFlags::MS_PRIVATE | nix::mount::MsFlags::MS_REC;
             nix::mount::mount(None::<&str>, top, None::<&str>, apart, None::<&str>)?;
         }
         match nix::mount::umount2(top, flags) {
-            // Below a directory that is bound to itself each mount is listed twice, and both go at once.
+            // Below a directory that is bind-mounted onto itself, each mount is listed twice, and one unmount removes
+            // both.
             Err(nix::errno::Errno::EINVAL) if mounts_below(top)?.is_empty() => {}
             ended => ended?,
         }
@@ -44,7 +46,7 @@ pub(crate) fn unmount_below(dir: &Path) -> std::io::Result<()> {
     Ok(())
 }
 
-/// The mounts that are within no other, and whether there are others within them.
+/// Returns the mounts that are not nested in another, each with whether it contains further mounts.
 fn outermost(mounts: &[PathBuf]) -> Vec<(&Path, bool)> {
     let is_within = |inner: &Path, outer: &Path| inner != outer && inner.starts_with(outer);
     let all = || mounts.iter().map(PathBuf::as_path);
@@ -52,19 +54,20 @@ fn outermost(mounts: &[PathBuf]) -> Vec<(&Path, bool)> {
     tops.map(|top| (top, all().any(|other| is_within(other, top)))).collect()
 }
 
-/// A path as the kernel's table of mounts has it. What is mounted there is not touched: it may hang.
+/// Resolves a path as the mount table lists it. The last component is not accessed, because a mount there may hang.
 fn resolved(path: &Path) -> PathBuf {
     let above = path.parent().and_then(|parent| parent.canonicalize().ok());
     above.zip(path.file_name()).map_or_else(|| path.to_owned(), |(above, name)| above.join(name))
 }
 
-/// Innermost first. Who cannot read the table must not take that for nothing being mounted.
+/// Lists the mounts at or below `dir`, innermost first. An unreadable mount table is an error, never an empty list.
 pub fn mounts_below(dir: &Path) -> std::io::Result<Vec<PathBuf>> {
     let (dir, points) = (resolved(dir), mount_table::read()?.into_iter().map(|mount| mount.point));
     Ok(points.filter(|point| point.starts_with(&dir)).rev().collect())
 }
 
-/// Whether something else than memory is mounted on a directory. That is not the kubelet's, and may hang.
+/// Returns whether a file system other than tmpfs or hugetlbfs is mounted on `dir`. It is not the kubelet's, and may
+/// hang.
 pub fn is_covered(dir: &Path) -> bool {
     file_system(dir).is_some_and(|(kind, _)| !matches!(&*kind, "tmpfs" | "hugetlbfs"))
 }

@@ -1,5 +1,5 @@
-//! NFS, named in a pod or by a PersistentVolume: mounted for each pod by the host's `mount.nfs`, and unmounted with the pod's
-//! directory. What is mounted is never looked at here: a server that is away would hold the thread.
+//! NFS volumes, inline or from a PV. They are mounted for each pod with the host's `mount.nfs`, and unmounted with the
+//! pod's directory. The mount is never accessed here, because an unreachable server would block the thread.
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -15,7 +15,7 @@ use tokio::process::Command;
 use crate::mounts::{describe, is_mount};
 use crate::volume::{Result, VolumePath, place};
 
-/// The pod tries again after that.
+/// The timeout of `mount.nfs`. The pod retries afterwards.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Whether a volume is mounted read-only. It is written before the mount.
@@ -58,7 +58,7 @@ pub async fn setup(
         return Ok((path, read_only));
     }
     std::fs::create_dir_all(&path).map_err(describe(&path))?;
-    // Not through `mount`, which would leave this one behind when it is killed.
+    // The helper is run directly, because killing `mount` would leave it running.
     let mut command = Command::new("mount.nfs");
     command
         .arg(export(source)?)
@@ -88,7 +88,7 @@ pub async fn setup(
     }
 }
 
-/// Whoever makes a pod chooses the server's name: it must not be taken for a flag.
+/// Formats `server:path`. The pod's author controls the server's name, so one that looks like a flag is rejected.
 fn export(NFSVolumeSource { server, path, .. }: &NFSVolumeSource) -> Result<String> {
     match server.parse::<std::net::Ipv6Addr>() {
         Ok(address) => Ok(format!("[{address}]:{path}")),

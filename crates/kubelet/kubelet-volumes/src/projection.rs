@@ -1,4 +1,4 @@
-//! configMap, secret, downwardAPI and projected volumes, all seen as projections.
+//! Computes the files of configMap, secret, downwardAPI and projected volumes, by treating all as projected volumes.
 
 use std::collections::BTreeMap;
 
@@ -17,15 +17,15 @@ use crate::volume::Result;
 use crate::{certificates, fs_group};
 
 const DEFAULT_MODE: i32 = 0o644;
-/// Of one volume: thousands of items may name the same large key.
+/// The maximum total size of one volume, whose thousands of items could all reference the same large key.
 const MAX_BYTES: usize = 64 << 20;
 
 pub struct Projection {
-    /// The directory upstream keeps volumes of this kind in.
+    /// Upstream's directory name for volumes of this type.
     pub plugin: &'static str,
     pub sources: Vec<VolumeProjection>,
     pub default_mode: i32,
-    /// Secrets never touch a disk.
+    /// Whether the volume is a tmpfs, so that secrets are never written to disk.
     pub in_memory: bool,
 }
 
@@ -115,7 +115,8 @@ impl TotalSize {
     }
 }
 
-/// All keys, or just the listed ones under their new names. `missing` are the words for a key that is not there, unless it need not be.
+/// Selects all keys, or the listed `items` under their paths. `missing` is the error message for an absent key, or
+/// `None` if the source is optional.
 fn select(
     data: &BTreeMap<&str, &[u8]>,
     items: Option<&[KeyToPath]>,

@@ -1,5 +1,5 @@
-//! `mountPropagation` takes volumes that are on a shared mount, and so do the pods of CSI drivers:
-//! https://kubernetes.io/docs/concepts/storage/volumes/#mount-propagation
+//! Puts the kubelet's directory on a shared mount, which `mountPropagation` and the pods of CSI drivers require:
+//! <https://kubernetes.io/docs/concepts/storage/volumes/#mount-propagation>
 
 use std::io;
 use std::path::Path;
@@ -7,7 +7,7 @@ use std::path::Path;
 use daemon::mount_table::{self, Mount};
 use nix::mount::{MsFlags, mount};
 
-/// Makes the kubelet's directory a shared mount, unless it is on one, as it is under systemd.
+/// Makes the kubelet's directory a shared mount, unless it is already on one, as it is under systemd.
 pub fn share(root: &Path) -> io::Result<()> {
     let (root, table) = (root.canonicalize()?, mount_table::read()?);
     if is_shared(&table, &root) {
@@ -24,7 +24,7 @@ pub fn share(root: &Path) -> io::Result<()> {
     Ok(mount(None::<&str>, &root, None::<&str>, MsFlags::MS_SHARED | MsFlags::MS_REC, None::<&str>)?)
 }
 
-/// The innermost mount that has the path counts, and of several at one place the last.
+/// Checks the innermost mount that contains the path. Of several mounts at one point, the last counts.
 fn is_shared(table: &[Mount], path: &Path) -> bool {
     let above = table.iter().filter(|mount| path.starts_with(&mount.point));
     above.max_by_key(|mount| mount.point.as_os_str().len()).is_some_and(|mount| mount.is_shared)

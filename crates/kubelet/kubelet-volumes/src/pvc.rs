@@ -43,7 +43,7 @@ pub(crate) const WRONG_MODE: &str = "has volumeMode";
 pub(crate) const LOCAL: &str = "local-volume";
 const GROUP: &str = "pv.beta.kubernetes.io/gid";
 
-/// A group that the pod's containers are in, because its volume's files are that group's.
+/// A supplemental group that the pod's containers get, because the volume's files belong to it.
 #[derive(Deserialize, Serialize)]
 struct Membership(u32);
 
@@ -51,7 +51,7 @@ impl Checkpoint for Membership {
     const FOLDER: &str = "groups";
 }
 
-/// The name of a PersistentVolume that is one pod's alone.
+/// The name of a `ReadWriteOncePod` PV that the pod holds.
 #[derive(Deserialize, PartialEq, Serialize)]
 struct Exclusive(String);
 
@@ -59,8 +59,8 @@ impl Checkpoint for Exclusive {
     const FOLDER: &str = "exclusive";
 }
 
-/// `ReadWriteOncePod` (KEP-2485). The scheduler sees to it as well, but not of pods that name their node, nor of one that was
-/// deleted by force and is still ending.
+/// Enforces `ReadWriteOncePod` (KEP-2485). The scheduler does too, but it misses pods that set `nodeName`, and
+/// force-deleted pods that are still stopping.
 fn take_alone(pods_dir: &Path, pod_dir: &Path, volume: &str, wanted: &Exclusive) -> Result<()> {
     static TAKING: parking_lot::Mutex<()> = parking_lot::Mutex::new(());
     let _turn = TAKING.lock();
@@ -92,7 +92,7 @@ async fn held(volume: &Volume, pod_dir: &Path, path: PathBuf) -> Result<VolumePa
     let target = place(pod_dir, LOCAL, volume);
     let options = layout::placement(pod_dir, volume).map(|placed| placed.bind_options).unwrap_or_default();
     let read_only = read_only || options.iter().flat_map(|list| list.split(',')).any(|option| option == "ro");
-    // Not abandoned after a while: a late mount could come into a directory that is being removed.
+    // This has no timeout, because a late mount could land in a directory that is being removed.
     let bind = move || {
         if !is_mount(&target)? {
             if !target.exists() {
@@ -350,7 +350,7 @@ async fn bound(
     Ok((claim, found))
 }
 
-/// Whoever makes a claim can name any volume in it and mark it as bound: only the volume's word counts.
+/// Checks the PV's `claimRef`. The PVC alone proves nothing, because its author can name any PV and mark it as bound.
 fn check_owner(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> Result<()> {
     if is_promised(volume, claim) { Ok(()) } else { Err(format!("PV {} is not bound to this PVC", volume_name(claim))) }
 }
@@ -370,14 +370,14 @@ fn prepare(volume: &PersistentVolume) -> Result<()> {
     }
     let Some(source) = &said.host_path else { return Ok(()) };
     let path = checked(source)?;
-    // One without a type need not be there: the runtime would make it.
+    // A hostPath without a type need not exist, and the runtime would create it too.
     if !path.exists() {
         std::fs::create_dir_all(&path).map_err(describe(&path))?;
     }
     Ok(())
 }
 
-/// Deletes the built-in volumes whose PVs order it, and reports orphans and room. Runs until it is dropped.
+/// Deletes the built-in volumes of released PVs, and reports orphans and free capacity. Runs until it is dropped.
 pub async fn reclaim(deps: &dyn CsiDeps) {
     let Some(client) = deps.api() else { return std::future::pending().await };
     let (settings, events) = (deps.settings(), deps.events());

@@ -1,7 +1,7 @@
-//! `subPath`: part of a volume, mounted so that no symlink a container planted can lead outside.
+//! Mounts a `subPath` of a volume, in such a way that no symlink created by a container can lead outside.
 //!
-//! The path is resolved by the kernel beneath the volume (`openat2` with `RESOLVE_BENEATH`), and
-//! what was opened is bind-mounted by its descriptor: nobody can swap it in between.
+//! The kernel resolves the path beneath the volume (`openat2` with `RESOLVE_BENEATH`), and the result is bind-mounted
+//! by its file descriptor, so it cannot be swapped in between.
 
 use std::fs::File;
 use std::io::{self, Read as _};
@@ -18,7 +18,7 @@ use nix::sys::stat::{FchmodatFlags, Mode, fchmodat, mkdirat};
 
 use crate::mounts::unmount_below;
 
-/// In the pod's directory.
+/// The subdirectory of the pod's directory that holds the mounts.
 pub const FOLDER: &str = "volume-subpaths";
 
 pub struct Target<'a> {
@@ -35,7 +35,8 @@ impl Target<'_> {
     }
 }
 
-/// The host path to give the runtime. The volume's server may be away, and then only this pod is to wait.
+/// Bind-mounts the subPath, and returns the host path for the runtime. Runs on a blocking thread, so that an
+/// unreachable file server delays only this pod.
 pub async fn bind(volume: &Path, sub: &str, target: PathBuf) -> io::Result<PathBuf> {
     let (volume, sub) = (volume.to_owned(), sub.to_owned());
     blocking::spawn(move || mount(&volume, &sub, target)).await?
@@ -50,12 +51,14 @@ fn mount(volume: &Path, sub: &str, target: PathBuf) -> io::Result<PathBuf> {
     })?;
     let source = PathBuf::from(format!("/proc/self/fd/{}", opened.as_raw_fd()));
     prepare(&target, std::fs::metadata(&source)?.is_dir())?;
-    // Without the mounts within, as upstream: where our own directory is a bind mount, their copies would never go.
+    // Not recursive, as upstream. If the kubelet's directory is a bind mount, copies of nested mounts would never be
+    // removed.
     nix::mount::mount(Some(&source), &target, None::<&str>, MsFlags::MS_BIND, None::<&str>)?;
     Ok(target)
 }
 
-/// A mount left by an earlier instance of the container is replaced: the file may be another now.
+/// Creates the mount point. A mount from an earlier container instance is removed, since the file may have been
+/// replaced.
 fn prepare(target: &Path, is_dir: bool) -> io::Result<()> {
     unmount_below(target)?;
     if let Some(parent) = target.parent() {
@@ -71,7 +74,7 @@ fn prepare(target: &Path, is_dir: bool) -> io::Result<()> {
     }
 }
 
-/// As it is written; links are not looked at.
+/// Checks lexically that the path stays inside the volume. Symlinks are not resolved.
 pub fn inward(sub: &str) -> io::Result<&Path> {
     let is_inward = Path::new(sub).components().all(|c| matches!(c, Component::Normal(_) | Component::CurDir));
     let outward = || io::Error::new(io::ErrorKind::InvalidInput, "subPath must stay inside the volume");
@@ -83,7 +86,8 @@ fn beneath(root: &OwnedFd, path: &Path) -> nix::Result<OwnedFd> {
     openat2(root, path, OpenHow::new().flags(OFlag::O_PATH | OFlag::O_CLOEXEC).resolve(resolve))
 }
 
-/// The beginning of a plain file in a volume; a pipe would hold its reader for ever.
+/// Reads up to `limit` bytes of a regular file in a volume. Other types are refused, because a pipe would block
+/// forever.
 pub fn read(volume: &Path, sub: &str, limit: u64) -> io::Result<Vec<u8>> {
     let found = beneath(&File::open(volume)?.into(), Path::new(sub))?;
     let (path, mut read) = (format!("/proc/self/fd/{}", found.as_raw_fd()), Vec::new());
@@ -97,14 +101,14 @@ pub fn read(volume: &Path, sub: &str, limit: u64) -> io::Result<Vec<u8>> {
 /// The permissions, and the setuid, setgid and sticky bits.
 const KEPT: u32 = 0o7777;
 
-/// Opens `sub` beneath the volume, making missing directories on the way: with the volume's mode, so that who may write
-/// to it may write to them.
+/// Opens `sub` beneath the volume. Missing directories are created with the volume's mode, so that they are equally
+/// writable.
 fn open(volume: &Path, sub: &str) -> io::Result<OwnedFd> {
     let relative = inward(sub)?;
     let root = OwnedFd::from(File::open(volume)?);
     match beneath(&root, relative) {
         Err(Errno::ENOENT) => {}
-        // An absolute link may lead back into the volume. Where it leads is opened as carefully.
+        // An absolute symlink may point back into the volume. Its target is also opened with `RESOLVE_BENEATH`.
         Err(Errno::EXDEV) => {
             let real = volume.join(relative).canonicalize().map_err(|_| Errno::EXDEV)?;
             let within = real.strip_prefix(volume.canonicalize()?).map_err(|_| Errno::EXDEV)?;
@@ -118,7 +122,8 @@ fn open(volume: &Path, sub: &str) -> io::Result<OwnedFd> {
         let parent = beneath(&root, &done)?;
         done.push(part);
         match mkdirat(&parent, part.as_os_str(), mode) {
-            // Whatever the process's mask left out. A link put there meanwhile is not followed out of the volume.
+            // Restores the bits that the umask cleared. A symlink swapped in meanwhile is not followed out of the
+            // volume.
             Ok(()) => chmod(&beneath(&root, &done)?, mode)?,
             Err(Errno::EEXIST) => {}
             Err(error) => return Err(error.into()),
@@ -127,7 +132,7 @@ fn open(volume: &Path, sub: &str) -> io::Result<OwnedFd> {
     Ok(beneath(&root, relative)?)
 }
 
-/// By its name in /proc: what was opened as a path alone has no mode of its own to change.
+/// Changes the mode through `/proc`, because `fchmod` does not work on an `O_PATH` descriptor.
 fn chmod(opened: &OwnedFd, mode: Mode) -> nix::Result<()> {
     let path = format!("/proc/self/fd/{}", opened.as_raw_fd());
     fchmodat(nix::fcntl::AT_FDCWD, path.as_str(), mode, FchmodatFlags::FollowSymlink)

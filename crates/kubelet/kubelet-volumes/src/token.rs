@@ -12,7 +12,7 @@ use podsync::pod as spec;
 
 use crate::certificates::Certificates;
 
-/// No token is kept longer than a day, however long it lives.
+/// Tokens are renewed at least once a day, whatever their lifetime.
 const MAX_AGE: SignedDuration = SignedDuration::from_hours(24);
 const DEFAULT_LIFETIME_SECONDS: i64 = 3600;
 
@@ -30,7 +30,7 @@ pub enum Error {
 pub struct Token {
     pub text: String,
     pub expires: Timestamp,
-    /// When it wants to be asked for again.
+    /// When the token should be renewed.
     pub refresh_at: Timestamp,
 }
 
@@ -95,7 +95,7 @@ impl Tokens {
     }
 }
 
-/// At 80 % of its life.
+/// Returns the time at 80% of the token's lifetime, capped by [`MAX_AGE`].
 fn refresh_time(now: Timestamp, expires: Timestamp) -> Timestamp {
     let life = expires.duration_since(now);
     now + (life * 8 / 10).min(MAX_AGE).max(SignedDuration::from_secs(1))

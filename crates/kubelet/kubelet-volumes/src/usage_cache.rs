@@ -1,5 +1,5 @@
-//! What is slow to measure, or may never answer: a directory of many files, a driver, an NFS server that is away.
-//! It is measured when somebody asks, at most once a minute, and never twice at a time.
+//! Caches volume measurements, which can be slow or hang: a directory of many files, a CSI driver, an unreachable NFS
+//! server. Each is taken on demand, at most once a minute, and never concurrently with itself.
 
 use std::collections::HashMap;
 use std::path::PathBuf;
@@ -15,7 +15,7 @@ use crate::disk::Disk;
 
 /// Upstream's `volumeStatsAggPeriod`.
 const PERIOD: Duration = Duration::from_secs(60);
-/// From when a measurement begins. Who asks later, and finds it under way, is told the one before.
+/// How long callers wait for a measurement, counted from its start. After that they get the previous result.
 const PATIENCE: Duration = Duration::from_secs(1);
 
 #[derive(Clone)]
@@ -25,7 +25,7 @@ struct Measurement {
     before: Option<Disk>,
 }
 
-/// Those of one pod.
+/// The measurements of one pod's volumes.
 #[derive(Default)]
 pub struct UsageCache(Mutex<HashMap<String, Measurement>>);
 
@@ -57,14 +57,14 @@ impl UsageCache {
     }
 }
 
-/// A few at a time, however many volumes a pod may have.
+/// Measures a directory. Only a few are measured at a time, however many volumes there are.
 pub async fn directory(path: PathBuf) -> Option<Disk> {
     static TURNS: Semaphore = Semaphore::const_new(4);
     let _turn = TURNS.acquire().await;
     apart(move || Disk::of_directory(&path)).await
 }
 
-/// On a thread that nobody waits for, not even the kubelet when it ends.
+/// Measures on a detached thread, which does not delay the kubelet's exit.
 pub async fn apart(measure: impl FnOnce() -> Option<Disk> + Send + 'static) -> Option<Disk> {
     let (tell, told) = oneshot::channel();
     std::thread::Builder::new().spawn(move || tell.send(measure())).ok()?;

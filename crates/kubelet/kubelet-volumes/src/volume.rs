@@ -6,12 +6,12 @@ use std::path::{Path, PathBuf};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, Volume};
 
-/// Where each volume of a pod is, and when the next one goes stale.
+/// The paths of a pod's volumes, and when the next one needs a refresh.
 #[derive(Debug, Clone, Default)]
 pub struct Volumes {
     pub(crate) paths: BTreeMap<String, VolumePath>,
     pub refresh_at: Option<Timestamp>,
-    /// `FailedMount` messages about those that could not be brought up to date.
+    /// The `FailedMount` messages of the volumes whose refresh failed.
     pub failures: Vec<String>,
 }
 
@@ -20,22 +20,22 @@ impl Volumes {
         self.paths.get(name).map(|(path, _)| path.as_path())
     }
 
-    /// Volumes made of API objects can never be written to.
+    /// Returns whether the volume is always mounted read-only, as those with API objects are.
     pub fn is_read_only(&self, name: &str) -> bool {
         self.paths.get(name).is_some_and(|(_, read_only)| *read_only)
     }
 }
 
-/// A path on the host, and whether it can never be written to.
+/// A volume's host path, and whether it is always mounted read-only.
 pub type VolumePath = (PathBuf, bool);
 
-/// A `FailedMount` message.
+/// A result whose error is a `FailedMount` message.
 pub type Result<T, E = String> = std::result::Result<T, E>;
 
-/// Why a volume holds its pod up.
+/// A volume failure that blocks the pod's start.
 pub struct SetupError {
     pub message: String,
-    /// If it is the pull of an image: containers tell that as they do of their own.
+    /// Set if the pull of an image volume failed. The containers report it like a failed pull of their own image.
     pub of_image: Option<podsync::Reason>,
 }
 

@@ -1,4 +1,4 @@
-//! A pod's volumes on this node. Setting them up again is how they are brought up to date.
+//! Sets up and removes a pod's volumes. A refresh is a repeated setup.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -37,7 +37,7 @@ dependencies! {
     pub trait VolumeDeps: CsiDeps + ImageVolumeDeps + HasMachine + HasObjects {}
 }
 
-/// One that no container names is not set up, and cannot hold the pod up.
+/// Returns the volumes that containers use. The others are not set up, so they cannot block the pod.
 fn used(pod: &Pod) -> BTreeSet<String> {
     let (ephemeral, mut names) = (spec::ephemeral_containers(pod), BTreeSet::new());
     for container in spec::init_containers(pod).iter().chain(spec::containers(pod)).chain(&ephemeral) {
@@ -49,8 +49,8 @@ fn used(pod: &Pod) -> BTreeSet<String> {
     names
 }
 
-/// Sets up what is new and brings the rest up to date. A projection that was written before stays as it is when it cannot be
-/// brought up to date, and does not hold the pod up. `earlier` is what the last call answered.
+/// Sets up new volumes and refreshes the others. If the refresh of a projected volume fails, it keeps its files and
+/// does not block the pod. `earlier` is the result of the previous call.
 pub async fn setup(
     deps: &dyn VolumeDeps,
     pod: &Pod,
@@ -62,9 +62,9 @@ pub async fn setup(
     let mut volumes = Volumes::default();
     let (used, mut lacking, mut has_waited) = (used(pod), None, false);
     for volume in list(pod).iter().filter(|volume| used.contains(&volume.name)) {
-        // A pod may have thousands, and most are set up without a wait.
+        // A pod can have thousands of volumes, and most setups never yield.
         tokio::task::yield_now().await;
-        // Checked once, as upstream: its file system may hang by now.
+        // A host path is checked only once, as upstream, because its file system may hang by now.
         let of_host = earlier.and_then(|known| known.paths.get(&volume.name).cloned());
         // The runtime would replace a vanished default-class directory with an empty one, so those are checked again.
         let is_plain_pv = |path: &Path| {
@@ -76,7 +76,8 @@ pub async fn setup(
             volumes.paths.insert(volume.name.clone(), place);
             continue;
         }
-        // Drivers and servers may each take minutes to fail. Tokens are renewed all the same: the pod may be running.
+        // Each driver or file server can take minutes to fail, so after one failure the others are skipped. Projected
+        // volumes are not, because a running pod needs its tokens renewed.
         let is_slow = projection::of(volume).is_none();
         if is_slow && has_waited {
             continue;
@@ -95,7 +96,7 @@ pub async fn setup(
                 (place, None)
             }
             (Err(lack), None) => {
-                // The caller tells of the last.
+                // The caller reports the last failure, so earlier ones are reported here.
                 lacking
                     .replace(lack)
                     .inspect(|other| deps.events().pod(pod, Type::Warning, "FailedMount", &other.message));
@@ -165,8 +166,8 @@ pub async fn setup_storage(deps: &dyn CsiDeps, pod: &Pod, volume: &Volume, dir: 
     }
 }
 
-/// Where the files of a projection are that were written before. Any other volume that fails may have lost its mount, and a
-/// container would take the empty directory for it.
+/// Returns the path of a projected volume that was written before. Other volumes that fail may have lost their mount,
+/// and a container would then see an empty directory.
 fn standing(volume: &Volume, pod_dir: &Path) -> Option<VolumePath> {
     let path = place(pod_dir, projection::of(volume)?.plugin, volume);
     atomic_writer::is_published(&path).then_some((path, true))
@@ -225,14 +226,15 @@ async fn one(
     }
     atomic_writer::write(&path, &payload.files, fs_group, &nested(pod, &volume.name, false))
         .map_err(|e| format!("failed to write {}: {e}", path.display()))?;
-    // A part that is mounted by itself is of one set anyway.
+    // A subPath is mounted from a single set of files, so its mount points can be inside that set.
     for point in nested(pod, &volume.name, true) {
         atomic_writer::make_mount_point(&path, &point).map_err(mounts::describe(&path))?;
     }
     Ok(((path, true), payload.refresh_at))
 }
 
-/// Where containers mount something else within a whole volume, or within a part of it.
+/// Returns the paths in the volume at which containers mount other volumes: within its subPath mounts if `in_part` is
+/// set, and otherwise within its whole mounts.
 fn nested(pod: &Pod, volume: &str, in_part: bool) -> Vec<String> {
     let (mut points, place) = (Vec::new(), |mount: &VolumeMount| Path::new("/").join(&mount.mount_path));
     for mounts in spec::init_containers(pod).iter().chain(spec::containers(pod)).flat_map(|c| &c.volume_mounts) {
@@ -265,8 +267,8 @@ pub fn references(pod: &Pod) -> Vec<Reference> {
     all
 }
 
-/// Whether a change of the pod itself makes its volumes stale: files of the downward API follow what can change. And
-/// with an annotation people have a claim looked at now, not within the minute.
+/// Returns whether a pod update requires a volume refresh. Downward API files follow labels and annotations, and users
+/// change an annotation to have a PVC checked immediately.
 pub fn follow(old: &Pod, new: &Pod) -> bool {
     let (was, is) = (&old.metadata, &new.metadata);
     let changed = was.labels != is.labels || was.annotations != is.annotations;
@@ -274,15 +276,15 @@ pub fn follow(old: &Pod, new: &Pod) -> bool {
     changed && list(new).iter().any(|volume| pvc::is_one(volume) || projection::of(volume).is_some_and(shows_pod))
 }
 
-/// Gives back what a pod holds of drivers; then removes its directory, and what the runtime keeps for its volumes.
+/// Releases a pod's devices and CSI volumes, then removes its directory and its image volumes in the runtime.
 pub async fn remove(deps: &dyn CleanupDeps, uid: &str) -> std::io::Result<()> {
     let dir = deps.settings().pod_dir(uid);
-    // These are free for others whatever becomes of the drivers.
+    // These need no driver, so they are freed even if a driver fails.
     allocation::release(&dir).map_err(std::io::Error::other)?;
-    // A part of a volume that is still mounted keeps the whole busy.
+    // A subPath that is still mounted keeps its volume busy.
     let parts = dir.join(sub_path::FOLDER);
     blocking::spawn(move || unmount_below(&parts)).await??;
-    // Nor does the disk wait for them, which the pod may have been evicted for.
+    // The emptyDir volumes do not wait for drivers either, because the pod may have been evicted to free the disk.
     let scratch = dir.join("volumes/kubernetes.io~empty-dir");
     let freed = blocking::spawn(move || scratch.exists().then(|| remove_pod_dir(&scratch))).await?;
     if let Some(Err(error)) = freed {
@@ -291,7 +293,7 @@ pub async fn remove(deps: &dyn CleanupDeps, uid: &str) -> std::io::Result<()> {
     let given_back = (Box::pin(csi::release(deps, uid)).await, Box::pin(dra::release(deps, uid)).await);
     given_back.0.and(given_back.1).map_err(std::io::Error::other)?;
     let (images, had_local_pv) = (image::names(&dir), !layout::paths_of_pod(&dir).is_empty());
-    // There may be many files, and a server that is slow to let go.
+    // This can be slow, with many files or a slow file server.
     blocking::spawn(move || remove_pod_dir(&dir)).await??;
     if had_local_pv {
         POD_REMOVED.notify_one();

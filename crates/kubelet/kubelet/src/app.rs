@@ -1,6 +1,6 @@
-//! Start-up: builds every part in order, runs them until shutdown.
+//! Builds the parts of the kubelet, and runs them until shutdown.
 //!
-//! Containers outlive the kubelet: nothing here stops them when it ends.
+//! Containers keep running when the kubelet exits.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -128,7 +128,8 @@ pub async fn build(settings: Settings, token: &CancellationToken) -> anyhow::Res
     Ok(App { plugins, pod_resources, pods_api, tracing, ctx, pods, health, api_listener, health_listener, tls })
 }
 
-/// Without any of them the node would be Ready, and deaf.
+/// The kubelet's background tasks. A panic in one exits the process, since the node would otherwise stay Ready but not
+/// work.
 struct Loops(TaskTracker);
 
 impl Loops {
@@ -162,7 +163,7 @@ impl App {
         );
         tasks.spawn(server.run(self.api_listener, self.tls, token.clone()));
         start_plugins(&self.ctx, &self.pods, self.plugins, &tasks, &token).await;
-        // First: a mirror whose static pod is not known is removed.
+        // Static pods are read before the informer starts, because a mirror pod without a known static pod is deleted.
         if let Some(dir) = self.ctx.settings.config.static_pod_path.clone() {
             let following = static_pods::start(self.ctx.clone(), self.pods.clone(), dir);
             tasks.spawn(token.clone().run_until_cancelled_owned(following));
@@ -194,7 +195,7 @@ impl App {
         tracing::info!(node = self.ctx.settings.node_name, "kubelet started");
         let pods = self.pods.clone();
         tokio::select! {
-            // The wait for an informer ends when that is stopped, too.
+            // Cancellation is checked first, because `synced` also returns when the informer is stopped.
             biased;
             () = token.cancelled() => {}
             () = async {
@@ -255,14 +256,14 @@ async fn follow_device_health(ctx: Arc<Context>, pods: Arc<Pods>) {
     }
 }
 
-/// A change of the node's own object.
+/// Applies a watch event of this node's Node object.
 fn node_changed(ctx: &Context, pods: &Pods, change: &client::Change<Node>) {
     let client::Change::Updated { old, new } = change else {
         match change {
             client::Change::Deleted(_) => ctx.node.forget(),
             _ => ctx.node.learn(change.object().clone()),
         }
-        // Their addresses may be of ranges that it has no more.
+        // The pods' addresses may be from pod CIDRs that the node no longer has.
         pods.wake_all();
         return ctx.node.report();
     };
@@ -279,7 +280,7 @@ fn node_changed(ctx: &Context, pods: &Pods, change: &client::Change<Node>) {
     }
 }
 
-/// Everything that needs an API server.
+/// Starts the tasks that need an API server, and returns the pod informer.
 fn start_api(ctx: &Arc<Context>, pods: &Arc<Pods>, tasks: &Loops, token: &CancellationToken) -> Option<Informer<Pod>> {
     let client = ctx.api.clone()?;
     let name = ctx.settings.node_name.clone();

@@ -31,7 +31,7 @@ use parking_lot::Mutex;
 pub struct Context {
     pub settings: Settings,
     pub cri: cri::Client,
-    /// Absent when the kubelet runs static pods only.
+    /// `None` in standalone mode, in which the kubelet runs only static pods.
     pub api: Option<kube::Client>,
     pub events: Events,
     pub metrics: Metrics,
@@ -41,11 +41,9 @@ pub struct Context {
     pub tokens: Tokens,
     pub services: Option<Informer<Service>>,
     pub machine: Machine,
-    /// Which thresholds were crossed since when.
     pub pressure: Mutex<podsync::eviction::Watch>,
-    /// Which images were used when.
     pub images_used: Mutex<podsync::image_gc::Ledger>,
-    /// Of the node's processors.
+    /// The node's CPU usage.
     pub busy: Rate,
     pub node: NodeCache,
     pub plugins: Plugins,

@@ -8,7 +8,7 @@ use kubelet_config::settings::Settings;
 use nix::sys::stat::{Mode, umask};
 use zeroizing_alloc::ZeroAlloc;
 
-// Secrets and tokens pass through it: docs/design/security.md.
+// Zeroes freed memory, because it may hold Secrets and tokens. See docs/design/security.md.
 #[global_allocator]
 static ALLOCATOR: ZeroAlloc<System> = ZeroAlloc(System);
 
@@ -16,7 +16,7 @@ static ALLOCATOR: ZeroAlloc<System> = ZeroAlloc(System);
 const WORKER_THREADS: usize = 2;
 
 fn main() -> ExitCode {
-    // Containers of any user must get through the directories of their volumes.
+    // Containers of any user must be able to traverse the directories of their volumes.
     umask(Mode::S_IWGRP | Mode::S_IWOTH);
     let flags: Flags = daemon::empty_flags::parse_overrides();
     let settings = Settings::load(&flags);
@@ -40,7 +40,7 @@ fn run(settings: Settings) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(WORKER_THREADS).enable_all().build()?;
     let ran = runtime.block_on(async {
         let token = daemon::shutdown::token()?;
-        // A node may wait long for its first certificate.
+        // Startup is cancellable, because a node can wait a long time for its first certificate.
         let building = Box::pin(kubelet::app::build(settings, &token));
         if let Some(app) = token.run_until_cancelled(building).await {
             app?.run(token).await;
@@ -48,7 +48,7 @@ fn run(settings: Settings) -> anyhow::Result<()> {
         }
         Ok(())
     });
-    // A thread may hang on a volume whose server is away.
+    // A blocking thread may hang on a volume whose file server is unreachable.
     runtime.shutdown_timeout(std::time::Duration::from_secs(1));
     ran
 }

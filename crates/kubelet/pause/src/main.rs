@@ -46,7 +46,7 @@ fn wait_signal(signals: &libc::sigset_t) -> libc::c_int {
     signal
 }
 
-/// One SIGCHLD may stand for several children.
+/// Reaps all exited children, since one SIGCHLD may stand for several.
 #[allow(unsafe_code)]
 fn reap() {
     // SAFETY: a null status pointer is allowed; WNOHANG returns 0 or -1 when nothing is left.

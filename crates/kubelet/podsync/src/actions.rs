@@ -11,15 +11,15 @@ use crate::resize::Resize;
 pub struct Start {
     pub name: String,
     pub restart_count: u32,
-    /// When the instance before ended: what its back-off is counted from.
+    /// When the previous instance exited. The crash back-off is counted from this time.
     pub crashed_at: Option<Timestamp>,
-    /// For [`crate::Container::round`].
+    /// The value for [`crate::Container::round`].
     pub round: Option<Timestamp>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Job {
-    /// The attempt number of a sandbox to make first.
+    /// The attempt number of the sandbox to create first, if a new one is needed.
     pub create_sandbox: Option<u32>,
     pub start: Vec<Start>,
 }
@@ -33,7 +33,8 @@ pub struct Kill {
     pub part: Part,
 }
 
-/// A sidecar's preStop hook runs when those of all others do, and its signal comes when they have ended.
+/// The steps of a stop to carry out. A sidecar's preStop hook runs together with those of the other containers, but it
+/// gets its signal only after they have exited.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Part {
     Whole,
@@ -44,28 +45,28 @@ pub enum Part {
 #[derive(Debug, Default, PartialEq)]
 pub struct Plan {
     pub kills: Vec<Kill>,
-    /// Those of them that are to start again, for [`crate::Memory::restarting`].
+    /// The IDs of the killed containers that will be restarted, for [`crate::Memory::restarting`].
     pub restarting: Vec<String>,
-    /// All that runs is to stop, within one grace period.
+    /// Whether all containers are being stopped, within one grace period.
     pub tears_down: bool,
-    /// Containers that run on with other resources.
+    /// The containers to resize in place.
     pub resizes: Vec<Resize>,
-    /// The pod's own cgroup is not as it should be.
+    /// Whether the pod's cgroup needs new limits.
     pub regroup: bool,
     pub stop_sandboxes: Vec<String>,
-    /// The newest sandbox when it cannot be used any more and another is to take its place.
+    /// The ID of the newest sandbox, if it is unusable and will be replaced.
     pub lost_sandbox: Option<String>,
-    /// What runs in lost sandboxes, for [`crate::Memory::displaced`].
+    /// The containers that still run in lost sandboxes, for [`crate::Memory::displaced`].
     pub displaced: BTreeMap<String, Option<Timestamp>>,
     pub job: Option<Job>,
     pub remove_containers: Vec<String>,
     pub remove_sandboxes: Vec<String>,
-    /// Containers that wait, beyond what [`crate::Memory::failures`] tells.
+    /// The waiting reasons of containers, by name. They take precedence over [`crate::Memory::failures`].
     pub waiting: BTreeMap<String, Reason>,
-    /// Back-offs that hold something up right now, for events: container and reason.
+    /// The name and reason of each container whose start is delayed by a back-off. The worker reports them as events.
     pub held_back: Vec<(String, Reason)>,
     pub wake_at: Option<Timestamp>,
-    /// Nothing runs and nothing ever will again: its volumes may go.
+    /// Whether no container runs or will run again, so that the pod's volumes can be removed.
     pub finished: bool,
 }
 

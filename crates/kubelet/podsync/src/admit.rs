@@ -1,4 +1,4 @@
-//! The node's last word before a pod runs: does it fit, and is it meant for this node.
+//! Kubelet admission: checks that a pod fits on this node and satisfies its scheduling constraints.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -17,7 +17,8 @@ use crate::{newer_fields, pod as spec, qos, quantity, resources, sysctl, vanishe
 
 const COUNTED: [&str; 3] = ["cpu", "memory", "ephemeral-storage"];
 
-/// `running` are the pods already admitted here that have not ended; `sysctls` what the node's owner allows to be set.
+/// Checks a new pod. `running` are the admitted pods that have not terminated, and `sysctls` the allowed unsafe
+/// sysctls.
 pub fn admit<'a>(
     pod: &Pod,
     running: impl Iterator<Item = &'a Pod> + Clone,
@@ -40,7 +41,8 @@ pub fn admit<'a>(
     Ok(())
 }
 
-/// Whom a newcomer must fit beside: those that were taken, and of those that wait with it the older ones, as far as they `fit`.
+/// Returns the pods whose resources count against `pod`: the admitted ones (`taken`), and those of the `waiting` ones
+/// that are older than `pod` and `fit`.
 pub fn ahead_of<'a>(
     pod: &Pod,
     mut taken: Vec<&'a Pod>,
@@ -56,7 +58,7 @@ pub fn ahead_of<'a>(
     taken
 }
 
-/// Whether a volume's affinity is to this node.
+/// Returns whether the node satisfies a volume's node affinity.
 pub fn reaches(node: &Node, required: &NodeSelector) -> bool {
     let info = NodeInfo::new(node);
     required
@@ -65,15 +67,15 @@ pub fn reaches(node: &Node, required: &NodeSelector) -> bool {
         .any(|term| scheduling::selector::NodeTerm::new(term).matches(&info.name, &info.labels))
 }
 
-/// The reason of a pod that has made room for a critical one.
+/// The status reason of a pod that was preempted for a critical pod.
 pub const PREEMPTING: &str = "Preempting";
 
 fn priority(pod: &Pod) -> Option<i32> {
     pod.spec.as_ref().and_then(|spec| spec.priority)
 }
 
-/// For a critical pod that does not fit: who is to end for it, of the lowest class and priority first, and no more than it takes.
-/// None when that would not do.
+/// Returns the pods to preempt for a critical pod that does not fit: as few as needed, lowest QoS class and priority
+/// first. Returns none if preemption would not make it fit.
 pub fn victims<'a>(pod: &Pod, running: &[&'a Pod], allocatable: &BTreeMap<String, Quantity>) -> Vec<&'a Pod> {
     let yields = |other: &Pod| may_end(other) || !spec::is_static(other) && priority(other) < priority(pod);
     let (yielding, staying): (Vec<&Pod>, Vec<&Pod>) = running.iter().partition(|other| yields(other));
@@ -83,7 +85,7 @@ pub fn victims<'a>(pod: &Pod, running: &[&'a Pod], allocatable: &BTreeMap<String
     fewest(pod, yielding, staying, allocatable)
 }
 
-/// Of `victims`, those who cannot be spared.
+/// Reduces `victims` to those that must be preempted for `pod` to fit.
 fn fewest<'a>(
     pod: &Pod,
     mut victims: Vec<&'a Pod>,
@@ -102,14 +104,15 @@ fn fewest<'a>(
     victims
 }
 
-/// Who is to end for static pods that were admitted beside each other only. Any other pod yields its room or its ports to them.
+/// Returns the pods to preempt for static pods that were admitted before the API server's pods were known. Static pods
+/// take precedence over all others for resources and host ports.
 pub fn crowded_out<'a>(pods: impl Iterator<Item = &'a Pod>, allocatable: &BTreeMap<String, Quantity>) -> Vec<&'a Pod> {
     let (statics, others): (Vec<&Pod>, Vec<&Pod>) = pods.partition(|pod| spec::is_static(pod));
     let (mut ending, mut staying): (Vec<&Pod>, Vec<&Pod>) =
         others.into_iter().partition(|other| shares_a_port(other, statics.iter().copied()));
     for (nth, pod) in statics.iter().enumerate() {
         let beside = [&statics[..nth], &statics[nth + 1..]].concat();
-        // If not even they fit, nobody's end would help.
+        // If the static pods alone do not fit, preemption cannot help.
         if fits(pod, beside.iter().copied(), allocatable).is_ok() {
             ending.extend(fewest(pod, staying.clone(), beside, allocatable));
             staying.retain(|other| ending.iter().all(|victim| spec::uid(victim) != spec::uid(other)));
@@ -139,7 +142,7 @@ pub(crate) fn fits<'a>(
         let wanted = resources::pod_request_milli(pod, name);
         let used = resources::requested_milli(running.clone(), name);
         if wanted > 0 && used.saturating_add(wanted) > total {
-            // CPU is told in thousandths, the rest in whole units.
+            // The message has CPU in millicores, and other resources in whole units.
             let unit = if name == "cpu" { 1 } else { 1000 };
             return Err(out_of(name, wanted / unit, used / unit, total / unit));
         }
@@ -147,8 +150,9 @@ pub(crate) fn fits<'a>(
     Ok(())
 }
 
-/// A node that has run out takes only critical pods; one that lacks nothing but memory also those that ask for resources, or
-/// tolerate that. The scheduler knows by taints, but not all pods pass it.
+/// Checks a pod against the node's pressure conditions. Under pressure only critical pods are admitted. Under memory
+/// pressure alone, so are pods that are not BestEffort or that tolerate its taint. The scheduler does the same with
+/// taints, but not every pod goes through the scheduler.
 pub fn bears(pod: &Pod, pressures: &[Pressure]) -> Result<(), Reason> {
     let taint = taints::Taint {
         key: "node.kubernetes.io/memory-pressure".into(),
@@ -168,7 +172,7 @@ pub fn bears(pod: &Pod, pressures: &[Pressure]) -> Result<(), Reason> {
     Err(Reason::new(EVICTED, format!("The node had condition: [{}]. ", Vec::from_iter(names).join(" "))))
 }
 
-/// The scheduler's own rules: a pod may have been bound by hand, or the node changed since.
+/// Repeats the scheduler's filters, because the pod may have been bound directly, or the node may have changed since.
 fn suits(pod: &Pod, wants: &PodInfo, node: &NodeInfo) -> Result<(), Reason> {
     let evicts = |t: &&taints::Taint| t.effect == Effect::NoExecute;
     let tolerated = |t: &taints::Taint| wants.tolerations.iter().any(|toleration| toleration.tolerates(t));
@@ -192,7 +196,7 @@ fn out_of(name: &str, wanted: i64, used: i64, capacity: i64) -> Reason {
     )
 }
 
-/// The whole status of a pod that this node will not run: the runtime has nothing of it.
+/// Returns the complete status of a rejected pod, which has no containers in the runtime.
 pub fn rejected(pod: &Pod, why: &Reason, now: jiff::Timestamp) -> PodStatus {
     let mut old = pod.status.clone().unwrap_or_default();
     // It may have run here before a reboot.

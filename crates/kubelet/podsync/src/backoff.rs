@@ -1,4 +1,4 @@
-//! Doubling back-off per key, forgotten after ten minutes of good behaviour.
+//! Exponential back-off per key, which resets after ten minutes without a failure.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -38,19 +38,19 @@ impl Backoff {
         Backoff { initial: usual.initial.min(ceiling), ceiling, ..usual }
     }
 
-    /// A live entry: one whose last trouble is no further back than [`FORGOTTEN`].
+    /// Returns the key's entry, unless its last failure was more than [`FORGOTTEN`] before `event`.
     fn entry(&self, key: &str, event: Timestamp) -> Option<&Entry> {
         let entry = self.entries.get(key)?;
         (event <= add(entry.updated, FORGOTTEN)).then_some(entry)
     }
 
-    /// When a retry is due, if it must wait: counted from `event`, the moment of the failure.
+    /// Returns the time of the next retry, or `None` if it need not wait. `event` is the time of the failure.
     pub fn until(&self, key: &str, event: Timestamp, now: Timestamp) -> Option<Timestamp> {
         let due = add(event, self.entry(key, event)?.delay);
         (now < due).then_some(due)
     }
 
-    /// As [`Backoff::until`], counted from the last raise: for failures that have no time of their own.
+    /// Like [`Backoff::until`], but counts from when the delay was last raised. For failures that have no timestamp.
     pub fn until_since_update(&self, key: &str, now: Timestamp) -> Option<Timestamp> {
         let entry = self.entry(key, now)?;
         let due = add(entry.updated, entry.delay);
@@ -61,13 +61,13 @@ impl Backoff {
         self.entries.get(key).map_or(Duration::ZERO, |entry| entry.delay)
     }
 
-    /// Raises the delay: the first time to the initial one, then doubling.
+    /// Doubles the delay, or sets the initial one.
     pub fn next(&mut self, key: &str, event: Timestamp, now: Timestamp) {
         let delay = self.entry(key, event).map_or(self.initial, |entry| (entry.delay * 2).min(self.ceiling));
         self.entries.insert(key.to_owned(), Entry { delay, updated: now });
     }
 
-    /// For keys that nobody resets.
+    /// Removes expired entries, for callers that never reset their keys.
     pub fn forget_old(&mut self, now: Timestamp) {
         self.entries.retain(|_, entry| now <= add(entry.updated, FORGOTTEN));
     }

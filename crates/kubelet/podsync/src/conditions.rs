@@ -1,4 +1,4 @@
-//! The conditions the kubelet owns, in upstream's words.
+//! The pod conditions that the kubelet owns, with upstream's reasons and messages.
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{ContainerStatus, Pod, PodCondition};
@@ -25,7 +25,7 @@ impl Verdict {
     }
 }
 
-/// Whether the pod has a working sandbox with an address.
+/// Returns the conditions that every pod has. `sandbox_ready` means that it has a working sandbox with an IP address.
 pub fn all(
     pod: &Pod,
     phase: Phase,
@@ -53,7 +53,7 @@ pub fn all(
     conditions
 }
 
-/// Conditions that are there only while they are true.
+/// The conditions that are present only while they are true.
 pub const PASSING: [&str; 2] = ["PodResizePending", "PodResizeInProgress"];
 
 pub fn resizes(pod: &Pod, memory: &Memory, in_progress: bool, now: Timestamp) -> Vec<PodCondition> {
@@ -72,7 +72,7 @@ pub fn resizes(pod: &Pod, memory: &Memory, in_progress: bool, now: Timestamp) ->
     memory.unresized.iter().map(waits).chain(in_progress.then(goes_on)).collect()
 }
 
-/// Of a pod all of whose containers have had to begin again: true until the first has.
+/// Returns the `AllContainersRestarting` condition, which is true until the first container has restarted.
 pub fn restarting(pod: &Pod, status: bool, now: Timestamp) -> PodCondition {
     let old = pod.status.as_ref().and_then(|s| s.conditions.as_deref()).unwrap_or_default();
     let verdict =
@@ -80,12 +80,12 @@ pub fn restarting(pod: &Pod, status: bool, now: Timestamp) -> PodCondition {
     condition(old, "AllContainersRestarting", verdict, pod.metadata.generation, now)
 }
 
-/// Of a pod that its node ends for others' sake.
+/// Returns the `DisruptionTarget` condition if `why` is a disruption by the node, such as an eviction or a preemption.
 pub fn disrupted(pod: &Pod, why: &Reason, now: Timestamp) -> Option<PodCondition> {
     let old = pod.status.as_ref().and_then(|s| s.conditions.as_deref()).unwrap_or_default();
     let told = Verdict { status: true, reason: "TerminationByKubelet", message: why.message.clone() };
     let one = || condition(old, "DisruptionTarget", told, pod.metadata.generation, now);
-    // Who has gone over a limit of its own is no victim.
+    // An eviction for exceeding the pod's own limit is not a disruption.
     (why.message.starts_with(crate::victim::LOW)
         || why.reason == crate::admit::PREEMPTING
         || why.reason == crate::restore::ADDRESS_LOST

@@ -1,5 +1,5 @@
-//! The static CPU policy: a container of a Guaranteed pod that asks for whole processors has them to itself.
-//! https://kubernetes.io/docs/tasks/administer-cluster/cpu-management-policies/
+//! The static CPU policy: a container of a Guaranteed pod that requests whole CPUs gets them exclusively.
+//! <https://kubernetes.io/docs/tasks/administer-cluster/cpu-management-policies/>
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,13 +11,13 @@ use crate::{pod, quantity};
 
 pub type Set = BTreeSet<u32>;
 
-/// No kernel has more.
+/// An upper bound on CPU numbers, above what any kernel supports.
 const MOST: u32 = 1 << 16;
 
-/// By processor: its socket and its core.
+/// The socket and core of each CPU.
 pub type Topology = BTreeMap<u32, (u32, u32)>;
 
-/// The kernel's form: `0-3,8`.
+/// Parses the kernel's CPU list format, such as `0-3,8`.
 pub fn parse(text: &str) -> Option<Set> {
     let mut all = Set::new();
     for part in text.trim().split(',').filter(|part| !part.is_empty()) {
@@ -32,7 +32,8 @@ pub fn format(set: &Set) -> String {
     set.iter().map(u32::to_string).collect::<Vec<_>>().join(",")
 }
 
-/// Whole cores before threads of one, and from the fullest socket that has enough, so that large sets stay possible.
+/// Selects `count` free CPUs. Prefers whole cores to single threads, and the fullest socket that has enough, so that
+/// later large requests still fit.
 pub fn take(count: usize, free: &Set, topology: &Topology) -> Option<Set> {
     let (mut left, mut taken) = (free.clone(), Set::new());
     while taken.len() < count {
@@ -58,7 +59,7 @@ pub fn whole(container: &Container) -> Option<usize> {
     usize::try_from(milli / 1000).ok().filter(|count| *count > 0 && milli % 1000 == 0)
 }
 
-/// How many processors each container has to itself.
+/// Returns the number of exclusive CPUs of each container.
 pub(crate) fn counts(of: &Pod) -> Vec<Option<usize>> {
     let is_guaranteed = qos::class(of) == Qos::Guaranteed;
     pod::init_containers(of).iter().chain(pod::containers(of)).map(|c| whole(c).filter(|_| is_guaranteed)).collect()

@@ -1,4 +1,4 @@
-//! Which container gets which devices of a resource that is counted in whole pieces.
+//! Assigns the devices of extended resources to containers.
 
 use std::collections::BTreeSet;
 
@@ -6,22 +6,22 @@ use k8s_openapi::api::core::v1::{Container, Pod};
 
 use crate::{pod, quantity};
 
-/// A resource that somebody other than Kubernetes has named, such as `example.com/gpu`.
+/// Returns whether a resource name is outside the `kubernetes.io` domain, such as `example.com/gpu`.
 pub fn is_extended(name: &str) -> bool {
     name.contains('/') && !name.contains("kubernetes.io/") && !name.starts_with("requests.")
 }
 
-/// So many devices for one container.
+/// One container's request for devices of one resource.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Need<'a> {
     pub container: &'a str,
     pub resource: &'a str,
     pub count: usize,
-    /// The container ends before the next begins, which may have its devices then.
+    /// Whether this is an init container that exits before the next container starts, which can then reuse its devices.
     pub is_passing: bool,
 }
 
-/// In the order in which the containers start.
+/// Returns the device requests of a pod, in the order in which its containers start.
 pub fn needs(of: &Pod) -> Vec<Need<'_>> {
     let init = pod::init_containers(of).iter().map(|init| (init, !pod::is_sidecar(init)));
     let all = init.chain(pod::containers(of).iter().map(|main| (main, false)));
@@ -36,8 +36,8 @@ fn needs_of(container: &Container, is_passing: bool) -> impl Iterator<Item = Nee
     })
 }
 
-/// The pod's own `spare` devices first, as the scheduler has counted on that; of the `free` ones those that are `preferred`.
-/// `None`: there are too few.
+/// Selects `count` devices, or returns `None` if there are too few. The `spare` devices of the pod's init containers
+/// come first, because the scheduler assumed that they are reused. Among the `free` ones, the `preferred` come first.
 pub fn choose(count: usize, spare: &[String], free: &[String], preferred: &[String]) -> Option<Vec<String>> {
     let mut seen = BTreeSet::new();
     let all = spare.iter().chain(preferred.iter().filter(|id| free.contains(id))).chain(free);

@@ -1,4 +1,4 @@
-//! Whether a pod has written more to its node's disk than it may.
+//! Checks a pod's usage of ephemeral storage against its limits.
 //! <https://kubernetes.io/docs/concepts/storage/ephemeral-storage/#resource-emphemeralstorage-consumption>
 
 use std::collections::BTreeMap;
@@ -11,22 +11,22 @@ use crate::{pod, quantity, resources};
 
 const RESOURCE: &str = "ephemeral-storage";
 
-/// In bytes, by name.
+/// A pod's disk usage in bytes, by volume and container name.
 #[derive(Debug, Clone, Default)]
 pub struct DiskUsage {
     pub volumes: BTreeMap<String, u64>,
-    /// What containers wrote beside their images, with their logs.
+    /// The size of each container's writable layer and logs.
     pub containers: BTreeMap<String, u64>,
 }
 
-/// The kernel sees to volumes in memory.
+/// Returns the disk-backed emptyDir volumes. The kernel limits the size of memory-backed ones.
 fn on_disk(pod: &Pod) -> impl Iterator<Item = (&Volume, &EmptyDirVolumeSource)> {
     let volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
     let directories = volumes.filter_map(|volume| Some((volume, volume.empty_dir.as_ref()?)));
     directories.filter(|(_, source)| source.medium.as_deref().unwrap_or_default().is_empty())
 }
 
-/// Those that may only grow so far.
+/// Returns the disk-backed emptyDir volumes that have a `sizeLimit`.
 fn bounded(pod: &Pod) -> impl Iterator<Item = (&Volume, &str, i64)> {
     on_disk(pod).filter_map(|(volume, source)| {
         let limit = source.size_limit.as_ref()?;
@@ -38,12 +38,12 @@ fn containers(pod: &Pod) -> impl Iterator<Item = &Container> {
     pod::containers(pod).iter().chain(pod::init_containers(pod))
 }
 
-/// Whether there is anything to measure.
+/// Returns whether the pod has any limit that requires measuring its disk usage.
 pub fn has_any(pod: &Pod) -> bool {
     bounded(pod).next().is_some() || containers(pod).any(|c| resources::limit(c, RESOURCE).is_some())
 }
 
-/// Why the pod has to end, in upstream's words.
+/// Returns the eviction reason, with upstream's message, if a limit is exceeded.
 pub fn exceeded(pod: &Pod, usage: &DiskUsage) -> Option<Reason> {
     let above = |used: u64, limit: i64| i64::try_from(used).unwrap_or(i64::MAX) > limit;
     let of = |map: &BTreeMap<String, u64>, name: &str| map.get(name).copied().unwrap_or(0);

@@ -1,5 +1,5 @@
-//! The thresholds of `evictionHard` and `evictionSoft`: below which of them a node is under pressure, when pods have to
-//! end for it ([`crate::victim`] says which), and what they keep from pods.
+//! The thresholds of `evictionHard` and `evictionSoft`. They decide when a node is under pressure, when pods are
+//! evicted ([`crate::victim`] selects which), and how much is subtracted from allocatable.
 //! <https://kubernetes.io/docs/concepts/scheduling-eviction/node-pressure-eviction/>
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,7 +11,7 @@ use jiff::{SignedDuration, Timestamp};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Signal {
     MemoryAvailable,
-    /// Of what all pods together are held to.
+    /// The available memory in the cgroup that contains all pods.
     AllocatableMemoryAvailable,
     NodefsAvailable,
     NodefsInodesFree,
@@ -27,7 +27,7 @@ pub enum Pressure {
     Pid,
 }
 
-/// What a signal says of the node, in bytes or in pieces.
+/// The observed value of a signal, in bytes or as a count.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Level {
     pub available: u64,
@@ -50,7 +50,7 @@ const NAMES: [(&str, Signal); 7] = [
     ("pid.available", Signal::PidAvailable),
 ];
 
-/// Upstream's on Linux.
+/// Upstream's default hard thresholds on Linux.
 const DEFAULTS: [(&str, &str); 5] = [
     ("memory.available", "100Mi"),
     ("nodefs.available", "10%"),
@@ -59,23 +59,23 @@ const DEFAULTS: [(&str, &str); 5] = [
     ("imagefs.inodesFree", "5%"),
 ];
 
-/// What holds when `evictionHard` is not set; when it is, what it does not name has no threshold.
+/// Returns the thresholds that apply if `evictionHard` is not set. If it is set, the signals that it omits have none.
 pub fn defaults() -> BTreeMap<String, String> {
     DEFAULTS.map(|(signal, amount)| (signal.to_owned(), amount.to_owned())).into()
 }
 
-/// A line of `evictionHard`, or one of `evictionSoft` with its part of the other settings.
+/// An entry of `evictionHard` or `evictionSoft`, with its grace period and minimum reclaim.
 #[derive(Debug, Clone, PartialEq)]
 struct Threshold {
     signal: Signal,
     amount: Amount,
-    /// How long it has to be crossed before pods end for it; a hard one at once.
+    /// How long a soft threshold must be crossed before pods are evicted. `None` for a hard threshold.
     grace: Option<SignedDuration>,
-    /// What there has to be beyond it before it is over.
+    /// The minimum reclaim: how far above the threshold the signal must rise before evictions stop.
     reclaim: Option<Amount>,
 }
 
-/// The settings of a `KubeletConfiguration`.
+/// The eviction fields of a `KubeletConfiguration`.
 #[derive(Debug, Clone, Default)]
 pub struct Config<'a> {
     pub hard: Option<&'a BTreeMap<String, String>>,
@@ -87,7 +87,7 @@ pub struct Config<'a> {
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Thresholds(Vec<Threshold>);
 
-/// A threshold that a node is below.
+/// A threshold that is crossed and requires evictions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Crossed {
     pub signal: Signal,
@@ -96,11 +96,11 @@ pub struct Crossed {
     pub soft: bool,
 }
 
-/// What a node remembers from one look to the next.
+/// The state of the thresholds between two observations.
 #[derive(Debug, Clone, Default)]
 pub struct Watch {
     since: BTreeMap<(Signal, bool), Timestamp>,
-    /// Those that pods have to end for: only they ask for the minimum reclaim.
+    /// The thresholds that currently cause evictions. Only they apply their minimum reclaim.
     met: BTreeSet<(Signal, bool)>,
     seen: BTreeMap<Pressure, Timestamp>,
 }
@@ -111,7 +111,7 @@ impl Thresholds {
         for (name, text) in config.hard.into_iter().flatten() {
             all.extend(threshold(name, text, None, config).map_err(|e| format!("evictionHard: {e}"))?);
         }
-        // The node's hard threshold of memory holds within the pods' share too, unless that has its own.
+        // The hard threshold of `memory.available` also applies to the pods' cgroup, unless that has its own.
         let signal = Signal::AllocatableMemoryAvailable;
         if config.hard.is_some_and(|hard| !hard.contains_key(signal.name())) {
             let of_node = all.iter().find(|t| t.signal == Signal::MemoryAvailable).cloned();
@@ -128,14 +128,15 @@ impl Thresholds {
         Ok(Thresholds(all))
     }
 
-    /// How much of a capacity is kept from pods, so that they can use what is allocatable without pressure.
+    /// Returns the hard threshold, which is subtracted from allocatable so that pods can use all of that without
+    /// pressure.
     pub fn kept(&self, signal: Signal, capacity: u64) -> u64 {
         let hard = self.0.iter().find(|t| t.signal == signal && t.grace.is_none());
         hard.map_or(0, |threshold| threshold.amount.of(capacity))
     }
 }
 
-/// 0% and 100% turn a threshold off, as upstream.
+/// Parses one threshold. As upstream, 0% and 100% disable it.
 fn threshold(
     name: &str,
     text: &str,
@@ -154,8 +155,8 @@ fn threshold(
 }
 
 impl Watch {
-    /// The pressures the node is under, or was within `transition`, and the thresholds that pods have to end for. A signal
-    /// that could not be read says nothing.
+    /// Records an observation. Returns the pressure conditions that hold now or held within `transition`, and the
+    /// thresholds that require evictions. Signals that are missing from `levels` are skipped.
     pub fn look(
         &mut self,
         thresholds: &Thresholds,
@@ -187,7 +188,7 @@ impl Watch {
         (self.pressures(), due)
     }
 
-    /// As of the last look.
+    /// Returns the pressure conditions at the last observation.
     pub fn pressures(&self) -> Vec<Pressure> {
         self.seen.keys().copied().collect()
     }

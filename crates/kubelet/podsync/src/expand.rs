@@ -1,9 +1,10 @@
-//! `$(NAME)` in commands, arguments and values: replaced when known, left alone when not, `$$`
-//! for a single dollar.
+//! Expands `$(NAME)` in commands, arguments and environment values. Unknown names are left as they are, and `$$` is
+//! `$`.
 
 use k8s_openapi::api::core::v1::Container;
 
-/// More than the kernel takes of arguments and environment together. Forty variables that each name the last twice are a terabyte.
+/// Limits the result, because forty variables that each reference the previous one twice expand to a terabyte. It is
+/// more than the kernel accepts for arguments and environment together.
 pub const MAX_BYTES: usize = 8 << 20;
 
 pub fn check_size(bytes: usize) -> Result<(), String> {
@@ -14,7 +15,7 @@ pub fn check_size(bytes: usize) -> Result<(), String> {
     }
 }
 
-/// The words of a command.
+/// Expands each element of a command or its arguments.
 pub fn expand_all(words: &Option<Vec<String>>, lookup: impl Fn(&str) -> Option<String>) -> Result<Vec<String>, String> {
     let mut bytes = 0;
     let one = |word: &String| {
@@ -25,11 +26,11 @@ pub fn expand_all(words: &Option<Vec<String>>, lookup: impl Fn(&str) -> Option<S
     words.iter().flatten().map(one).collect()
 }
 
-/// `lookup` answers with the value of a known variable. Nothing is replaced beyond [`MAX_BYTES`].
+/// Expands one string. `lookup` returns the value of a variable. Expansion stops at [`MAX_BYTES`].
 pub fn expand(text: &str, lookup: impl Fn(&str) -> Option<String>) -> String {
     let mut out = String::with_capacity(text.len());
     let mut rest = text;
-    // Else each of many `$(` would look to the end for its `)`.
+    // Without this, each of many unclosed `$(` would scan to the end of the text for its `)`.
     let unclosed = text.rsplit(')').next().map_or(0, str::len);
     while let Some(at) = rest.find('$').filter(|_| out.len() <= MAX_BYTES) {
         out.push_str(&rest[..at]);
@@ -54,7 +55,8 @@ pub fn expand(text: &str, lookup: impl Fn(&str) -> Option<String>) -> String {
     out
 }
 
-/// runc quotes a program that it cannot start. One that is made of variables, and so perhaps of a Secret, is told as the pod has it.
+/// Redacts runc's error for a program that it cannot start. If the program's name contains variables, which may come
+/// from a Secret, the message gets the unexpanded name from the pod's spec.
 pub fn unexpanded(container: &Container, said: &str) -> String {
     const CAUSES: [&str; 4] =
         ["no such file or directory", "executable file not found in $PATH", "permission denied", "is a directory"];

@@ -1,4 +1,4 @@
-//! Which images a node removes when their disk fills up: those that nobody has used for the longest time.
+//! Selects the images to remove when the disk fills up, least recently used first.
 //! <https://kubernetes.io/docs/concepts/architecture/garbage-collection/#container-image-garbage-collection>
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,13 +14,13 @@ pub struct Image {
 
 #[derive(Debug, Clone, Copy)]
 pub struct Ages {
-    /// What came later stays.
+    /// Images that were first seen more recently are kept.
     pub minimum: Duration,
-    /// What was not used for longer goes, however much room there is; zero for never.
+    /// Images that are unused for longer are removed regardless of disk usage. Zero disables this.
     pub maximum: Duration,
 }
 
-/// Since when images are known, and when they were last used. Lost at a restart, and then counted from there.
+/// When each image was first seen and last used. It is not persisted, so the times start again at a kubelet restart.
 #[derive(Debug, Clone, Default)]
 pub struct Ledger {
     begun: Option<Timestamp>,
@@ -34,7 +34,7 @@ struct Times {
 }
 
 impl Ledger {
-    /// Notes what is there, and which of it is in use.
+    /// Records which images exist and which are in use.
     pub fn note(&mut self, images: &[Image], in_use: &BTreeSet<String>, now: Timestamp) {
         self.begun.get_or_insert(now);
         self.images.retain(|id, _| images.iter().any(|image| image.id == *id));
@@ -46,7 +46,7 @@ impl Ledger {
         }
     }
 
-    /// What to remove, in this order, until `wanted` bytes are free. What was in use when it was last noted stays.
+    /// Returns the images to remove, in order, to free `wanted` bytes. Images in use at the last observation are kept.
     pub fn choose<'a>(&self, images: &'a [Image], wanted: u64, ages: Ages, now: Timestamp) -> Vec<&'a Image> {
         let older = |since: Timestamp, age: Duration| {
             now.duration_since(since) >= SignedDuration::try_from(age).unwrap_or(SignedDuration::MAX)
@@ -58,7 +58,8 @@ impl Ledger {
         let mut chosen = Vec::new();
         for (times, image) in idle {
             let expired = !ages.maximum.is_zero() && older(times.used.unwrap_or(times.found), ages.maximum);
-            // What was there from the first is old: else a kubelet that starts on a full disk would end pods, and keep images.
+            // Images that existed at startup count as old. Otherwise a kubelet that starts on a full disk would evict
+            // pods instead of removing images.
             let is_old = self.begun == Some(times.found) || older(times.found, ages.minimum);
             if expired || (freed < wanted && is_old) {
                 freed += image.bytes;
@@ -69,7 +70,7 @@ impl Ledger {
     }
 }
 
-/// How many bytes have to go, so that a disk that is fuller than `high` percent is no fuller than `low`.
+/// Returns the bytes to free to get down to `low` percent usage, if usage is above `high` percent.
 pub fn wanted(capacity: u64, available: u64, high: u8, low: u8) -> u64 {
     let share = |percent: u8| capacity / 100 * u64::from(percent);
     let used = capacity.saturating_sub(available);

@@ -1,11 +1,11 @@
-//! Image references, by the grammar of the distribution project: is this one at all, and which tag does it mean.
+//! Validates and normalizes image references, following the grammar of the distribution project.
 
-/// A path component and its registry are at most this long together.
+/// The maximum length of the registry and path together.
 const MAX_NAME: usize = 255;
 const MAX_TAG: usize = 128;
 const MALFORMED: &str = "invalid reference format";
 
-/// What is wrong with a reference, in the words that users know.
+/// Validates a reference. The errors have the distribution project's messages.
 pub fn check(image: &str) -> Result<(), String> {
     if image.len() == 64 && image.bytes().all(is_hex) {
         return Err(format!("invalid repository name ({image}), cannot specify 64-byte hexadecimal strings"));
@@ -39,7 +39,7 @@ fn full(image: &str) -> String {
     format!("{domain}/{library}{path}{tag}")
 }
 
-/// The part before the first slash, if it can be no user's name.
+/// Splits off the part before the first slash, if that is a registry and not a user name.
 pub fn split_domain(image: &str) -> (Option<&str>, &str) {
     match image.split_once('/') {
         Some((first, rest))
@@ -72,7 +72,7 @@ fn is_domain(domain: &str) -> bool {
         && port.is_none_or(|p| !p.is_empty() && p.bytes().all(|b| b.is_ascii_digit()))
 }
 
-/// Runs of letters and digits, held together by `.`, `_`, `__` or dashes.
+/// Accepts runs of lowercase letters and digits, separated by `.`, `_`, `__` or dashes.
 fn is_path_component(component: &str) -> bool {
     let word = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit();
     let ends = component.bytes().next().is_some_and(word) && component.bytes().next_back().is_some_and(word);

@@ -1,5 +1,5 @@
-//! The labels and annotations a kubelet leaves on sandboxes and containers. They are its memory:
-//! after a restart everything is read back from them, and other tools know them by these names.
+//! The labels and annotations on sandboxes and containers. The kubelet reads its state back from them after a restart,
+//! and other tools depend on these names.
 
 pub const POD_NAME: &str = "io.kubernetes.pod.name";
 pub const POD_NAMESPACE: &str = "io.kubernetes.pod.namespace";
@@ -7,7 +7,7 @@ pub const POD_UID: &str = "io.kubernetes.pod.uid";
 pub const CONTAINER_NAME: &str = "io.kubernetes.container.name";
 
 pub const CONTAINER_HASH: &str = "io.kubernetes.container.hash";
-/// What the container was made with.
+/// The resources that the container was created with.
 pub const CONTAINER_RESOURCES: &str = "io.kubernetes.container.resources";
 /// [`crate::Container::round`], in RFC 3339.
 pub const CONTAINER_ROUND: &str = "io.coxswain.container.round";

@@ -1,7 +1,7 @@
-//! What the kubelet decides about one pod, as pure functions.
+//! The kubelet's decisions about one pod, as pure functions.
 //!
-//! `(pod, runtime state, probe results, memory, now) -> plan and status`. Nothing here reads a
-//! clock, a file or a socket; the kubelet's pod worker observes, asks, and carries out.
+//! `(pod, runtime state, probe results, memory, now) -> plan and status`. Nothing here reads a clock, a file or a
+//! socket. The kubelet's pod worker supplies the input and carries out the plan.
 
 mod actions;
 pub mod admit;

@@ -1,4 +1,4 @@
-//! What one pod's worker remembers between plans.
+//! The state that a pod's worker keeps between plans.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -13,10 +13,11 @@ use crate::resize::Group;
 use crate::runtime::{Container, PodRuntime, State};
 use crate::{pod, vanished};
 
-/// The pause after a failure with no back-off of its own; sources that change wake the worker sooner.
+/// The retry delay for failures that have no back-off of their own. A change of a referenced object wakes the worker
+/// sooner.
 const RETRY: Duration = Duration::from_secs(5);
 
-/// The worker checkpoints what a restart must not lose. Back-offs start over.
+/// A worker's state between plans. It checkpoints the parts that must survive a kubelet restart. Back-offs do not.
 #[derive(Debug, Clone, Default)]
 pub struct Memory {
     /// The newest instance of each container, by name, also when the runtime has lost it.
@@ -25,43 +26,47 @@ pub struct Memory {
     pub pulls: Backoff,
     /// The last failure to start each container, until it is started.
     pub failures: BTreeMap<String, Reason>,
-    /// Containers a kill is under way for, by id.
+    /// The IDs of the containers that are being stopped.
     pub killing: BTreeSet<String>,
-    /// Containers that were killed to start again, by id.
+    /// The IDs of the containers that were stopped in order to be restarted.
     pub restarting: BTreeSet<String>,
     /// Sidecars whose preStop hook has run, by id.
     pub hooked: BTreeSet<String>,
-    /// When all that runs was first to stop.
+    /// When the stop of all containers began.
     pub stopping_since: Option<Timestamp>,
-    /// The image that each container's back-offs are about.
+    /// The image of each container. Its back-offs are reset when this changes.
     pub images: BTreeMap<String, Option<String>>,
-    /// The resources that it has crashed with.
+    /// The resources of each container. Its crash back-off is reset when they change.
     pub resources: BTreeMap<String, Option<ResourceRequirements>>,
     /// A sandbox or containers are being started.
     pub busy: bool,
-    /// The containers whose turn has come in the job under way: their back-off is over. One that runs already is in
-    /// its postStart hook, and counts as running when that is through.
+    /// The names of the containers that the current job is starting, so their back-off is over. One that is already
+    /// running is in its postStart hook, and counts as running when the hook has finished.
     pub launching: BTreeSet<String>,
-    /// No job before this instant: the last one failed as a whole (volumes, network).
+    /// No job starts before this time, because the last one failed, for example on volumes or the network.
     pub retry_at: Option<Timestamp>,
-    /// What containers that have not been tried say of that failure: the image of a volume is not to be had.
+    /// The waiting reason that this failure gives to containers that were not tried, such as a failed pull of an image
+    /// volume.
     pub blocked: Option<Reason>,
-    /// Containers that ended because their sandbox was lost, by id, and what the back-off of the next instance is
-    /// counted from: their end is no crash, nor is an exit code of 0 a success.
+    /// The IDs of containers that were stopped because their sandbox was lost, each with the time from which the
+    /// back-off of its next instance is counted. Their exit counts neither as a crash nor, with code 0, as a success.
     pub displaced: BTreeMap<String, Option<Timestamp>>,
-    /// Sandboxes that were stopped, which takes their network down: one may have lost its process and nothing else.
+    /// The IDs of the sandboxes that were stopped, which tears down their network. A sandbox that is not ready may only
+    /// have lost its process, and then still needs a stop.
     pub stopped: BTreeSet<String>,
-    /// Why the pod does not have the resources that it asks for.
+    /// Why a requested resize is deferred or infeasible.
     pub unresized: Option<Reason>,
-    /// Why the last try to give it those that it was granted has failed.
+    /// The error of the last attempt to apply an admitted resize.
     pub resize_failure: Option<String>,
-    /// The pod's own cgroup as it is; unknown after a restart.
+    /// The current limits of the pod's cgroup. `None` after a kubelet restart.
     pub group: Option<Group>,
 }
 
 impl Memory {
-    /// Before each plan. Returns the news that the next kubelet needs in [`Memory::seen`], should the runtime lose them: ends and rounds.
-    /// Of the rest the pod's status tells enough.
+    /// Updates [`Memory::seen`]. Call it before each plan.
+    ///
+    /// Returns the changed instances that have exited or have a restart round. They must be checkpointed in case the
+    /// runtime loses them. For all others the pod's status is enough.
     pub fn record_instances(&mut self, of: &Pod, runtime: &PodRuntime, now: Timestamp) -> Vec<Container> {
         let is_missing = |seen: &Container| vanished::is_missing(runtime, &seen.name, &seen.id, seen.restart_count);
         let lost = self.seen.values().filter(|seen| seen.exit().is_none() && is_missing(seen));
@@ -82,7 +87,7 @@ impl Memory {
         news
     }
 
-    /// Notes that `start` is being carried out: its next crash waits longer.
+    /// Records that `start` is being carried out, and raises the container's crash back-off.
     pub fn record_start(&mut self, start: &Start, now: Timestamp) {
         self.blocked = None;
         self.launching.insert(start.name.clone());
@@ -91,7 +96,7 @@ impl Memory {
         }
     }
 
-    /// Its last try did not get as far as a crash.
+    /// Returns whether the container's last start failed on pulling its image.
     pub fn lacks_image(&self, name: &str) -> bool {
         !self.pulls.delay(name).is_zero() && self.failures.get(name).is_some_and(is_of_pull)
     }
@@ -113,13 +118,13 @@ impl Memory {
         self.failures.insert(name.to_owned(), reason);
     }
 
-    /// The job failed before any container's turn came.
+    /// Records that the job failed before it tried any container.
     pub fn record_job_failure(&mut self, shown: Option<Reason>, now: Timestamp) {
         self.blocked = shown;
         self.retry_at = Some(now + RETRY);
     }
 
-    /// Another image gets a try at once, and so do other resources.
+    /// Resets the back-offs of containers whose image or resources have changed, so that they are retried at once.
     pub fn record_specs(&mut self, of: &Pod) {
         for Spec { name, image, resources, .. } in pod::init_containers(of).iter().chain(pod::containers(of)) {
             if self.images.get(name) != Some(image) {
@@ -134,7 +139,7 @@ impl Memory {
         }
     }
 
-    /// Notes what a plan's kills are for.
+    /// Records the purpose of a plan's kills: restarts of single containers, or the stop of the whole pod.
     pub fn record_kills(&mut self, plan: &Plan, runtime: &PodRuntime, now: Timestamp) {
         for ids in [&mut self.restarting, &mut self.hooked] {
             ids.retain(|id| runtime.containers.iter().any(|c| c.id == *id));
@@ -143,7 +148,7 @@ impl Memory {
         self.stopping_since = plan.tears_down.then(|| self.stopping_since.unwrap_or(now));
     }
 
-    /// Notes what a plan found displaced, and forgets what the runtime has forgotten.
+    /// Adds a plan's displaced containers, and drops the IDs that the runtime no longer has.
     pub fn record_displaced(&mut self, displaced: BTreeMap<String, Option<Timestamp>>, runtime: &PodRuntime) {
         self.displaced.retain(|id, _| runtime.containers.iter().any(|c| c.id == *id));
         self.stopped.retain(|id| runtime.sandboxes.iter().any(|s| s.id == *id));

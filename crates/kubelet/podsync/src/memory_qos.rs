@@ -6,7 +6,7 @@ use crate::qos::{self, Qos};
 use crate::quantity;
 use crate::resources::{memory_request, pod_limit_milli, pod_request_milli, requested_milli};
 
-/// What a node enforces. The default enforces nothing.
+/// The memory QoS settings of a node. The default enforces nothing.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Policy {
     /// Whether requested memory is protected from reclaim (`memoryReservationPolicy: TieredReservation`).

@@ -35,7 +35,7 @@ fn exit_code(state: Option<&ContainerState>) -> Option<i32> {
     Some(state?.terminated.as_ref()?.exit_code)
 }
 
-/// (an init container is still to end well, one has failed for good)
+/// Returns whether an init container has yet to succeed, and whether one has failed and will not be restarted.
 fn init(pod: &Pod, statuses: &[ContainerStatus]) -> (bool, bool) {
     let (mut pending, mut failed) = (false, false);
     for spec in pod::init_containers(pod) {
@@ -44,7 +44,7 @@ fn init(pod: &Pod, statuses: &[ContainerStatus]) -> (bool, bool) {
             pending |= status.is_none_or(|s| s.started != Some(true) && exit_code(s.state.as_ref()).is_none());
             continue;
         }
-        // How the last one ended counts only if there is no other instance, nor one to come.
+        // The last state counts only if there is no current instance, and none will be started.
         let lost = |s: &ContainerStatus| exit_code(s.last_state.as_ref()).filter(|_| s.container_id.is_none());
         let code = status.and_then(|s| exit_code(s.state.as_ref()).or_else(|| lost(s)));
         match code {

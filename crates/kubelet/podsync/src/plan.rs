@@ -1,8 +1,8 @@
-//! The next actions for one pod.
+//! Computes the next actions for one pod.
 //!
-//! The plan is recomputed from state after every change, so it holds only what can be done now:
-//! kills first; when nothing of an unusable sandbox runs any more, its removal; then a sandbox and
-//! the containers whose turn it is. The caller never runs two jobs of one pod at once.
+//! The plan is recomputed from state after every change, so it holds only what can be done now. Kills come first. An
+//! unusable sandbox is stopped once none of its containers runs. Then a new sandbox is created, and the next containers
+//! are started. The caller never runs two jobs of one pod at once.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,14 +20,14 @@ use crate::restart::{self, Cut};
 use crate::runtime::{Container, PodRuntime, Sandbox, State};
 use crate::vanished;
 
-/// When to look again whether the node has room for a larger pod.
+/// How often a deferred resize is retried.
 const DEFERRED: SignedDuration = SignedDuration::from_secs(10);
 
-/// How far along its life the pod is asked to be.
+/// Whether the pod should run or terminate.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Stage {
     Run,
-    /// Everything stops, within the grace period; `failed` when the kubelet itself ends the pod.
+    /// All containers stop within the grace period. `failed` is set if the kubelet fails the pod, as in an eviction.
     Terminate {
         grace_seconds: i64,
         failed: Option<Reason>,
@@ -39,7 +39,7 @@ pub struct Input<'a> {
     pub stage: &'a Stage,
     pub runtime: &'a PodRuntime,
     pub memory: &'a Memory,
-    /// By container id.
+    /// The probe results by container ID.
     pub probes: &'a BTreeMap<String, Probed>,
     pub now: Timestamp,
 }
@@ -71,7 +71,7 @@ pub(crate) fn awaiting_restart<'a>(input: &'a Input) -> impl Iterator<Item = &'a
     })
 }
 
-/// When `activeDeadlineSeconds` ends the pod, unless it has ended.
+/// Returns when `activeDeadlineSeconds` expires, unless the pod has already terminated.
 pub fn deadline(pod: &Pod) -> Option<Timestamp> {
     let seconds = pod.spec.as_ref()?.active_deadline_seconds?;
     let status = pod.status.as_ref().filter(|said| !matches!(said.phase.as_deref(), Some("Succeeded" | "Failed")))?;
@@ -79,7 +79,8 @@ pub fn deadline(pod: &Pod) -> Option<Timestamp> {
     Some(start + SignedDuration::from_secs(seconds))
 }
 
-/// Whether `activeDeadlineSeconds` fails the pod. A pod that finished in time is not late, however late that is noticed.
+/// Returns whether the pod exceeded `activeDeadlineSeconds`. One that finished in time did not, even if the kubelet
+/// notices that only after the deadline.
 pub fn is_past_deadline(pod: &Pod, runtime: &PodRuntime, now: Timestamp) -> bool {
     let Some(end) = deadline(pod).filter(|end| *end <= now) else { return false };
     let finished_in_time = |spec: &Spec| {
@@ -102,7 +103,7 @@ fn run(input: &Input, plan: &mut Plan) {
     }
 }
 
-/// No usable sandbox: what is left of the old one goes first.
+/// Plans for a pod without a usable sandbox: stops the old one and its containers, then creates a new one.
 fn renew_sandbox(input: &Input, plan: &mut Plan) {
     let first = first_starts(input);
     let ended = first.is_empty();
@@ -120,7 +121,7 @@ fn renew_sandbox(input: &Input, plan: &mut Plan) {
     propose(input, plan, Job { create_sandbox: Some(attempt), start: first });
 }
 
-/// What an empty sandbox would start with. A pod that has run its course starts nothing.
+/// Returns the containers to start first in a new sandbox. There are none if the pod has completed.
 fn first_starts(input: &Input) -> Vec<Start> {
     if has_failed_to_initialize(input) {
         return Vec::new();
@@ -145,7 +146,7 @@ fn first_starts(input: &Input) -> Vec<Start> {
     }
 }
 
-/// The last init container that has had its turn is to have another, by its own policy or rules.
+/// Returns whether the last container that was started is an init container that its policy or rules will restart.
 fn goes_on_initializing(input: &Input) -> bool {
     let all = pod::init_containers(input.pod).iter().chain(pod::containers(input.pod));
     let Some((spec, last)) = all.rev().find_map(|spec| Some((spec, input.runtime.latest(&spec.name)?))) else {
@@ -156,19 +157,20 @@ fn goes_on_initializing(input: &Input) -> bool {
     restart::is_plain_init(input.pod, spec) && (returns || is_recalled(input, spec, last))
 }
 
-/// Sandboxes that still may hold an address, rules or a process.
+/// Returns the sandboxes that may still hold an IP address, netfilter rules or a process.
 fn unstopped<'a>(input: &Input<'a>) -> impl Iterator<Item = &'a Sandbox> + use<'a> {
     let memory = input.memory;
     input.runtime.sandboxes.iter().filter(|s| s.ready || !memory.stopped.contains(&s.id))
 }
 
-/// Whatever runs while its sandbox is lost. Its back-off is counted from the crash before, if there was one.
+/// Returns the containers that still run in a lost sandbox. The back-off of each counts from its previous crash, if
+/// any.
 fn displaced(input: &Input) -> BTreeMap<String, Option<Timestamp>> {
     let running = input.runtime.containers.iter().filter(|c| c.may_run() && !is_displaced(input, c));
     running.map(|c| (c.id.clone(), last_exit(input, &c.name))).collect()
 }
 
-/// From before all containers were to begin again.
+/// Returns whether the instance predates the last `RestartAllContainers` action, and so has to be replaced.
 pub(crate) fn is_void(input: &Input, container: &Container) -> bool {
     Cut::of(input.pod, input.runtime).is_some_and(|cut| cut.voids(container))
 }
@@ -177,7 +179,7 @@ pub(crate) fn is_beginning_again(input: &Input) -> bool {
     Cut::of(input.pod, input.runtime).is_some_and(|cut| cut.is_open(input.pod, input.runtime))
 }
 
-/// An init container has failed for good.
+/// Returns whether an init container has failed and will not be restarted.
 pub(crate) fn has_failed_to_initialize(input: &Input) -> bool {
     pod::init_containers(input.pod).iter().any(|spec| {
         let latest = input.runtime.latest(&spec.name).filter(|c| !is_displaced(input, c) && !is_void(input, c));
@@ -187,7 +189,8 @@ pub(crate) fn has_failed_to_initialize(input: &Input) -> bool {
     })
 }
 
-/// It is to start again however it ends, which is no success: it was told to, or it has been said to wait for that.
+/// Returns whether the instance is restarted regardless of its exit code. That is so if it was stopped for a restart or
+/// displaced, or if the pod's status already reports it as waiting for one.
 pub(crate) fn is_recalled(input: &Input, spec: &Spec, container: &Container) -> bool {
     let waits = |said: &ContainerStatus| {
         let last = said.last_state.as_ref().and_then(|last| last.terminated.as_ref()?.container_id.as_ref());
@@ -203,7 +206,7 @@ fn is_displaced(input: &Input, container: &Container) -> bool {
     input.memory.displaced.contains_key(&container.id)
 }
 
-/// When the newest dead instance ended.
+/// Returns when the container's newest exited instance finished.
 fn last_exit(input: &Input, name: &str) -> Option<Timestamp> {
     let dead = input.runtime.containers.iter().filter(|c| c.name == name).find_map(Container::exit);
     dead.and_then(|exit| exit.finished_at)
@@ -231,7 +234,7 @@ fn propose(input: &Input, plan: &mut Plan, mut job: Job) {
     }
 }
 
-/// Crash-loop and image-pull back-off of one container.
+/// Returns whether a crash or image pull back-off delays the start, and adds that to the plan.
 fn is_held_back(input: &Input, plan: &mut Plan, start: &Start) -> bool {
     let (name, memory) = (&start.name, input.memory);
     if memory.launching.contains(name) {
@@ -277,7 +280,7 @@ fn run_in(input: &Input, plan: &mut Plan, sandbox: &Sandbox) {
     }
     let regroup = input.memory.group.as_ref() != Some(&Group::of(input.pod));
     if !done {
-        // An init container that is yet to start may have grown.
+        // An init container that has not started yet may have been resized.
         plan.regroup = regroup;
         return propose(input, plan, job);
     }
@@ -286,17 +289,17 @@ fn run_in(input: &Input, plan: &mut Plan, sandbox: &Sandbox) {
     if kept == 0 { finish(input, plan) } else { propose(input, plan, job) }
 }
 
-/// All work is done: sidecars stop, then the sandbox.
+/// Plans for a pod that has completed: stops its sidecars, then its sandbox.
 fn finish(input: &Input, plan: &mut Plan) {
     plan.waiting.clear();
     plan.held_back.clear();
-    // A sidecar that drains may well fail its probe.
+    // A sidecar may fail its probe while it drains, which must not restart it.
     plan.kills.clear();
     plan.restarting.clear();
     tear_down(input, plan, pod::grace_period(input.pod), "");
 }
 
-/// How many main containers run, are to start, or wait for their restart.
+/// Plans the regular containers. Returns how many of them run, will start or wait for a restart.
 fn main_containers(input: &Input, plan: &mut Plan, sandbox: &Sandbox, job: &mut Job) -> usize {
     let mut kept = 0;
     for spec in pod::containers(input.pod) {
@@ -326,16 +329,16 @@ struct Initialized {
     starts: Vec<Start>,
     /// The main containers may start.
     done: bool,
-    /// An init container failed for good.
+    /// An init container failed and will not be restarted.
     failed: bool,
 }
 
-/// Walks the init containers in order up to the first that is not through.
+/// Plans the init containers in order, up to the first that has not completed or, for a sidecar, started.
 fn init_containers(input: &Input, plan: &mut Plan, sandbox: &Sandbox) -> Initialized {
     let specs = pod::init_containers(input.pod);
     let here = |name: &str| input.runtime.latest_in(&sandbox.id, name).filter(|c| !is_void(input, c));
     let main_began = pod::containers(input.pod).iter().any(|c| here(&c.name).is_some());
-    // Whatever comes before an init container that exists had its turn, even if it was collected.
+    // If an init container exists, all earlier ones have run, even if they were garbage collected.
     let reached = specs.iter().rposition(|c| here(&c.name).is_some()).unwrap_or(0);
     let mut starts = Vec::new();
     for (index, spec) in specs.iter().enumerate() {
@@ -430,15 +433,15 @@ fn kill(input: &Input, plan: &mut Plan, container: &Container, grace_seconds: i6
     plan.kills.extend(whole_kill(input, container, grace_seconds, message));
 }
 
-/// `None` while one is under way.
+/// Returns a kill with hook and signal, or `None` if the container is already being stopped.
 fn whole_kill(input: &Input, container: &Container, grace_seconds: i64, message: &str) -> Option<Kill> {
     let (id, name) = (container.id.clone(), container.name.clone());
     let message = if message.is_empty() { format!("Stopping container {name}") } else { message.to_owned() };
     (!input.memory.killing.contains(&id)).then_some(Kill { id, name, message, grace_seconds, part: Part::Whole })
 }
 
-/// Main containers stop first, then sidecars from the last to the first with what is left of the time, then the sandboxes.
-/// When the time is up nobody waits for another.
+/// Stops the regular containers, then the sidecars in reverse order with the remaining grace period, then the
+/// sandboxes. Once the grace period is over, the remaining sidecars are stopped together.
 fn tear_down(input: &Input, plan: &mut Plan, grace_seconds: i64, message: &str) {
     plan.tears_down = true;
     let sidecars: Vec<&Spec> = pod::init_containers(input.pod).iter().filter(|c| pod::is_sidecar(c)).collect();
@@ -472,7 +475,8 @@ fn tear_down(input: &Input, plan: &mut Plan, grace_seconds: i64, message: &str) 
     plan.finished = plan.stop_sandboxes.is_empty();
 }
 
-/// One dead instance per container is kept, for its logs and exit code; of sandboxes the newest.
+/// Removes exited instances and unused sandboxes. Keeps the newest sandbox, and one exited instance per container for
+/// its logs and exit code.
 fn collect_garbage(input: &Input, plan: &mut Plan) {
     if input.memory.busy {
         return;

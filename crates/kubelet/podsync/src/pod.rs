@@ -1,8 +1,8 @@
-//! Questions about a pod's spec.
+//! Accessors for a pod's metadata and spec.
 
 use k8s_openapi::api::core::v1::{Container, Pod, PodSpec};
 
-/// When a container that ended is started again.
+/// When an exited container is restarted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RestartPolicy {
     Always,
@@ -57,7 +57,7 @@ pub fn init_containers(pod: &Pod) -> &[Container] {
     spec(pod).and_then(|s| s.init_containers.as_deref()).unwrap_or_default()
 }
 
-/// Ephemeral containers, seen as ordinary ones.
+/// Returns the ephemeral containers, converted to ordinary ones.
 pub fn ephemeral_containers(pod: &Pod) -> Vec<Container> {
     let list = spec(pod).and_then(|s| s.ephemeral_containers.as_deref()).unwrap_or_default();
     list.iter().map(ephemeral_as_container).collect()
@@ -85,14 +85,14 @@ fn ephemeral_as_container(e: &k8s_openapi::api::core::v1::EphemeralContainer) ->
     }
 }
 
-/// The container whose processes an ephemeral one is to see.
+/// Returns the `targetContainerName` of an ephemeral container.
 pub fn target<'a>(pod: &'a Pod, ephemeral: &str) -> Option<&'a str> {
     let list = spec(pod).and_then(|s| s.ephemeral_containers.as_deref()).unwrap_or_default();
     let found = list.iter().find(|e| e.name == ephemeral);
     found.and_then(|e| e.target_container_name.as_deref()).filter(|name| !name.is_empty())
 }
 
-/// Every container of the pod by that name, of whatever kind.
+/// Finds an init, regular or ephemeral container by name.
 pub fn container(pod: &Pod, name: &str) -> Option<Container> {
     let regular = init_containers(pod).iter().chain(containers(pod)).find(|c| c.name == name).cloned();
     regular.or_else(|| ephemeral_containers(pod).into_iter().find(|c| c.name == name))
@@ -127,7 +127,8 @@ pub fn is_static(pod: &Pod) -> bool {
     source.is_some_and(|source| source == "file")
 }
 
-/// Anybody may annotate a pod as static, and would have it taken for critical.
+/// Prepares a pod from the API server for the cache. Overwrites its source annotation, because any user could otherwise
+/// mark a pod as static, which would make it critical.
 pub fn take_from_api(pod: &mut Pod) {
     pod.metadata.managed_fields = None;
     if !is_mirror(pod) {
@@ -139,7 +140,7 @@ pub fn is_mirror(pod: &Pod) -> bool {
     pod.metadata.annotations.as_ref().is_some_and(|a| a.contains_key(crate::labels::CONFIG_MIRROR))
 }
 
-/// What makes a running container another one: its name and image.
+/// Returns the fields whose change restarts a container: its name and image.
 fn identity(container: &Container) -> String {
     serde_json::json!({"image": container.image, "name": container.name}).to_string()
 }
@@ -149,12 +150,13 @@ fn hash(text: &str) -> String {
     format!("{:x}", text.bytes().fold(0x811c_9dc5u32, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193)))
 }
 
-/// Of those bytes as Go prints them, so that this kubelet and upstream's leave each other's containers running.
+/// Hashes the identity's bytes as Go prints them. The result equals upstream's, so that replacing one kubelet with the
+/// other restarts no container.
 pub fn container_hash(container: &Container) -> String {
     hash(&format!("([]uint8)[{}]", Vec::from_iter(identity(container).bytes().map(|byte| byte.to_string())).join(" ")))
 }
 
-/// Earlier releases hashed the bytes themselves.
+/// Returns whether `found` is the container's hash. Also accepts that of earlier releases, which hashed the raw bytes.
 pub fn has_hash(container: &Container, found: &str) -> bool {
     found == container_hash(container) || found == hash(&identity(container))
 }

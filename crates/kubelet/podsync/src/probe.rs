@@ -13,7 +13,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// As events and metrics name it.
+    /// Returns the name that events and metrics use.
     pub fn name(self) -> &'static str {
         match self {
             Kind::Startup => "Startup",
@@ -29,7 +29,7 @@ pub enum Outcome {
     Failure,
 }
 
-/// The verdicts on one container instance; `None` until the first one falls.
+/// The probe results of one container instance. Each is `None` until a threshold is first reached.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Probed {
     pub startup: Option<Outcome>,
@@ -57,8 +57,8 @@ pub struct Timing {
 }
 
 impl Timing {
-    /// The age from which a failure may cost a container its life. Upstream's probes keep a beat that begins just before the
-    /// container does, and thresholds have been tuned to that: this is the first beat after the delay.
+    /// Returns the container age from which a failure may kill it: the first multiple of the period after the initial
+    /// delay. Upstream's probe ticker starts just before the container, and users have tuned their thresholds to that.
     pub fn first_beat(&self) -> Duration {
         Duration::from_secs((self.initial_delay.as_secs() / self.period.as_secs() + 1) * self.period.as_secs())
     }
@@ -85,7 +85,7 @@ pub struct Machine {
     last: Option<Outcome>,
     run: u32,
     verdict: Option<Outcome>,
-    /// A failed liveness or startup probe has sealed this instance's fate.
+    /// Set once a liveness or startup probe has failed. The instance will be killed, so it is not probed again.
     on_hold: bool,
 }
 
@@ -94,8 +94,7 @@ impl Machine {
         Machine { kind, timing, last: None, run: 0, verdict: None, on_hold: false }
     }
 
-    /// Whether to probe at `now` an instance that began at `started_at`. `started`: its startup
-    /// probe, if it has one, has passed.
+    /// Returns whether to probe an instance at `now`. `started` means that its startup probe, if any, has succeeded.
     pub fn due(&self, started: bool, started_at: Timestamp, now: Timestamp) -> bool {
         let gate = if self.kind == Kind::Startup { !started } else { started };
         let age = now.duration_since(started_at);
@@ -107,7 +106,7 @@ impl Machine {
         self.on_hold || (self.kind == Kind::Startup && started)
     }
 
-    /// Takes in one probe's outcome; answers with the verdict when this one changed it.
+    /// Records the outcome of one probe. Returns the new result if it changed.
     pub fn step(&mut self, outcome: Outcome) -> Option<Outcome> {
         self.run = if self.last == Some(outcome) { self.run + 1 } else { 1 };
         self.last = Some(outcome);

@@ -1,4 +1,4 @@
-//! Quality of service: which cgroup a pod lives in and who dies first.
+//! The QoS class of a pod, which determines its cgroup and its OOM score.
 
 use k8s_openapi::api::core::v1::{Pod, ResourceRequirements};
 
@@ -28,7 +28,7 @@ fn amount(resources: Option<&ResourceRequirements>, limits: bool, name: &str) ->
     quantity::get(list, name).map_or(0, quantity::milli)
 }
 
-/// The class that the pod was given when it was made; else what its resources earn it.
+/// Returns the class in the pod's status, or else computes it from the pod's resources.
 pub fn class(pod: &Pod) -> Qos {
     match pod.status.as_ref().and_then(|status| status.qos_class.as_deref()) {
         Some("Guaranteed") => Qos::Guaranteed,
@@ -38,7 +38,7 @@ pub fn class(pod: &Pod) -> Qos {
     }
 }
 
-/// Guaranteed: the pod as a whole, or every container, limits CPU and memory and requests just as much.
+/// Computes the class. A pod is Guaranteed if it, or each container, has CPU and memory limits equal to its requests.
 fn earned(pod: &Pod) -> Qos {
     let whole = pod.spec.as_ref().and_then(|spec| spec.resources.as_ref());
     let whole = whole.filter(|resources| resources.limits.is_some() || resources.requests.is_some());

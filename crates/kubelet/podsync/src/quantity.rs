@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
-/// Text that is no quantity counts as zero: the API server validated it.
+/// Parses a quantity. Invalid text counts as zero, since the API server has validated it.
 fn read(quantity: &Quantity) -> api::quantity::Quantity {
     quantity.0.parse().unwrap_or_default()
 }
@@ -40,12 +40,11 @@ pub fn from_bytes(bytes: i64) -> Quantity {
     Quantity(if bytes != 0 && bytes % 1024 == 0 { format!("{}Ki", bytes / 1024) } else { bytes.to_string() })
 }
 
-/// Bytes as people write them: `100Mi`.
+/// Formats bytes with a binary suffix, such as `100Mi`.
 pub fn binary(bytes: i64) -> String {
     api::quantity::Quantity::from_value(bytes, api::quantity::Format::BinarySi).to_string()
 }
 
-/// One resource of a list.
 pub fn get<'a>(list: Option<&'a BTreeMap<String, Quantity>>, name: &str) -> Option<&'a Quantity> {
     list?.get(name)
 }

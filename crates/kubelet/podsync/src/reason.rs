@@ -1,6 +1,6 @@
 //! The `reason` and `message` pair of statuses and events.
 
-/// Why a container waits or a pod failed, in upstream's words.
+/// Why a container is waiting or a pod has failed. The texts match upstream's.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Reason {
     pub reason: String,

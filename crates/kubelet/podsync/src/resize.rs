@@ -1,8 +1,8 @@
-//! Resources that change while their containers run (KEP-1287).
+//! In-place resize of pods (KEP-1287).
 //!
-//! There are three figures: what the spec asks for, what the node has promised, and what a container has. A wish is weighed
-//! against the promises to all pods. Where a container has something else than it is promised, the kernel's limits are changed
-//! in place, or it is made anew if its policy wants that.
+//! A pod has desired resources (its spec), allocated resources (what the node has admitted) and actual resources (what
+//! its containers have). A request is admitted against the allocations of all other pods. If a container's actual
+//! resources differ from its allocation, its cgroup is updated, or it is restarted if its `resizePolicy` requires that.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -16,7 +16,7 @@ use crate::resources::{Limits, container_limits, pod_limits, pod_request_milli};
 use crate::runtime::Container;
 use crate::{admit, cpus, pod, qos, quantity};
 
-/// New resources for a container that goes on running.
+/// An in-place update of a running container's resources.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Resize {
     pub id: String,
@@ -24,14 +24,14 @@ pub struct Resize {
     pub resources: ResourceRequirements,
     pub before: ResourceRequirements,
     pub limits: Limits,
-    /// The memory limit gets lower than it was.
+    /// Whether the memory limit may decrease.
     pub shrinks: bool,
 }
 
-/// What a pod's own cgroup was set up with.
+/// The settings of a pod's cgroup.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Group {
-    /// What the pod says of itself as a whole.
+    /// The pod-level resources.
     pub resources: Option<ResourceRequirements>,
     pub limits: Limits,
 }
@@ -43,22 +43,22 @@ impl Group {
     }
 }
 
-/// What a node has promised a pod.
+/// The resources that the node has allocated to a pod.
 #[derive(Debug, Clone, PartialEq, serde::Serialize, serde::Deserialize)]
 pub struct Allocation {
     whole: Option<ResourceRequirements>,
-    /// In their order, which never changes; then the init containers.
+    /// The resources of the regular containers and then the init containers, in the spec's order, which never changes.
     containers: Vec<ResourceRequirements>,
 }
 
 impl Allocation {
-    /// All that it asks for.
+    /// Returns the resources that the pod's spec requests.
     pub fn of(pod: &Pod) -> Allocation {
         let whole = pod.spec.as_ref().and_then(|spec| spec.resources.clone());
         Allocation { whole, containers: pod::containers(pod).iter().chain(pod::init_containers(pod)).map(of).collect() }
     }
 
-    /// For a pod of which nothing is written down: what an earlier kubelet has reported, or else what it comes with.
+    /// Returns the allocation of a pod without a checkpoint: the resources in its status, or else those in its spec.
     pub fn reported(pod: &Pod) -> Allocation {
         let lists = || pod.status.iter().flat_map(|said| [&said.container_statuses, &said.init_container_statuses]);
         let has = |spec: &Spec| {
@@ -74,7 +74,7 @@ impl Allocation {
         }
     }
 
-    /// The pod with this in the place of what it asks for.
+    /// Replaces the resources in the pod's spec with this allocation.
     pub fn put_into(&self, mut pod: Pod) -> Pod {
         let spec = pod.spec.get_or_insert_default();
         spec.resources.clone_from(&self.whole);
@@ -86,13 +86,13 @@ impl Allocation {
     }
 }
 
-/// A pod as it asks to be, and as it is promised.
+/// A pod with its desired resources (`asked`), and with its allocated resources (`kept`).
 pub struct Wish {
     pub asked: Pod,
     pub kept: Pod,
 }
 
-/// Nothing asked for is the same as nothing said.
+/// Returns a container's resources, treating a missing field as empty.
 fn of(spec: &Spec) -> ResourceRequirements {
     spec.resources.clone().unwrap_or_default()
 }
@@ -101,7 +101,7 @@ pub fn given(resources: &ResourceRequirements) -> Limits {
     container_limits(&Spec { resources: Some(resources.clone()), ..Spec::default() })
 }
 
-/// What is to be done about a running container, unless it has to be made anew.
+/// Returns the update that a running container needs, if its resources differ from those in `spec`.
 pub fn due(spec: &Spec, container: &Container) -> Option<Resize> {
     let (has, wants) = (container.resources.as_ref()?, of(spec));
     if *has == wants && !container.is_being_resized {
@@ -121,7 +121,7 @@ pub fn due(spec: &Spec, container: &Container) -> Option<Resize> {
     })
 }
 
-/// Whether the container's policy wants a restart for what changes.
+/// Returns whether the container's `resizePolicy` requires a restart for a resource that changes.
 pub fn needs_restart(spec: &Spec, container: &Container) -> bool {
     let Some(resize) = due(spec, container) else { return false };
     let amounts = |of: &ResourceRequirements, name| {
@@ -150,7 +150,8 @@ pub fn hide_inherited_limits(declared: &Pod, status: &mut PodStatus) {
     }
 }
 
-/// Why a pod cannot have what it asks for; `None` when it can. Deferred resizes go by priority, QoS class, then age.
+/// Returns why a resize is deferred or infeasible, or `None` if it fits. Deferred resizes are ordered by priority, QoS
+/// class, then age.
 pub fn refused(wish: &Wish, others: &[Wish], allocatable: &BTreeMap<String, Quantity>) -> Option<Reason> {
     let rank = |of: &Wish| {
         let priority = of.asked.spec.as_ref().and_then(|s| s.priority).unwrap_or(0);
@@ -193,7 +194,8 @@ fn lack(Wish { asked, kept }: &Wish, others: &[&Pod], allocatable: &BTreeMap<Str
     reason.or_else(|| if grown.is_empty() { None } else { deferred() })
 }
 
-/// The same under the static policy, which gives processors out once: a pod would keep what it is no longer counted for.
+/// Refuses a resize that changes the number of exclusive CPUs. The static policy assigns them only once, so the pod
+/// would keep CPUs that are no longer accounted to it.
 pub fn refused_for_processors(wish: &Wish) -> Option<Reason> {
     let text = r#"Resize is infeasible for Guaranteed Pods alongside CPU Manager policy "static""#;
     (cpus::counts(&wish.asked) != cpus::counts(&wish.kept)).then(|| Reason::new("Infeasible", text.to_owned()))
@@ -265,7 +267,7 @@ mod tests {
         check("1", "1500m", "1", Some("Deferred"));
         check("1", "3", "0", Some("Infeasible"));
         check("1", "500m", "2", None);
-        // What is asked for the pod as a whole counts alike.
+        // Pod-level requests are checked in the same way.
         let mut whole = wish(&json!({}), &json!({}));
         whole.asked.spec.get_or_insert_default().resources = serde_json::from_value(cpu("3")).expect("resources");
         assert_eq!(verdict(&whole, &[]).as_deref(), Some("Infeasible"));

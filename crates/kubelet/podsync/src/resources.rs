@@ -1,4 +1,4 @@
-//! From requests and limits to the kernel's numbers.
+//! Converts requests and limits to cgroup settings.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +9,7 @@ use crate::pod::{containers, init_containers, is_sidecar};
 use crate::qos::{self, Qos};
 use crate::quantity;
 
-/// Before the size of a page, in the name of a resource.
+/// The prefix of huge page resource names. The page size follows it.
 pub const HUGE_PAGES: &str = "hugepages-";
 pub const MIN_SHARES: i64 = 2;
 const MAX_SHARES: i64 = 262_144;
@@ -63,7 +63,7 @@ pub fn container_limits(container: &Container) -> Limits {
     }
 }
 
-/// What the pod says of itself as a whole, where it does (KEP-2837).
+/// Returns the pod-level request and limit of a resource (KEP-2837).
 fn whole<'a>(pod: &'a Pod, name: &str) -> (Option<&'a Quantity>, Option<&'a Quantity>) {
     let said = pod.spec.as_ref().and_then(|s| s.resources.as_ref());
     let said = said.filter(|_| matches!(name, "cpu" | "memory") || name.starts_with(HUGE_PAGES));
@@ -71,8 +71,8 @@ fn whole<'a>(pod: &'a Pod, name: &str) -> (Option<&'a Quantity>, Option<&'a Quan
     (of(said.and_then(|r| r.requests.as_ref())), of(said.and_then(|r| r.limits.as_ref())))
 }
 
-/// Gives each container the limits of its pod where it has none of its own: it may use no more anyway, and programs that
-/// ask for their limit hear of it.
+/// Copies the pod-level limits to each container that has none of its own. It cannot use more anyway, and programs that
+/// read their limit then see it.
 pub fn inherit(pod: &mut Pod) {
     let Some(spec) = &mut pod.spec else { return };
     let Some(limits) = spec.resources.as_ref().and_then(|r| r.limits.as_ref()) else { return };
@@ -85,7 +85,7 @@ pub fn inherit(pod: &mut Pod) {
     }
 }
 
-/// The larger of what runs together and of each init stage, in thousandths.
+/// Returns the peak sum of `one` over the containers that run at the same time, in thousandths.
 pub(crate) fn of_containers(pod: &Pod, one: impl Fn(&Container) -> i64) -> i64 {
     let mut sidecars = 0i64;
     let mut peak = 0;
@@ -105,13 +105,13 @@ fn overhead(pod: &Pod, name: &str) -> i64 {
     pod.spec.as_ref().and_then(|s| quantity::get(s.overhead.as_ref(), name)).map_or(0, quantity::milli)
 }
 
-/// What the scheduler and the node count for this pod, in thousandths of the resource's unit.
+/// Returns the pod's effective request, as the scheduler counts it, in thousandths of the resource's unit.
 pub fn pod_request_milli(pod: &Pod, name: &str) -> i64 {
     let containers = || of_containers(pod, |c| asked(c, name).0.map_or(0, quantity::milli));
     whole(pod, name).0.map_or_else(containers, quantity::milli).saturating_add(overhead(pod, name))
 }
 
-/// The same of several. A pod may ask for any amount.
+/// Returns the sum of the pods' requests. It saturates, because a pod can request any amount.
 pub fn requested_milli<'a>(pods: impl Iterator<Item = &'a Pod>, name: &str) -> i64 {
     pods.map(|pod| pod_request_milli(pod, name)).fold(0, i64::saturating_add)
 }
@@ -131,7 +131,7 @@ pub fn allocated(pod: &Pod) -> Option<BTreeMap<String, Quantity>> {
     (!all.is_empty()).then_some(all)
 }
 
-/// Limited as a whole, or else in what all of its containers limit.
+/// Returns the pod-level limit, or else the total of the containers' limits if all of them have one.
 pub(crate) fn pod_limit_milli(pod: &Pod, name: &str) -> i64 {
     let of = |c: &Container| asked(c, name).1.map_or(0, quantity::milli);
     let own = whole(pod, name).1.map(quantity::milli).filter(|limit| *limit > 0);
@@ -142,7 +142,7 @@ pub(crate) fn pod_limit_milli(pod: &Pod, name: &str) -> i64 {
     }
 }
 
-/// A pod's own cgroup.
+/// Returns the settings of the pod's cgroup.
 pub fn pod_limits(pod: &Pod) -> Limits {
     let cpu = pod_limit_milli(pod, "cpu");
     Limits {
@@ -182,7 +182,8 @@ fn limits_from_milli(cpu_request: i64, cpu_limit: i64, memory_limit: i64) -> Lim
     }
 }
 
-/// How large a volume in memory may grow: its own limit, but never more than the pod may use, or all pods of the node.
+/// Returns the size of a memory-backed volume: the smallest of its `sizeLimit`, the pod's limit and the node's
+/// allocatable.
 pub fn memory_volume_bytes(
     pod: &Pod,
     size_limit: Option<&Quantity>,
@@ -197,14 +198,14 @@ pub(crate) fn memory_request(container: &Container) -> i64 {
     quantity::get(container.resources.as_ref().and_then(|r| r.requests.as_ref()), "memory").map_or(0, quantity::value)
 }
 
-/// Each container's part of what the pod asks for as a whole and no container claims.
+/// Returns each container's equal share of the pod-level memory request that no container requests itself.
 fn unclaimed_memory(pod: &Pod) -> i64 {
     let Some(all) = whole(pod, "memory").0.map(quantity::value) else { return 0 };
     let count = containers(pod).len() + init_containers(pod).len();
     (all - of_containers(pod, memory_request)).max(0) / i64::try_from(count).unwrap_or(1).max(1)
 }
 
-/// Who the kernel kills first when the node is out of memory.
+/// Returns the container's `oom_score_adj`. The kernel kills those with higher values first.
 pub fn oom_score_adj(pod: &Pod, container: &Container, node_memory_bytes: i64) -> i64 {
     let critical = pod.spec.as_ref().is_some_and(|s| s.priority_class_name.as_deref() == Some("system-node-critical"));
     match qos::class(pod) {
@@ -212,13 +213,13 @@ pub fn oom_score_adj(pod: &Pod, container: &Container, node_memory_bytes: i64) -
         Qos::Guaranteed => -997,
         Qos::BestEffort => 1000,
         Qos::Burstable => {
-            // A sidecar does not go before all whom it serves.
+            // A sidecar must not be killed before all the regular containers that it serves.
             let serves = init_containers(pod).iter().any(|init| init.name == container.name && is_sidecar(init));
             let least = containers(pod).iter().filter(|_| serves).map(memory_request).min().unwrap_or(0);
             let request = memory_request(container).max(least).saturating_add(unclaimed_memory(pod));
             let share = (1000 * i128::from(request)) / i128::from(node_memory_bytes.max(1));
             let score = 1000 - i64::try_from(share).unwrap_or(1000);
-            // Never as safe as Guaranteed, never as exposed as BestEffort.
+            // The score stays between those of Guaranteed and BestEffort pods.
             if score < 1000 + -997 { 1000 + -997 } else { score.min(999) }
         }
     }
@@ -239,7 +240,7 @@ pub fn effective_request(container: &Container, name: &str) -> Quantity {
         .unwrap_or_else(|| Quantity("0".into()))
 }
 
-/// For each size of page that the node has, as cgroups name it, the bytes that a container may take.
+/// Returns the container's limit in bytes for each huge page size of the node, by the size's name in cgroups.
 pub fn huge_page_limits(pod: &Pod, container: &Container, capacity: &BTreeMap<String, Quantity>) -> Vec<(String, u64)> {
     let of = |name: &String| {
         let bytes = limit(container, name).or(whole(pod, name).1).map_or(0, quantity::value);
@@ -257,14 +258,14 @@ pub fn pod_huge_page_limits(pod: &Pod) -> Vec<(String, u64)> {
     names(pod).into_iter().filter_map(limit).collect()
 }
 
-/// All resources that something of the pod asks for.
+/// Returns the names of all resources that the pod or its containers request.
 pub fn names(pod: &Pod) -> std::collections::BTreeSet<&str> {
     let of_containers = containers(pod).iter().chain(init_containers(pod)).map(|container| &container.resources);
     let all = of_containers.chain(pod.spec.as_ref().map(|spec| &spec.resources)).flatten();
     all.flat_map(|of| of.requests.iter().chain(&of.limits)).flat_map(BTreeMap::keys).map(String::as_str).collect()
 }
 
-/// In bytes, for a volume on the medium `HugePages` or `HugePages-SIZE`.
+/// Returns the page size in bytes of a volume with the medium `HugePages` or `HugePages-SIZE`.
 pub fn page_size(pod: &Pod, medium: &str) -> Result<i64, String> {
     let bytes = |size: &str| quantity::value(&Quantity(size.to_owned()));
     let asked: Vec<i64> = names(pod).into_iter().filter_map(|name| name.strip_prefix(HUGE_PAGES)).map(bytes).collect();
@@ -319,7 +320,7 @@ mod tests {
         let limits = pod_limits(&pod);
         assert_eq!((limits.cpu_shares, limits.cpu_quota, limits.memory_bytes), (204, 40_000, 128 << 20));
         assert_eq!(pod_request_milli(&pod, "cpu"), 200);
-        // Of 64 MiB the second claims half, and each gets half of the rest.
+        // The second container requests half of the 64 MiB, and each gets half of the rest.
         let scores = [0, 1].map(|index| oom_score_adj(&pod, &containers(&pod)[index], 1 << 30));
         assert_eq!(scores, [985, 954]);
         inherit(&mut pod);

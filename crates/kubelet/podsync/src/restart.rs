@@ -1,4 +1,5 @@
-//! What follows when a container ends: by its rules, else by its own policy, else by its pod's (KEP-5307, KEP-5532).
+//! Decides whether an exited container is restarted: by its restart rules, else its own policy, else its pod's
+//! (KEP-5307, KEP-5532).
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container as Spec, ContainerRestartRule, Pod};
@@ -12,7 +13,7 @@ pub fn policy(pod: &Pod, spec: &Spec) -> RestartPolicy {
     spec.restart_policy.as_deref().map_or_else(|| pod::restart_policy(pod), RestartPolicy::named)
 }
 
-/// The first that matches.
+/// Returns the first restart rule that matches the exit code.
 fn rule(spec: &Spec, code: i32) -> Option<&ContainerRestartRule> {
     spec.restart_policy_rules.iter().flatten().find(|rule| {
         let Some(codes) = &rule.exit_codes else { return false };
@@ -20,7 +21,7 @@ fn rule(spec: &Spec, code: i32) -> Option<&ContainerRestartRule> {
     })
 }
 
-/// Whether a container that ended like that is started again.
+/// Returns whether a container that exited with `code` is restarted.
 pub fn follows(pod: &Pod, spec: &Spec, code: i32) -> bool {
     let is_through = || code == 0 && is_plain_init(pod, spec);
     match rule(spec, code) {
@@ -29,8 +30,8 @@ pub fn follows(pod: &Pod, spec: &Spec, code: i32) -> bool {
     }
 }
 
-/// The code that an end counts as. An init container that lost a process for lack of memory has not done its work, whatever it says;
-/// where it gets no second try, it is believed.
+/// Returns the effective exit code. An init container that exited with 0 after an OOM kill of one of its processes
+/// counts as failed, unless its policy would not retry it.
 pub fn code(pod: &Pod, spec: &Spec, exit: &Exit) -> i32 {
     const KILLED: i32 = 137;
     let is_doubted = exit.code == 0 && exit.reason == "OOMKilled" && is_plain_init(pod, spec);
@@ -50,21 +51,23 @@ pub fn may_restart_all(pod: &Pod) -> bool {
     with_rules(pod).next().is_some()
 }
 
-/// What an instance that is planned now belongs to, in a pod that has rounds: the last [`Cut`], or the epoch before the first.
+/// Returns the restart round of a new instance: the time of the last [`Cut`], or the epoch before the first. `None` if
+/// the pod has no `RestartAllContainers` rule.
 pub fn round(pod: &Pod, runtime: &PodRuntime) -> Option<Timestamp> {
     may_restart_all(pod).then(|| Cut::of(pod, runtime).map_or(Timestamp::UNIX_EPOCH, |cut| cut.at))
 }
 
-/// The end of a container after which all begin again, in the same sandbox. Instances from before it no longer count.
+/// A container exit that triggered `RestartAllContainers`. All older instances are replaced, in the same sandbox.
 ///
-/// It is read from the runtime like all else: from the instance that ended so, and then from the rounds of those that have begun again.
+/// It is derived from the runtime's state: first from the instance that exited, and later from the restart rounds of
+/// the new instances.
 #[derive(Clone, Copy, Debug)]
 pub struct Cut {
     pub at: Timestamp,
 }
 
 impl Cut {
-    /// The last one.
+    /// Returns the latest one.
     pub fn of(pod: &Pod, runtime: &PodRuntime) -> Option<Self> {
         let ends = with_rules(pod).flat_map(|spec| {
             runtime.containers.iter().filter(|instance| instance.name == spec.name).filter_map(|by| {
@@ -78,8 +81,8 @@ impl Cut {
         ends.chain(rounds.filter(|round| *round != Timestamp::UNIX_EPOCH)).max().map(|at| Self { at })
     }
 
-    /// Whether the pod ran its course while this sidecar lived, which was then stopped for that. What was found dead along with it, as
-    /// after a reboot, has times that tell nothing.
+    /// Returns whether the sidecar exited only because the pod had completed during its lifetime. Containers that were
+    /// found dead together with it, as after a reboot, are ignored because their exit times are meaningless.
     fn comes_after_the_end(self, pod: &Pod, runtime: &PodRuntime, sidecar: &Container) -> bool {
         let was_found = |exit: &Exit| matches!(exit.reason.as_str(), "Unknown" | crate::vanished::REASON);
         let is_along = |exit: &Exit| was_found(exit) && sidecar.exit().is_some_and(was_found);
@@ -93,12 +96,13 @@ impl Cut {
         all.into_iter().flatten().chain(failed_inits).any(|(at, _)| at >= sidecar.created_at)
     }
 
-    /// A job that was under way goes on making instances of the round before.
+    /// Returns whether the instance has to be replaced. It can be newer than the exit, because a job that was already
+    /// running keeps creating instances of the previous round.
     pub fn voids(self, instance: &Container) -> bool {
         instance.created_at <= self.at || instance.round.is_some_and(|round| round < self.at)
     }
 
-    /// Whether a container is still to begin again.
+    /// Returns whether any container has yet to be restarted.
     pub fn is_open(self, pod: &Pod, runtime: &PodRuntime) -> bool {
         let all = pod::init_containers(pod).iter().chain(pod::containers(pod));
         all.filter_map(|spec| runtime.latest(&spec.name)).any(|instance| self.voids(instance))

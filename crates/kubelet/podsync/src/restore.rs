@@ -1,4 +1,4 @@
-//! Decides whether the API still knows a sandbox.
+//! Detects sandboxes that the API has no record of, as after a store restore.
 //!
 //! A CNI plugin that keeps its allocations in the API writes them before the kubelet reports the sandbox. So a store
 //! that has the report also has the allocation, and one that has lost the report was restored from an older backup.

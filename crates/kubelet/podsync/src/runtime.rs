@@ -1,10 +1,10 @@
-//! What the container runtime says about one pod.
+//! The state of one pod in the container runtime.
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{LinuxContainerUser, ResourceRequirements};
 use serde::{Deserialize, Serialize};
 
-/// Newest first, both lists.
+/// A pod's sandboxes and container instances, each newest first.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct PodRuntime {
     pub sandboxes: Vec<Sandbox>,
@@ -28,19 +28,20 @@ pub struct Container {
     pub name: String,
     /// How often this container of the pod had been started before this instance.
     pub restart_count: u32,
-    /// Of the spec it was created from; see [`crate::pod::container_hash`].
+    /// The hash of the spec that it was created from; see [`crate::pod::container_hash`].
     pub hash: String,
-    /// What it was last given; unknown of a container that another kubelet made.
+    /// The resources that were last applied. `None` if another kubelet implementation created the container.
     pub resources: Option<ResourceRequirements>,
-    /// A change of them was begun and is not known to be through: the kernel may have either.
+    /// Whether a resize began and is not known to have finished, so the cgroup may have the old or the new values.
     pub is_being_resized: bool,
     pub created_at: Timestamp,
-    /// When all containers had last had to begin again, as was known when this one was planned: see [`crate::restart::round`].
+    /// The time of the last `RestartAllContainers` action that was known when this instance was planned; see
+    /// [`crate::restart::round`].
     pub round: Option<Timestamp>,
     /// The reference the user wrote and what it resolved to.
     pub image: String,
     pub image_id: String,
-    /// Of its first process, if the runtime tells.
+    /// The user of its first process, if the runtime reports it.
     pub user: Option<LinuxContainerUser>,
     pub state: State,
 }
@@ -63,7 +64,7 @@ pub struct Exit {
 }
 
 impl Exit {
-    /// The message as it may be shown or written down: without what a variable has put into the name of the program.
+    /// Returns the message with variables in the program's name left unexpanded, so that it is safe to report or store.
     pub fn told(&self, spec: &k8s_openapi::api::core::v1::Container) -> String {
         if self.reason == "StartError" { crate::expand::unexpanded(spec, &self.message) } else { self.message.clone() }
     }
@@ -74,7 +75,7 @@ impl Container {
         matches!(self.state, State::Running { .. })
     }
 
-    /// Anything that still may hold a process.
+    /// Returns whether the instance may still have a process.
     pub fn may_run(&self) -> bool {
         matches!(self.state, State::Running { .. } | State::Unknown)
     }
@@ -110,7 +111,7 @@ impl PodRuntime {
         (only && newest.ready && (host_network || !newest.ips.is_empty())).then_some(newest)
     }
 
-    /// A container or a sandbox.
+    /// Returns whether a container or sandbox has this ID.
     pub fn has(&self, id: &str) -> bool {
         self.containers.iter().any(|c| c.id == id) || self.sandboxes.iter().any(|s| s.id == id)
     }

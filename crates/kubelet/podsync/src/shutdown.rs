@@ -1,5 +1,5 @@
-//! In which order pods end when their node shuts down, and how long they have.
-//! https://kubernetes.io/docs/concepts/cluster-administration/node-shutdown/
+//! The order and grace periods in which pods terminate at graceful node shutdown.
+//! <https://kubernetes.io/docs/concepts/cluster-administration/node-shutdown/>
 
 use std::time::Duration;
 
@@ -9,10 +9,10 @@ use serde::{Deserialize, Serialize};
 use crate::reason::Reason;
 
 pub const TERMINATED: &str = "Terminated";
-/// From here on a pod is critical.
+/// The lowest priority of a critical pod.
 const CRITICAL: i32 = 2_000_000_000;
 
-/// For the pods from this priority up to the next period's. The lowest has those below it, too.
+/// The grace period of the pods from this priority up to the next period's. The lowest period also covers all below it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Period {
@@ -20,7 +20,7 @@ pub struct Period {
     pub shutdown_grace_period_seconds: u32,
 }
 
-/// Lowest first, from either way to configure them; none if pods are not ended in order.
+/// Returns the periods, lowest priority first, from either form of configuration. Empty if graceful shutdown is off.
 pub fn periods(whole: Duration, critical: Duration, by_priority: &[Period]) -> Result<Vec<Period>, &'static str> {
     let period = |priority, time: Duration| Period {
         priority,
@@ -38,7 +38,7 @@ pub fn periods(whole: Duration, critical: Duration, by_priority: &[Period]) -> R
     Ok(all)
 }
 
-/// The place of a pod's period.
+/// Returns the index of the period that the pod belongs to.
 pub fn turn(periods: &[Period], pod: &Pod) -> usize {
     let priority = pod.spec.as_ref().and_then(|spec| spec.priority).unwrap_or(0);
     periods.partition_point(|period| period.priority <= priority).saturating_sub(1)

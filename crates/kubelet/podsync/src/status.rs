@@ -19,10 +19,10 @@ use crate::restart::{self, Cut};
 use crate::runtime::{Container, Exit, State};
 use crate::{qos, resize, resources, shutdown, vanished};
 
-/// For the termination messages of a pod, in equal shares.
+/// The total size of a pod's termination messages, which is divided equally among its containers.
 const MESSAGE_BYTES: usize = 12 << 10;
 
-/// Such a pod would otherwise be pending for ever, and its Job would wait for it.
+/// The message of a pod that fails because it would otherwise stay pending forever, and block its Job.
 const STRANDED: &str =
     "Pod sandbox was lost before all containers had started, and the restart policy prevents recreating it.";
 
@@ -33,7 +33,7 @@ pub type HostIps<'a> = &'a [String];
 pub fn status(input: &Input, plan: &Plan, host_ips: HostIps, runtime_name: &str) -> PodStatus {
     let pod = input.pod;
     let mut old = pod.status.clone().unwrap_or_default();
-    // What a pod that has ended left here may be gone; its report stays.
+    // The containers of a terminated pod may have been garbage collected, so its status is kept.
     if matches!(old.phase.as_deref(), Some("Failed" | "Succeeded")) && input.runtime.is_empty() {
         return PodStatus { observed_generation: pod.metadata.generation, ..old };
     }
@@ -51,7 +51,7 @@ pub fn status(input: &Input, plan: &Plan, host_ips: HostIps, runtime_name: &str)
     }
     let mut ephemeral = view.statuses(&pod::ephemeral_containers(pod), old.ephemeral_container_statuses.as_deref());
     ephemeral.iter_mut().for_each(|status| status.ready = false);
-    // How the containers ended that are to begin again says nothing of how the pod ends.
+    // The exit codes of containers that `RestartAllContainers` restarts do not determine the pod's phase.
     let by_containers = match matches!(input.stage, Stage::Run) && is_beginning_again(input) {
         true if has_failed_to_initialize(input) => Phase::Failed,
         true if old.phase.as_deref() == Some("Running") => Phase::Running,
@@ -62,13 +62,14 @@ pub fn status(input: &Input, plan: &Plan, host_ips: HostIps, runtime_name: &str)
             phase => phase,
         },
     };
-    // An instance that is made and yet to start is not judged by the end of the one before.
+    // An instance that is created and about to start counts as alive, whatever the exit of its predecessor.
     let is_to_start = |c: &Container| !plan.tears_down || input.memory.launching.contains(&c.name);
     let is_alive = |c: &Container| c.is_running() || (c.state == State::Created && is_to_start(c));
     let has_begun = || pod::containers(pod).iter().any(|main| input.runtime.latest(&main.name).is_some());
     let may_start_sidecar = input.memory.busy && pod::init_containers(pod).iter().any(pod::is_sidecar);
     let is_active = may_start_sidecar || input.runtime.containers.iter().any(is_alive);
-    // A pod that has ended has given back its ports and its room: not before its sidecars have.
+    // A terminal phase frees the pod's host ports and resources for other pods, so it waits until the sidecars have
+    // exited.
     let by_containers = match by_containers.is_terminal() && is_active {
         true if old.phase.as_deref() == Some("Pending") && (has_failed_to_initialize(input) || !has_begun()) => {
             Phase::Pending
@@ -104,7 +105,7 @@ pub fn status(input: &Input, plan: &Plan, host_ips: HostIps, runtime_name: &str)
     PodStatus {
         conditions: Some(conditions),
         phase: Some(phase.name().into()),
-        // Why it failed is said once it has.
+        // The reason for a failure is reported only once the phase is `Failed`.
         reason: failed.filter(|_| phase == Phase::Failed).map(|f| f.reason.clone()).or(old.reason),
         message: failed.filter(|_| phase == Phase::Failed).map(|f| f.message.clone()).or(old.message),
         host_ip: host_ips.first().cloned(),
@@ -135,7 +136,7 @@ fn is_initializing(input: &Input) -> bool {
         && pod::containers(input.pod).iter().all(|main| here(main).is_none())
 }
 
-/// A container whose image is changed starts again whatever its policy.
+/// Returns whether a container with policy `Never` is restarted anyway, as after a change of its image.
 fn one_returns(input: &Input) -> bool {
     let never = |spec: &&_| restart::policy(input.pod, spec) == pod::RestartPolicy::Never;
     let mut specs = pod::containers(input.pod).iter().filter(never);
@@ -163,7 +164,8 @@ fn final_init_status<'a>(pod: &Pod, now: &ContainerStatus, old: &'a PodStatus) -
     final_status(pod, now, old.init_container_statuses.as_deref()?)
 }
 
-/// Returns a container's status in `old` if it is terminated for good there, but not in `now`.
+/// Returns a container's status in `old` if it is terminated there and will not be restarted, but is not terminated in
+/// `now`.
 fn final_status<'a>(pod: &Pod, now: &ContainerStatus, old: &'a [ContainerStatus]) -> Option<&'a ContainerStatus> {
     let code = |of: &ContainerStatus| Some(of.state.as_ref()?.terminated.as_ref()?.exit_code);
     let spec = pod::init_containers(pod).iter().chain(pod::containers(pod)).find(|spec| spec.name == now.name);
@@ -193,13 +195,13 @@ fn overall(
         Some("Succeeded") => return Phase::Succeeded,
         _ => {}
     }
-    // Whatever runs on is reported until it has stopped.
+    // The phase stays as it is until the containers have stopped.
     match failed {
         Some(why) if plan.finished || now.is_terminal() => {
             let may_succeed = why.reason == shutdown::TERMINATED && now != Phase::Failed && !pod::is_static(pod);
             if may_succeed && main.iter().all(ended_well) { Phase::Succeeded } else { Phase::Failed }
         }
-        // A deleted pod ends by how its containers ended, whatever its restart policy.
+        // The phase of a deleted pod follows from its containers' exit codes, whatever its restart policy.
         None if plan.finished && pod.metadata.deletion_timestamp.is_some() && !now.is_terminal() => {
             if main.iter().all(ended_well) { Phase::Succeeded } else { Phase::Failed }
         }
@@ -207,7 +209,7 @@ fn overall(
     }
 }
 
-/// The API takes no more; a network plugin may give more.
+/// Keeps the first address of each IP family. The API accepts no more, but a CNI plugin may assign more.
 pub fn one_per_family(ips: &[String]) -> Vec<String> {
     let other = ips.iter().find(|ip| ip.contains(':') != ips[0].contains(':'));
     ips.first().into_iter().chain(other).cloned().collect()
@@ -268,7 +270,7 @@ impl View<'_> {
         is_starting && !has_hook && self.may_return(spec) && vanished::reported_end(old).is_some()
     }
 
-    /// It has never been made.
+    /// Returns the status of a container that was never created.
     fn of_none(&self, spec: &Spec) -> ContainerStatus {
         let ending = matches!(self.input.stage, Stage::Terminate { .. });
         let is_main = pod::containers(self.input.pod).iter().any(|main| main.name == spec.name);
@@ -283,7 +285,7 @@ impl View<'_> {
             started: Some(false),
             state: Some(state),
             last_state: Some(ContainerState::default()),
-            // What it was admitted with: a resize is weighed against that.
+            // Later resizes are compared with these admitted resources.
             allocated_resources: spec.resources.as_ref().and_then(|r| r.requests.clone()),
             resources: Some(spec.resources.clone().unwrap_or_default()),
             ..ContainerStatus::default()
@@ -297,7 +299,7 @@ impl View<'_> {
             let previous = self.input.runtime.containers.iter().filter(|c| c.name == spec.name && c.id != skip);
             previous.filter_map(|c| Some(terminated(spec, c, c.exit()?))).next()
         };
-        // What was collected meanwhile lives on in the last report.
+        // If the previous instance was garbage collected, its state is taken from the last status.
         let launching = self.input.memory.launching.contains(&spec.name);
         let is_earlier =
             |state: &&ContainerState| state.terminated.as_ref().is_some_and(|end| !is_same_id(&end.container_id, &id));
@@ -311,7 +313,8 @@ impl View<'_> {
                     self.wait_reason(spec, false).unwrap_or_else(|| Reason::new("RestartingAllContainers", ""));
                 (waiting(reason), Some(terminated(spec, container, exit)))
             }
-            // The API server lets nothing run again that has ended for good.
+            // The API server rejects the restart of a container that was reported as finally terminated, so it is
+            // reported as waiting.
             State::Exited(exit)
                 if self.may_return(spec)
                     && (exit.code == 0 || !restart::follows(self.input.pod, spec, exit.code))
@@ -325,7 +328,7 @@ impl View<'_> {
                 }
                 _ => (terminated(spec, container, exit), before(&container.id).or_else(remembered)),
             },
-            // In its hook: what has failed before is over.
+            // The container is in its postStart hook, so earlier failures are no longer shown.
             State::Running { .. } => (waiting(self.default_reason(spec)), before(&container.id).or_else(remembered)),
             _ => (self.waiting(spec), before(&container.id).or_else(remembered)),
         };
@@ -340,14 +343,16 @@ impl View<'_> {
             state: Some(state),
             last_state: Some(last_state.unwrap_or_default()),
             allocated_resources: spec.resources.as_ref().and_then(|r| r.requests.clone()),
-            // Unknown stays unsaid: the API server then refuses a resize that nobody would carry out.
+            // If they are unknown, the field stays unset. The API server then refuses a resize, which could not be
+            // carried out.
             resources: container.resources.clone(),
             user: container.user.clone().map(|user| ContainerUser { linux: Some(user) }),
             ..ContainerStatus::default()
         }
     }
 
-    /// An ephemeral container never does, nor any of a pod that is to end.
+    /// Returns whether the container can be restarted at all. Ephemeral containers and those of a terminating pod
+    /// cannot.
     fn may_return(&self, spec: &Spec) -> bool {
         let mut regular = pod::init_containers(self.input.pod).iter().chain(pod::containers(self.input.pod));
         matches!(self.input.stage, Stage::Run) && !self.plan.finished && regular.any(|of| of.name == spec.name)
@@ -368,7 +373,7 @@ impl View<'_> {
         container.is_running() && (before || is_started(self.input, spec, container))
     }
 
-    /// An init container is ready when it has ended well, any other when its probe says so.
+    /// Returns whether a container is ready: an init container once it has succeeded, any other according to its probe.
     fn ready(&self, spec: &Spec, container: &Container, old: Option<&ContainerStatus>) -> bool {
         let is_init = pod::init_containers(self.input.pod).iter().any(|c| c.name == spec.name);
         if is_init && !pod::is_sidecar(spec) {
@@ -383,7 +388,7 @@ impl View<'_> {
         }
         match self.input.probes.get(&container.id).and_then(|p| p.readiness) {
             Some(outcome) => outcome == Outcome::Success,
-            // Not probed since the kubelet started: what was reported last still holds.
+            // It has not been probed since the kubelet started, so the last reported value is kept.
             None => old.is_some_and(|s| s.ready),
         }
     }
@@ -416,7 +421,8 @@ fn id_of(runtime_name: &str, container: &Container) -> Option<String> {
     (!container.id.is_empty()).then(|| format!("{runtime_name}://{}", container.id))
 }
 
-/// Their file goes with the volumes of a pod that has ended, so the next kubelet cannot read them again.
+/// Copies termination messages from the old status. Their files are removed with the volumes of a terminated pod, so a
+/// restarted kubelet cannot read them again.
 fn keep_last_words(status: &mut ContainerStatus, old: Option<&ContainerStatus>) {
     let before = || old.into_iter().flat_map(|old| old.state.iter().chain(&old.last_state));
     for end in status.state.iter_mut().chain(&mut status.last_state).filter_map(|state| state.terminated.as_mut()) {

@@ -1,14 +1,13 @@
-//! Which kernel parameters a pod may set on this node.
+//! Decides which sysctls a pod may set on this node.
 //!
-//! Safe ones concern nobody but the pod; the others a node's owner has to allow, and only what the kernel keeps apart
-//! for each pod can be allowed at all.
+//! Safe sysctls affect only the pod. The node's administrator can allow others, but only namespaced ones.
 
 use features::Version;
 use k8s_openapi::api::core::v1::Pod;
 
 use crate::reason::Reason;
 
-/// Upstream's list: namespaced, isolated, and no harm to the node.
+/// Upstream's list of safe sysctls.
 const SAFE: [&str; 12] = [
     "kernel.shm_rmid_forced",
     "net.ipv4.ip_local_port_range",
@@ -39,7 +38,7 @@ enum Namespace {
 }
 
 impl Namespace {
-    /// Of a name, or of what stands before a pattern's `*`.
+    /// Returns the namespace of a sysctl name, or of the prefix before a pattern's `*`.
     fn of(name: &str) -> Option<Namespace> {
         let ipc =
             name == "kernel.sem" || ["kernel.shm", "kernel.msg", "fs.mqueue."].iter().any(|p| name.starts_with(p));
@@ -54,7 +53,8 @@ impl Namespace {
     }
 }
 
-/// `net/ipv4/conf/eth0.1/x` is `net.ipv4.conf.eth0/1.x`: whichever of the two comes first separates.
+/// Converts a name to its dotted form: `net/ipv4/conf/eth0.1/x` becomes `net.ipv4.conf.eth0/1.x`. The first `.` or `/`
+/// in the name is its separator.
 pub fn dotted(name: &str) -> String {
     let swap = |c: char| match c {
         '/' => '.',
@@ -68,7 +68,7 @@ pub fn dotted(name: &str) -> String {
     }
 }
 
-/// Checks a name or a pattern with `*` at its end that the node's owner allows.
+/// Validates an entry of `allowedUnsafeSysctls`: a name, or a pattern that ends in `*`.
 pub fn validate_pattern(pattern: &str) -> Result<(), String> {
     let name = dotted(pattern);
     let prefix = name.strip_suffix('*').unwrap_or(&name);
@@ -84,7 +84,7 @@ fn allows(pattern: &str, name: &str) -> bool {
     pattern.strip_suffix('*').map_or(pattern == name, |prefix| name.starts_with(prefix))
 }
 
-/// `allowed` are patterns besides the safe ones.
+/// Checks a pod's sysctls against the safe ones and the `allowed` patterns.
 pub fn admit(pod: &Pod, allowed: &[String]) -> Result<(), Reason> {
     let Some(spec) = &pod.spec else { return Ok(()) };
     let sysctls = spec.security_context.as_ref().and_then(|c| c.sysctls.as_deref()).unwrap_or_default();
@@ -94,7 +94,7 @@ pub fn admit(pod: &Pod, allowed: &[String]) -> Result<(), Reason> {
         if !SAFE.contains(&name.as_str()) && !allowed.iter().any(|pattern| allows(pattern, &name)) {
             return forbidden(format!("{name:?} not allowlisted"));
         }
-        // In the host's namespace it would be the host's.
+        // In a host namespace, the sysctl would change the host.
         let namespace = Namespace::of(&name);
         let host = match namespace {
             Some(Namespace::Ipc) => spec.host_ipc == Some(true),

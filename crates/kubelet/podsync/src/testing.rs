@@ -1,4 +1,4 @@
-//! Fixtures for this crate's tables.
+//! Fixtures for this crate's tests.
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;

@@ -1,5 +1,7 @@
-//! Instances that the runtime has lost, or that somebody has removed. What the kubelet saw last stands in for each, else what it
-//! reported last, so that all other rules see a container that has ended: as it was seen to, or as if it had been killed.
+//! Reconstructs container instances that the runtime has lost or that were removed from it.
+//!
+//! Each is rebuilt from the kubelet's last observation, or else from the pod's status. The rest of the crate then sees
+//! an exited container, with its observed exit or as if it had been killed.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -12,7 +14,7 @@ use crate::runtime::{Container, Exit, PodRuntime, Sandbox, State};
 
 pub(crate) const REASON: &str = "ContainerStatusUnknown";
 
-/// Of a container whose end nobody has seen.
+/// Returns the terminated state of a container whose exit was never observed.
 pub(crate) fn unseen_end() -> ContainerStateTerminated {
     ContainerStateTerminated {
         exit_code: 137,
@@ -22,7 +24,7 @@ pub(crate) fn unseen_end() -> ContainerStateTerminated {
     }
 }
 
-/// What was last said of each container.
+/// Returns all container statuses of the pod.
 pub(crate) fn reports(pod: &Pod) -> impl Iterator<Item = &ContainerStatus> {
     let lists = pod.status.iter().flat_map(|status| {
         [&status.init_container_statuses, &status.container_statuses, &status.ephemeral_container_statuses]
@@ -30,7 +32,7 @@ pub(crate) fn reports(pod: &Pod) -> impl Iterator<Item = &ContainerStatus> {
     lists.flatten().flatten()
 }
 
-/// Without its runtime's name; empty if there is none.
+/// Returns the container ID without its scheme, or an empty string if there is none.
 pub(crate) fn id(said: &ContainerStatus) -> &str {
     said.container_id.as_deref().and_then(|id| id.split_once("://")).map_or("", |(_, id)| id)
 }
@@ -44,7 +46,7 @@ pub(crate) fn is_missing(runtime: &PodRuntime, name: &str, id: &str, restart_cou
     runtime.latest(name).is_none_or(|latest| latest.id != id && latest.restart_count < restart_count)
 }
 
-/// What the runtime has, and the newest instance of each container if it has lost that.
+/// Returns the runtime's state, plus the newest instance of each container if the runtime has lost it.
 pub(crate) fn restored<'r>(
     pod: &Pod,
     runtime: &'r PodRuntime,
@@ -66,14 +68,15 @@ pub(crate) fn restored<'r>(
     all
 }
 
-/// How one has ended that vanished under way, as far as was written down: the status may know better.
+/// Returns the exited state of an instance that vanished while it ran. Uses the exit in the pod's status if there is
+/// one.
 pub(crate) fn end_of(pod: &Pod, instance: &Container, now: Timestamp) -> State {
     let said = reports(pod).find(|said| id(said) == instance.id).and_then(reported_end).cloned();
     let (started_at, finished_at) = (instance.started_at().map(Time), Some(Time(now)));
     State::Exited(exit(said.unwrap_or_else(|| ContainerStateTerminated { started_at, finished_at, ..unseen_end() })))
 }
 
-/// Of the instance that the report is about, not of the one before.
+/// Returns the terminated state of the status's current instance, never that of its predecessor.
 pub(crate) fn reported_end(said: &ContainerStatus) -> Option<&ContainerStateTerminated> {
     let is_own =
         |last: &&ContainerStateTerminated| said.container_id.is_none() || last.container_id == said.container_id;

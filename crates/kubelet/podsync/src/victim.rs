@@ -1,4 +1,4 @@
-//! Which pod ends when its node runs out of something, and what it is told.
+//! Selects the pod to evict under node pressure, and builds the eviction message.
 //! <https://kubernetes.io/docs/concepts/scheduling-eviction/node-pressure-eviction/#pod-selection-for-kubelet-eviction>
 
 use std::cmp::Reverse;
@@ -13,7 +13,7 @@ use crate::{pod, quantity, resources};
 const CRITICAL_PRIORITY: i32 = 2_000_000_000;
 pub const EVICTED: &str = "Evicted";
 
-/// What a pod uses, in bytes and in pieces.
+/// A pod's resource usage, in bytes or as a count.
 #[derive(Debug, Clone, Default)]
 pub struct Usage {
     pub memory: u64,
@@ -31,7 +31,7 @@ pub struct ContainerUsage {
 }
 
 impl Signal {
-    /// The resource that pods ask for, as upstream names it in its messages.
+    /// Returns the name of the signal's resource in upstream's messages.
     pub fn resource(self) -> &'static str {
         match self {
             Signal::MemoryAvailable | Signal::AllocatableMemoryAvailable => "memory",
@@ -42,10 +42,10 @@ impl Signal {
     }
 }
 
-/// How the message of an eviction for the node's sake begins.
+/// The prefix of the message of a node-pressure eviction.
 pub(crate) const LOW: &str = "The node was low on resource";
 
-/// Static and critical pods are never evicted.
+/// Returns whether a pod can be evicted. Static and critical pods cannot.
 pub fn may_end(pod: &Pod) -> bool {
     let priority = pod.spec.as_ref().and_then(|s| s.priority).unwrap_or(0);
     !pod::is_static(pod) && !pod::is_mirror(pod) && priority < CRITICAL_PRIORITY
@@ -79,14 +79,14 @@ fn least_helpful(crossed: &Crossed, usages: impl Iterator<Item = u64>) -> u64 {
     (crossed.threshold / 10).clamp(trivial, substantial).max(crossed.available)
 }
 
-/// Who uses more than asked for ends first; then the least important; then who is furthest above what it asked for.
-/// Pods whose eviction cannot help are left out.
+/// Selects the pod to evict. Pods that exceed their request come first, then those of lower priority, then those that
+/// exceed it the most. Pods whose eviction cannot help are left out.
 pub fn choose<'a, P: AsRef<Pod>>(crossed: &Crossed, pods: &'a [(P, Usage)]) -> Option<&'a (P, Usage)> {
     let signal = crossed.signal;
     let rank = |(pod, usage): &(P, Usage)| {
         let pod = pod.as_ref();
         let used = used(usage, signal);
-        // Nobody asks for process ids or inodes.
+        // Pods cannot request PIDs or inodes.
         let asked = match signal.resource() {
             name @ ("memory" | "ephemeral-storage") => resources::pod_request_milli(pod, name) / 1000,
             _ => 0,
@@ -104,7 +104,7 @@ pub(crate) fn bytes(amount: u64) -> String {
     quantity::binary(i64::try_from(amount).unwrap_or(i64::MAX))
 }
 
-/// In upstream's words.
+/// Returns the eviction reason, with upstream's message.
 pub fn reason(crossed: &Crossed, pod: &Pod, usage: &Usage) -> Reason {
     let resource = crossed.signal.resource();
     let mut text = format!(
@@ -113,7 +113,7 @@ pub fn reason(crossed: &Crossed, pod: &Pod, usage: &Usage) -> Reason {
         bytes(crossed.available)
     );
     for container in pod::containers(pod) {
-        // Instances that have ended are among them.
+        // This includes exited instances.
         let instances = usage.containers.iter().filter(|u| u.name == container.name);
         let used: u64 = match resource {
             "memory" => instances.map(|u| u.memory).sum(),

@@ -1,7 +1,7 @@
-//! Device plugins: which resources they offer, and how many healthy devices of each.
-//! https://kubernetes.io/docs/concepts/extend-kubernetes/compute-storage-net/device-plugins/
+//! Registers device plugins, and tracks their resources and the health of their devices.
+//! <https://kubernetes.io/docs/concepts/extend-kubernetes/compute-storage-net/device-plugins/>
 //!
-//! Plugins announce themselves anew when they see their socket removed, which every start of the kubelet does.
+//! The kubelet removes all plugin sockets at startup, which makes the plugins register again.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::{DirBuilderExt, FileTypeExt};
@@ -27,12 +27,13 @@ dependencies! {
     pub trait RegistrationDeps: HasPlugins + HasSettings {}
 }
 
-/// The names of all resources that plugins have had here, a line each: after a start they are known to have no devices.
+/// The file that lists, one per line, all resources that were ever registered. After a restart they start with zero
+/// devices.
 const NAMES: &str = "resources";
 /// The directory that plugins have compiled in, whatever the kubelet's `--root-dir` is.
 const STANDARD_DIR: &str = "/var/lib/kubelet/device-plugins";
 const ASK: Duration = Duration::from_secs(10);
-/// A plugin may announce itself a moment before it listens.
+/// The number of connection attempts. A plugin may register shortly before it listens.
 const DIALS: u32 = 20;
 const DIAL_AGAIN: Duration = Duration::from_millis(500);
 
@@ -44,7 +45,7 @@ pub struct Plugin {
 #[derive(Clone, Default)]
 pub struct Resource {
     pub plugin: Option<Arc<Plugin>>,
-    /// By id: whether it is healthy.
+    /// Whether each device is healthy, by ID.
     pub devices: BTreeMap<String, bool>,
 }
 
@@ -64,13 +65,13 @@ impl Resources {
         self.locations.lock().get(name).cloned().unwrap_or_default()
     }
 
-    /// By name: how many devices there are, and how many of them are healthy.
+    /// Returns the number of devices and of healthy devices, by resource name.
     pub fn counts(&self) -> BTreeMap<String, (usize, usize)> {
         let count = |of: &Resource| (of.devices.len(), of.devices.values().filter(|healthy| **healthy).count());
         self.by_name.lock().iter().map(|(name, resource)| (name.clone(), count(resource))).collect()
     }
 
-    /// Unless another plugin has taken the resource over.
+    /// Updates a resource, unless another plugin has taken it over.
     fn change(&self, name: &str, by: &Arc<Plugin>, change: impl FnOnce(&mut Resource)) {
         let mut all = self.by_name.lock();
         all.get_mut(name).filter(|of| of.plugin.as_ref().is_some_and(|own| Arc::ptr_eq(own, by))).map(change);
@@ -98,7 +99,7 @@ fn listen(dir: &Path) -> anyhow::Result<UnixListener> {
         std::fs::remove_file(entry.path())
             .with_context(|| format!("failed to remove stale socket {}", entry.path().display()))?;
     }
-    // By way of the open directory: the path of a socket may have 107 bytes, that of the root directory more.
+    // Binds through the open directory, because a socket path is limited to 107 bytes and `--root-dir` can be longer.
     let open = std::fs::File::open(dir)?;
     let short = format!("/proc/self/fd/{}/kubelet.sock", std::os::fd::AsRawFd::as_raw_fd(&open));
     UnixListener::bind(short).with_context(|| format!("failed to listen on {}/kubelet.sock", dir.display()))
@@ -169,7 +170,7 @@ async fn dial(socket: &Path) -> Result<Plugin, String> {
     call(ASK, client.get_device_plugin_options(Empty {})).await.map(|options| Plugin { client, options })
 }
 
-/// Keeps the devices of a resource for as long as its plugin tells of them. Then none is healthy.
+/// Follows a plugin's `ListAndWatch` stream. When that ends, all its devices become unhealthy.
 pub async fn follow(settings: &Settings, plugins: &Plugins, name: &str, socket: &Path) {
     let plugin = match dial(socket).await {
         Ok(plugin) => Arc::new(plugin),

@@ -1,6 +1,6 @@
-//! The programs that a node's owner adds to the kubelet: drivers of volumes (CSI) and of claims (DRA), and device plugins.
+//! The registered kubelet plugins: CSI drivers, DRA drivers and device plugins.
 //!
-//! Here is how they make themselves known, and which are there. What is asked of them is in `volumes` and `devices`.
+//! The calls that use them are in `kubelet-volumes`, [`crate::dra`] and [`crate::device_manager`].
 
 pub mod device_plugin;
 pub(crate) mod dra_health;
@@ -23,7 +23,7 @@ use crate::numa;
 /// A CSI driver may have to query its cloud provider.
 pub(crate) const NODE_INFO_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// The wire types.
+/// The generated gRPC types.
 #[allow(clippy::derive_partial_eq_without_eq, missing_docs)]
 pub mod wire {
     pub mod registration {
@@ -53,7 +53,7 @@ pub mod wire {
 
 pub use wire::csi::node_service_capability::rpc::Type as NodeCapability;
 
-/// A driver of volumes, and what it said of itself and of this node.
+/// A CSI driver, with its node information and capabilities.
 #[derive(Debug)]
 pub struct CsiDriver {
     pub client: wire::csi::node_client::NodeClient<Channel>,
@@ -64,7 +64,7 @@ pub struct CsiDriver {
 pub type DraDriver = wire::dra::dra_plugin_client::DraPluginClient<Channel>;
 pub(crate) type BetaDraDriver = wire::dra_v1beta1::dra_plugin_client::DraPluginClient<Channel>;
 
-/// Plugins by name, each with the socket that it came by. While one is being replaced there are two: the newer is asked.
+/// Plugins by name, each with its registration socket. During an upgrade a name has two, and the newer one is used.
 pub struct Registry<T>(Mutex<Vec<(String, PathBuf, Arc<T>)>>);
 
 impl<T> Default for Registry<T> {
@@ -86,7 +86,7 @@ impl<T> Registry<T> {
         self.0.lock().push((name.to_owned(), socket.to_owned(), plugin));
     }
 
-    /// The name that it had.
+    /// Removes the plugin that registered through `socket`, and returns its name.
     pub(crate) fn remove(&self, socket: &std::path::Path) -> Option<String> {
         let mut all = self.0.lock();
         let at = all.iter().position(|(_, known, _)| known == socket)?;
@@ -106,7 +106,7 @@ pub struct Plugins {
     pub(crate) health_changes: Notify,
     pub(crate) numa: numa::Machine,
     metrics: Metrics,
-    /// Counts whenever a plugin comes, goes, or has other devices.
+    /// Incremented whenever a plugin registers or unregisters, or its devices change.
     changes: watch::Sender<u64>,
 }
 
@@ -150,7 +150,7 @@ impl Plugins {
     }
 }
 
-/// The answer to a call, or what went wrong in the words that upstream shows.
+/// Awaits a gRPC call with a timeout. Errors are formatted as upstream does.
 pub async fn call<T>(
     limit: Duration,
     asked: impl Future<Output = Result<tonic::Response<T>, tonic::Status>>,

@@ -1,4 +1,4 @@
-//! `kubelet.sock`, where device plugins announce themselves: the one gRPC call `Register`, served frame by frame.
+//! Serves `kubelet.sock`, whose only gRPC method is the device plugins' `Register`, by reading HTTP/2 frames directly.
 //!
 //! Go plugins may send the socket path as `:authority`, which `h2` rejects. Reading the frames directly avoids a fork
 //! of `h2`. The headers can be skipped, because the socket has one method and only root can connect to it.
@@ -12,7 +12,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use super::wire::device::RegisterRequest;
 
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
-/// Of a frame and of a request: HTTP/2's default.
+/// The maximum size of a frame and of a request. It is HTTP/2's default frame size.
 const MAX_BYTES: usize = 16 * 1024;
 const MAX_STREAMS: usize = 16;
 
@@ -31,7 +31,7 @@ fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
     [&length[1..], &[kind, flags], &stream.to_be_bytes(), payload].concat()
 }
 
-/// HPACK without its tables: literals that are shorter than 127 bytes.
+/// Encodes headers as HPACK literals, without tables. Each must be shorter than 127 bytes.
 fn headers(fields: &[(&str, &str)]) -> Vec<u8> {
     let literal = |text: &str| [&[text.len().min(126) as u8], &text.as_bytes()[..text.len().min(126)]].concat();
     fields.iter().flat_map(|(name, value)| [vec![0], literal(name), literal(value)].concat()).collect()
@@ -57,7 +57,7 @@ fn decode(body: &[u8]) -> Result<RegisterRequest, String> {
     RegisterRequest::decode(message).map_err(|error| error.to_string())
 }
 
-/// Until the plugin hangs up.
+/// Serves one connection until the plugin closes it.
 pub async fn serve(
     mut socket: impl AsyncRead + AsyncWrite + Unpin,
     mut register: impl FnMut(RegisterRequest) -> Result<(), String>,

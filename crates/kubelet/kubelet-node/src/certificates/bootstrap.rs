@@ -1,5 +1,5 @@
-//! Who the kubelet is at the API server: by `--kubeconfig`, which `--bootstrap-kubeconfig` makes if need be.
-//! https://kubernetes.io/docs/reference/access-authn-authz/kubelet-tls-bootstrapping/
+//! Connects to the API server with `--kubeconfig`, which is first created with `--bootstrap-kubeconfig` if necessary.
+//! <https://kubernetes.io/docs/reference/access-authn-authz/kubelet-tls-bootstrapping/>
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -15,7 +15,7 @@ use super::{Role, renew, replace};
 const RETRY_FIRST: Duration = Duration::from_secs(1);
 const RETRY_MOST: Duration = Duration::from_secs(60);
 
-/// The client follows the files that it was made of. `None` for a kubelet that runs static pods only.
+/// Returns the API client, which reloads its credential files, or `None` in standalone mode.
 pub async fn connect(settings: &Settings) -> anyhow::Result<Option<kube::Client>> {
     let Some(given) = &settings.kubeconfig else { return Ok(None) };
     let (rotates, renewed) = (settings.config.rotate_certificates, Role::Client.file(settings));
@@ -31,7 +31,8 @@ pub async fn connect(settings: &Settings) -> anyhow::Result<Option<kube::Client>
     }
     let own = Current::read(bootstrap.unwrap_or(given))?;
     if bootstrap.is_some() || (own.facts().is_none() && known.is_none()) {
-        // Its first certificate comes as a renewal: the way to the API server may be a static pod.
+        // The first certificate is requested later by the rotation task, because the API server may be reachable only
+        // through a static pod.
         let _ = std::fs::remove_file(&renewed);
         replace(&derived(settings), &own.with_user(&own.user))?;
     } else {
@@ -43,12 +44,13 @@ pub async fn connect(settings: &Settings) -> anyhow::Result<Option<kube::Client>
     client::connect(&derived(settings), "kubelet").map(Some)
 }
 
-/// What a kubelet uses that renews its certificate: the given file may hold one itself, and is not ours to change then.
+/// Returns the path of the kubeconfig that is used with certificate rotation. The given one may embed a certificate,
+/// and the kubelet must not change it then.
 fn derived(settings: &Settings) -> PathBuf {
     settings.cert_dir.join("kubelet-client.conf")
 }
 
-/// After a renewal, which may have been the first.
+/// Points the kubeconfig at the rotated certificate. Called after every renewal, since it may have been the first.
 pub fn adopt(settings: &Settings) -> anyhow::Result<()> {
     let text = Current::read(&derived(settings))?.with_certificate(&Role::Client.file(settings));
     replace(&derived(settings), &text)?;
@@ -58,7 +60,7 @@ pub fn adopt(settings: &Settings) -> anyhow::Result<()> {
     settings.kubeconfig.iter().filter(is_ours).try_for_each(|given| replace(given, &text))
 }
 
-/// For as long as it takes: the cluster may be yet to come.
+/// Requests a client certificate, and retries forever, because the control plane may not be up yet.
 async fn ask(settings: &Settings, client: kube::Client) {
     let mut pause = RETRY_FIRST;
     while let Err(error) = Box::pin(renew(settings, client.clone(), Role::Client, [].into())).await {

@@ -1,7 +1,9 @@
-//! `serverTLSBootstrap` and `rotateCertificates`: a certificate is asked of the cluster, and again before two thirds of its life.
-//! https://kubernetes.io/docs/reference/access-authn-authz/kubelet-tls-bootstrapping/#certificate-rotation
+//! `serverTLSBootstrap` and `rotateCertificates`: requests certificates through CSRs, and renews each before two thirds
+//! of its lifetime have passed.
+//! <https://kubernetes.io/docs/reference/access-authn-authz/kubelet-tls-bootstrapping/#certificate-rotation>
 //!
-//! As upstream, nobody approves that for serving by itself: nothing proves that the addresses in it are the node's.
+//! As upstream, serving certificates are not approved automatically, because nothing proves that the addresses in them
+//! are the node's.
 
 pub mod bootstrap;
 
@@ -30,7 +32,7 @@ dependencies! {
 
 const RETRY_FIRST: Duration = Duration::from_secs(2);
 const RETRY_MOST: Duration = Duration::from_secs(15 * 60);
-/// The clock may be set, or the machine have slept.
+/// How often the expiry is checked, because the clock may jump or the machine may be suspended.
 const LOOK_AGAIN: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,7 +42,7 @@ pub enum Role {
 }
 
 impl Role {
-    /// Certificate and key in one file, so that both are replaced at once.
+    /// Returns the path of the file with both certificate and key, so that they are replaced together.
     pub fn file(self, settings: &Settings) -> PathBuf {
         settings.cert_dir.join(if self == Self::Server {
             "kubelet-server-current.pem"
@@ -49,7 +51,7 @@ impl Role {
         })
     }
 
-    /// Behind a link, without which upstream's kubelet could not go on to renew it.
+    /// Stores the certificate behind a symlink, which upstream's kubelet requires to take over its rotation.
     pub fn store(self, settings: &Settings, pem: &str) -> anyhow::Result<()> {
         let link = self.file(settings);
         let (file, draft) = (link.with_extension("kept"), link.with_extension("link"));
@@ -87,7 +89,7 @@ fn kubeconfig_facts(path: &Path) -> Option<pki::Facts> {
     pki::inspect::facts_of(client::kubeconfig::read(path).ok()?.identity?.cert.first()?).ok()
 }
 
-/// Whole or not at all, for root's eyes.
+/// Replaces a file atomically, with mode 0600.
 pub fn replace(path: &Path, text: &str) -> anyhow::Result<()> {
     let write = |draft: PathBuf| {
         path.parent().map_or(Ok(()), std::fs::create_dir_all)?;
@@ -98,7 +100,7 @@ pub fn replace(path: &Path, text: &str) -> anyhow::Result<()> {
 }
 
 pub async fn run(deps: Arc<dyn CertificateDeps>, client: kube::Client, role: Role) {
-    // Until the kubelet has its own identity, it would ask as whoever bootstraps it.
+    // The serving certificate waits for the client certificate, or it would be requested with the bootstrap identity.
     while role == Role::Server
         && Role::Client.is_renewed(deps.settings())
         && Role::Client.facts(deps.settings()).is_none()
@@ -115,7 +117,7 @@ pub async fn run(deps: Arc<dyn CertificateDeps>, client: kube::Client, role: Rol
             continue;
         }
         let renewed = renew(deps.settings(), client.clone(), role, names).await;
-        // Without it the node is nobody.
+        // The client certificate is retried often, because the node cannot authenticate without it.
         retry = if role == Role::Client && renewed.is_err() { retry.min(LOOK_AGAIN) } else { retry };
         match renewed.and_then(|()| if role == Role::Client { bootstrap::adopt(deps.settings()) } else { Ok(()) }) {
             Ok(()) => tracing::info!(?role, "kubelet certificate renewed"),
@@ -124,7 +126,8 @@ pub async fn run(deps: Arc<dyn CertificateDeps>, client: kube::Client, role: Rol
                 tracing::warn!(?role, error = format!("{error:#}"), "failed to renew kubelet certificate");
             }
         }
-        // Also after a success: a signer whose own time runs out issues what is due at once.
+        // The pause also follows a success, because a signer whose CA is about to expire issues certificates that are
+        // due at once.
         tokio::time::sleep(retry).await;
         retry = (retry * 2).min(RETRY_MOST);
     }

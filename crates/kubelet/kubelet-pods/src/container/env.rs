@@ -1,5 +1,4 @@
-//! A container's environment: services, `envFrom`, then `env` in order, each able to refer to
-//! what came before it.
+//! Builds a container's environment from Service variables, `envFrom` and `env`. A variable can reference earlier ones.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,12 +11,12 @@ use podsync::expand::{check_size, expand};
 
 use super::env_file;
 
-/// In the order the container sees them; later ones hide earlier ones of the same name.
+/// Variables in the order in which the container sees them. A later one overrides an earlier one of the same name.
 #[derive(Debug, Default)]
 pub struct Environment {
     names: Vec<String>,
     values: BTreeMap<String, Vec<u8>>,
-    /// Of all that was ever set.
+    /// The total size of all values that were set, including overridden ones.
     bytes: usize,
 }
 
@@ -38,7 +37,7 @@ impl Environment {
         expand(text, |name| self.text(name))
     }
 
-    /// As [`Environment::expand`], but every variable must have a value: what comes out names a file.
+    /// Like [`Environment::expand`], but fails on a missing or empty variable, because the result is used as a path.
     pub fn expand_fully(&self, text: &str) -> Result<String, String> {
         let missing = RefCell::new(BTreeSet::new());
         let expanded = expand(text, |name| {
@@ -52,7 +51,7 @@ impl Environment {
         if missing.is_empty() { Ok(expanded) } else { Err(format!("missing value for {}", missing.join(", "))) }
     }
 
-    /// The runtime would refuse such a value, too, but quote it to all who may read events.
+    /// Rejects values with a NUL byte. The runtime would too, but its error would expose the value in an event.
     fn check(&self) -> Result<(), String> {
         let cut_short = self.values.iter().find(|(_, value)| value.contains(&0));
         cut_short.map_or(Ok(()), |(name, _)| Err(format!("environment variable {name}: its value contains a NUL byte")))
@@ -75,7 +74,7 @@ pub async fn build(
 ) -> Result<Environment, String> {
     let mut env = Environment::default();
     env_from(pod, container, objects, &mut env).await?;
-    // A variable may name a service's, though services have the last place.
+    // A variable can reference Service variables, although those are appended last.
     let mut known = Environment::default();
     services.iter().for_each(|(name, value)| known.set(name, value.clone()));
     env.values.iter().for_each(|(name, value)| known.set(name, value.clone()));
@@ -133,7 +132,7 @@ async fn env_from(
     Ok(())
 }
 
-/// `None`: an optional source that is not there.
+/// Returns a variable's value, or `None` if its source is optional and missing.
 async fn value_of(
     pod: &Pod,
     container: &Container,

@@ -1,4 +1,4 @@
-//! `fileKeyRef` (KEP-3721): a variable from a file that an init container has written, in lines of `NAME='value'`.
+//! `fileKeyRef` (KEP-3721): reads a variable from a file of `NAME='value'` lines that an init container has written.
 
 use std::io::ErrorKind;
 
@@ -9,7 +9,7 @@ use kubelet_volumes::volume::Volumes;
 
 const MAX_BYTES: u64 = 1 << 20;
 
-/// `None`: it is optional, and not there or empty.
+/// Returns the key's value, or `None` if it is optional and missing or empty.
 pub async fn value(wanted: &FileKeySelector, volumes: &Volumes) -> Result<Option<Vec<u8>>, String> {
     let FileKeySelector { key, path, volume_name, optional } = wanted;
     let volume = volumes.path(volume_name).ok_or_else(|| format!("cannot find the volume {volume_name:?}"))?;
@@ -27,7 +27,8 @@ pub async fn value(wanted: &FileKeySelector, volumes: &Volumes) -> Result<Option
     }
 }
 
-/// A value may have several lines, and a comment behind it. Errors do not quote the file: it may hold secrets.
+/// Finds a key. A value can span lines and be followed by a comment. Errors do not quote the file, which may hold
+/// secrets.
 fn find<'a>(mut text: &'a str, key: &str) -> Result<Option<&'a str>, &'static str> {
     let line_end = |text: &'a str| text.split_once('\n').unwrap_or((text, ""));
     loop {

@@ -1,4 +1,4 @@
-//! From a pod's spec to what the runtime is asked to create.
+//! Converts a pod's spec to the CRI configuration of its containers.
 
 pub mod config;
 pub mod env;

@@ -1,4 +1,4 @@
-//! The variables that tell a container about services, as Docker links once did.
+//! The environment variables that describe Services, in the format of Docker links.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +18,7 @@ fn url_host(ip: &str) -> String {
     if ip.contains(':') { format!("[{ip}]") } else { ip.to_owned() }
 }
 
-/// Services of the pod's namespace (when it wants them) and always the API server's.
+/// Returns the variables of the `kubernetes` Service and, if `links` is set, of the Services in the pod's namespace.
 pub fn variables<'a>(
     services: impl Iterator<Item = &'a Service>,
     namespace: &str,
@@ -32,7 +32,7 @@ pub fn variables<'a>(
         if !(master || (links && ns == namespace)) {
             continue;
         }
-        // A service of that name in the pod's own namespace hides the API server's.
+        // A Service named `kubernetes` in the pod's own namespace overrides the API server's.
         let hidden = master && ns != namespace && env.contains_key("KUBERNETES_SERVICE_HOST");
         if let Some(ip) = has_address(service).filter(|_| !hidden) {
             one(service, name, ip, &mut env);

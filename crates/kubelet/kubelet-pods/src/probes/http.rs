@@ -15,11 +15,11 @@ use url::Url;
 
 use super::tls;
 
-/// Upstream reads no more of a probe's answer.
+/// The maximum size of a probe's response body that is read, as upstream.
 pub const MAX_BODY: usize = 10 * 1024;
 
 const MAX_HEADERS: usize = 1000;
-/// The first one and those that follow a redirection.
+/// The maximum number of requests of one probe, including redirects.
 const MAX_REQUESTS: usize = 10;
 const ESCAPED: &percent_encoding::AsciiSet =
     &percent_encoding::CONTROLS.add(b' ').add(b'"').add(b'<').add(b'>').add(b'`');
@@ -40,7 +40,7 @@ pub struct ProbeResponse {
     pub body: String,
 }
 
-/// A number, or the name of one of the container's ports.
+/// Resolves a port number, or the name of one of the container's ports.
 pub fn port(container: &Container, port: &IntOrString) -> Result<u16, String> {
     let number = match port {
         IntOrString::Int(number) => Some(*number),
@@ -66,7 +66,7 @@ pub async fn connect(host: &str, port: u16, timeout: Duration) -> Result<TcpStre
     }
 }
 
-/// The kernel's words, as Go prints them.
+/// Formats a connection error as Go does.
 fn lower(error: &std::io::Error) -> String {
     match error.kind() {
         std::io::ErrorKind::ConnectionRefused => "connection refused".into(),
@@ -75,7 +75,7 @@ fn lower(error: &std::io::Error) -> String {
     }
 }
 
-/// Where a request goes.
+/// The URL of a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Target {
     https: bool,
@@ -95,7 +95,7 @@ impl Target {
     pub fn of(container: &Container, action: &HTTPGetAction, pod_ip: &str) -> Result<Target, String> {
         let host = action.host.as_deref().filter(|h| !h.is_empty()).unwrap_or(pod_ip);
         let path = action.path.as_deref().filter(|p| !p.is_empty()).unwrap_or("/");
-        // Of a whole URL only path and query count.
+        // If `path` is a full URL, only its path and query are used.
         let whole = Url::parse(path).ok().filter(Url::has_host);
         let path = whole.as_ref().map_or(path, |url| &url[url::Position::BeforePath..url::Position::AfterQuery]);
         let path = percent_encoding::utf8_percent_encode(path, ESCAPED).to_string();
@@ -116,7 +116,7 @@ impl Target {
         Target { https: false, ..self.clone() }
     }
 
-    /// Where `location`, sent as the answer of this one, leads.
+    /// Resolves a `Location` header relative to this target.
     fn follow(&self, location: &str) -> Result<Target, String> {
         let failed = |why: &dyn fmt::Display| format!("failed to parse Location header {location:?}: {why}");
         let base = Url::parse(&self.to_string()).map_err(|e| failed(&e))?;
@@ -135,8 +135,8 @@ impl Target {
     }
 }
 
-/// An answer that sends the client on is followed as long as it stays on the host that was asked first: who else
-/// answers says nothing about this pod.
+/// Returns the target of a redirect, if it stays on the original host. Another host's response says nothing about the
+/// pod.
 fn redirect(first: &Target, at: &Target, status: u16, location: Option<&str>) -> Result<Option<Target>, String> {
     let Some(location) = location.filter(|l| !l.is_empty() && matches!(status, 301 | 302 | 303 | 307 | 308)) else {
         return Ok(None);
@@ -144,7 +144,7 @@ fn redirect(first: &Target, at: &Target, status: u16, location: Option<&str>) ->
     Ok(Some(at.follow(location)?).filter(|next| next.host.eq_ignore_ascii_case(&first.host)))
 }
 
-/// What is sent besides the target.
+/// The parameters of a request other than its target.
 pub struct RequestOptions<'a> {
     pub action: &'a HTTPGetAction,
     pub user_agent: &'a str,
@@ -154,7 +154,7 @@ pub struct RequestOptions<'a> {
 pub async fn get(first: &Target, asking: &RequestOptions<'_>) -> Result<ProbeResponse, String> {
     let mut target = first.clone();
     let exchange = async {
-        // A host name of the user's own goes on to other paths, but not to another address.
+        // A custom `Host` header is kept on relative redirects only.
         let mut own_host = true;
         for _ in 0..MAX_REQUESTS {
             let (answer, location) = once(&target, asking, own_host).await?;
@@ -204,12 +204,12 @@ fn request(
     builder.header("connection", "close").body(Empty::new()).map_err(|e| e.to_string())
 }
 
-/// The answer, and where it sends the client.
+/// Sends one request. Returns the response and its `Location` header.
 async fn send<S>(stream: S, request: http::Request<Empty<Bytes>>) -> Result<(ProbeResponse, Option<String>), String>
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
-    // As Go writes and reads: many a server that is probed is a few lines of shell.
+    // Writes and parses headers as Go does, because many probed servers are short shell scripts.
     let mut lenient = hyper::client::conn::http1::Builder::new();
     lenient
         .title_case_headers(true)
@@ -231,7 +231,7 @@ where
     answer
 }
 
-/// In the words that clients of Go's have for it.
+/// Formats an error as Go's HTTP client does.
 fn failure(error: &hyper::Error) -> String {
     if error.is_canceled() || error.is_incomplete_message() {
         return "EOF".into();
@@ -243,9 +243,9 @@ fn failure(error: &hyper::Error) -> String {
     innermost.to_string()
 }
 
-/// Read to the end where that is near, so the server sees no reset.
+/// Reads the body up to [`MAX_BODY`]. A short body is read to its end, so that the server sees no connection reset.
 async fn text(mut body: Incoming) -> Result<String, String> {
-    // Go does not mind when a body of no stated length ends without the farewell of TLS.
+    // Go accepts a body without a declared length that ends without a TLS `close_notify`.
     let has_length = hyper::body::Body::size_hint(&body).exact().is_some();
     let mut read = Vec::new();
     while read.len() < MAX_BODY
@@ -298,7 +298,7 @@ pub(crate) mod tests {
         check(302, "http://[", Err("failed to parse Location"));
     }
 
-    /// Answers every connection with the next of `answers`; the last one for ever. Returns its port.
+    /// Serves `answers` to successive connections, and repeats the last one. Returns the port.
     pub(crate) async fn serve(answers: &[&str]) -> u16 {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let port = listener.local_addr().expect("bound").port();

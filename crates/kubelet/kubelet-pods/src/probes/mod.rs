@@ -1,4 +1,4 @@
-//! Probes: one task per probe of a running container, its verdicts kept in the pod's entry.
+//! Runs one task per probe of each running container, and stores the results in the pod's entry.
 
 pub mod grpc;
 pub mod http;
@@ -26,7 +26,7 @@ dependencies! {
     pub trait ProbeDeps: HasCri + HasEvents {}
 }
 
-/// A probe that cannot be carried out is tried again at once, this often in all.
+/// The total number of attempts for a probe that cannot be executed. Retries are immediate.
 const ATTEMPTS: usize = 3;
 
 pub struct Manager {
@@ -54,8 +54,8 @@ impl Manager {
         Manager { deps, entry, running: BTreeMap::new() }
     }
 
-    /// Probes exactly what runs. A pod that is ending is only asked whether it is still ready.
-    /// What is in its postStart hook is not asked anything yet.
+    /// Starts and stops probe tasks to match the running containers. A terminating pod keeps only its readiness probes.
+    /// A container in its postStart hook is not probed yet.
     pub fn sync(&mut self, pod: &Arc<Pod>, runtime: &PodRuntime, launching: &BTreeSet<String>, alive: bool) {
         let ids: Vec<&String> = runtime.containers.iter().filter(|c| c.is_running()).map(|c| &c.id).collect();
         self.running.retain(|(id, kind), task| {
@@ -118,7 +118,8 @@ impl Task {
             if machine.due(started, self.started_at, clock::now()) {
                 self.once(&mut machine, timing).await;
             } else if !started && self.kind != Kind::Startup {
-                // Look again soon after the startup probe's verdict rather than a period later.
+                // Checks again soon, so that probing begins right after the startup probe succeeds instead of a period
+                // later.
                 ticks.reset_after(timing.period.min(Duration::from_secs(1)));
             }
         }
@@ -153,7 +154,7 @@ impl Task {
             report = self.probe(timeout).await;
         }
         let (outcome, event) = judge(self.kind, report);
-        // It is asked that early only so that who is quick is not kept waiting.
+        // Early startup probes only let a fast container become ready sooner, so their failures do not count.
         if self.kind == Kind::Startup && outcome != Some(Outcome::Success) && age < timing.first_beat() {
             return;
         }
@@ -177,7 +178,7 @@ impl Task {
 
     async fn probe(&self, timeout: Duration) -> Result<Report, String> {
         if let Some(exec) = &self.probe.exec {
-            // Only by variables whose values stand in the pod.
+            // Only variables with literal values in the pod's spec are expanded.
             let variables = || self.container.env.iter().flatten();
             let value = |name: &str| Some(variables().rfind(|var| var.name == name)?.value.clone().unwrap_or_default());
             let command = podsync::expand::expand_all(&exec.command, value)?;
@@ -203,17 +204,18 @@ impl Task {
     }
 }
 
-/// What a probe that was carried out has found. One that could not be is an `Err`: it says nothing about the container.
+/// The result of an executed probe. A probe that could not be executed is an `Err`, and says nothing about the
+/// container.
 #[derive(Debug, PartialEq, Eq)]
 enum Report {
     Success,
-    /// As good as success, but not what the user meant.
+    /// A success that the user probably did not intend, which is reported as an event.
     Warning(String),
     Failure(String),
 }
 
-/// What counts for the thresholds, and the event to send. A probe that could not be carried out counts for nothing: a
-/// runtime that is down is no reason to kill what runs.
+/// Returns the outcome that counts toward the thresholds, and the event to record. A probe that could not be executed
+/// has no outcome, so that a runtime outage kills no container.
 fn judge(kind: Kind, report: Result<Report, String>) -> (Option<Outcome>, Option<(&'static str, String)>) {
     let kind = kind.name();
     match report {
@@ -263,7 +265,7 @@ fn judge_http(answer: Result<http::ProbeResponse, String>) -> Report {
 mod tests {
     use super::*;
 
-    /// Which event is sent and what counts, in short.
+    /// Returns the outcome and a summary of the event.
     fn told(report: Result<Report, String>) -> (Option<Outcome>, String) {
         let (outcome, event) = judge(Kind::Liveness, report);
         (outcome, event.map(|(reason, text)| format!("{reason}: {text}")).unwrap_or_default())

@@ -1,4 +1,4 @@
-//! TLS to the containers of this node, whoever they say they are.
+//! TLS connections to containers. As upstream, no certificate is verified: a probe checks that the pod responds.
 
 use std::sync::Arc;
 
@@ -6,7 +6,7 @@ use rustls::InvalidMessage;
 use rustls_pki_types::ServerName;
 use tokio::net::TcpStream;
 
-/// In the error of a request over TLS that was answered without.
+/// Part of the error message when an HTTPS request gets a plain HTTP response.
 pub const PLAIN_HTTP: &str = "server gave HTTP response to HTTPS client";
 
 pub async fn connect(stream: TcpStream, host: &str) -> Result<tokio_rustls::client::TlsStream<TcpStream>, String> {
@@ -23,7 +23,7 @@ pub async fn connect(stream: TcpStream, host: &str) -> Result<tokio_rustls::clie
 fn unencrypted(error: &std::io::Error) -> String {
     let cause = error.get_ref().and_then(|cause| cause.downcast_ref::<rustls::Error>());
     match cause {
-        // The first byte is no TLS record's.
+        // The first byte of the response is not a TLS record type.
         Some(rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType)) => format!("http: {PLAIN_HTTP}"),
         _ => error.to_string(),
     }

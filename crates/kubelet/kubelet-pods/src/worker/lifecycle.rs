@@ -10,18 +10,19 @@ use podsync::Reason;
 /// | From | To | When |
 /// |---|---|---|
 /// | `New` | `Admitted` or `Rejected` | Admission runs |
-/// | `Admitted` | `Rejected` | The start job cannot allocate CPUs, memory or devices |
+/// | `Admitted` | `Rejected` | The start job fails with a reason for which `is_rejection` holds |
 /// | `Admitted` | `Terminating(Failed)` | The pod is evicted or exceeds its deadline |
 /// | `Admitted` | `Terminating(Ended)` | The pod is deleted or has a terminal phase |
 /// | `Rejected` | `Terminating(Rejected)` | The next sync |
 /// | `Terminating(Ended)` | `Terminating(Failed)` | A store restore undoes the deletion |
-/// | `Terminating` | `Terminating(Rejected)` | A start job that was still running fails to allocate |
+/// | `Terminating` | `Terminating(Rejected)` | A start job that was still running fails in that way |
 pub(super) enum Lifecycle {
     /// Admission has not run. It runs once, as soon as the runtime has reported the pod's state.
     New,
     /// The containers are kept running according to the pod's restart policy.
     Admitted,
-    /// Admission or the allocation of CPUs, memory or devices rejected the pod. The next sync starts its termination.
+    /// Admission rejected the pod, or its start job could not get CPUs, memory, devices or a volume attachment slot.
+    /// The next sync starts its termination.
     Rejected(Reason),
     /// The containers are stopping or have stopped, and none starts again.
     Terminating(Cause),

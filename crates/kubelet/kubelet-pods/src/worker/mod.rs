@@ -1,7 +1,7 @@
-//! One task per pod: observe, plan, report, act, wait.
+//! The pod worker: one task per pod that observes, plans, reports, acts and waits.
 //!
-//! The worker acts on state only; what wakes it tells no more than whether the runtime is to be asked anew.
-//! It never waits for anything slow: jobs and kills are tasks of their own, whose end wakes it again.
+//! It acts on state only. The cause of a wake-up just decides whether the runtime is queried again. It never waits for
+//! anything slow: jobs and kills run as separate tasks, which wake it when they finish.
 
 mod lifecycle;
 mod recovery;
@@ -52,13 +52,13 @@ dependencies! {
         + StarterDeps + HasMetrics {}
 }
 
-/// Notes of a job waiting for the worker.
+/// The capacity of the channel for a job's progress reports.
 const NOTES: usize = 32;
-/// After the runtime did not answer.
+/// The retry delay after a failed call to the runtime.
 const RUNTIME_RETRY: Duration = Duration::from_secs(1);
 /// The longest delay between attempts to refresh or release volumes.
 const MAX_BACKOFF: Duration = Duration::from_secs(120);
-/// After the API server did not take the deletion, or something would not go away.
+/// The retry delay after a failed deletion in the API server, or a failed cleanup.
 const FINISH_RETRY: Duration = Duration::from_secs(1);
 /// The pause before a failed checkpoint write is retried.
 const CHECKPOINT_RETRY: Duration = Duration::from_secs(5);
@@ -66,12 +66,12 @@ const CHECKPOINT_RETRY: Duration = Duration::from_secs(5);
 enum Done {
     Job,
     Killed(Kill),
-    /// The sandboxes that were.
+    /// The IDs of the sandboxes that were stopped.
     Stopped(Vec<String>),
     Refreshed(volume::Result<volume::Volumes>),
-    /// The containers that run with other resources now, the pod's own group, and what failed.
+    /// The result of [`resizer::run`].
     Resized(Vec<Resize>, Option<Group>, Option<String>),
-    /// The pause after a resize that has failed.
+    /// The pause after a failed resize is over.
     Rested,
 }
 
@@ -202,11 +202,12 @@ impl Worker {
                 self.reported.back_offs.remove(&start.name);
                 self.memory.record_start(&start, now);
             }
-            // Clients find it from now on, its hook may take long.
+            // The wake-up makes the container visible to clients now, as its postStart hook may take long.
             Progress::Running => {}
             Progress::Started(name) => self.memory.record_started(&name),
             Progress::Failed(name, reason) => self.memory.record_failure(&name, reason, now),
-            // A pod that was deleted by force may be about to release what is lacking.
+            // While a force-deleted pod is stopping, the job is retried instead, because that pod may release the
+            // missing resources.
             Progress::Blocked(Some(why))
                 if is_rejection(&why.reason) && !self.pods.all().iter().any(|other| other.desired().removed) =>
             {
@@ -243,7 +244,7 @@ impl Worker {
                     self.tasks.running.spawn(pause.map(|_| Done::Rested));
                 }
                 self.memory.resize_failure = failure;
-                // Files of the downward API may tell them.
+                // Downward API files may contain the container's resources.
                 if !resizes.is_empty() {
                     self.pods.mark(&self.entry);
                 }
@@ -279,10 +280,10 @@ impl Worker {
             &self.entry,
             if self.cleanup.is_released() { Vec::new() } else { news },
         );
-        // Whatever is under way may have read what was before: the mark stays until the end of that.
+        // A job or refresh in progress may have read the old objects, so the stale mark stays until it has finished.
         let marked = !self.volumes.is_refreshing && !self.memory.busy && self.pods.take_stale(&self.entry.uid);
         if marked {
-            // What the last job lacked may be there now.
+            // The object that the last job was missing may exist now.
             self.memory.retry_at = None;
         }
         let stage = self.stage(&pod, &runtime, now);
@@ -307,7 +308,8 @@ impl Worker {
         if plan.finished && self.tasks.running.is_empty() {
             return self.finish(&pod, &runtime, &status).await;
         }
-        // A grace period may outlast a token. There are none for a pod whose object has gone.
+        // Volumes are still refreshed during a grace period, which can outlast a token. A removed pod gets no new
+        // tokens.
         if !matches!(stage, Stage::Run) && (!runtime.any_running() || self.entry.desired().removed) {
             return Next::At(plan.wake_at);
         }

@@ -49,7 +49,8 @@ impl Worker {
         }
     }
 
-    /// That a pod has ended frees its claims for others, so it is not said before their drivers have let go of the devices.
+    /// Returns the status to publish. A terminal phase frees the pod's ResourceClaims for other pods, so it is withheld
+    /// until the DRA drivers have unprepared the devices.
     pub(super) fn shown(&self, status: &PodStatus) -> PodStatus {
         let has_ended = matches!(status.phase.as_deref(), Some("Succeeded" | "Failed"));
         let is_held = has_ended && dra::are_held(self.deps.settings(), &self.entry.uid);
@@ -69,7 +70,7 @@ impl Worker {
         }
     }
 
-    /// Once per back-off, not once per look at it.
+    /// Records the events of a back-off, once per back-off.
     pub(super) fn tell_back_off(&mut self, pod: &Pod, name: &str, reason: &Reason) {
         if self.reported.back_offs.insert(name.to_owned(), reason.clone()).as_ref() == Some(reason) {
             return;
@@ -85,7 +86,7 @@ impl Worker {
         }
     }
 
-    /// Once per sandbox.
+    /// Records a `SandboxChanged` event, once per sandbox.
     pub(super) fn tell_lost(&mut self, pod: &Pod, id: String) {
         if self.reported.lost_sandbox.as_ref() != Some(&id) {
             let text = "Pod sandbox changed, it will be killed and re-created.";

@@ -18,7 +18,7 @@ use crate::{admission, mirror, pod_state, status_manager};
 const AFTER_PANIC: Duration = Duration::from_secs(10);
 
 impl Pods {
-    /// A change at the API server.
+    /// Applies a change from the pod informer.
     pub fn apply(self: &Arc<Self>, deps: &Arc<dyn WorkerDeps>, change: &Change<Pod>) {
         let pod = change.object();
         let deleted = matches!(change, Change::Deleted(_));
@@ -47,7 +47,8 @@ impl Pods {
         }
     }
 
-    /// The static pods now in the directory, one of each name. What is not among them any more ends.
+    /// Applies the current static pods, which must have unique names. Static pods that are not among them are
+    /// terminated.
     pub fn apply_static(self: &Arc<Self>, deps: &Arc<dyn WorkerDeps>, pods: Vec<Pod>) {
         let starting = self.starting.lock();
         for entry in self.all() {
@@ -71,7 +72,8 @@ impl Pods {
         }
     }
 
-    /// Each once nothing of its predecessor runs: they may have the same files on the host.
+    /// Starts each new static pod once its predecessor has no running containers, because both may use the same host
+    /// files.
     fn start_static(self: &Arc<Self>, deps: &Arc<dyn WorkerDeps>) {
         let _starting = self.starting.lock();
         let (manifests, ended) = {
@@ -86,7 +88,8 @@ impl Pods {
         }
     }
 
-    /// Nothing runs of a pod that was removed. Its successor does not wait for the rest, which takes an API server.
+    /// Records that a removed pod has no running containers, and starts its successor. The successor does not wait for
+    /// the remaining cleanup, which needs the API server.
     pub fn make_way(self: &Arc<Self>, deps: &Arc<dyn WorkerDeps>, entry: &Entry) {
         self.table.lock().ended.insert(entry.uid.clone());
         self.start_static(deps);
@@ -112,7 +115,8 @@ impl Pods {
         tokio::spawn(self.clone().supervise(deps.clone(), entry));
     }
 
-    /// After a panic a new worker finds the pod as a new kubelet would. Else the pod could never end.
+    /// Runs a worker, and restarts it after a panic, because the pod could otherwise never terminate. The new worker
+    /// recovers as after a kubelet restart.
     async fn supervise(self: Arc<Self>, deps: Arc<dyn WorkerDeps>, entry: Arc<Entry>) {
         let work = || AssertUnwindSafe(Worker::new(deps.clone(), self.clone(), entry.clone()).run()).catch_unwind();
         while work().await.is_err() {
@@ -148,7 +152,7 @@ impl Pods {
         }
     }
 
-    /// Called by the worker when nothing of the pod is left.
+    /// Removes a pod from the table. Its worker calls this when the cleanup is complete.
     pub fn forget(self: &Arc<Self>, deps: &Arc<dyn WorkerDeps>, uid: &str) {
         let starting = self.starting.lock();
         let mut table = self.table.lock();

@@ -13,18 +13,21 @@ use crate::housekeeping::remove_remains;
 use crate::{clock, pod_state, status_manager};
 
 impl Worker {
-    /// Nothing runs any more. Resources go; the pod itself only when its source wants it gone.
+    /// Releases the resources of a pod whose containers have all stopped. Removes the pod itself only if it is being
+    /// deleted.
     pub(super) async fn finish(&mut self, pod: &Pod, runtime: &PodRuntime, status: &PodStatus) -> Next {
         self.observer.forget();
         let desired = self.entry.desired();
         if desired.removed {
             self.pods.make_way(&self.deps, &self.entry);
         }
-        // What its containers wrote may be the very thing that it was evicted for, and must not wait for a driver.
+        // An evicted pod's containers and logs may be what fills the disk, so they are removed without waiting for
+        // drivers.
         let is_evicted = status.reason.as_deref() == Some(podsync::victim::EVICTED);
         let is_cleared = !is_evicted
             || remove_remains(self.deps.settings(), self.deps.cri(), self.deps.cgroups(), pod, runtime).await;
-        // The object stays for as long as a driver has anything of it: that keeps its volumes attached and its devices its own.
+        // The Pod object is kept until all drivers have released it, so that its volumes stay attached and its devices
+        // reserved.
         if !self.cleanup.is_released() {
             self.release(pod, status).await;
         }
@@ -38,7 +41,8 @@ impl Worker {
         if !deleted {
             return if is_cleared { Next::At(None) } else { again };
         }
-        // It may be the API server itself that waits to start again; the mirror is then its successor's affair.
+        // If a successor waits for this entry, it may be the API server itself. The successor then takes over the
+        // mirror pod.
         if self.cleanup == Cleanup::Released && !self.pods.is_awaited(&self.entry) {
             if let Err(error) = self.hand_back(&desired, status).await {
                 tracing::warn!(%error, pod = self.entry.uid, "failed to complete pod deletion in the API server");

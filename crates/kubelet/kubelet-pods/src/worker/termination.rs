@@ -30,7 +30,7 @@ pub(super) struct Termination {
 }
 
 impl Worker {
-    /// Decides whether the pod runs or terminates. A termination is never taken back.
+    /// Advances the [`Lifecycle`], and returns whether the pod should run or terminate.
     pub(super) fn stage(&mut self, pod: &Pod, runtime: &PodRuntime, now: Timestamp) -> Stage {
         let desired = self.entry.desired();
         let phase = pod.status.as_ref().and_then(|s| s.phase.as_deref());

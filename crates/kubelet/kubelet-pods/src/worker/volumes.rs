@@ -43,7 +43,7 @@ impl Worker {
         *self.entry.volumes.lock() = Some(volumes);
     }
 
-    /// Less and less often: what can be watched tells when there is something new.
+    /// Reports failures, and schedules a retry with back-off. A change of a watched object triggers a refresh sooner.
     pub(super) fn retry_volumes(&mut self, failures: &[String]) {
         let pod = self.entry.desired().pod;
         for message in failures {
@@ -53,9 +53,9 @@ impl Worker {
         self.volumes.backoff = (self.volumes.backoff * 2).min(MAX_BACKOFF);
     }
 
-    /// Volumes made of API objects follow those; so they must after a restart of the kubelet.
+    /// Starts a refresh if a referenced object changed, one is due, or the volumes are unknown after a kubelet restart.
     pub(super) fn refresh_volumes(&mut self, pod: &Arc<Pod>, runtime: &PodRuntime, marked: bool, now: Timestamp) {
-        // A job that was just begun sets them up by itself.
+        // A job that has just started sets up the volumes itself.
         if self.volumes.is_refreshing || self.memory.busy {
             return;
         }
@@ -80,7 +80,7 @@ impl Worker {
         }));
     }
 
-    /// The end of what is under way wakes the worker by itself.
+    /// Returns when the next refresh is due. `None` during a job or refresh, whose end wakes the worker anyway.
     pub(super) fn refresh_at(&self) -> Option<Timestamp> {
         let next = self.volumes.retry_at.or_else(|| self.entry.volumes.lock().as_ref().and_then(|v| v.refresh_at));
         next.filter(|_| !self.volumes.is_refreshing && !self.memory.busy)

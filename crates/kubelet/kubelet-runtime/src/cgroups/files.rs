@@ -1,4 +1,4 @@
-//! Cgroups as directories, on the v1 hierarchies and on v2. A path is one within a hierarchy.
+//! Manages cgroups through the file system, on v1 and v2. Paths are relative to a hierarchy's root.
 
 use std::path::{Path, PathBuf};
 
@@ -8,7 +8,7 @@ use podsync::resources::{self, Limits};
 use super::NO_QUOTA;
 
 const ROOT: &str = "/sys/fs/cgroup";
-/// The v1 controllers pods are accounted and limited by; those not mounted are passed over.
+/// The v1 controllers that account for and limit pods. Those that are not mounted are skipped.
 const CONTROLLERS: [&str; 8] = ["cpu", "cpuacct", "cpuset", "memory", "pids", "blkio", "devices", "freezer"];
 
 #[derive(Debug, Clone)]
@@ -31,7 +31,7 @@ impl Hierarchy {
         Path::new(ROOT).join(below).join(path.trim_start_matches('/'))
     }
 
-    /// Or changes its limits.
+    /// Creates a cgroup, or updates its limits.
     pub fn create(&self, path: &str, limits: Limits, pids: Option<i64>) -> anyhow::Result<()> {
         match self {
             Self::Unified => create_unified(ROOT.as_ref(), path, limits)?,
@@ -57,17 +57,17 @@ impl Hierarchy {
             .with_context(|| format!("failed to limit {size} huge pages of cgroup {path}"))
     }
 
-    /// Whether its processes can do with that many bytes.
+    /// Fails if the cgroup's working set is larger than `limit`.
     pub fn leaves_room(&self, path: &str, limit: i64) -> anyhow::Result<()> {
         leaves_room(&self.dir("memory", path), limit)
     }
 
-    /// In bytes; none of a group that is not there.
+    /// Returns the working set in bytes, or 0 if the cgroup does not exist.
     pub fn working_set(&self, path: &str) -> u64 {
         working_set(&self.dir("memory", path)).unsigned_abs()
     }
 
-    /// The root of the unified hierarchy has no such file: this process's own group tells.
+    /// Returns whether swap accounting is on. The v2 root has no swap files, so this process's own cgroup is checked.
     pub fn counts_swap(&self) -> bool {
         if !matches!(self, Self::Unified) {
             return self.dir("memory", "memory.memsw.limit_in_bytes").exists();
@@ -99,12 +99,12 @@ impl Hierarchy {
         self.dirs(path).iter().any(|dir| dir.exists())
     }
 
-    /// True when nothing is left of it.
+    /// Removes a cgroup from all hierarchies. Returns whether it is gone.
     pub fn remove(&self, path: &str) -> bool {
         self.dirs(path).iter().filter(|dir| !remove_tree(dir)).count() == 0
     }
 
-    /// The names of what is in it.
+    /// Returns the names of the entries in a cgroup's directories.
     pub fn children(&self, path: &str) -> Vec<String> {
         let entries = self.dirs(path).into_iter().filter_map(|dir| std::fs::read_dir(dir).ok()).flatten().flatten();
         entries.filter_map(|entry| entry.file_name().into_string().ok()).collect()
@@ -114,7 +114,7 @@ impl Hierarchy {
         if matches!(self, Self::Unified) {
             return vec![self.dir("", path)];
         }
-        // The runtime makes its groups in every hierarchy, whether we set anything there or not.
+        // The runtime creates its cgroups in every hierarchy, including those in which the kubelet sets nothing.
         let mounted = std::fs::read_dir(ROOT).into_iter().flatten().flatten().map(|entry| entry.path());
         mounted
             .filter(|root| root.is_dir() && !root.is_symlink())
@@ -143,7 +143,7 @@ fn enable_controller(dir: &Path, controller: &str) -> std::io::Result<()> {
 fn create_unified(root: &Path, path: &str, limits: Limits) -> anyhow::Result<()> {
     let mut dir = root.to_owned();
     for part in path.split('/').filter(|part| !part.is_empty()) {
-        // A controller must be handed down at every level before a child can use it.
+        // A controller must be enabled at every level above a cgroup before that can use it.
         for controller in disabled_controllers(&dir, &["memory", "cpu", "pids", "cpuset", "io", "hugetlb"]) {
             // A pod that sets no limit for this controller can still run.
             if let Err(error) = enable_controller(&dir, controller) {
@@ -188,7 +188,8 @@ fn limit_huge_pages(root: &Path, path: &str, size: &str, bytes: u64) -> std::io:
     files.iter().filter(|file| file.exists()).try_for_each(|file| std::fs::write(file, bytes.to_string()))
 }
 
-/// Where the first hierarchies refuse a limit below what is used, the unified one kills somebody.
+/// Fails if the working set is above `limit`. On cgroups v1 the kernel refuses such a limit, but on v2 it kills a
+/// process.
 fn leaves_room(dir: &Path, limit: i64) -> anyhow::Result<()> {
     let used = working_set(dir);
     anyhow::ensure!(used <= limit, "attempting to set pod memory limit ({limit}) below current usage ({used})");
@@ -198,7 +199,7 @@ fn leaves_room(dir: &Path, limit: i64) -> anyhow::Result<()> {
 fn working_set(dir: &Path) -> i64 {
     let read = |file| std::fs::read_to_string(dir.join(file)).ok();
     let text = ["memory.current", "memory.usage_in_bytes"].into_iter().find_map(read).unwrap_or_default();
-    // Any group that reads files fills up with their pages, which the kernel just drops.
+    // Inactive page cache is subtracted, because the kernel can simply drop it.
     let stat = read("memory.stat").unwrap_or_default();
     let idle = stat.lines().filter_map(|line| line.split_once("inactive_file ")?.1.parse::<i64>().ok()).max();
     (text.trim().parse::<i64>().unwrap_or(0) - idle.unwrap_or(0)).max(0)
@@ -221,7 +222,7 @@ fn create_split(controller: &str, root: &Path, dir: &Path, limits: Limits) -> an
 
 fn write_if(value: i64, dir: &Path, file: &str) -> anyhow::Result<()> {
     let path = dir.join(file);
-    // A kernel without that knob (no CFS bandwidth, say) is not a reason to refuse the pod.
+    // A missing file, as on a kernel without CFS bandwidth control, does not fail the pod.
     if (value > 0 || value == NO_QUOTA) && path.exists() {
         std::fs::write(&path, value.to_string())
             .with_context(|| format!("failed to write cgroup file {}", path.display()))?;
@@ -229,7 +230,7 @@ fn write_if(value: i64, dir: &Path, file: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// An empty cpuset can hold no process: every level takes over its parent's.
+/// Copies each empty cpuset from its parent, because a cgroup with an empty cpuset cannot hold processes.
 fn inherit_cpuset(root: &Path, dir: &Path) -> anyhow::Result<()> {
     let mut chain: Vec<&Path> = dir.ancestors().take_while(|d| *d != root).collect();
     chain.reverse();
@@ -245,7 +246,7 @@ fn inherit_cpuset(root: &Path, dir: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Children first; a group that still holds a process stays, and is tried again later.
+/// Removes a cgroup and its children. One that still has a process remains, and is retried later.
 fn remove_tree(dir: &Path) -> bool {
     let Ok(entries) = std::fs::read_dir(dir) else { return true };
     for entry in entries.flatten().filter(|e| e.file_type().is_ok_and(|t| t.is_dir())) {

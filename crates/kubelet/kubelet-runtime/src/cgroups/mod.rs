@@ -1,7 +1,7 @@
-//! The pods' cgroups: `kubepods`, one group for each quality-of-service class, and one for each pod.
+//! Manages the cgroups of pods: `kubepods`, one for each QoS class, and one for each pod.
 //!
-//! They are kept as the runtime keeps those of the containers, by cgroupfs or by systemd; the runtime is asked which (KEP-4033).
-//! Groups are found and removed whoever has made them.
+//! They use the cgroup driver that the runtime reports, cgroupfs or systemd (KEP-4033). Cgroups of either driver are
+//! found and removed.
 
 mod files;
 mod memory_qos;
@@ -26,7 +26,7 @@ use self::files::Hierarchy;
 use self::memory_qos::MemoryQos;
 use crate::containerd;
 
-/// Lifts a quota, where 0 leaves it as it is.
+/// Removes a CPU quota. A value of 0 would leave it unchanged.
 pub const NO_QUOTA: i64 = -1;
 
 const GUARANTEED: &str = "";
@@ -62,7 +62,7 @@ fn allocatable_pids(config: &KubeletConfiguration, capacity: i64) -> Option<i64>
 pub struct Cgroups {
     hierarchy: Hierarchy,
     cri: cri::Client,
-    /// `cgroupRoot`, without a slash at its end.
+    /// `cgroupRoot`, without a trailing slash.
     root: String,
     per_qos: bool,
     has_quotas: bool,
@@ -75,13 +75,14 @@ pub struct Cgroups {
     pod_pids: Option<i64>,
     /// The process limit of all pods together.
     allocatable_pids: Option<i64>,
-    /// Of all pods together.
+    /// The limits of all pods together.
     allocatable: Limits,
-    /// The configured one, until the runtime has told its own.
+    /// The configured driver, until the runtime has reported its own.
     driver: Mutex<Driver>,
     trouble: Mutex<Option<String>>,
     burstable_shares: AtomicI64,
-    /// Those that are in force; `None` until the runtime has been asked, and the groups of the classes are there.
+    /// The CPU shares that the Burstable cgroup currently has. `None` until the driver is known and the QoS cgroups
+    /// exist.
     weighed: tokio::sync::Mutex<Option<i64>>,
 }
 
@@ -134,7 +135,8 @@ impl Cgroups {
         Limits { cpu_quota, cpu_period: self.cpu_period, ..limits }
     }
 
-    /// What the runtime is told of a container. It gets no swap, and is killed as a whole where the kernel can do that.
+    /// Converts a container's limits for CRI. It gets no swap, and on cgroups v2 an OOM kill ends all its processes
+    /// unless `singleProcessOOMKill` is set.
     pub fn for_runtime(&self, limits: Limits) -> cri::v1::LinuxContainerResources {
         let Limits { cpu_shares, cpu_quota, cpu_period, memory_bytes } = self.enforced(limits);
         let (is_unified, counts_swap) = (matches!(self.hierarchy, Hierarchy::Unified), self.hierarchy.counts_swap());
@@ -192,18 +194,18 @@ impl Cgroups {
         cri::v1::LinuxContainerResources { cpu_period, memory_swap_limit_in_bytes: 0, ..linux }
     }
 
-    /// The path a sandbox is told as its parent.
+    /// Returns the `cgroup_parent` of the pod's sandbox.
     pub fn parent(&self, pod: &Pod) -> String {
         driver_path(*self.driver.lock(), &if self.per_qos { self.of(pod) } else { self.root.clone() })
     }
 
-    /// The runtime has gone, and may come back with another driver.
+    /// Makes the next sync query the driver again, because a restarted runtime may have another.
     pub async fn forget_driver(&self) {
         *self.weighed.lock().await = None;
     }
 
-    /// Burstable pods together weigh what they ask for; with less, Guaranteed ones would leave them nothing of a busy node.
-    /// It counts from the next [`Cgroups::settle`] on.
+    /// Sets the Burstable cgroup's CPU shares to the sum of its pods' requests. With fewer, Guaranteed pods would
+    /// starve them on a busy node. Takes effect at the next [`Cgroups::settle`].
     pub fn weigh(&self, pods: &[Arc<Pod>]) {
         let burstable = pods.iter().filter(|pod| qos::class(pod) == Qos::Burstable);
         let shares = resources::cpu_shares(resources::requested_milli(burstable.map(AsRef::as_ref), "cpu"));
@@ -211,16 +213,16 @@ impl Cgroups {
         self.count_memory_requests(pods);
     }
 
-    /// Brings the groups that the pods' live in up to date.
+    /// Creates or updates `kubepods` and the QoS cgroups.
     pub async fn settle(&self) -> anyhow::Result<()> {
         let settled = self.try_to_settle().await;
-        // A runtime that does not answer is told by itself.
+        // An unreachable runtime is reported separately.
         let failure = settled.as_ref().err().filter(|error| !error.is::<cri::Error>());
         *self.trouble.lock() = failure.map(|error| format!("failed to set up pod cgroups: {error:#}"));
         settled
     }
 
-    /// Why no pod can start, as long as that is so.
+    /// Returns the error that prevents all pods from starting, after retrying the setup.
     pub async fn trouble(&self) -> Option<String> {
         if self.weighed.try_lock().is_ok_and(|weighed| weighed.is_none()) || self.trouble.lock().is_some() {
             let _ = self.settle().await;
@@ -249,11 +251,11 @@ impl Cgroups {
         self.protect_ancestors(are_new).await
     }
 
-    /// Or changes its limits.
+    /// Creates a pod's cgroup, or updates its limits.
     pub async fn create_pod(&self, pod: &Pod) -> anyhow::Result<()> {
         self.settle().await?;
         let (group, limits) = (self.of(pod), self.enforced(pod_limits(pod, self.gives_processors)));
-        // systemd does not tell when the kernel refuses.
+        // systemd does not report it when the kernel refuses a limit.
         if limits.memory_bytes > 0 && *self.driver.lock() == Driver::Systemd {
             self.hierarchy.leaves_room(&slices::path(&group), limits.memory_bytes)?;
         }
@@ -279,15 +281,15 @@ impl Cgroups {
         outcome
     }
 
-    /// What all pods together have left.
+    /// Returns the available memory of all pods together.
     pub fn memory(&self) -> Level {
         let path = driver_path(*self.driver.lock(), &self.class(GUARANTEED));
         let capacity = self.allocatable.memory_bytes.unsigned_abs();
         Level { available: capacity.saturating_sub(self.hierarchy.working_set(&path)), capacity }
     }
 
-    /// The working set of a pod's own group. It has what no container that runs is charged for, too: the files that one which
-    /// has ended left in a volume in memory.
+    /// Returns the working set of a pod's cgroup. It includes memory that no running container is charged for, such as
+    /// files that an exited one left in a memory-backed volume.
     pub fn working_set(&self, pod: &Pod) -> Option<u64> {
         self.per_qos.then(|| self.hierarchy.working_set(&self.parent(pod))).filter(|bytes| *bytes > 0)
     }
@@ -297,7 +299,7 @@ impl Cgroups {
         if self.per_qos { self.hierarchy.pids(&self.parent(pod)) } else { 0 }
     }
 
-    /// A file of the group that the runtime has made for a pod's container or sandbox.
+    /// Reads a file of the cgroup that the runtime created for a container or sandbox of the pod.
     pub fn read(&self, pod: &Pod, id: &str, controller: &str, file: &str) -> Option<String> {
         self.hierarchy.read_child(controller, &self.parent(pod), id, file)
     }
@@ -307,13 +309,14 @@ impl Cgroups {
         self.per_qos.then(|| std::fs::read_to_string(self.hierarchy.file(controller, &self.parent(pod), file)))?.ok()
     }
 
-    /// Removes a pod's groups, by uid: its class may not be known any more. True when none is left.
+    /// Removes a pod's cgroup from every QoS class, since its class may no longer be known. Returns whether it is gone.
     pub async fn remove_pod(&self, uid: &str) -> bool {
         let (mut gone, began) = (true, Instant::now());
         for group in CLASSES.map(|class| format!("{}/pod{uid}", self.class(class))) {
             let slice = slices::path(&group);
             if self.hierarchy.exists(&slice) {
-                // It may be left of a slice that systemd has forgotten, in a hierarchy that is not systemd's.
+                // This can fail if systemd has forgotten the slice, and it remains only in a hierarchy that systemd
+                // does not manage.
                 let _ = Box::pin(slices::stop(&slice)).await;
                 gone &= self.hierarchy.remove(&slice);
             }
@@ -323,7 +326,7 @@ impl Cgroups {
         gone
     }
 
-    /// Pods that have a group, by uid.
+    /// Returns the UIDs of the pods that have a cgroup.
     pub fn pods(&self) -> BTreeSet<String> {
         let in_class = |group: String| {
             let slices =
@@ -335,8 +338,8 @@ impl Cgroups {
     }
 }
 
-/// The pod's quota would throttle the containers that have processors to themselves. The others have their own, unless the pod
-/// is limited as a whole.
+/// Returns the limits of a pod's cgroup. A pod with exclusive CPUs gets no CPU quota, which would throttle them, unless
+/// it has a pod-level limit. Its other containers have their own quotas.
 fn pod_limits(pod: &Pod, gives_processors: bool) -> Limits {
     let limits = resources::pod_limits(pod);
     let is_whole = pod.spec.as_ref().and_then(|spec| spec.resources.as_ref()?.limits.as_ref()?.get("cpu")).is_some();

@@ -31,16 +31,16 @@ trait Systemd {
 
 const UNIT_EXISTS: &str = "org.freedesktop.systemd1.UnitExists";
 const CALL_TIMEOUT: Duration = Duration::from_secs(25);
-/// systemd keeps whole percents, and a pod's quota must not end up below those of its containers.
+/// systemd rounds quotas to whole percents, and a pod's quota must not end up below those of its containers.
 const QUOTA_STEP_USEC: u64 = 10_000;
 
-/// `/a/pod1-2` is `/a.slice/a-pod1_2.slice`: a slice is named after all that are above it.
+/// Converts a cgroup path to a slice path: `/a/pod1-2` becomes `/a.slice/a-pod1_2.slice`.
 pub fn path(of: &str) -> String {
     let parts: Vec<String> = of.split('/').filter(|part| !part.is_empty()).map(|part| part.replace('-', "_")).collect();
     (1..=parts.len()).map(|depth| format!("/{}.slice", parts[..depth].join("-"))).collect()
 }
 
-/// The last part of the path that a slice of this name has come from.
+/// Returns the last component of the cgroup path from which a slice's name was derived.
 pub fn part(name: &str) -> Option<String> {
     Some(name.strip_suffix(".slice")?.rsplit('-').next()?.replace('_', "-"))
 }
@@ -49,7 +49,7 @@ fn name(path: &str) -> &str {
     path.rsplit('/').next().unwrap_or(path)
 }
 
-/// What is not limited is said, too: it may have been before.
+/// Returns a slice's properties. Unlimited values are included, to clear earlier limits.
 fn properties(limits: Limits, pids: Option<i64>, is_unified: bool) -> Vec<(&'static str, u64)> {
     let given = |value: i64| u64::try_from(value).ok().filter(|value| *value > 0);
     let quota = given(limits.cpu_quota).zip(given(limits.cpu_period));

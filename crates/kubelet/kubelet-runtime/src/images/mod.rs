@@ -1,4 +1,4 @@
-//! Getting a container's image: pull policy, pull secrets, and upstream's events.
+//! Pulls images according to their pull policy and pull secrets, and records upstream's events.
 
 pub mod pull_records;
 mod service_account;
@@ -32,15 +32,14 @@ pub struct Images {
     root_dir: PathBuf,
     providers: Vec<credential_provider::Provider>,
     pub pulls: PullRecords,
-    /// Of the pulls for volumes. Those for containers are their pods' workers' to pace.
+    /// The back-off of pulls for image volumes. Pod workers keep that of container images.
     backoff: parking_lot::Mutex<Backoff>,
 }
 
-/// One way to ask a registry, and what it proves if that answers.
+/// The credentials for one pull attempt, and the proofs of access to record if it succeeds.
 type Attempt = (Option<AuthConfig>, Vec<String>);
 
-/// `nginx` is `docker.io/library/nginx:latest` to the runtime; only an explicit tag or digest
-/// changes the default pull policy.
+/// Returns the default pull policy. An image without tag or digest counts as `latest`.
 fn default_policy(image: &str) -> &'static str {
     if image.contains('@') {
         return "IfNotPresent";
@@ -52,7 +51,7 @@ fn default_policy(image: &str) -> &'static str {
     }
 }
 
-/// An image that a container of a pod is made from, or a volume of the pod as a whole.
+/// The image of a container or, without `container`, of an image volume.
 pub struct ImageRequest<'a> {
     pub pod: &'a Pod,
     pub container: Option<&'a str>,
@@ -60,7 +59,7 @@ pub struct ImageRequest<'a> {
     pub policy: Option<&'a str>,
 }
 
-/// What the container is created from, and the user the image asks for.
+/// An image on the node, and the user that it specifies.
 #[derive(Debug, Clone, PartialEq)]
 pub struct LocalImage {
     pub image_ref: String,
@@ -105,7 +104,7 @@ impl Images {
 
     pub async fn ensure(&self, wanted: &ImageRequest<'_>, sandbox: &PodSandboxConfig) -> Result<LocalImage, Reason> {
         let image = wanted.image;
-        // One event says what happened, the next what it means for who waits.
+        // As upstream, one event gives the cause, and a second one the waiting reason.
         let fail = |event: &str, text: &str, reason: Reason| {
             self.tell(wanted, Type::Warning, event, text);
             self.tell(wanted, Type::Warning, "Failed", &format!("Error: {}", reason.reason));
@@ -138,7 +137,7 @@ impl Images {
         }
     }
 
-    /// The same, but no sooner after a failed pull than a container's image would be.
+    /// Like [`Images::ensure`], with a back-off after failed pulls. Used for image volumes.
     pub async fn ensure_paced(
         &self,
         wanted: &ImageRequest<'_>,
@@ -162,7 +161,7 @@ impl Images {
         Ok(self.cri.image_status(ImageStatusRequest { image: Some(spec), verbose: false }).await?.image)
     }
 
-    /// If it is there, and the pod may have it without asking its registry.
+    /// Returns the local image if it exists and the pod may use it without proving access to its registry.
     async fn accessible(&self, wanted: &ImageRequest<'_>) -> cri::Result<Option<Image>> {
         let Some(found) = self.status(wanted.image).await? else { return Ok(None) };
         let Some(demanded) = self.pulls.demanded(wanted.image, &found) else { return Ok(Some(found)) };
@@ -203,14 +202,14 @@ impl Images {
         let before = self.cri.list_images(ListImagesRequest::default()).await.map_err(|e| e.to_string())?.images;
         let mut own = self.of_secrets(pod, image).await;
         own.extend(Box::pin(self.of_service_account(pod, image)).await);
-        // What comes without them is everybody's, as what is preloaded.
+        // A pull without the pod's own credentials needs no intent record, because any pod may use that image.
         let pull = own.first().map(|_| self.pulls.begin(image, &before, jiff::Timestamp::now())).transpose()?;
         let proofs = self.pull_with_any(pod, own, image, sandbox).await;
         let found = self.status(image).await.map_err(|e| e.to_string())?;
-        // A preloaded image stays everybody's: its pods may have no registry to ask.
+        // A preloaded image stays available to all pods, because they may have no registry to pull from.
         let was_free =
             |found: &Image| before.iter().any(|one| one.id == found.id) && self.pulls.demanded(image, found).is_none();
-        // A call may fail after the image has come.
+        // The call can fail after the image has been downloaded.
         if let Some(found) = found.as_ref().filter(|found| !was_free(found) && (proofs.is_ok() || pull.is_some())) {
             self.pulls.grant(image, &found.id, proofs.as_deref().unwrap_or_default())?;
         }
@@ -248,7 +247,8 @@ impl Images {
         Err(last)
     }
 
-    /// A missing pull secret is no error: the image may be public.
+    /// Returns the matching credentials from the pod's pull secrets. A missing Secret is no error, as the image may be
+    /// public.
     async fn of_secrets(&self, pod: &Pod, image: &str) -> Vec<Attempt> {
         let references = pod.spec.as_ref().and_then(|s| s.image_pull_secrets.as_deref()).unwrap_or_default();
         let mut found = Vec::new();

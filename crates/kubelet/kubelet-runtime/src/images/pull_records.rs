@@ -1,8 +1,8 @@
-//! Who has shown that they may have an image (KEP-2535). A private image that one pod has brought to the node is not there for
-//! another, unless that has the same credentials or pulls it, too.
+//! Records the credentials with which each image was pulled (KEP-2535). A pod can use a private image that another pod
+//! pulled only if it has the same credentials, or pulls it successfully itself.
 //!
-//! An image that nobody has a record of was loaded in another way. So a pull is noted before it begins: the runtime may
-//! finish it while no kubelet looks.
+//! An image without a record counts as preloaded. So a pull is recorded before it begins, because the runtime may
+//! finish it while the kubelet is down.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -16,16 +16,16 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-/// For each image. The oldest are forgotten, and their pods pull again.
+/// The maximum number of proofs per image. The oldest are dropped, so their pods pull again.
 const MAX_PROOFS: usize = 200;
 const LONGEST_PULL_SECONDS: i64 = 2 * 3600;
 /// The proof of a pull without credentials, or with the node's.
 pub const ANYBODY: &str = "";
 
-/// By the hash of the image's id.
+/// The pull record of an image, stored under the hash of its ID.
 #[derive(Default, Deserialize, Serialize)]
 struct Pulled {
-    /// Each with the repository that took it.
+    /// The proofs of access, each with the repository that accepted it.
     proofs: Vec<(String, String)>,
 }
 
@@ -33,12 +33,12 @@ impl Checkpoint for Pulled {
     const FOLDER: &str = "pulled";
 }
 
-/// A pull whose end was not seen, by a name of its own.
+/// The record of a pull that has begun and is not known to have ended.
 #[derive(Deserialize, Serialize)]
 struct PullIntent {
     repository: String,
     at_second: i64,
-    /// The ids of the images that were there before.
+    /// The IDs of the images that existed before the pull.
     before: BTreeSet<String>,
 }
 
@@ -56,7 +56,7 @@ impl Checkpoint for PullIntent {
 pub struct PullRecords {
     pub dir: PathBuf,
     pub policy: Verification,
-    /// Repositories, or their beginnings with `/*`.
+    /// Repository names, or prefixes that end in `/*`.
     pub allowlist: Vec<String>,
     pub writing: Mutex<()>,
 }
@@ -65,13 +65,14 @@ fn hash(text: &str) -> String {
     hex::encode(Sha256::digest(text))
 }
 
-/// The same Secret stays good when its password changes, and the same password in another Secret.
+/// Returns two proofs: the Secret's UID, which survives a password change, and a hash that matches the same password in
+/// another Secret.
 pub fn proofs(secret_uid: &str, auth: &AuthConfig) -> Vec<String> {
     vec![format!("secret {secret_uid}"), hash(&format!("{:?}", [&auth.username, &auth.password, &auth.identity_token]))]
 }
 
 impl PullRecords {
-    /// One of which a pod needs for an image that is there; `None` if it needs none.
+    /// Returns the proofs of which a pod needs one to use a local image, or `None` if it needs none.
     pub fn demanded(&self, image: &str, found: &Image) -> Option<Vec<String>> {
         if self.policy == Verification::NeverVerify {
             return None;
@@ -96,7 +97,7 @@ impl PullRecords {
         }
     }
 
-    /// Given all images. Returns what [`PullRecords::end`] takes.
+    /// Records the start of a pull. `all` are the existing images. Returns the name to pass to [`PullRecords::end`].
     pub fn begin(&self, image: &str, all: &[Image], now: Timestamp) -> Result<String, String> {
         let at_second = now.as_second();
         let (name, before) = (hash(&format!("{image} {now}")), all.iter().map(|one| one.id.clone()).collect());
@@ -104,7 +105,8 @@ impl PullRecords {
             .map(|()| name)
     }
 
-    /// Pulls that were given up long ago have brought all that they ever will.
+    /// Removes the intents of pulls that were abandoned long ago, and marks the images that they may have downloaded as
+    /// private.
     pub fn expire(&self, all: &[Image], now: Timestamp) -> Result<(), String> {
         for (name, pull) in checkpoint::of_pod::<PullIntent>(&self.dir) {
             if pull.at_second + LONGEST_PULL_SECONDS < now.as_second() {
@@ -130,13 +132,13 @@ impl PullRecords {
         checkpoint::write(&self.dir, &hash(id), &pulled)
     }
 
-    /// The runtime has answered, and what it brought has been granted.
+    /// Removes a pull's intent. Call it once the runtime has responded and the image's record is written.
     pub fn end(&self, pull: &str) -> Result<(), String> {
         let _writing = self.writing.lock();
         checkpoint::remove::<PullIntent>(&self.dir, pull)
     }
 
-    /// Of an image that has been removed.
+    /// Removes the record of a deleted image.
     pub fn forget(&self, id: &str) {
         let _ = checkpoint::remove::<Pulled>(&self.dir, &hash(id));
     }

@@ -1,9 +1,9 @@
-//! Counters that the kernel keeps as text: of networks, of throttling, of processors.
+//! Parses the kernel's network, CPU throttling and CPU time counters.
 
 use jiff::Timestamp;
 use serde::Serialize;
 
-/// The columns of `/proc/net/dev` that are told.
+/// The reported columns of `/proc/net/dev`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Interface {
@@ -33,7 +33,7 @@ pub struct Network {
 }
 
 impl Network {
-    /// As a process sees it: by its id, or `self`.
+    /// Reads the counters of a process's network namespace. `process` is a PID or `self`.
     pub fn of(process: &str) -> Option<Network> {
         let interfaces = interfaces(&std::fs::read_to_string(format!("/proc/{process}/net/dev")).ok()?);
         let default = interfaces.iter().find(|interface| interface.name == "eth0").cloned();
@@ -41,7 +41,7 @@ impl Network {
     }
 }
 
-/// Without the loopback, and the node's ends of the pods' links.
+/// Parses `/proc/net/dev`, without the loopback interface and the host ends of pods' veth pairs.
 fn interfaces(table: &str) -> Vec<Interface> {
     let interface = |line: &str| {
         let (name, rest) = line.trim().rsplit_once(':')?;
@@ -64,7 +64,7 @@ fn interfaces(table: &str) -> Vec<Interface> {
     table.lines().filter_map(interface).filter(|it| it.name != "lo" && !it.name.starts_with("veth")).collect()
 }
 
-/// How a limit of processor time has held a container back.
+/// A container's CFS throttling counters.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Throttling {
     pub periods: f64,
@@ -73,7 +73,7 @@ pub struct Throttling {
 }
 
 impl Throttling {
-    /// From `cpu.stat` of either version of cgroups; `None` without a limit.
+    /// Parses `cpu.stat` of cgroups v1 or v2. Returns `None` if there is no CPU limit.
     pub fn parse(stat: &str) -> Option<Throttling> {
         let field = |name| field(stat, name);
         Some(Throttling {
@@ -86,12 +86,12 @@ impl Throttling {
     }
 }
 
-/// Of a cgroup's file.
+/// Returns the value of a `NAME VALUE` line in a cgroup file.
 pub fn field(lines: &str, name: &str) -> Option<f64> {
     lines.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok())
 }
 
-/// For how many nanoseconds the host's processors have been busy, and since when it runs.
+/// Returns the host's total busy CPU time in nanoseconds, and its boot time.
 pub fn processors() -> (u64, Option<Timestamp>) {
     let stat = std::fs::read_to_string("/proc/stat").unwrap_or_default();
     let ticks = stat.lines().next().unwrap_or_default().split_whitespace().filter_map(|word| word.parse::<u64>().ok());

@@ -1,6 +1,6 @@
-//! What the node and its pods use. Nothing is measured until somebody asks.
+//! Resource usage of the node and its pods, measured on demand.
 //!
-//! Processor, memory and writable layers are the runtime's accounts; networks and throttling are read from the kernel.
+//! CPU, memory and writable layers come from the runtime. Network and throttling counters are read from the kernel.
 
 pub(crate) mod cgroup;
 pub mod kernel;
@@ -31,20 +31,20 @@ dependencies! {
     pub trait StatsDeps: HasCgroups + HasCpuRate + HasCri + HasMachine + HasPlugins + HasSettings {}
 }
 
-/// Pods whose disks are measured at a time.
+/// The number of pods whose disk usage is measured concurrently.
 pub const AT_A_TIME: usize = 8;
 
-/// A pod of which something runs.
+/// A running pod, with the statistics of its containers.
 pub struct Running {
     pub entry: Arc<Entry>,
     pub pod: Arc<Pod>,
     pub sandbox: Option<Sandbox>,
     pub containers: Vec<Sample>,
-    /// Of its own group; without one, of its containers.
+    /// The working set of the pod's cgroup or, without one, the sum of its containers'.
     pub working_set: Option<u64>,
 }
 
-/// A container that runs.
+/// A running container and its statistics.
 pub struct Sample {
     pub container: Container,
     pub stats: ContainerStats,
@@ -101,7 +101,7 @@ impl Running {
         files.find_map(|(id, file)| Network::of(deps.cgroups().read(&self.pod, id, "memory", file)?.lines().next()?))
     }
 
-    /// Lines of a name and a number.
+    /// Returns a container's memory cgroup counters as `NAME VALUE` lines.
     pub fn memory_counters(&self, deps: &dyn HasCgroups, of: &Sample) -> String {
         ["memory.stat", "memory.events", "memory.oom_control"]
             .iter()
@@ -138,12 +138,13 @@ impl Sample {
     }
 }
 
-/// Turns a counter of nanoseconds into nanoseconds a second, between two who ask.
+/// Computes CPU nanoseconds per second from successive readings of a counter.
 #[derive(Default)]
 pub struct Rate(Mutex<Option<(Timestamp, u64, Option<u64>)>>);
 
 impl Rate {
-    /// The kernel counts in hundredths of a second: who asks within a second of the last is told the same.
+    /// Returns the rate since the previous reading. Within one second of it the last rate is repeated, because the
+    /// kernel counts only in hundredths of a second.
     pub fn rate(&self, now: Timestamp, count: u64) -> Option<u64> {
         let mut last = self.0.lock();
         let (then, before, rate) = *last.get_or_insert((now, count, None));

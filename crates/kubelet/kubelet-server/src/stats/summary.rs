@@ -22,13 +22,13 @@ use super::{AT_A_TIME, Rate, Running, Sample, StatsDeps, system_containers, volu
 /// The node's file systems.
 struct Disks {
     node: Disk,
-    /// Unless the runtime does not say where they are.
+    /// The image filesystem, if the runtime reports it.
     images: Option<Disk>,
     /// The filesystem of writable layers.
     containers: Option<Disk>,
 }
 
-/// `whole`: not only processor and memory.
+/// Builds the summary. Unless `whole` is set, it is limited to CPU and memory.
 pub async fn summary(deps: &Arc<dyn StatsDeps>, running: &[Running], whole: bool) -> Value {
     let disks = if whole { disks(deps.settings(), deps.cri()).await } else { None };
     let node_swap = Swap::of_node();
@@ -113,7 +113,7 @@ async fn pod(deps: &Arc<dyn StatsDeps>, running: &Running, disks: Option<&Disks>
     let mut containers = Vec::from_iter(samples.iter().map(|sample| container(sample)));
     let mut stats = total(&samples);
     stats["memory"]["workingSetBytes"] = json!(running.working_set);
-    // Which is a part of this.
+    // The working set is part of the usage, so the usage cannot be smaller.
     stats["memory"]["usageBytes"] = json!(stats["memory"]["usageBytes"].as_u64().max(running.working_set));
     stats["podRef"] = json!({"name": spec::name(pod), "namespace": spec::namespace(pod), "uid": entry.uid});
     stats["startTime"] = json!(running.sandbox.as_ref().map(|sandbox| sandbox.created_at));
@@ -154,12 +154,12 @@ async fn logs(settings: &Settings, running: &Running, pod: &Pod, container: &str
 fn container(sample: &Sample) -> Value {
     let mut stats = total(&[sample]);
     (stats["name"], stats["startTime"]) = (json!(sample.container.name), json!(sample.container.started_at()));
-    // Without a limit the runtime says 0.
+    // Without a limit the runtime reports 0.
     stats["memory"]["availableBytes"] = json!(sample.memory().available_bytes.map(|it| it.value).filter(|it| *it > 0));
     stats
 }
 
-/// Processor and memory of these together.
+/// Sums the CPU and memory statistics of the containers.
 fn total(samples: &[&Sample]) -> Value {
     let sum = |read: fn(&Sample) -> Option<cri::v1::UInt64Value>| {
         samples.iter().filter_map(|sample| read(sample)).map(|it| it.value).reduce(u64::saturating_add)
@@ -183,7 +183,7 @@ fn total(samples: &[&Sample]) -> Value {
     })
 }
 
-/// What is not known is left out.
+/// Removes null fields, so that unknown values are omitted.
 fn drop_nulls(value: &mut Value) {
     match value {
         Value::Object(members) => {

@@ -1,4 +1,4 @@
-//! How full a pod's volumes are.
+//! The disk usage of a pod's volumes.
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ pub struct VolumeStats {
     pub disk: Disk,
     #[serde(rename = "pvcRef", skip_serializing_if = "Option::is_none")]
     pub claim: Option<ClaimReference>,
-    /// It counts as the pod's ephemeral storage.
+    /// Whether it counts toward the pod's ephemeral storage.
     #[serde(skip)]
     pub is_on_the_node: bool,
 }
@@ -31,7 +31,7 @@ pub struct ClaimReference {
     pub namespace: String,
 }
 
-/// Of those that are set up and `wanted`. Paths of the host and images are not measured.
+/// Measures the volumes that are set up and `wanted`, except hostPath and image volumes.
 pub async fn of(deps: &Arc<dyn StatsDeps>, entry: &Entry, wanted: fn(&Volume) -> bool) -> Vec<VolumeStats> {
     let pod = entry.desired().pod;
     let measured = |volume: &&Volume| wanted(volume) && volume.host_path.is_none() && volume.image.is_none();

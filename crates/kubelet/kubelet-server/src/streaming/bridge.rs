@@ -1,9 +1,10 @@
-//! exec and attach: a client's WebSocket channels to the runtime's SPDY streams.
+//! Translates between a client's WebSocket channels and the runtime's SPDY streams, for exec and attach.
 //!
-//! Channels: 0 stdin, 1 stdout, 2 stderr, 3 error (a Status in JSON), 4 resize; in v5 a message
-//! `[255, n]` closes channel n. Before v4 a success says nothing and a failure its message alone. In the base64 forms the
-//! channel is a digit, and the rest of a text message is encoded. SPDY can close one stream, a WebSocket of the runtime's cannot:
-//! hence SPDY behind.
+//! The channels are 0 stdin, 1 stdout, 2 stderr, 3 error (a Status in JSON) and 4 resize. In v5, the message `[255, n]`
+//! closes channel n. Before v4, the error channel has nothing on success, and only the message on failure. In the
+//! base64 subprotocols the channel is a digit, and the rest of each text message is encoded.
+//!
+//! The runtime side uses SPDY because that can close a single stream, which the runtime's WebSocket protocol cannot.
 
 use std::collections::BTreeMap;
 
@@ -24,11 +25,11 @@ use super::spdy::{self, Decoder, Encoder, Frame};
 use super::upgrade;
 
 pub const V4: &str = "v4.channel.k8s.io";
-/// The subprotocols by preference.
+/// The supported subprotocols, in order of preference.
 pub const PROTOCOLS: [&str; 5] =
     ["v5.channel.k8s.io", V4, "v4.base64.channel.k8s.io", "channel.k8s.io", "base64.channel.k8s.io"];
 
-/// How a client's subprotocol writes things down. Who names none speaks the first there was.
+/// The message encoding of a WebSocket subprotocol. A client that names none gets the oldest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Form {
     tells_success: bool,
@@ -41,7 +42,7 @@ impl Form {
         Self { tells_success: protocol.starts_with('v'), encoded: protocol.contains("base64") }
     }
 
-    /// A message to the client; `None` when there is nothing to say.
+    /// Encodes a message to the client. Returns `None` for a success that the subprotocol does not report.
     fn write(self, channel: u8, data: &[u8]) -> Option<Message> {
         let old;
         let data = if channel == ERROR && !self.tells_success {
@@ -57,7 +58,7 @@ impl Form {
         })
     }
 
-    /// What a client's message says, its channel first.
+    /// Decodes a client's message into its channel number followed by the data.
     fn read(self, message: Message) -> Option<Bytes> {
         match message {
             Message::Binary(bytes) => Some(bytes),
@@ -66,14 +67,14 @@ impl Form {
                 let data = BASE64.decode(data).ok()?;
                 Some([&[channel.parse().ok()?], data.as_slice()].concat().into())
             }
-            // Python's client sends strings so.
+            // Python's client sends strings as text messages.
             Message::Text(text) => Some(Bytes::copy_from_slice(text.as_bytes())),
             _ => None,
         }
     }
 }
 
-/// What a Status that is no success has to say.
+/// Returns the message of a Status, unless it is a success.
 fn failure(status: &[u8]) -> Option<String> {
     let status: serde_json::Value = serde_json::from_slice(status).ok()?;
     (status["status"] != "Success").then(|| status["message"].as_str().unwrap_or_default().to_owned())
@@ -97,7 +98,7 @@ pub struct Streams {
 }
 
 impl Streams {
-    /// In the order clients open them.
+    /// Returns the channels and their stream types, in the order in which clients open them.
     fn channels(self) -> Vec<(u8, &'static str)> {
         let all = [
             (ERROR, "error", true),
@@ -110,7 +111,7 @@ impl Streams {
     }
 }
 
-/// Pings of the runtime not yet answered.
+/// The maximum number of the runtime's pings that wait for a reply.
 const PINGS: usize = 16;
 
 /// How much output is discarded after the client has left, before the process loses its streams.
@@ -212,7 +213,7 @@ where
     has_input && listens
 }
 
-/// What one message of a client says to the runtime.
+/// Converts one client message to SPDY frames for the runtime.
 fn frames(message: &[u8], ids: &BTreeMap<u8, u32>) -> Vec<Bytes> {
     let id = |channel: &u8| ids.get(channel).copied();
     match message.split_first() {
@@ -268,7 +269,7 @@ where
     Ok(OutputEnd::Finished)
 }
 
-/// Clients take anything but a normal closure for a broken connection.
+/// Sends a close frame. Clients treat any code but a normal closure as a broken connection.
 async fn close<A>(sink: &mut SplitSink<WebSocketStream<A>, Message>, is_normal: bool)
 where
     A: AsyncRead + AsyncWrite + Unpin,
@@ -308,7 +309,7 @@ mod tests {
         assert_eq!((form.read(Message::text("")), form.read(Message::text("x"))), (None, None));
     }
 
-    /// A runtime that takes the opening of streams and no input after it, and speaks when some has come.
+    /// A runtime that accepts the opening of streams but reads no input, and writes output once input has arrived.
     struct Deaf {
         opened: usize,
         says: Vec<u8>,

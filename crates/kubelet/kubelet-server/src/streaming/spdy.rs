@@ -1,8 +1,8 @@
-//! SPDY/3.1 frames, as much of it as Kubernetes' streaming speaks. No IO: bytes in, frames out.
+//! Encodes and decodes the SPDY/3.1 frames that Kubernetes streaming uses. It does no IO.
 //!
-//! Header blocks of one direction share a compression state, so every block must be decoded, in
-//! order, even of frames nobody cares about. Flow control is not part of the dialect: the peers
-//! (moby/spdystream) neither send nor heed window updates beyond accepting them.
+//! The header blocks of one direction share their compression state, so every block must be decoded in order, even
+//! those of ignored frames. There is no flow control, because the peers (moby/spdystream) send no window updates and
+//! ignore them.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use flate2::{Compress, Compression, Decompress, FlushCompress, FlushDecompress, Status};
@@ -11,7 +11,7 @@ use super::dictionary::dictionary;
 
 const VERSION: u16 = 3;
 const FLAG_FIN: u8 = 1;
-/// The wire allows 16 MiB; no peer of ours sends nearly as much in one frame.
+/// The maximum frame size. The protocol allows 16 MiB, but no known peer comes close to this limit.
 const MAX_FRAME: usize = 4 << 20;
 const MAX_HEADER_BLOCK: usize = 64 << 10;
 
@@ -52,7 +52,7 @@ pub enum Frame {
     },
     Ping(u32),
     GoAway,
-    /// SETTINGS, HEADERS, WINDOW_UPDATE: nothing to do.
+    /// A control frame that is ignored: SETTINGS, HEADERS or WINDOW_UPDATE.
     Other(u16),
 }
 
@@ -145,7 +145,7 @@ impl Default for Decoder {
 }
 
 impl Decoder {
-    /// Where to read more bytes into.
+    /// Returns the buffer to append received bytes to.
     pub fn buffer(&mut self) -> &mut BytesMut {
         &mut self.buffer
     }

@@ -10,7 +10,7 @@ use super::upgrade;
 
 const BUFFER: usize = 32 << 10;
 
-/// Each message carries the next bytes of the connection; their borders mean nothing.
+/// Relays bytes between the WebSocket and the runtime. Message boundaries have no meaning.
 pub async fn websocket<A, B>(client: WebSocketStream<A>, runtime: B)
 where
     A: AsyncRead + AsyncWrite + Unpin,
@@ -21,7 +21,7 @@ where
     let inbound = async {
         while let Some(Ok(message)) = source.next().await {
             match message {
-                // A runtime that no longer listens may still have something to say.
+                // A write error is ignored, because the runtime may still have output to send.
                 Message::Binary(bytes) => drop(writer.write_all(&bytes).await),
                 Message::Close(_) => break,
                 _ => {}

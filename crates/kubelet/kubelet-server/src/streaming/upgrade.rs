@@ -1,4 +1,4 @@
-//! Upgrades: accepting the client's, asking the runtime for its SPDY.
+//! HTTP upgrades: accepts a client's WebSocket, and opens streams to the runtime.
 
 use daemon::join::{DRAIN_TIMEOUT, FrameAligned};
 use futures::SinkExt;
@@ -18,7 +18,7 @@ pub const STREAM_PROTOCOL: &str = "x-stream-protocol-version";
 /// The largest message from a client. Python's client sends each write as one frame; upstream accepts 32 MiB.
 const MAX_MESSAGE: usize = 64 << 20;
 
-/// What a client may ask a connection to become.
+/// The protocols that a client can upgrade to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum UpgradeProtocol {
     WebSocket,
@@ -34,7 +34,7 @@ pub fn wanted(headers: &HeaderMap) -> Option<UpgradeProtocol> {
     }
 }
 
-/// The first of ours that the client offers.
+/// Returns the first of `ours` that the client offers.
 pub fn negotiate(headers: &HeaderMap, ours: &[&'static str]) -> Option<&'static str> {
     let offered: Vec<&str> = headers
         .get_all(header::SEC_WEBSOCKET_PROTOCOL)
@@ -45,7 +45,7 @@ pub fn negotiate(headers: &HeaderMap, ours: &[&'static str]) -> Option<&'static 
     ours.iter().find(|ours| offered.contains(ours)).copied()
 }
 
-/// The 101 of a WebSocket handshake; `None` when the request is no handshake.
+/// Returns the 101 response to a WebSocket handshake, or `None` if the request is not one.
 pub fn accept_websocket<B: Default>(headers: &HeaderMap, protocol: Option<&str>) -> Option<Response<B>> {
     let key = headers.get(header::SEC_WEBSOCKET_KEY)?;
     let accept = tokio_tungstenite::tungstenite::handshake::derive_accept_key(key.as_bytes());
@@ -84,19 +84,19 @@ where
     let _ = tokio::time::timeout(DRAIN_TIMEOUT, ending).await;
 }
 
-/// A connection to the runtime's streaming server, and what it has answered.
+/// An upgraded connection to the runtime's streaming server, with the headers of its response.
 pub struct RuntimeStream {
     pub io: TokioIo<Upgraded>,
     pub headers: HeaderMap,
 }
 
-/// Speaking SPDY.
+/// Connects to the runtime with SPDY.
 pub async fn connect(url: &str, protocols: &[&str]) -> anyhow::Result<RuntimeStream> {
     let request = Request::builder().method("POST").header(header::UPGRADE, "SPDY/3.1");
     ask(url, protocols.iter().fold(request, |request, protocol| request.header(STREAM_PROTOCOL, *protocol))).await
 }
 
-/// With a client's own handshake of a WebSocket.
+/// Connects to the runtime by forwarding the client's WebSocket handshake.
 pub async fn connect_as(url: &str, client: &HeaderMap) -> anyhow::Result<RuntimeStream> {
     let own = client.iter().filter(|(name, _)| *name == header::UPGRADE || name.as_str().starts_with("sec-websocket-"));
     ask(url, own.fold(Request::builder(), |request, (name, value)| request.header(name, value))).await

@@ -33,13 +33,13 @@ const ASSUME_DELETED: Duration = Duration::from_secs(600);
 /// Spreads the renewals of certificates that were issued together.
 const MAX_JITTER_SECONDS: u64 = 300;
 const OVERDUE_AFTER: SignedDuration = SignedDuration::from_mins(10);
-/// How often a wait looks at the wall clock. It is also the shortest time between renewals, whatever that clock says.
+/// How often a wait checks the wall clock. It is also the minimum time between renewals, even if that clock jumps.
 const CLOCK_CHECK: Duration = Duration::from_secs(60);
 
 /// Limits RSA key generation to one CPU.
 static RSA_GENERATION: Semaphore = Semaphore::const_new(1);
 
-/// It does not implement `Debug`, so that the key cannot be logged.
+/// A key and its certificate chain. It does not implement `Debug`, so that the key cannot be logged.
 pub(super) struct Credential {
     pub key: String,
     pub chain: String,
@@ -124,7 +124,7 @@ pub(super) fn identity(pod: &Pod) -> Pod {
     Pod { metadata: ObjectMeta { name, namespace, uid, ..ObjectMeta::default() }, spec, status: None }
 }
 
-/// What became of a request.
+/// The result of a PodCertificateRequest.
 #[derive(Clone)]
 enum Outcome {
     Issued { chain: String, refresh_at: Timestamp, expires: Timestamp },
@@ -166,7 +166,7 @@ pub(super) struct Issuer {
     pub node: String,
     pub pod: Pod,
     pub source: PodCertificateProjection,
-    /// When the certificate expires that an earlier kubelet process has written to the volume.
+    /// The expiry of the certificate that a previous kubelet process wrote to the volume.
     pub inherited_expiry: Option<Timestamp>,
 }
 
@@ -195,7 +195,8 @@ impl Issuer {
         }
     }
 
-    /// `current` tells when the pod's certificate is overdue for renewal and when it expires.
+    /// Records events when the pod's certificate becomes overdue for renewal and when it expires. `current` holds both
+    /// times.
     async fn warn_when_late(&self, current: Option<(Timestamp, Timestamp)>) {
         let Some((overdue_at, expires)) = current else { return };
         sleep_until(overdue_at.min(expires)).await;

@@ -26,7 +26,7 @@ use crate::volume::Result;
 
 /// How long the setup of a volume waits for the API server or a signer. The pod is woken when the answer arrives later.
 const SETUP_WAIT: Duration = Duration::from_secs(3);
-/// Pods waiting to be told of a change. A receiver that lags refreshes all pods.
+/// The capacity of the channel of changed pods. If a receiver lags behind, it refreshes all pods.
 const CHANGES: usize = 256;
 
 /// By pod UID, then by volume name and index of the source.

@@ -1,5 +1,5 @@
-//! The node's part in growing a volume: its file system, once the driver's controller has grown what is below.
-//! https://kubernetes-csi.github.io/docs/volume-expansion.html
+//! Node expansion of volumes: grows the file system after the driver's controller has grown the underlying storage.
+//! <https://kubernetes-csi.github.io/docs/volume-expansion.html>
 
 use std::path::Path;
 
@@ -20,7 +20,7 @@ use serde_json::{Value, json};
 
 use super::{ASK, CsiDeps, Result, Source, VolumeState, is_final_error, source, text};
 
-/// What the controller says of a claim that waits for its node.
+/// The condition of a PVC that waits for node expansion.
 const PENDING: &str = "FileSystemResizePending";
 const FAILED: &str = "NodeResizeError";
 /// The resizer sets this PVC annotation if the driver has no work to do on nodes.
@@ -74,7 +74,7 @@ fn is_lowered(claim: &PersistentVolumeClaim) -> bool {
     request.zip(tried).is_some_and(|(request, tried)| quantity::value(request) < quantity::value(tried))
 }
 
-/// The size that the volume has, and its file system is to get.
+/// Returns the PV's size if the PVC waits for this node to grow its file system to it.
 pub(crate) fn due<'v>(claim: &PersistentVolumeClaim, volume: &'v PersistentVolume) -> Option<&'v Quantity> {
     let (status, size) = (claim.status.as_ref()?, volume.spec.as_ref()?.capacity.as_ref()?.get("storage")?);
     let is_ours = match state(claim) {
@@ -179,7 +179,8 @@ fn success(claim: &PersistentVolumeClaim, size: &Quantity) -> Value {
     json!({"capacity": {"storage": size}, "conditions": left, "allocatedResourceStatuses": {"storage": null}})
 }
 
-/// A size that the driver will never take goes back to its controller, which only then heeds a smaller request.
+/// Returns the PVC status after a failure. A size that the driver will never accept is marked infeasible, because only
+/// then does the resize controller honor a smaller request.
 fn failure(claim: &PersistentVolumeClaim, why: &str, now: Timestamp) -> Value {
     let all = || claim.status.iter().flat_map(|status| status.conditions.iter().flatten());
     let since = all().find(|it| it.type_ == FAILED).and_then(|it| it.last_transition_time.clone()).unwrap_or(Time(now));
@@ -188,7 +189,7 @@ fn failure(claim: &PersistentVolumeClaim, why: &str, now: Timestamp) -> Value {
     conditions.push(json!({"type": FAILED, "status": "True", "lastTransitionTime": since, "message": message}));
     let mut status = json!({"conditions": conditions});
     let code = why.strip_prefix("rpc error: code = ").and_then(|rest| rest.split(' ').next());
-    // An older controller knows no such states, and would never take this one away.
+    // An older resize controller does not know these states, and would never clear this one.
     let has_states = claim.status.as_ref().is_some_and(|status| status.allocated_resource_statuses.is_some());
     let is_given_up = is_lowered(claim) && is_final_error(why);
     if has_states && (is_given_up || matches!(code, Some("InvalidArgument" | "OutOfRange" | "NotFound"))) {

@@ -1,8 +1,8 @@
-//! The volumes of CSI drivers: staged once on the node, published for each pod.
-//! https://github.com/container-storage-interface/spec/blob/master/spec.md
+//! CSI volumes, which are staged once per node and published for each pod.
+//! <https://github.com/container-storage-interface/spec/blob/master/spec.md>
 //!
-//! Paths are upstream's, which drivers mount into their own pods. A volume that is attached is in the node's `volumesInUse` from
-//! before it is staged until it is unstaged.
+//! The paths match upstream's, because drivers mount them into their own pods. An attached volume is listed in the
+//! node's `volumesInUse` from before it is staged until it is unstaged.
 
 pub(crate) mod expand;
 mod source;
@@ -53,7 +53,7 @@ const ASK: Duration = Duration::from_secs(120);
 /// How long one attempt waits for a volume to be attached. The pod is woken when it is.
 const ATTACH: Duration = Duration::from_secs(10);
 
-/// A volume of a pod, kept by its name there.
+/// The checkpoint of a pod's CSI volume, stored under the volume's name in the pod.
 #[derive(Serialize, Deserialize)]
 struct VolumeState {
     driver: String,
@@ -62,11 +62,11 @@ struct VolumeState {
     staging: Option<PathBuf>,
     target: PathBuf,
     read_only: bool,
-    /// Whether the driver has been asked for anything.
+    /// Whether the driver has been called for this volume, and so may have something to undo.
     is_asked: bool,
-    /// The boot in which it was published.
+    /// The ID of the boot in which the volume was published.
     published: Option<String>,
-    /// The driver has mounted something at the target, which it need not.
+    /// Whether the driver mounted something at the target, which CSI does not require.
     #[serde(default)]
     is_mount: bool,
     /// The value of the `context` mount option.
@@ -78,12 +78,13 @@ impl Checkpoint for VolumeState {
 }
 
 impl VolumeState {
-    /// As a node's status calls it.
+    /// Returns the volume's name in the node's `volumesInUse` and `volumesAttached`.
     fn unique_name(&self) -> String {
         format!("kubernetes.io/csi/{}^{}", self.driver, self.handle)
     }
 
-    /// Mounts also go under one kernel: with a soft reboot, or a node that is a container.
+    /// The mount is checked too, because mounts can vanish without a new boot ID: in a soft reboot, or if the node is a
+    /// container.
     fn is_published(&self) -> bool {
         self.published.as_ref() == Some(&BOOT) && (!self.is_mount || is_mount(&self.target) == Ok(true))
     }
@@ -93,7 +94,7 @@ fn text(path: Option<&PathBuf>) -> String {
     path.map(|path| path.to_string_lossy().into_owned()).unwrap_or_default()
 }
 
-/// For the node's `volumesInUse`.
+/// Returns the volumes to list in the node's `volumesInUse`.
 pub fn in_use(settings: &Settings) -> BTreeSet<String> {
     let mut all = checkpoint::of_node::<VolumeState>(&settings.pods_dir());
     all.extend(unstage::pending(settings));
@@ -105,7 +106,7 @@ pub(crate) fn is_known(volume: &Volume, pod_dir: &Path) -> bool {
     checkpoint::read::<VolumeState>(pod_dir, &volume.name).is_some()
 }
 
-/// Where a volume is that has been published.
+/// Returns the volume's path if it is published.
 pub fn standing(volume: &Volume, pod_dir: &Path) -> Option<VolumePath> {
     let held = checkpoint::read::<VolumeState>(pod_dir, &volume.name).filter(VolumeState::is_published)?;
     Some((held.target, held.read_only))
@@ -127,7 +128,7 @@ pub(crate) fn is_mounted_without_context(settings: &Settings, source: &Source) -
     all.iter().any(|held| is_same(held) && held.is_asked && held.selinux_context.is_none())
 }
 
-/// How full a published volume is, if its driver tells.
+/// Returns the usage of a published volume, if its driver reports that.
 pub async fn usage(settings: &Settings, plugins: &Plugins, uid: &str, volume: &str) -> Option<Vec<VolumeUsage>> {
     let held = checkpoint::read::<VolumeState>(&settings.pod_dir(uid), volume).filter(VolumeState::is_published)?;
     let driver = plugins.csi.get(&held.driver).filter(|it| it.abilities.contains(&NodeCapability::GetVolumeStats))?;
@@ -152,12 +153,13 @@ fn driver(plugins: &Plugins, name: &str) -> Result<std::sync::Arc<CsiDriver>> {
     found.ok_or_else(|| format!("driver name {name} not found in the list of registered CSI drivers"))
 }
 
-/// Sets a volume up, or keeps it up.
+/// Stages and publishes a volume, or republishes and expands it.
 pub async fn setup(deps: &dyn CsiDeps, pod: &Pod, volume: &Volume, source: &Source) -> Result<VolumePath> {
     let dir = deps.settings().pod_dir(spec::uid(pod));
-    // Until the driver has been asked its rules may change: its CSIDriver may come after the pod.
+    // The checkpoint counts only once the driver has been called, because the CSIDriver object may be created after the
+    // pod.
     let known = checkpoint::read::<VolumeState>(&dir, &volume.name).filter(|held| held.is_asked);
-    // A driver that is being replaced is not missed by a volume that wants nothing of it.
+    // A published volume that needs no driver call keeps working while its driver is being replaced.
     let is_content = source.rules.requires_republish != Some(true) && !expand::is_due(source, &dir);
     if let Some(held) = known.as_ref().filter(|held| is_content && held.is_published()) {
         // An earlier release may have published it.
@@ -240,7 +242,8 @@ fn new(settings: &Settings, pod: &Pod, volume: &Volume, source: &Source, driver:
     }
 }
 
-/// One version of the node must say both: then the controller has seen that the volume is in use before it can take it away.
+/// Waits until one version of the Node lists the volume as both in use and attached. The attach/detach controller has
+/// then seen that it is in use, and will not detach it.
 async fn await_attachment(node: &NodeCache, name: &str) -> Result<()> {
     let has = |node: &Node| {
         let status = node.status.as_ref()?;
@@ -272,7 +275,7 @@ async fn is_over_limit(deps: &dyn CsiDeps, held: &VolumeState) -> bool {
     found.ok().and_then(|it| it.status?.attach_error?.error_code) == Some(RESOURCE_EXHAUSTED)
 }
 
-/// What the driver's controller said when it attached the volume.
+/// Returns the publish context from the volume's VolumeAttachment.
 async fn attachment(
     settings: &Settings,
     api: Option<&kube::Client>,
@@ -286,7 +289,7 @@ async fn attachment(
     Ok(status.attachment_metadata.into_iter().flatten().collect())
 }
 
-/// For every pod that comes: a driver takes that as done already.
+/// Calls `NodeStageVolume`. The call is idempotent, so it is repeated for every new pod.
 async fn stage(
     api: Option<&kube::Client>,
     source: &Source,
@@ -310,13 +313,13 @@ async fn stage(
         .map_err(|why| format!("NodeStageVolume: {why}"))
 }
 
-/// The target itself is the driver's to make.
+/// Calls `NodePublishVolume`. Creates only the target's parent, since the driver creates the target.
 async fn publish(driver: &CsiDriver, held: &VolumeState, request: NodePublishVolumeRequest) -> Result<()> {
     held.target.parent().map_or(Ok(()), std::fs::create_dir_all).map_err(describe(&held.target))?;
     call(ASK, driver.client.clone().node_publish_volume(request)).await.map(drop)
 }
 
-/// Nothing of the pod runs any more. One volume that cannot be given back does not keep the others.
+/// Unpublishes and unstages the volumes of a stopped pod. A failure of one does not hold back the others.
 pub async fn release(deps: &dyn CsiDeps, uid: &str) -> Result<()> {
     let (dir, mut outcome) = (deps.settings().pod_dir(uid), Ok(()));
     for (name, held) in checkpoint::of_pod::<VolumeState>(&dir) {
@@ -334,7 +337,7 @@ async fn undo(settings: &Settings, plugins: &Plugins, held: &VolumeState) -> Res
     let all = checkpoint::of_node::<VolumeState>(&settings.pods_dir());
     let users =
         |is_same: &dyn Fn(&VolumeState) -> bool| all.iter().filter(|other| other.is_asked && is_same(other)).count();
-    // A pod may name one claim twice.
+    // A pod can use one PVC in two volumes.
     if users(&|other| other.target == held.target) <= 1 {
         let asked =
             NodeUnpublishVolumeRequest { volume_id: held.handle.clone(), target_path: text(Some(&held.target)) };
@@ -348,7 +351,7 @@ async fn undo(settings: &Settings, plugins: &Plugins, held: &VolumeState) -> Res
     Ok(())
 }
 
-/// Of a volume that it does not know a driver has nothing to undo.
+/// Treats `NotFound` as success, because the driver has nothing to undo for an unknown volume.
 fn undone<T>(answer: Result<T>) -> Result<()> {
     answer.map(drop).or_else(|why| if why.starts_with("rpc error: code = NotFound ") { Ok(()) } else { Err(why) })
 }

@@ -1,4 +1,4 @@
-//! What a driver is told of a volume: from a PersistentVolume or from the pod itself, and by the rules of its CSIDriver.
+//! Builds the parameters of CSI calls from a PV or an inline volume, and from the driver's CSIDriver object.
 
 use std::collections::HashMap;
 
@@ -26,7 +26,7 @@ const TOKENS: &str = "csi.storage.k8s.io/serviceAccount.tokens";
 
 #[derive(Default)]
 pub struct Source {
-    /// Of the PersistentVolume, or of the volume in its pod.
+    /// The name of the PV, or of an inline volume in its pod.
     pub name: String,
     pub driver: String,
     pub handle: String,
@@ -59,7 +59,7 @@ pub async fn secret(api: Option<&kube::Client>, key: Option<&Key>) -> Result<Has
     Ok(data.into_iter().map(|(name, value)| (name, String::from_utf8_lossy(&value.0).into_owned())).collect())
 }
 
-/// A driver without a CSIDriver has the defaults.
+/// Returns the CSIDriver's spec, or the defaults if there is none. Fails if it does not support the lifecycle `mode`.
 async fn rules(api: Option<&kube::Client>, driver: &str, mode: &str) -> Result<CSIDriverSpec> {
     let client = api.cloned().ok_or("CSI volumes are not supported in standalone mode (no --kubeconfig)")?;
     let found = Api::<CSIDriver>::all(client).get_opt(driver).await.map_err(|error| error.to_string())?;
@@ -94,7 +94,7 @@ impl Source {
         csi: CSIPersistentVolumeSource,
     ) -> Result<Self> {
         let said = bound.spec.clone().unwrap_or_default();
-        // A pod may name one claim twice; it is published once, and each mount is read-only by itself.
+        // A PVC that the pod uses in two volumes is published once, so it is read-only only if both are.
         let uses = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
         let mut uses = uses.filter(|other| claim_of(pod, other) == claim_of(pod, volume));
         let is_only_read =
@@ -162,7 +162,8 @@ impl Source {
         }
     }
 
-    /// The group that the kubelet is to give the files to: https://kubernetes-csi.github.io/docs/support-fsgroup.html
+    /// Returns the `fsGroup`, if the kubelet has to apply it:
+    /// <https://kubernetes-csi.github.io/docs/support-fsgroup.html>
     pub(super) fn group(&self, pod: &Pod, driver: &CsiDriver) -> Option<Group> {
         let is_own = !self.is_persistent() || self.access_modes.iter().any(|mode| mode.starts_with("ReadWriteOnce"));
         let is_wanted = match self.rules.fs_group_policy.as_deref() {
@@ -220,7 +221,7 @@ impl Source {
         let mut tokens = serde_json::Map::new();
         for asked in self.rules.token_requests.iter().flatten() {
             let (audience, expiration_seconds) = (Some(asked.audience.clone()), asked.expiration_seconds);
-            // No file has such a path.
+            // The path is only a cache key. It is absolute, so it cannot collide with that of a projected file.
             let wanted =
                 ServiceAccountTokenProjection { audience, expiration_seconds, path: format!("/{}", asked.audience) };
             let token = deps.tokens().get(pod, &self.name, &wanted).await.map_err(|error| error.to_string())?;

@@ -27,7 +27,7 @@ const EXTENDED_OPTIONS: &str = "nodiscard,lazy_itable_init=0,lazy_journal_init=0
 /// The ratios of a large file system, because a small volume may grow.
 const FORMAT_OPTIONS: [&str; 7] = ["-q", "-F", "-m0", "-b4096", "-I256", "-i16384", "-eremount-ro"];
 
-/// Makes a check of the room and the allocation that follows it one step.
+/// Makes a check of the free capacity and the following allocation atomic.
 static ALLOCATING: parking_lot::Mutex<()> = parking_lot::Mutex::new(());
 
 /// Creates the image as `draft`, and then renames it to `path`.
@@ -81,7 +81,7 @@ fn fill_holes(file: &File, path: &Path) -> Result<()> {
     if found.blocks() * 512 < found.len() { reserve(file, path, found.len()) } else { Ok(()) }
 }
 
-/// Like [`fill_holes`], unless another operation has the image.
+/// Like [`fill_holes`], but does nothing while another operation holds the image's lock.
 pub fn keep_reserved(path: &Path) -> Result<()> {
     let file = File::options().write(true).open(path).map_err(describe(path))?;
     if file.try_lock().is_ok() { fill_holes(&file, path) } else { Ok(()) }

@@ -1,4 +1,4 @@
-//! Lets at most one copy write to the target of a move, and lets a pod or a deletion end it.
+//! Ensures that at most one copy writes to the target of a move, and lets a pod's mount or a deletion cancel it.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -12,7 +12,7 @@ use tokio::sync::OwnedMutexGuard;
 static LATEST: Mutex<BTreeMap<String, CancellationToken>> = Mutex::new(BTreeMap::new());
 static LOCKS: LazyLock<KeyedMutex> = LazyLock::new(KeyedMutex::default);
 
-/// The right to write to a volume. Its holder must stop when `token` is cancelled.
+/// Exclusive write access to a volume. Its holder must stop when `token` is cancelled.
 pub struct Receiver {
     pub token: CancellationToken,
     _lock: OwnedMutexGuard<()>,

@@ -1,7 +1,7 @@
-//! Compares the recorded directories with their PVs, and lists them on the Node for the PV controller, together
-//! with the room for further ones.
+//! Reclaims the built-in volumes by comparing their records with their PVs. Also lists them on the Node for the PV
+//! controller, together with the free capacity.
 //!
-//! Nodes may only get single PVs, so idle volumes are polled.
+//! A node may get single PVs but cannot watch them, so idle volumes are polled.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -37,10 +37,10 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 const REMINDER: Duration = Duration::from_secs(30 * 60);
 /// Keeps the Node's annotations below their size limit. Further volumes may become orphans instead of being deleted.
 const MAX_LISTED: usize = 4000;
-/// The same for stale copies. If the command dies in the move of a further one, it must be run again.
+/// The same limit for the stale copies of moved volumes. An interrupted move of a further volume has to be rerun.
 const MAX_SUPERSEDED: usize = 1000;
 const STARTUP_ATTEMPTS: usize = 5;
-/// How often the room for limited volumes is measured.
+/// How often the free capacity for limited volumes is measured.
 const ROOM_INTERVAL: Duration = Duration::from_secs(15);
 /// A Node annotation in which an administrator names further directories of limited volumes, separated by commas.
 const DIRECTORIES: &str = "local.coxswain.io/directories";
@@ -64,7 +64,7 @@ impl Reclaimer<'_> {
     /// Runs until it is dropped.
     pub async fn run(&self, node: &NodeCache) {
         node.until(|_| true).await;
-        // A list that lacks the migrated volumes would let their PVs go too early.
+        // A list without the migrated volumes would let their PVs be deleted too early.
         for _ in 0..STARTUP_ATTEMPTS {
             let Err(error) = self.load().await else { break };
             tracing::warn!(error, "failed to load the records of local volumes");
@@ -113,7 +113,7 @@ impl Reclaimer<'_> {
         })
     }
 
-    /// Measures the room for limited volumes, and allocates any blocks that their images have lost.
+    /// Measures the free capacity for limited volumes, and allocates any blocks that their images have lost.
     async fn measure(&self, node: Option<&Node>) -> Report {
         let (records, mut report) = (self.records().all(), Report::default());
         let named = node.and_then(|node| node.metadata.annotations.as_ref()?.get(DIRECTORIES));
@@ -148,10 +148,10 @@ impl Reclaimer<'_> {
         answer.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
     }
 
-    /// Keeps the Node's list of volumes and its room up to date.
+    /// Keeps the Node's list of volumes and its free capacity up to date.
     async fn keep_listing(&self, cache: &NodeCache) {
         loop {
-            // In this order, the room never includes the space of a listed volume.
+            // In this order, the free capacity never includes the space of a listed volume.
             let list = self.list();
             let room = Box::pin(self.measure(cache.get().as_deref())).await;
             let differs = |node: &Node| {
@@ -229,7 +229,7 @@ impl Reclaimer<'_> {
         Ok((completed, volume))
     }
 
-    /// Deletes a volume if its PV orders that. Returns whether the directory is orphaned.
+    /// Deletes a volume if its PV's state and reclaim policy require that. Returns whether the directory is orphaned.
     async fn check(&self, name: &str) -> Result<bool> {
         let _lock = LOCKS.take(name).await;
         let (record, volume) = self.look_up(name).await?;

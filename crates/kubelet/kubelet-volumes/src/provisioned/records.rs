@@ -56,7 +56,8 @@ impl Records {
         write(&self.file(record.name()), record)
     }
 
-    /// Returns the record that a PV leads to. Fails if the PV is older than a move that this node has recorded.
+    /// Merges a record built from a PV with the stored one. Fails if the PV is older than a move that this node has
+    /// recorded.
     pub fn renewed(&self, mut record: Record, volume: &PersistentVolume) -> Result<Record> {
         // After a reset, a pod can start before the records are recovered from their copies.
         for old in self.get(record.name()).into_iter().chain(read(&Record::copy_path(&record.path))) {
@@ -119,7 +120,7 @@ impl Records {
         std::fs::remove_file(self.file(record.name())).map(|()| true).map_err(describe(path))
     }
 
-    /// Forgets the record's PV, so that nothing can order the deletion until a pod mounts the directory again.
+    /// Clears the record's PV UID, so that no PV can cause the deletion until a pod mounts the directory again.
     pub fn disown(&self, mut record: Record) -> Result<()> {
         record.uid.clear();
         write(&self.file(record.name()), &record)
@@ -141,7 +142,7 @@ impl Records {
         Ok(())
     }
 
-    /// Takes back this node's records from their copies in `parent`, as is needed after `kubeadm reset`.
+    /// Restores this node's records from their copies in `parent`, as is needed after `kubeadm reset`.
     pub fn recover(&self, parent: &Path, node: &str) -> Result<()> {
         let copies = entries(&parent.join(RECORD_COPIES)).filter_map(|file| read(&file));
         copies

@@ -16,7 +16,7 @@ use crate::volume::Result;
 /// The programs that limited volumes need, with their Debian packages.
 const PROGRAMS: [(&str, &str); 3] = [("losetup", "mount"), ("mkfs.ext4", "e2fsprogs"), ("resize2fs", "e2fsprogs")];
 
-/// The kubelet's settings that decide the room.
+/// The kubelet's settings that determine the free capacity.
 #[derive(Clone)]
 pub struct Limits {
     pub root: PathBuf,

@@ -129,7 +129,7 @@ impl<'a> Volume<'a> {
         self.with_view(false, measure).await
     }
 
-    /// Notes the state of the source's files, so that [`Self::changes`] can tell which ones were written since.
+    /// Records the state of the source's files, so that [`Self::changes`] can tell which ones were written since.
     pub async fn take_inventory(&self, run: &str) -> Result<()> {
         self.as_source(run)?;
         let (file, salt) = (self.inventory_file()?, run.to_owned());

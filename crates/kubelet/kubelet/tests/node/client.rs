@@ -1,4 +1,4 @@
-//! What the API server does to a kubelet: requests and upgrades over mutual TLS.
+//! A client that calls the kubelet as the API server does: requests and upgrades over mutual TLS.
 
 use std::sync::Arc;
 
@@ -50,7 +50,7 @@ impl Client {
         TlsConnector::from(self.config.clone()).connect(name, stream).await
     }
 
-    /// The answer, whose body is yet to be read.
+    /// Sends a request, and returns the response with its body unread.
     pub async fn ask(&self, path: &str) -> Option<http::Response<hyper::body::Incoming>> {
         let stream = self.connect().await.ok()?;
         let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.ok()?;
@@ -59,7 +59,7 @@ impl Client {
         sender.send_request(request).await.ok()
     }
 
-    /// Status 0: not reachable.
+    /// Returns the status and body. The status is 0 if the kubelet is unreachable.
     pub async fn get(&self, path: &str) -> (u16, String) {
         let Some(response) = self.ask(path).await else { return (0, String::new()) };
         let status = response.status().as_u16();

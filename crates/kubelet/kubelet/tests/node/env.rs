@@ -1,4 +1,4 @@
-//! containerd and the kubelet in a temporary directory, and their removal whatever happens.
+//! Runs containerd and the kubelet in a temporary directory, and cleans up even after a failure.
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -174,7 +174,7 @@ authentication:
         command.stdout(Stdio::null()).stderr(Stdio::null()).status().expect("ctr is installed").success()
     }
 
-    /// Ends the process of a pod's sandbox, and nothing else of it.
+    /// Kills a pod's sandbox process, but none of its containers.
     pub fn kill_sandbox(&self, pod: &str) {
         let tasks = std::fs::read_dir(self.path("state/io.containerd.runtime.v2.task/k8s.io")).expect("tasks");
         let annotated = |dir: &PathBuf| {
@@ -204,7 +204,6 @@ authentication:
         self.kubelet = Some(child.expect("the kubelet starts"));
     }
 
-    /// As a crash would: no chance to tidy up.
     pub fn kubelet_log(&self) -> String {
         std::fs::read_to_string(log_path(self.dir.path(), "kubelet.log")).expect("readable")
     }
@@ -231,7 +230,7 @@ authentication:
         names.filter(|name| name.starts_with("pod")).collect()
     }
 
-    /// The shims: they outlive containerd, in our namespace.
+    /// Returns the other processes in the test's network namespace, such as shims that outlive containerd.
     fn strays(&self) -> Vec<i32> {
         let own = std::process::id() as i32;
         let pids = std::fs::read_dir("/proc").into_iter().flatten().flatten();

@@ -1,5 +1,5 @@
-//! The kubelet against a real containerd, in a network namespace of its own, with a small API
-//! server on loopback. One environment, one story: starting it is the expensive part.
+//! Tests the kubelet against a real containerd and a fake API server, in its own network namespace. All steps share one
+//! environment, because starting it is the expensive part.
 
 mod api;
 mod client;
@@ -10,7 +10,7 @@ mod story;
 
 #[test]
 fn the_life_of_pods_on_a_node() {
-    // A thread of its own: what it unshares must not leak into the test harness.
+    // It needs its own thread, so that the unshared namespace does not leak into the test harness.
     let story = std::thread::spawn(|| {
         env::enter_own_network();
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");

@@ -1,4 +1,4 @@
-//! The steps, in order; each says what a user would see.
+//! The steps of the test, in order. Each checks behavior that a user can observe.
 
 use std::future::Future;
 use std::time::Instant;
@@ -247,7 +247,7 @@ async fn crashes_back_off(api: &Api) {
     })
     .await;
     let message = container["state"]["waiting"]["message"].as_str().unwrap_or_default().to_owned();
-    // On a busy machine the first wait may be over before anybody looks.
+    // On a busy machine the first back-off may be over before the test sees it.
     let restarts = container["restartCount"].as_u64().expect("a number");
     let seconds = 10 << restarts.saturating_sub(1);
     let expected = format!("back-off {seconds}s restarting failed container=c pod=crash_default(");

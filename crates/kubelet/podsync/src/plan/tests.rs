@@ -40,7 +40,7 @@ impl Case {
         })
     }
 
-    /// `start a#0` and `kill a-0` words, as compact expectations.
+    /// Summarizes the plan in words such as `start a#0` and `kill a-0`.
     fn words(&self) -> String {
         let plan = self.plan();
         let mut words = Vec::new();
@@ -167,7 +167,7 @@ fn pulls_wait() {
     check(pulling, "start a#0");
 }
 
-/// What no pull can mend is not a pull's back-off.
+/// An error that no pull can fix does not cause a pull back-off.
 #[test]
 fn an_image_that_is_never_pulled_is_looked_for_again() {
     let mut missing = case(two()).with(vec![running("b", 0)]);
@@ -240,7 +240,7 @@ fn a_changed_definition_restarts_only_that_container() {
     check(case(two()).with(vec![changed, running("b", 0)]), "kill a-0");
 }
 
-/// A pod whose sandbox has lost its process at second 100, while `containers` were as they are.
+/// A pod with these containers, whose sandbox lost its process at second 100.
 fn lost(spec: Value, containers: Vec<Container>) -> Case {
     let mut lost = case(spec).with(containers);
     lost.runtime.sandboxes[0].ready = false;
@@ -248,7 +248,7 @@ fn lost(spec: Value, containers: Vec<Container>) -> Case {
 }
 
 impl Case {
-    /// What the worker does with a plan for a lost sandbox; every container killed ends with `code`.
+    /// Carries out a plan for a lost sandbox as the worker would. Every killed container exits with `code`.
     fn carry_out(&mut self, code: i32) {
         let plan = self.plan();
         self.memory.record_displaced(plan.displaced, &self.runtime);
@@ -392,7 +392,7 @@ fn one_container_makes_all_begin_again() {
     check(pod().with(ended.clone()), "start i#1");
     let through = [vec![after(exited("i", 1, 0, 61))], ended].concat();
     check(pod().with(through), "start a#1, start b#1, remove i-0");
-    // Without the cause, too, the old end of `b` does not count.
+    // The old exit of `b` does not count, even after the instance that triggered the restart is gone.
     let anew = |instance| Container { round: Some(at(50)), ..after(instance) };
     let rest = vec![anew(exited("a", 1, 0, 70)), anew(exited("i", 1, 0, 61)), exited("b", 0, 137, 52)];
     check(pod().with(rest), "start b#1");
@@ -407,7 +407,7 @@ fn a_sidecar_that_is_stopped_at_the_end_restarts_nothing() {
     let pod = |instances| case(spec.clone()).with(instances);
     check(pod(vec![exited("b", 0, 0, 40), exited("a", 0, 42, 50)]), "stop sb");
     check(pod(vec![exited("b", 0, 137, 52), exited("a", 0, 42, 50)]), "start a#1");
-    // In its second round, before the other has begun again.
+    // `a` exits again in its second round, before `b` has restarted.
     let again = Container { created_at: at(60), ..exited("a", 1, 42, 70) };
     check(pod(vec![again, exited("b", 0, 137, 52)]), "start a#2");
 }

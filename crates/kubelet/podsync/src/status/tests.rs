@@ -153,7 +153,7 @@ fn readiness_waits_for_its_probe() {
 fn a_pod_past_its_deadline_has_failed_once_it_is_down() {
     let mut late = case(one("Always"), vec![exited("a", 0, 137, 99)]);
     late.stage = Stage::Terminate { grace_seconds: 1, failed: Some(Reason::new("DeadlineExceeded", "late")) };
-    // Not while something of it still stands.
+    // The pod does not fail while its sandbox is still up.
     let status = late.status();
     assert_eq!((status.phase.as_deref(), status.reason.as_deref()), (Some("Running"), None));
     late.sandbox_ready = false;
@@ -188,7 +188,7 @@ fn addresses_and_ids() {
     assert!(container.ready && container.started == Some(true));
 }
 
-/// A container of another kubelet is not resized, so its status must not say what the spec asks for.
+/// A container of another kubelet is not resized, so its status must not report the spec's resources.
 #[test]
 fn resources_are_said_when_they_are_known() {
     let resources = |container: Container| {

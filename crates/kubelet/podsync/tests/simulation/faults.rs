@@ -1,4 +1,4 @@
-//! What is drawn from the seed: the pod, and what befalls it.
+//! Generates a pod and its faults from the seed.
 
 use k8s_openapi::api::core::v1::{EphemeralContainer, Pod};
 use podsync::{Container, Outcome, Reason};
@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use crate::node::Node;
 
 const POLICIES: [&str; 3] = ["Always", "OnFailure", "Never"];
-/// The exit code that rules are about.
+/// The exit code that restart rules match.
 const RULED: i32 = 88;
 
 fn one_of<T: Copy>(all: &[T], rng: &mut StdRng) -> T {
@@ -107,7 +107,7 @@ fn debug(node: &mut Node) {
     node.tell(format!("{name} is added"));
 }
 
-/// Behind the kubelet's back.
+/// Removes containers from the runtime without telling the kubelet.
 fn remove(node: &mut Node, is_meant: impl Fn(&Container) -> bool) {
     for one in Vec::from_iter(node.runtime.containers.iter().filter(|one| is_meant(one)).cloned()) {
         node.exit(&one.id, 137);

@@ -1,7 +1,9 @@
-//! The life of one pod under faults, by seed: plans are carried out step by step on a model of a runtime, as the kubelet's worker
-//! does, while containers end, probes fail, sandboxes are lost, and the kubelet or its machine starts anew.
+//! A seeded simulation of one pod under faults. Plans are carried out step by step on a model of the runtime, as the
+//! kubelet's worker does, while containers exit, probes fail, sandboxes are lost, and the kubelet or its machine
+//! restarts.
 //!
-//! `COXSWAIN_SEED=7 cargo test -p podsync --test simulation` tells the story of one; `COXSWAIN_SEEDS` says how many to run.
+//! `COXSWAIN_SEED=7 cargo test -p podsync --test simulation` prints the history of one seed. `COXSWAIN_SEEDS` sets how
+//! many to run.
 
 mod faults;
 mod node;
@@ -14,7 +16,7 @@ use node::Node;
 
 const SEEDS: u64 = 1_000;
 const STORMY_TICKS: u32 = 120;
-/// More than the back-offs of all containers in a row.
+/// Longer than the back-offs of all containers in sequence.
 const CALM_SECONDS: u32 = 2_400;
 
 fn life(node: &mut Node, rng: &mut StdRng) -> Result<(), String> {
@@ -26,7 +28,7 @@ fn life(node: &mut Node, rng: &mut StdRng) -> Result<(), String> {
             () if rng.random_bool(0.2) => faults::let_init_succeed(node),
             () => node.progress(rng)?,
         }
-        // Several things may happen between two looks.
+        // Several faults can happen between two syncs.
         if rng.random_bool(0.8) {
             node.sync()?;
         }
@@ -39,7 +41,7 @@ fn life(node: &mut Node, rng: &mut StdRng) -> Result<(), String> {
     rules::at_the_end(node)
 }
 
-/// Until nothing is under way, and nothing is waited for.
+/// Runs until no operation is in progress and no timer is pending.
 fn settle(node: &mut Node, rng: &mut StdRng) -> Result<(), String> {
     let end = node.now + jiff::SignedDuration::from_secs(CALM_SECONDS.into());
     while node.now < end {

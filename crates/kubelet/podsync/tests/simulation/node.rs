@@ -1,4 +1,4 @@
-//! A pod's worker and its runtime, without their waiting: whatever takes time is done when the seed says so.
+//! A model of a pod's worker and its runtime. Slow operations complete when the seed decides.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -15,7 +15,7 @@ use rand::rngs::StdRng;
 
 use crate::rules;
 
-/// Of a job.
+/// A step of a job.
 enum Step {
     Sandbox(u32),
     Create(Start),
@@ -25,28 +25,28 @@ enum Step {
 }
 
 pub struct Node {
-    /// With the status that the kubelet has made last.
+    /// The pod with the kubelet's latest status.
     pub pod: Pod,
-    /// The status that the API server has, which is older while that is away.
+    /// The status in the API server, which lags behind during an outage.
     pub published: Option<PodStatus>,
     pub is_cut_off: bool,
-    /// The next container cannot be made, for that reason.
+    /// The reason with which the creation of the next container fails.
     pub obstacle: Option<&'static str>,
     pub runtime: PodRuntime,
     pub probes: BTreeMap<String, Probed>,
     pub now: Timestamp,
-    /// Every instance that has ever been started, as it was seen last.
+    /// Every instance that was ever started, in its last known state.
     pub started: Vec<Container>,
     /// The runtime has lost an instance that neither the disk nor the API server knows.
     pub has_forgotten: bool,
     pub is_finished: bool,
     pub story: Vec<String>,
     memory: Memory,
-    /// What the kubelet has written down of its memory.
+    /// The instances that the kubelet has checkpointed.
     pub kept: BTreeMap<String, Container>,
     ending: Option<Option<Reason>>,
     job: VecDeque<Step>,
-    /// The pod as its job has it.
+    /// The pod as it was when the current job started.
     wanted: Pod,
     kills: Vec<Kill>,
     stops: Vec<String>,
@@ -80,7 +80,7 @@ impl Node {
         self.story.push(format!("{:6} {line}", self.now.as_millisecond()));
     }
 
-    /// Several make a second, which is all that the API server knows of times.
+    /// Advances the clock by a fraction of a second. The API server stores only whole seconds.
     pub fn tick(&mut self) {
         self.now += SignedDuration::from_millis(301);
     }
@@ -98,7 +98,7 @@ impl Node {
         all.find(|one| one.is_running() && self.is_plain_init(&one.name)).map(|one| one.id.clone())
     }
 
-    /// If it runs.
+    /// Makes a container exit, if it is running.
     pub fn exit(&mut self, id: &str, code: i32) {
         let Some(one) = self.runtime.containers.iter_mut().find(|one| one.id == id && one.is_running()) else { return };
         let reason = if code == 255 { "Unknown" } else { "" }.to_owned();
@@ -120,7 +120,7 @@ impl Node {
 
     pub fn restart_kubelet(&mut self) {
         self.tell("the kubelet starts anew".to_owned());
-        // It knows of no pod before the API server is back.
+        // The kubelet knows no pod until the API server is back.
         self.published = serde_json::from_value(serde_json::json!(self.published)).expect("a status");
         (self.pod.status, self.is_cut_off) = (self.published.clone(), false);
         self.memory = Memory { seen: self.kept.clone(), ..Memory::default() };
@@ -128,7 +128,7 @@ impl Node {
         (self.job, self.kills, self.stops, self.probes) = Default::default();
     }
 
-    /// One turn of the worker; when it wants its next.
+    /// Runs one sync of the worker, and returns when the next is due.
     pub fn sync(&mut self) -> Result<Option<Timestamp>, String> {
         if rules::has_ended(&self.pod.status.clone().unwrap_or_default()) {
             self.ending.get_or_insert(None);
@@ -154,14 +154,15 @@ impl Node {
             self.tell(format!("    {words}"));
         }
         rules::of_a_report(self, &status)?;
-        // The echo of the report is the worker's next turn.
+        // The watch event of this status write triggers the worker's next sync.
         if rules::has_ended(&status) {
             self.ending.get_or_insert(None);
         }
         if !self.is_cut_off {
             match rules::of_a_write(self, &status) {
                 Ok(()) => self.published = Some(status.clone()),
-                // After reports that it has missed, it may have to wait for the end of an init container that runs again.
+                // After missed status writes, the API server may reject updates until a rerun init container has
+                // exited.
                 Err(_) if self.published != self.pod.status => {}
                 refused => return refused,
             }
@@ -187,7 +188,7 @@ impl Node {
         }
     }
 
-    /// One of the things that are under way gets on.
+    /// Advances one of the operations in progress.
     pub fn progress(&mut self, rng: &mut StdRng) -> Result<(), String> {
         if !self.kills.is_empty() && rng.random_bool(0.7) {
             let Kill { id, part, .. } = self.kills.swap_remove(rng.random_range(0..self.kills.len()));

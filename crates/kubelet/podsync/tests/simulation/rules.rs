@@ -1,4 +1,5 @@
-//! What must hold, by https://kubernetes.io/docs/concepts/workloads/pods/pod-lifecycle/ and by the API server's own validation.
+//! The invariants, from <https://kubernetes.io/docs/concepts/workloads/pods/pod-lifecycle/> and the API server's
+//! validation.
 
 use k8s_openapi::api::core::v1::{Container as Spec, ContainerStatus, Pod, PodStatus};
 use podsync::{Container, pod as spec, restart};
@@ -47,7 +48,8 @@ fn runs<'n>(node: &'n Node, name: &'n str) -> impl Iterator<Item = &'n Container
     node.started.iter().filter(move |one| one.name == name)
 }
 
-/// An init container has succeeded, or a sidecar has been started; in the sandbox and round of that container, or ever.
+/// Returns whether an init container has succeeded or a sidecar has started: in the sandbox and round of `ahead_of`, or
+/// ever.
 fn has_done_its_part(node: &Node, init: &Spec, ahead_of: Option<&Container>) -> bool {
     let is_with =
         |one: &Container, next: &Container| one.sandbox_id == next.sandbox_id && Some(one.created_at) > next.round;
@@ -106,7 +108,7 @@ pub fn of_a_report(node: &Node, new: &PodStatus) -> Result<(), String> {
     Ok(())
 }
 
-/// When no fault has come for long: it has ended, or all runs that is to.
+/// Checks the state after a long time without faults: the pod has terminated, or every container that should run does.
 pub fn at_rest(node: &Node) -> Result<(), String> {
     let (pod, status) = (&node.pod, node.pod.status.clone().unwrap_or_default());
     if has_ended(&status) {
