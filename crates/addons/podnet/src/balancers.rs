@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use client::informer::Informer;
-use controllers::balancer::{Range, answering, ingress};
+use controllers::balancer::{Range, announcing_node, ingress};
 use k8s_openapi::api::core::v1::{Node, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::runtime::watcher;
@@ -89,6 +89,9 @@ impl Balancers {
         let (services, slices) = (self.services.list(), self.slices.list());
         let shown = services.iter().flat_map(|service| ingress(service).into_iter().map(move |ip| (service, ip)));
         let pooled = shown.filter(|(_, ip)| self.pool.iter().any(|range| range.contains(ip)));
-        pooled.filter(|(s, ip)| answering(s, ip, nodes, &slices) == Some(&self.node_name)).map(|(_, ip)| ip).collect()
+        pooled
+            .filter(|(s, ip)| announcing_node(s, ip, nodes, &slices) == Some(&self.node_name))
+            .map(|(_, ip)| ip)
+            .collect()
     }
 }

@@ -215,7 +215,7 @@ fn watch<const N: usize>(
             if relevant {
                 wake.iter().for_each(|wake| wake.notify_one());
             }
-            let balances = |node: &Node| (controllers::balancer::is_able(node), crate::plan::host_ips(node));
+            let balances = |node: &Node| (controllers::balancer::can_announce(node), crate::plan::host_ips(node));
             if !matches!(change, Change::Updated { old, new } if balances(old) == balances(new)) {
                 balancing.notify_one();
             }

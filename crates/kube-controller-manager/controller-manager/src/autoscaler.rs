@@ -12,7 +12,9 @@ use client::queue::Outcome;
 use client::{Change, Key};
 use controllers::Kind;
 use controllers::autoscaler::replicas::{Reading, WarmUp};
-use controllers::autoscaler::{Custom, Memory, Observed, Scale, Usage, Values, action, lost, plan};
+use controllers::autoscaler::{
+    CustomMetrics, Observed, Scale, ScaleHistory, Usage, Values, action, plan, scale_unreadable,
+};
 use controllers::meta::Meta;
 use controllers::metrics::{AUTOSCALING_DURATION, AUTOSCALINGS, COMPUTATION_DURATION, Sample};
 use controllers::plan::{EventType, Plan, Target, Verb};
@@ -26,7 +28,7 @@ use serde_json::Value;
 use crate::executor::Executor;
 use crate::informers::{Caches, Informers};
 use crate::label_index::LabelIndex;
-use crate::request::{self, words};
+use crate::request::{self, error_message};
 use crate::samples::Samples;
 use crate::scale;
 use crate::work::{Clock, Work};
@@ -46,12 +48,12 @@ pub struct Autoscalers {
     pub samples: Samples,
     pub clock: Clock,
     pub features: Features,
-    pub known: Mutex<HashMap<Key, Known>>,
+    pub known: Mutex<HashMap<Key, HpaState>>,
 }
 
 /// The state of one HPA that is kept between syncs.
-pub struct Known {
-    memory: Memory,
+pub struct HpaState {
+    history: ScaleHistory,
     selector: Selector,
 }
 
@@ -77,7 +79,7 @@ impl Autoscalers {
                 Some(decided) => decided,
                 None => return Outcome::Retry,
             },
-            Err(why) => (lost(self.features, &hpa, &why, (self.clock)()), "none"),
+            Err(why) => (scale_unreadable(self.features, &hpa, &why, (self.clock)()), "none"),
         };
         let failed = self.executor.execute(&plan).await.error.is_some();
         let is_troubled = failed || plan.events.iter().any(|event| event.kind == EventType::Warning);
@@ -105,13 +107,22 @@ impl Autoscalers {
         let number = |value: &Value| value["replicas"].as_i64().and_then(|n| i32::try_from(n).ok()).unwrap_or_default();
         let read = Scale { wanted: number(&scale["spec"]), current: number(&scale["status"]) };
         let selector = &scale["status"]["selector"].as_str().unwrap_or_default().to_owned();
-        let (pods, claimants, before) = self.select(key, selector);
+        let (pods, selecting_hpas, before) = self.select(key, selector);
         let (usage, custom, took) = &self.read(hpa, selector).await;
-        let (pods, claimants, tolerance, warm_up) = (&pods, &claimants, self.tolerance, self.warm_up);
-        let observed =
-            Observed { scale: &read, pods, usage, custom, tolerance, warm_up, selector, claimants, refusal: None };
-        let (mut memory, now) = (before.clone(), (self.clock)());
-        let mut decision = plan(self.features, hpa, &observed, &mut memory, now);
+        let (pods, selecting_hpas, tolerance, warm_up) = (&pods, &selecting_hpas, self.tolerance, self.warm_up);
+        let observed = Observed {
+            scale: &read,
+            pods,
+            usage,
+            custom,
+            tolerance,
+            warm_up,
+            selector,
+            selecting_hpas,
+            update_error: None,
+        };
+        let (mut history, now) = (before.clone(), (self.clock)());
+        let mut decision = plan(self.features, hpa, &observed, &mut history, now);
         if let Some(replicas) = decision.replicas {
             if replicas == 0 && self.features.is_on(Gate::HPAScaleToZero) && !self.is_current(hpa).await {
                 return None;
@@ -121,13 +132,13 @@ impl Autoscalers {
                 Ok(()) => {}
                 Err(kube::Error::Api(status)) if status.code == 409 => return None,
                 Err(error) => {
-                    memory = before;
-                    let refused = Observed { refusal: Some(&words(&error)), ..observed };
-                    decision = plan(self.features, hpa, &refused, &mut memory, now);
+                    history = before;
+                    let refused = Observed { update_error: Some(&error_message(&error)), ..observed };
+                    decision = plan(self.features, hpa, &refused, &mut history, now);
                 }
             }
         }
-        self.known.lock().entry(key.clone()).and_modify(|known| known.memory = memory);
+        self.known.lock().entry(key.clone()).and_modify(|known| known.history = history);
         for (counted, took) in decision.plan.samples.iter().zip(took) {
             self.samples.take(counted);
             self.samples
@@ -145,7 +156,7 @@ impl Autoscalers {
     }
 
     /// Returns the HPA's pods, all HPAs that select any of them, and its recommendation history.
-    fn select(&self, key: &Key, selector: &str) -> (Vec<Arc<Pod>>, Vec<String>, Memory) {
+    fn select(&self, key: &Key, selector: &str) -> (Vec<Arc<Pod>>, Vec<String>, ScaleHistory) {
         // An empty or invalid selector matches no pods.
         let selector =
             Selector::parse(selector).ok().filter(|_| !selector.is_empty()).unwrap_or_else(Selector::nothing);
@@ -157,13 +168,13 @@ impl Autoscalers {
         let mut pods = self.labels.candidates(&key.namespace, required);
         pods.retain(|pod| selects(&selector, pod));
         let mut all = self.known.lock();
-        let memory = all.remove(key).map_or_else(|| Memory::new(self.down_window), |known| known.memory);
-        all.insert(key.clone(), Known { memory: memory.clone(), selector });
+        let history = all.remove(key).map_or_else(|| ScaleHistory::new(self.down_window), |known| known.history);
+        all.insert(key.clone(), HpaState { history: history.clone(), selector });
         let near = all.iter().filter(|(other, _)| other.namespace == key.namespace);
-        let claimants = near.filter(|(_, known)| pods.iter().any(|pod| selects(&known.selector, pod)));
-        let mut claimants = Vec::from_iter(claimants.map(|(other, _)| other.to_string()));
-        claimants.sort();
-        (pods, claimants, memory)
+        let selecting_hpas = near.filter(|(_, known)| pods.iter().any(|pod| selects(&known.selector, pod)));
+        let mut selecting_hpas = Vec::from_iter(selecting_hpas.map(|(other, _)| other.to_string()));
+        selecting_hpas.sort();
+        (pods, selecting_hpas, history)
     }
 
     async fn get(&self, path: &str) -> Result<Value, kube::Error> {
@@ -184,8 +195,12 @@ impl Autoscalers {
     }
 
     /// Fetches all metrics of an HPA, and returns how long each took.
-    async fn read(&self, hpa: &HorizontalPodAutoscaler, pods: &str) -> (Result<Usage, String>, Custom, Vec<Duration>) {
-        let (namespace, mut usage, mut custom, mut took) = (hpa.namespace(), None, Custom::new(), Vec::new());
+    async fn read(
+        &self,
+        hpa: &HorizontalPodAutoscaler,
+        pods: &str,
+    ) -> (Result<Usage, String>, CustomMetrics, Vec<Duration>) {
+        let (namespace, mut usage, mut custom, mut took) = (hpa.namespace(), None, CustomMetrics::new(), Vec::new());
         for (at, metric) in hpa.spec.metrics.iter().flatten().enumerate() {
             let begun = Instant::now();
             match (&metric.pods, &metric.object, &metric.external) {
@@ -242,7 +257,7 @@ impl Autoscalers {
             kube::Error::Api(status) if status.code == 404 => {
                 unfetched("custom", "no custom metrics API (custom.metrics.k8s.io) registered")
             }
-            error => unfetched("custom", &words(&error)),
+            error => unfetched("custom", &error_message(&error)),
         })?;
         let version = group["preferredVersion"]["version"].as_str().unwrap_or("v1beta2");
         Ok(format!("{CUSTOM_METRICS}/{version}/namespaces/{namespace}"))
@@ -251,7 +266,7 @@ impl Autoscalers {
     /// Returns the items with their values in milli-units. An empty list is an error.
     async fn list(&self, path: &str) -> Result<Vec<(Value, i64)>, String> {
         let api = if path.starts_with(EXTERNAL_METRICS) { "external" } else { "custom" };
-        let mut list = self.get(path).await.map_err(|error| unfetched(api, &words(&error)))?;
+        let mut list = self.get(path).await.map_err(|error| unfetched(api, &error_message(&error)))?;
         let items = list["items"].as_array_mut().map(std::mem::take).unwrap_or_default();
         let value = |item: &Value| {
             let text = item["value"].as_str().map_or_else(|| item["value"].to_string(), str::to_owned);
@@ -267,7 +282,7 @@ impl Autoscalers {
             kube::Error::Api(status) if status.code == 404 => {
                 "the server could not find the requested resource (get pods.metrics.k8s.io)".to_owned()
             }
-            error => words(&error),
+            error => error_message(&error),
         })
     }
 }

@@ -36,7 +36,7 @@ impl Discovered {
 
     /// Keeps the previous kinds of the groups for which discovery failed, because they probably still exist.
     #[must_use]
-    pub fn recalling(mut self, before: &Self) -> Self {
+    pub fn keeping_failed_groups(mut self, before: &Self) -> Self {
         let silent = before.kinds.iter().filter(|(_, served)| self.unknown.contains(&*served.kind.group));
         let silent: Vec<_> = silent.map(|(name, served)| (name.clone(), served.clone())).collect();
         for (name, served) in silent {

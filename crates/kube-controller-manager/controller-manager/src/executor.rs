@@ -49,10 +49,10 @@ const OWN_WRITES: usize = 4;
 const NAMES: usize = 8;
 const FIRST_BATCH: usize = 1;
 /// How long to retry a create with an unknown outcome. A restarting API server is back by then.
-const UNSURE: Duration = Duration::from_secs(60);
+const UNKNOWN_OUTCOME_TIMEOUT: Duration = Duration::from_secs(60);
 const LEAST_ATTEMPTS: u32 = 4;
-const ASK_AGAIN: Duration = Duration::from_millis(100);
-const ASK_AGAIN_MOST: Duration = Duration::from_secs(5);
+const FIRST_RETRY: Duration = Duration::from_millis(100);
+const LONGEST_RETRY: Duration = Duration::from_secs(5);
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -74,9 +74,9 @@ pub enum Error {
     #[error("{what} no longer exists or is being deleted")]
     OwnerGone { what: String },
     #[error("{what} exists but was expected to be absent")]
-    OwnerBack { what: String },
+    UnexpectedlyPresent { what: String },
     #[error("request cancelled because this instance is no longer the leader")]
-    Resigned,
+    NotLeader,
 }
 
 impl Error {
@@ -113,34 +113,34 @@ impl Error {
     }
 
     /// Whether retrying is useless, because leadership is lost or the namespace is terminating.
-    pub fn is_pointless(&self) -> bool {
-        matches!(self, Self::Resigned)
+    pub fn is_permanent(&self) -> bool {
+        matches!(self, Self::NotLeader)
             || matches!(self, Self::Refused { causes, .. } if causes.iter().any(|cause| cause == "NamespaceTerminating"))
     }
 }
 
 /// The result of executing a plan, including the writes that succeeded before a failure.
 #[derive(Default)]
-pub struct Done {
+pub struct Execution {
     pub written: Vec<Written>,
     pub samples: Vec<Sample>,
     pub error: Option<Error>,
     /// An error that did not stop the plan, but still requires a retry.
     stale: Option<Error>,
     /// Objects whose remaining writes are skipped.
-    spared: HashSet<Target>,
+    skipped: HashSet<Target>,
 }
 
-impl Done {
-    fn spares(&self, op: &Op) -> bool {
-        op.needs.iter().chain([&op.target]).any(|target| self.spared.contains(target))
+impl Execution {
+    fn skips(&self, op: &Op) -> bool {
+        op.needs.iter().chain([&op.target]).any(|target| self.skipped.contains(target))
     }
 
     fn fail(&mut self, op: &Op, error: Error) {
         match error {
             Error::Conflict { .. } if op.stale_is_ok => self.stale = Some(error),
-            _ if (op.is_aside && !error.is_unanswered()) || (op.denied_is_ok && error.is_denial()) => {
-                self.spared.insert(op.target.clone());
+            _ if (op.is_independent && !error.is_unanswered()) || (op.denied_is_ok && error.is_denial()) => {
+                self.skipped.insert(op.target.clone());
                 self.stale = Some(error);
             }
             _ => self.error = Some(error),
@@ -203,19 +203,19 @@ impl Executor {
         !self.term.is_cancelled() && !self.tenure.has_lapsed()
     }
 
-    pub async fn execute(&self, plan: &Plan) -> Done {
-        plan.events.iter().for_each(|event| self.tell(event, "", ""));
-        let mut done = Done { samples: plan.samples.clone(), ..Done::default() };
+    pub async fn execute(&self, plan: &Plan) -> Execution {
+        plan.events.iter().for_each(|event| self.emit(event, "", ""));
+        let mut done = Execution { samples: plan.samples.clone(), ..Execution::default() };
         let mut first_error = None;
-        for strand in plan.ops.chunk_by(|a, b| a.strand == b.strand) {
-            self.run_strand(strand, &mut done).await;
+        for sequence in plan.ops.chunk_by(|a, b| a.sequence == b.sequence) {
+            self.run_sequence(sequence, &mut done).await;
             first_error = first_error.or(done.error.take());
         }
         done.error = first_error.or(done.stale.take());
         done
     }
 
-    async fn run_strand(&self, ops: &[Op], done: &mut Done) {
+    async fn run_sequence(&self, ops: &[Op], done: &mut Execution) {
         let mut guards = HashMap::new();
         for group in ops.chunk_by(|a, b| a.is_create() && b.is_create() || a.is_delete() && b.is_delete()) {
             for op in group {
@@ -223,7 +223,7 @@ impl Executor {
                     self.check(guard, &mut guards).await.unwrap_or_else(|error| done.fail(op, error));
                 }
             }
-            let mut rest = &Vec::from_iter(group.iter().filter(|op| !done.spares(op)))[..];
+            let mut rest = &Vec::from_iter(group.iter().filter(|op| !done.skips(op)))[..];
             let mut size = if group[0].is_create() { FIRST_BATCH } else { group.len() };
             while !rest.is_empty() && done.error.is_none() {
                 let (batch, later) = rest.split_at(size.min(rest.len()));
@@ -237,7 +237,7 @@ impl Executor {
     }
 
     /// Creates pods after the rest of the batch, because a StatefulSet's pod needs its PVCs.
-    async fn run_pods_last(&self, batch: &[&Op], done: &mut Done) {
+    async fn run_pods_last(&self, batch: &[&Op], done: &mut Execution) {
         let (pods, others): (Vec<&Op>, Vec<&Op>) =
             batch.iter().copied().partition(|op| op.is_create() && op.target.kind == Kind::of::<Pod>());
         self.run_batch(&others, done).await;
@@ -246,7 +246,7 @@ impl Executor {
         }
     }
 
-    async fn run_batch(&self, batch: &[&Op], done: &mut Done) {
+    async fn run_batch(&self, batch: &[&Op], done: &mut Execution) {
         let requests: Vec<_> = batch.iter().map(|op| self.apply(op)).collect();
         let mut results = stream::iter(requests).buffered(PARALLEL);
         for op in batch {
@@ -315,17 +315,17 @@ impl Executor {
         let share = self.share(op.target.namespace.as_deref().unwrap_or_default());
         let _slot = tokio::select! { biased; own = share.acquire() => own, shared = self.slots.acquire() => shared };
         if self.term.is_cancelled() {
-            return Err(Error::Resigned);
+            return Err(Error::NotLeader);
         }
         let result = if op.is_create() { self.create(op).await } else { self.send(op).await };
         match &result {
             Ok(None) if op.exists_is_ok => {}
             Ok(written) => {
                 let name = written.as_ref().map_or(op.target.name.as_str(), |written| written.key.name.as_str());
-                op.announce.success.iter().for_each(|event| self.tell(event, name, ""));
+                op.events.success.iter().for_each(|event| self.emit(event, name, ""));
             }
-            Err(error @ Error::Refused { message, .. }) if !error.is_pointless() => {
-                op.announce.failure.iter().for_each(|event| self.tell(event, &op.target.name, message));
+            Err(error @ Error::Refused { message, .. }) if !error.is_permanent() => {
+                op.events.failure.iter().for_each(|event| self.emit(event, &op.target.name, message));
             }
             Err(_) => {}
         }
@@ -349,7 +349,7 @@ impl Executor {
     /// Retries until the outcome is known. Otherwise the next plan could create a duplicate, or attach a disk to a
     /// second node.
     async fn create_once(&self, op: &Op) -> Result<Option<Written>, Error> {
-        let (started, mut wait, mut attempt) = (Instant::now(), ASK_AGAIN, 0);
+        let (started, mut wait, mut attempt) = (Instant::now(), FIRST_RETRY, 0);
         loop {
             attempt += 1;
             let mut outcome = self.send(op).await;
@@ -363,11 +363,11 @@ impl Executor {
                 outcome = self.find(op).await.and_then(|found| found.map_or(outcome, |found| Ok(Some(found))));
             }
             let is_unknown = outcome.as_ref().is_err_and(Error::is_unanswered);
-            if !is_unknown || (attempt >= LEAST_ATTEMPTS && started.elapsed() > UNSURE) {
+            if !is_unknown || (attempt >= LEAST_ATTEMPTS && started.elapsed() > UNKNOWN_OUTCOME_TIMEOUT) {
                 return outcome;
             }
             tokio::time::sleep(client::queue::jittered(wait)).await;
-            wait = (wait * 2).min(ASK_AGAIN_MOST);
+            wait = (wait * 2).min(LONGEST_RETRY);
         }
     }
 
@@ -394,7 +394,7 @@ impl Executor {
         if self.tenure.has_lapsed() {
             // End the term, because this plan would not be retried if a late Lease renewal succeeded.
             self.term.cancel();
-            return Err(Error::Resigned);
+            return Err(Error::NotLeader);
         }
         let answer = tokio::time::timeout(REQUEST_TIMEOUT, self.client.request(request)).await;
         match answer {
@@ -405,7 +405,7 @@ impl Executor {
         }
     }
 
-    fn tell(&self, event: &Event, name: &str, error: &str) {
+    fn emit(&self, event: &Event, name: &str, error: &str) {
         let kind = match event.kind {
             EventType::Normal => recorder::Type::Normal,
             EventType::Warning => recorder::Type::Warning,
@@ -451,7 +451,7 @@ fn check_guard(guard: &Guard, found: Option<&Value>) -> Result<(), Error> {
         Guard::Permitted(_) => Ok(()),
         Guard::Absent { target, uid } => {
             let back = if uid.is_empty() { found.is_some() } else { is(uid) };
-            if back { Err(Error::OwnerBack { what: describe_target(target) }) } else { Ok(()) }
+            if back { Err(Error::UnexpectedlyPresent { what: describe_target(target) }) } else { Ok(()) }
         }
     }
 }

@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// How long to wait for a write to appear, the same as upstream's expectations timeout.
-pub const GIVE_UP: Duration = Duration::from_secs(5 * 60);
+pub const TIMEOUT: Duration = Duration::from_secs(5 * 60);
 
 /// The state of an object in the cache.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -70,7 +70,7 @@ impl Expectations {
         let mut pending = self.pending.lock();
         let Some((since, writes)) = pending.get_mut(key) else { return true };
         writes.retain(|write| !visible(write));
-        let done = writes.is_empty() || since.elapsed() > GIVE_UP;
+        let done = writes.is_empty() || since.elapsed() > TIMEOUT;
         if done {
             pending.remove(key);
         }

@@ -359,7 +359,7 @@ impl Flags {
     /// Defaults the root CA bundle to `certificates`. Without a bundle, no pod that mounts a ServiceAccount token could
     /// start.
     #[must_use]
-    pub fn or_trusting(self, certificates: &[impl AsRef<[u8]>]) -> Self {
+    pub fn with_default_root_ca(self, certificates: &[impl AsRef<[u8]>]) -> Self {
         let bundle: String = certificates.iter().map(|der| pki::request::in_pem(der.as_ref())).collect();
         Self { root_ca: self.root_ca.or(Some(bundle)), ..self }
     }
@@ -458,9 +458,9 @@ mod tests {
 
     #[test]
     fn without_a_root_ca_file_the_own_trust_is_published() {
-        let first = flags(&[]).expect("valid").or_trusting(&[b"abc"]);
+        let first = flags(&[]).expect("valid").with_default_root_ca(&[b"abc"]);
         let pem = "-----BEGIN CERTIFICATE-----\nYWJj\n-----END CERTIFICATE-----\n";
-        assert_eq!(first.or_trusting(&[b"other"]).root_ca.as_deref(), Some(pem));
+        assert_eq!(first.with_default_root_ca(&[b"other"]).root_ca.as_deref(), Some(pem));
     }
 
     #[test]

@@ -34,9 +34,9 @@ use crate::work::Work;
 /// Events are numerous, and are neither owners nor dependents.
 const IGNORED: [&str; 2] = ["events.", "events.events.k8s.io"];
 /// When to check again after a live read found an owner that is not in the graph.
-const LATER: Duration = Duration::from_secs(30);
+const OWNER_RECHECK: Duration = Duration::from_secs(30);
 /// How long to wait for the initial lists, as upstream.
-const PATIENCE: Duration = Duration::from_secs(30);
+const INITIAL_SYNC_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub struct Collector {
     executor: Executor,
@@ -100,7 +100,7 @@ impl Collector {
         feed.on_change(move |change| match change {
             Change::Deleted(old) => {
                 // An owner that is only missing from a list is looked up before its dependents are deleted.
-                let how = if cache.is_listing() { Graph::remove } else { Graph::bury };
+                let how = if cache.is_listing() { Graph::remove } else { Graph::mark_deleted };
                 this.remove(old.metadata().uid.as_deref().unwrap_or_default(), how);
             }
             Change::Added(new) | Change::Updated { new, .. } => drop(this.observe(&kind, new.metadata())),
@@ -138,7 +138,7 @@ impl Collector {
     /// Waits until every watched kind has been listed, with a timeout in case one is broken.
     pub async fn synced(self: Arc<Self>) {
         let receivers = Vec::from_iter(self.watched.lock().iter().map(|(name, it)| (name.clone(), it.synced.clone())));
-        let deadline = tokio::time::Instant::now() + PATIENCE;
+        let deadline = tokio::time::Instant::now() + INITIAL_SYNC_TIMEOUT;
         for (kind, mut receiver) in receivers {
             // An error of the receiver means that the watch ended: nothing more will come.
             if tokio::time::timeout_at(deadline, receiver.wait_for(|synced| *synced)).await.is_err() {
@@ -211,7 +211,7 @@ impl Collector {
             watcher::Event::Delete(object) => {
                 let uid = object.metadata.uid.unwrap_or_default();
                 seen.all.remove(&uid);
-                self.remove(&uid, Graph::bury);
+                self.remove(&uid, Graph::mark_deleted);
             }
             watcher::Event::InitDone => {
                 let fresh = std::mem::take(&mut seen.fresh);
@@ -257,7 +257,7 @@ impl Collector {
         };
         let mut looked: HashMap<Uid, OwnerState> = HashMap::new();
         for (owner, cached) in owners {
-            match self.look(&node, &owner).await {
+            match self.look_up_owner(&node, &owner).await {
                 Ok(state) => drop(looked.insert(owner.uid.clone(), state)),
                 // The owner's deletion was observed, and its CRD has been deleted too.
                 Err(error) if cached != OwnerState::Unknown && error.is_unserved() => {}
@@ -286,20 +286,20 @@ impl Collector {
                 Outcome::Retry
             }
             None if looked.values().any(|state| *state == OwnerState::Present) && plan.ops.is_empty() => {
-                Outcome::After(LATER)
+                Outcome::After(OWNER_RECHECK)
             }
             None => Outcome::Done,
         }
     }
 
     /// Asks the API server whether an owner exists with this UID.
-    async fn look(&self, dependent: &Node, owner: &OwnerReference) -> Result<OwnerState, LookError> {
+    async fn look_up_owner(&self, dependent: &Node, owner: &OwnerReference) -> Result<OwnerState, LookupError> {
         let group = owner.api_version.split_once('/').map_or("", |(group, _)| group);
         let (kind, namespaced) = {
             let discovered = self.discovered.read();
             let Some(served) = discovered.by_kind(group, &owner.kind) else {
                 self.rediscover.notify_one();
-                return Err(LookError::UnknownKind(format!("{}.{group}", owner.kind)));
+                return Err(LookupError::UnknownKind(format!("{}.{group}", owner.kind)));
             };
             (served.kind.clone(), served.namespaced)
         };
@@ -351,14 +351,14 @@ struct Seen {
 }
 
 #[derive(Debug, thiserror::Error)]
-enum LookError {
+enum LookupError {
     #[error("the API server does not serve kind {0}")]
     UnknownKind(String),
     #[error("failed to get the owner object")]
     Read(#[from] client::kube::Error),
 }
 
-impl LookError {
+impl LookupError {
     fn is_unserved(&self) -> bool {
         matches!(self, Self::UnknownKind(_))
             || matches!(self, Self::Read(client::kube::Error::Api(status)) if status.code == 404)
@@ -381,8 +381,8 @@ mod tests {
         let verbs = ["list", "watch", "delete"].map(str::to_owned).to_vec();
         let kinds = [("pods.".to_owned(), Served { kind: Kind::of::<Pod>(), namespaced: true, verbs })].into();
         collector.follow(Discovered { kinds, ..Discovered::default() }, &CancellationToken::new());
-        assert!(tokio::time::timeout(PATIENCE / 2, collector.clone().synced()).await.is_err());
-        assert!(tokio::time::timeout(PATIENCE * 2, collector.synced()).await.is_ok());
+        assert!(tokio::time::timeout(INITIAL_SYNC_TIMEOUT / 2, collector.clone().synced()).await.is_err());
+        assert!(tokio::time::timeout(INITIAL_SYNC_TIMEOUT * 2, collector.synced()).await.is_ok());
     }
 
     #[tokio::test]
@@ -403,7 +403,7 @@ mod tests {
                 collector.observe(&Kind::of::<Pod>(), &owner);
                 collector.observe(&Kind::of::<PersistentVolumeClaim>(), &claim);
                 if is_gone {
-                    collector.remove("owner", Graph::bury);
+                    collector.remove("owner", Graph::mark_deleted);
                 }
                 collector.sync(client::Key::new("n", "claim")).await;
                 assert_eq!(asked.try_iter().any(|it| it.starts_with("DELETE")), is_deleted, "{is_gone} {code} {uid}");

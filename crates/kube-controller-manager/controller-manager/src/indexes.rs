@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use controllers::meta::Meta;
-use controllers::{in_use, pods};
+use controllers::{pods, protection};
 use k8s_openapi::api::apps::v1::{ControllerRevision, ReplicaSet};
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::Pod;
@@ -63,7 +63,7 @@ impl Indexes {
             pods_by_node: Index::follow(&mut informers.pods, node),
             labels: LabelIndex::follow(informers),
             pods_by_claim: Index::follow(&mut informers.pods, |pod| {
-                Vec::from_iter(in_use::claims(pod).map(|name| format!("{}/{name}", pod.namespace())))
+                Vec::from_iter(protection::claims(pod).map(|name| format!("{}/{name}", pod.namespace())))
             }),
             replica_sets: Owned::follow(&mut informers.replica_sets),
             revisions: Owned::follow(&mut informers.controller_revisions),

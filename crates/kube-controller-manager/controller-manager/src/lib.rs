@@ -6,9 +6,8 @@
 pub mod authorities;
 mod autoscaler;
 pub mod controllers;
-mod counted;
 mod discovery;
-mod echoes;
+mod discovery_loop;
 mod executor;
 mod expectations;
 pub mod flags;
@@ -17,12 +16,13 @@ mod gauges;
 mod index;
 mod indexes;
 mod informers;
-mod kinds;
 mod label_index;
 pub mod manager;
 mod names;
 mod namespace;
+mod object_counts;
 mod ownership;
+mod repeated_updates;
 mod request;
 mod samples;
 mod scale;
@@ -81,7 +81,7 @@ fn checked(mut args: Args) -> anyhow::Result<Flags> {
 async fn run_controllers(args: Args, token: CancellationToken) -> anyhow::Result<()> {
     let flags = checked(args)?;
     let trusted = client::in_cluster::unless_kubeconfig(&flags.kubeconfig)?.ca;
-    let flags = Arc::new(flags.or_trusting(&trusted));
+    let flags = Arc::new(flags.with_default_root_ca(&trusted));
     let client = connect_at(&flags.kubeconfig, &flags.master, NAME)?;
     let as_accounts = || client::Accounts::connect(&flags.kubeconfig, &flags.master, NAME, ACCOUNTS, client.clone());
     let accounts = flags.use_service_account_credentials.then(as_accounts).transpose()?;

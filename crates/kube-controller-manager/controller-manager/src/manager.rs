@@ -21,7 +21,7 @@ use tokio::task::JoinSet;
 
 use crate::autoscaler::{self, Autoscalers};
 use crate::controllers::{Built, Row, Setup, TABLE};
-use crate::counted::Counted;
+use crate::discovery_loop::DiscoveryLoop;
 use crate::executor::Executor;
 use crate::expectations::Expectations;
 use crate::flags::Flags;
@@ -29,9 +29,9 @@ use crate::garbage::Collector;
 use crate::gauges::Gauges;
 use crate::indexes::Indexes;
 use crate::informers::{Caches, Informers};
-use crate::kinds::Kinds;
 use crate::names::{AUTOSCALER, GARBAGE_COLLECTOR, MIGRATOR, NAMESPACE};
 use crate::namespace::{self, Namespaces};
+use crate::object_counts::ObjectCounts;
 use crate::samples::Samples;
 use crate::storage_migration::{self, Migrator};
 use crate::work::{Clock, Metrics, Runner, Work};
@@ -63,16 +63,16 @@ pub struct Manager {
 pub struct Standby<'a> {
     manager: &'a Manager,
     caches: Caches,
-    crews: Vec<Crew>,
+    pools: Vec<WorkerPool>,
     /// Workers of the controllers that read Secrets.
-    secret_crews: Vec<Crew>,
+    secret_pools: Vec<WorkerPool>,
     /// Cancelled to stop leading, or to stop waiting for leadership.
     term: CancellationToken,
     watching: CancellationToken,
 }
 
 /// Starts the workers of a controller.
-type Crew = Box<dyn Fn() -> BoxFuture<'static, ()> + Send + Sync>;
+type WorkerPool = Box<dyn Fn() -> BoxFuture<'static, ()> + Send + Sync>;
 
 impl Manager {
     pub fn new(client: Client, flags: Arc<Flags>, health: &Health) -> Self {
@@ -121,12 +121,12 @@ impl Manager {
         self.samples.mute(true);
         let (mut informers, term, watching) = (Informers::default(), token.child_token(), CancellationToken::new());
         let (client, rediscover) = (self.client.clone(), Arc::new(Notify::new()));
-        let counted = Arc::new(Counted::new(client.clone(), rediscover.clone(), watching.clone()));
+        let counted = Arc::new(ObjectCounts::new(client.clone(), rediscover.clone(), watching.clone()));
         let mut standby = Standby {
             manager: self,
             caches: informers.caches(),
-            crews: Vec::new(),
-            secret_crews: Vec::new(),
+            pools: Vec::new(),
+            secret_pools: Vec::new(),
             term,
             watching: watching.clone(),
         };
@@ -142,17 +142,17 @@ impl Manager {
         let (pending, samples) = (informers.into_pending().enabled_by(self.flags.features()), self.samples.clone());
         token
             .run_until_cancelled(
-                Kinds { client, samples, pending, counted, collector, rediscover, watching }.start().boxed(),
+                DiscoveryLoop { client, samples, pending, counted, collector, rediscover, watching }.start().boxed(),
             )
             .await?;
-        let (caches, wear) = (standby.caches.clone(), wear_out(self.metrics.clone(), standby.term()));
+        let (caches, monitor) = (standby.caches.clone(), limit_standby_queues(self.metrics.clone(), standby.term()));
         let has_synced = self.has_synced.clone();
-        let wear = async move {
+        let monitor = async move {
             caches.catch_up(0).await;
             has_synced.store(true, Ordering::Relaxed);
-            wear.await;
+            monitor.await;
         };
-        tokio::spawn(standby.watching.clone().run_until_cancelled_owned(wear));
+        tokio::spawn(standby.watching.clone().run_until_cancelled_owned(monitor));
         Some(standby)
     }
 
@@ -180,10 +180,10 @@ impl Standby<'_> {
             return;
         }
         let _shown = self.manager.gauges.show(&self.caches);
-        let mut tasks = JoinSet::from_iter(self.crews.iter().map(|crew| crew()));
+        let mut tasks = JoinSet::from_iter(self.pools.iter().map(|pool| pool()));
         tracing::info!("controllers running");
         if self.term.run_until_cancelled(self.caches.catch_up_secrets(revision)).await.is_some() {
-            tasks.extend(self.secret_crews.iter().map(|crew| crew()));
+            tasks.extend(self.secret_pools.iter().map(|pool| pool()));
         }
         self.term.cancelled().await;
         while tasks.join_next().await.is_some() {}
@@ -198,7 +198,7 @@ impl Standby<'_> {
             .until(self.term(), self.manager.tenure.clone())
     }
 
-    fn crew<T, Fut>(&self, work: Work, workers: usize, controller: Arc<T>, sync: fn(Arc<T>, Key) -> Fut) -> Crew
+    fn pool<T, Fut>(&self, work: Work, workers: usize, controller: Arc<T>, sync: fn(Arc<T>, Key) -> Fut) -> WorkerPool
     where
         T: Send + Sync + 'static,
         Fut: Future<Output = Outcome> + Send + 'static,
@@ -210,7 +210,7 @@ impl Standby<'_> {
         })
     }
 
-    fn add_table(&mut self, informers: &mut Informers, indexes: &Indexes, counted: &Arc<Counted>) {
+    fn add_table(&mut self, informers: &mut Informers, indexes: &Indexes, counted: &Arc<ObjectCounts>) {
         let Manager { flags, metrics, samples, .. } = self.manager;
         let (indexes, caches) = (indexes.clone(), self.caches.clone());
         let mut setup = Setup { informers, caches, indexes, flags, metrics, samples, counted };
@@ -227,13 +227,13 @@ impl Standby<'_> {
             executor: self.executor(row.component, row.account),
             caches: self.caches.clone(),
             expectations: Expectations::default(),
-            echoes: Default::default(),
+            repeated_updates: Default::default(),
             failures: Default::default(),
             samples: self.manager.samples.clone(),
             clock: self.manager.clock,
         };
-        let crew = self.crew(work, workers, Arc::new(runner), Runner::sync);
-        if reads_secrets { self.secret_crews.push(crew) } else { self.crews.push(crew) }
+        let pool = self.pool(work, workers, Arc::new(runner), Runner::sync);
+        if reads_secrets { self.secret_pools.push(pool) } else { self.pools.push(pool) }
     }
 
     fn add_namespaces(&mut self, informers: &mut Informers) -> Option<namespace::Wake> {
@@ -243,7 +243,7 @@ impl Standby<'_> {
             namespace::watch(informers, &self.caches, &work, clock);
             let (executor, caches) = (self.executor(NAMESPACE.0, NAMESPACE.0), self.caches.clone());
             let namespaces = Arc::new(Namespaces { executor, caches, clock, is_told: self.manager.collects() });
-            self.crews.push(self.crew(work.clone(), flags.concurrent_namespace_syncs, namespaces, Namespaces::sync));
+            self.pools.push(self.pool(work.clone(), flags.concurrent_namespace_syncs, namespaces, Namespaces::sync));
             namespace::waking(&self.caches, &work, clock)
         })
     }
@@ -272,7 +272,7 @@ impl Standby<'_> {
             known: Default::default(),
         };
         let workers = flags.concurrent_horizontal_pod_autoscaler_syncs;
-        self.crews.push(self.crew(work, workers, Arc::new(autoscalers), Autoscalers::sync));
+        self.pools.push(self.pool(work, workers, Arc::new(autoscalers), Autoscalers::sync));
     }
 
     fn add_migrator(&mut self, informers: &mut Informers) {
@@ -283,7 +283,7 @@ impl Standby<'_> {
         let work = Work::new(MIGRATOR.0, metrics);
         storage_migration::watch(informers, &work);
         let migrator = Arc::new(Migrator::new(self.executor(MIGRATOR.0, MIGRATOR.0), *clock));
-        self.crews.push(self.crew(work, storage_migration::WORKERS, migrator, Migrator::sync));
+        self.pools.push(self.pool(work, storage_migration::WORKERS, migrator, Migrator::sync));
     }
 
     fn add_collector(&mut self, rediscover: &Arc<Notify>, emptied: Option<namespace::Wake>) -> Option<Arc<Collector>> {
@@ -291,10 +291,10 @@ impl Standby<'_> {
             let work = Work::new("garbage_collector_attempt_to_delete", &self.manager.metrics);
             let executor = self.executor(GARBAGE_COLLECTOR.0, "generic-garbage-collector");
             let collector = Collector::new(executor, work.clone(), rediscover.clone(), emptied);
-            let crew = self.crew(work, self.manager.flags.concurrent_gc_syncs, collector.clone(), Collector::sync);
+            let pool = self.pool(work, self.manager.flags.concurrent_gc_syncs, collector.clone(), Collector::sync);
             let (term, lists) = (self.term(), collector.clone());
-            self.crews.push(Box::new(move || {
-                let (listed, work) = (term.clone().run_until_cancelled_owned(lists.clone().synced()), crew());
+            self.pools.push(Box::new(move || {
+                let (listed, work) = (term.clone().run_until_cancelled_owned(lists.clone().synced()), pool());
                 listed.then(|_| work).boxed()
             }));
             collector
@@ -309,7 +309,7 @@ impl Drop for Standby<'_> {
 }
 
 /// Ends the term of a standby whose queues have grown beyond [`SPARE_KEYS`]. Returns soon after its workers start.
-async fn wear_out(queues: Metrics, term: CancellationToken) {
+async fn limit_standby_queues(queues: Metrics, term: CancellationToken) {
     let mut first = None;
     loop {
         tokio::time::sleep(COUNT_KEYS).await;
@@ -329,7 +329,7 @@ mod tests {
     async fn the_queues_of_a_standby_are_bounded() {
         let (queues, term) = (Metrics::register(Health::new().metrics()), CancellationToken::new());
         let work = Work::new("job", &queues);
-        tokio::spawn(wear_out(queues, term.clone()));
+        tokio::spawn(limit_standby_queues(queues, term.clone()));
         for (keys, is_over) in [(0..10, false), (10..SPARE_KEYS + 20, false), (SPARE_KEYS..SPARE_KEYS + 21, true)] {
             keys.for_each(|name| work.add(Key::new("", &name.to_string())));
             assert_eq!(tokio::time::timeout(2 * COUNT_KEYS, term.cancelled()).await.is_ok(), is_over);

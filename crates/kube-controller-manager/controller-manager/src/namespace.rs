@@ -8,7 +8,7 @@ use client::queue::Outcome;
 use client::{Change, Key};
 use controllers::Plan;
 use controllers::meta::Meta;
-use controllers::namespace::{Findings, needs_finalizing, plan};
+use controllers::namespace::{DeletionResult, needs_finalizing, plan};
 use controllers::plan::{Propagation, Target, Verb};
 use http::Request;
 use jiff::Timestamp;
@@ -30,7 +30,7 @@ const FIRST_WAIT: Duration = Duration::from_millis(100);
 const LONGEST_WAIT: Duration = Duration::from_secs(5);
 /// The upper bound if the garbage collector reports deletions. Polling is then needed only for kinds that cannot be
 /// watched.
-const LONGEST_REST: Duration = Duration::from_secs(300);
+const LONGEST_WAIT_WITH_GC: Duration = Duration::from_secs(300);
 /// The Accept header that asks for metadata only.
 const PARTIAL: &str = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1,application/json";
 
@@ -39,7 +39,7 @@ pub struct Namespaces {
     pub caches: Caches,
     pub clock: Clock,
     /// Whether the garbage collector runs. It reports every deleted object to this controller.
-    pub is_told: bool,
+    pub gc_reports_deletions: bool,
 }
 
 /// The parts of a list response that are needed here.
@@ -108,7 +108,7 @@ impl Namespaces {
         let now = (self.clock)();
         let findings = match discover(self.executor.client()).await {
             Ok(discovered) => self.empty(&namespace, &discovered).await,
-            Err(error) => Findings { discovery_error: Some(error.to_string()), ..Findings::default() },
+            Err(error) => DeletionResult { discovery_error: Some(error.to_string()), ..DeletionResult::default() },
         };
         self.conclude(&namespace, &findings, now).await
     }
@@ -119,7 +119,7 @@ impl Namespaces {
         Ok(live.is_some_and(|live| api::meta::uid(&live) == namespace.uid() && api::meta::is_deleting(&live)))
     }
 
-    async fn conclude(&self, namespace: &Namespace, findings: &Findings, now: Timestamp) -> Outcome {
+    async fn conclude(&self, namespace: &Namespace, findings: &DeletionResult, now: Timestamp) -> Outcome {
         let plan: Plan = plan(namespace, findings, now);
         let done = self.executor.execute(&plan).await;
         if let Some(error) = done.error {
@@ -129,13 +129,15 @@ impl Namespaces {
             );
             return Outcome::Retry;
         }
-        let may_rest = self.is_told && findings.discovery_error.is_none() && findings.delete_error.is_none();
-        let wait = wait(namespace, now).clamp(FIRST_WAIT, if may_rest { LONGEST_REST } else { LONGEST_WAIT });
+        let may_rest =
+            self.gc_reports_deletions && findings.discovery_error.is_none() && findings.delete_error.is_none();
+        let wait = wait(namespace, now).clamp(FIRST_WAIT, if may_rest { LONGEST_WAIT_WITH_GC } else { LONGEST_WAIT });
         if findings.is_empty() { Outcome::Done } else { Outcome::After(wait) }
     }
 
-    async fn empty(&self, namespace: &Namespace, discovered: &Discovered) -> Findings {
-        let mut findings = Findings { discovery_error: undiscovered(&discovered.errors), ..Findings::default() };
+    async fn empty(&self, namespace: &Namespace, discovered: &Discovered) -> DeletionResult {
+        let mut findings =
+            DeletionResult { discovery_error: undiscovered(&discovered.errors), ..DeletionResult::default() };
         let wanted = |served: &&Served| served.namespaced && served.can(&["list", "delete"]);
         let is_pod = |served: &Served| served.kind.group.is_empty() && served.kind.plural == "pods";
         let (pods, others): (Vec<&Served>, Vec<&Served>) =
@@ -153,11 +155,16 @@ impl Namespaces {
     }
 
     /// Deletes all objects of these kinds, and returns the error messages.
-    async fn empty_kinds(&self, namespace: &Namespace, kinds: &[&Served], findings: &mut Findings) -> Vec<String> {
+    async fn empty_kinds(
+        &self,
+        namespace: &Namespace,
+        kinds: &[&Served],
+        findings: &mut DeletionResult,
+    ) -> Vec<String> {
         let mut failures = Vec::new();
         for served in kinds {
             if let Err(error) = self.empty_kind(namespace, served, findings).await {
-                failures.push(request::words(&error));
+                failures.push(request::error_message(&error));
             }
         }
         failures
@@ -169,7 +176,7 @@ impl Namespaces {
         &self,
         namespace: &Namespace,
         served: &Served,
-        findings: &mut Findings,
+        findings: &mut DeletionResult,
     ) -> Result<(), kube::Error> {
         let collection =
             Target { kind: served.kind.clone(), namespace: Some(namespace.name().to_owned()), name: String::new() };
@@ -298,8 +305,12 @@ mod tests {
     async fn requests(live: Value) -> Vec<String> {
         let (executor, asked) =
             crate::testing::executor(200, json!({"metadata": live, "items": [{"metadata": {"name": "a"}}]}));
-        let namespaces =
-            Namespaces { executor, caches: Informers::default().caches(), clock: Timestamp::now, is_told: false };
+        let namespaces = Namespaces {
+            executor,
+            caches: Informers::default().caches(),
+            clock: Timestamp::now,
+            gc_reports_deletions: false,
+        };
         let verbs = vec!["list".to_owned(), "delete".to_owned()];
         let kinds =
             [("pods.".to_owned(), Served { kind: controllers::Kind::of::<Pod>(), namespaced: true, verbs })].into();

@@ -113,7 +113,7 @@ pub fn metadata<K: Resource<DynamicType = ApiResource>>(client: &Client, kind: &
 }
 
 /// Returns the message to show to users.
-pub fn words(error: &client::kube::Error) -> String {
+pub fn error_message(error: &client::kube::Error) -> String {
     match error {
         client::kube::Error::Api(status) => status.message.clone(),
         other => other.to_string(),

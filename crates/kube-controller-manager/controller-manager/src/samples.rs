@@ -30,7 +30,7 @@ struct Bounds(Buckets);
 impl MetricConstructor<Histogram> for Bounds {
     fn new_metric(&self) -> Histogram {
         match self.0 {
-            Buckets::Growing(first, factor, count) => Histogram::new(exponential_buckets(first, factor, count)),
+            Buckets::Exponential(first, factor, count) => Histogram::new(exponential_buckets(first, factor, count)),
             Buckets::Listed(bounds) => Histogram::new(bounds.iter().copied()),
         }
     }
@@ -55,7 +55,7 @@ impl EncodeMetric for BareCounter {
 }
 
 #[derive(Clone)]
-enum Kept {
+enum MetricFamily {
     Counter(Family<Labels, Counter<f64, AtomicU64>>),
     Sum(Family<Labels, BareCounter>),
     Histogram(Family<Labels, Histogram, Bounds>),
@@ -63,7 +63,7 @@ enum Kept {
 
 #[derive(Clone)]
 pub struct Samples {
-    families: Arc<HashMap<&'static str, (Kept, Series)>>,
+    families: Arc<HashMap<&'static str, (MetricFamily, Series)>>,
     is_muted: Arc<AtomicBool>,
 }
 
@@ -71,20 +71,22 @@ impl Samples {
     pub fn register(metrics: &daemon::metrics::Metrics) -> Self {
         let all = ALL.iter().map(|metric| {
             let kept = match metric.buckets {
-                Some(buckets) => Kept::Histogram(Family::new_with_constructor(Bounds(buckets))),
-                None if metric.name.ends_with("_total") => Kept::Counter(Family::default()),
-                None => Kept::Sum(Family::default()),
+                Some(buckets) => MetricFamily::Histogram(Family::new_with_constructor(Bounds(buckets))),
+                None if metric.name.ends_with("_total") => MetricFamily::Counter(Family::default()),
+                None => MetricFamily::Sum(Family::default()),
             };
             // This stable metric has no labels, so upstream exports it before the first sample.
-            if let Kept::Histogram(family) = &kept
+            if let MetricFamily::Histogram(family) = &kept
                 && metric.name == CRON_SKEW.name
             {
                 drop(family.get_or_create(&Labels::new()));
             }
             metrics.register(|registry| match kept.clone() {
-                Kept::Sum(family) => registry.register(metric.name, metric.help, family),
-                Kept::Counter(family) => registry.register(metric.name.trim_end_matches("_total"), metric.help, family),
-                Kept::Histogram(family) => registry.register(metric.name, metric.help, family),
+                MetricFamily::Sum(family) => registry.register(metric.name, metric.help, family),
+                MetricFamily::Counter(family) => {
+                    registry.register(metric.name.trim_end_matches("_total"), metric.help, family)
+                }
+                MetricFamily::Histogram(family) => registry.register(metric.name, metric.help, family),
             });
             (metric.name, (kept, Mutex::default()))
         });
@@ -148,9 +150,9 @@ impl Samples {
             series.insert(labels.clone());
         }
         match kept {
-            Kept::Counter(family) => drop(family.get_or_create(&labels).inc_by(sample.value)),
-            Kept::Sum(family) => drop(family.get_or_create(&labels).0.inc_by(sample.value)),
-            Kept::Histogram(family) => family.get_or_create(&labels).observe(sample.value),
+            MetricFamily::Counter(family) => drop(family.get_or_create(&labels).inc_by(sample.value)),
+            MetricFamily::Sum(family) => drop(family.get_or_create(&labels).0.inc_by(sample.value)),
+            MetricFamily::Histogram(family) => family.get_or_create(&labels).observe(sample.value),
         }
     }
 }

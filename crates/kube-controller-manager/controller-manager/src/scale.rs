@@ -6,7 +6,7 @@ use controllers::plan::Target;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use serde_json::Value;
 
-use crate::request::{self, words};
+use crate::request::{self, error_message};
 
 /// Built-in scalable kinds, which need no discovery.
 const KNOWN: [(&str, &str, &str); 4] = [
@@ -19,7 +19,8 @@ const KNOWN: [(&str, &str, &str); 4] = [
 /// Returns the object's address and its scale.
 pub async fn read(client: &Client, namespace: &str, kind: Kind, name: &str) -> Result<(Target, Value), String> {
     let target = Target { kind, namespace: Some(namespace.to_owned()), name: name.to_owned() };
-    let scale = request::read(client, &request::path(&target, Some("scale"))).await.map_err(|error| words(&error))?;
+    let scale =
+        request::read(client, &request::path(&target, Some("scale"))).await.map_err(|error| error_message(&error))?;
     Ok((target, scale))
 }
 
@@ -32,13 +33,17 @@ pub async fn of_owner(client: &Client, namespace: &str, owner: &OwnerReference) 
         Err(error) => error,
     };
     let Kind { group, plural, .. } = &target.kind;
-    let listed = resources(client, &owner.api_version).await.map_err(|_| words(&error))?;
+    let listed = resources(client, &owner.api_version).await.map_err(|_| error_message(&error))?;
     let Some(all) = listed["resources"].as_array() else { return Ok(None) };
     if !all.iter().any(|one| one["name"] == format!("{plural}/scale")) {
         let dot = if group.is_empty() { "" } else { "." };
         return Err(format!("{plural}{dot}{group} does not implement the scale subresource"));
     }
-    if matches!(&error, client::kube::Error::Api(status) if status.code == 404) { Ok(None) } else { Err(words(&error)) }
+    if matches!(&error, client::kube::Error::Api(status) if status.code == 404) {
+        Ok(None)
+    } else {
+        Err(error_message(&error))
+    }
 }
 
 /// Resolves a kind in this version, or else in another version of its group, because the referenced one may no longer
@@ -89,7 +94,7 @@ async fn resources(client: &Client, version: &str) -> Result<Value, String> {
     let path = if version.contains('/') { format!("/apis/{version}") } else { format!("/api/{version}") };
     match request::read(client, &path).await {
         Err(client::kube::Error::Api(status)) if status.code == 404 => Ok(Value::Null),
-        answer => answer.map_err(|error| words(&error)),
+        answer => answer.map_err(|error| error_message(&error)),
     }
 }
 

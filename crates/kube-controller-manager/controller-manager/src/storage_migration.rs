@@ -25,7 +25,7 @@ use serde_json::{Value, json};
 use crate::discovery::discover;
 use crate::executor::Executor;
 use crate::informers::Informers;
-use crate::request::{self, words};
+use crate::request::{self, error_message};
 use crate::work::{Clock, Work};
 
 /// The name of the controller, its ServiceAccount and its field manager.
@@ -84,7 +84,7 @@ impl Migrator {
     pub async fn sync(self: Arc<Self>, key: Key) -> Outcome {
         let (migrations, crd) = match self.observe(&key.name).await {
             Ok(observed) => observed,
-            Err(error) => return retry(&key, &words(&error)),
+            Err(error) => return retry(&key, &error_message(&error)),
         };
         let migration = match logic::step(&migrations, crd.as_ref(), (self.clock)()) {
             Step::Rewrite(migration) => migration,
@@ -143,7 +143,9 @@ impl Migrator {
                 at.processed = if at.continue_token.is_some() { at.processed } else { 0 };
                 return Ok(Plan::default());
             }
-            Err(error) => return Err(Error::Transient(format!("failed to list {}: {}", kind.plural, words(&error)))),
+            Err(error) => {
+                return Err(Error::Transient(format!("failed to list {}: {}", kind.plural, error_message(&error))));
+            }
         };
         let Some(checkpoint) = logic::checkpoint(migration) else {
             let version = revision(page.metadata.resource_version.as_deref());
@@ -166,7 +168,7 @@ impl Migrator {
     /// Returns the version in which to list and patch, or `None` if the resource is not served.
     async fn find(&self, migration: &Migration, crd: Option<&Value>) -> Result<Option<Kind>, Error> {
         let failed = |why: String| Error::Transient(format!("API discovery failed: {why}"));
-        let mut found = timed(discover(self.executor.client())).await.map_err(|error| failed(words(&error)))?;
+        let mut found = timed(discover(self.executor.client())).await.map_err(|error| failed(error_message(&error)))?;
         let resource = logic::resource(migration);
         let Some(served) = found.kinds.remove(&resource) else {
             let is_unknown = found.unknown.contains(&migration.spec.resource.group);
@@ -205,7 +207,7 @@ fn judge(target: &Target, error: &kube::Error) -> Result<(), Error> {
         status.code == 404 && is_target
     };
     let namespace = target.namespace.as_ref().map(|namespace| format!("{namespace}/")).unwrap_or_default();
-    let message = format!("failed to rewrite {namespace}{}: {}", target.name, words(error));
+    let message = format!("failed to rewrite {namespace}{}: {}", target.name, error_message(error));
     match error {
         kube::Error::Api(status) if is_deleted(status) => Ok(()),
         kube::Error::Api(status) if !matches!(status.code, 401 | 404 | 408 | 409 | 429 | 500..) => {

@@ -24,10 +24,10 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 
-use crate::echoes::Echoes;
 use crate::executor::{Error, Executor};
 use crate::expectations::Expectations;
 use crate::informers::{Caches, Feed, Object};
+use crate::repeated_updates::RepeatedUpdates;
 use crate::samples::Samples;
 
 /// When to retry a key whose writes are not in the caches yet. Their watch events usually queue it sooner.
@@ -75,7 +75,7 @@ pub trait Controller: Send + Sync + 'static {
     }
 
     /// Returns the metric samples for an executed plan. `code` is 200, or the HTTP status of its failure.
-    fn tally(&self, _key: &Key, _plan: &Plan, _code: u16, _took: Duration) -> Vec<Sample> {
+    fn samples(&self, _key: &Key, _plan: &Plan, _code: u16, _took: Duration) -> Vec<Sample> {
         Vec::new()
     }
 }
@@ -290,7 +290,7 @@ pub struct Runner {
     pub executor: Executor,
     pub caches: Caches,
     pub expectations: Expectations,
-    pub echoes: Echoes,
+    pub repeated_updates: RepeatedUpdates,
     pub failures: Mutex<HashMap<Key, Failure>>,
     pub clock: Clock,
     pub samples: Samples,
@@ -308,7 +308,7 @@ impl Runner {
         let failure = self.failures.lock().get(&key).cloned();
         let started = Instant::now();
         let mut plan = self.controller.plan(&key, failure.as_ref(), (self.clock)());
-        self.echoes.leave_out(&key, &mut plan.ops);
+        self.repeated_updates.suppress(&key, &mut plan.ops);
         let reader =
             if self.controller.confirms_as_manager() { self.executor.lister() } else { self.executor.client() };
         if let Some(holds) = self.controller.confirm(&key, &plan, reader)
@@ -318,15 +318,16 @@ impl Runner {
         }
         let done = self.executor.execute(&plan).await;
         self.controller.executed(&key, done.error.is_none());
-        let tally = self.controller.tally(&key, &plan, done.error.as_ref().map_or(200, Error::code), started.elapsed());
-        done.samples.iter().chain(&tally).for_each(|sample| self.samples.take(sample));
+        let samples =
+            self.controller.samples(&key, &plan, done.error.as_ref().map_or(200, Error::code), started.elapsed());
+        done.samples.iter().chain(&samples).for_each(|sample| self.samples.take(sample));
         let creates = plan.ops.iter().any(Op::is_create);
         // An object that is created and deleted between two lists causes no event, so sync again. A write that a
         // webhook has undone is visible at once, and causes no requeue.
         if done.error.is_none() && done.written.iter().any(|write| creates || !self.caches.show(write)) {
             plan.requeue(CATCH_UP);
         }
-        self.echoes.expect(&key, &plan.ops, &done.written);
+        self.repeated_updates.expect(&key, &plan.ops, &done.written);
         self.expectations.expect(&key, done.written);
         match done.error {
             None => {
@@ -349,12 +350,15 @@ impl Runner {
     }
 
     fn failed(&self, key: Key, error: &Error) -> Outcome {
-        if error.is_pointless() {
+        if error.is_permanent() {
             return Outcome::Done;
         }
         match error {
             // These are expected. A requester that lacks a permission may get it later.
-            Error::Conflict { .. } | Error::OwnerGone { .. } | Error::OwnerBack { .. } | Error::NotPermitted { .. } => {
+            Error::Conflict { .. }
+            | Error::OwnerGone { .. }
+            | Error::UnexpectedlyPresent { .. }
+            | Error::NotPermitted { .. } => {
                 tracing::debug!(controller = self.name, %key, %error, "controller sync failed; will retry");
             }
             _ => {

@@ -78,17 +78,17 @@ pub fn ingress(service: &Service) -> Vec<IpAddr> {
 }
 
 /// Whether this controller handles the Service: it is a LoadBalancer without a class, and is not being deleted.
-pub fn is_balanced(service: &Service) -> bool {
+pub fn is_managed(service: &Service) -> bool {
     let is_balancer = service.spec.as_ref().and_then(|spec| spec.type_.as_deref()) == Some("LoadBalancer");
     is_balancer && !has_class(service) && !service.deleting()
 }
 
 /// Whether the Service lacks its requested IP or an IP of one family, so that a freed IP could help it.
 pub fn is_waiting(service: &Service) -> bool {
-    let (Some(spec), shown) = (service.spec.as_ref().filter(|_| is_balanced(service)), ingress(service)) else {
+    let (Some(spec), shown) = (service.spec.as_ref().filter(|_| is_managed(service)), ingress(service)) else {
         return false;
     };
-    asked_for(service).is_some_and(|asked| !shown.contains(&asked))
+    requested_ip(service).is_some_and(|asked| !shown.contains(&asked))
         || shown.len() < spec.ip_families.as_ref().map_or(1, Vec::len)
 }
 
@@ -103,15 +103,15 @@ pub fn plan(observed: &Observed, reserved: &mut Reserved) -> Plan {
         observed
             .services
             .iter()
-            .any(|service| service.uid() == uid && is_balanced(service) && ingress(service) != *addresses)
+            .any(|service| service.uid() == uid && is_managed(service) && ingress(service) != *addresses)
     };
     reserved.retain(is_pending);
-    if !is_balanced(service) {
+    if !is_managed(service) {
         let ours = shown.iter().any(|address| observed.pool.iter().any(|range| range.contains(address)));
         if ours && !has_class(service) && !service.deleting() {
             plan.events.push(normal(&reference(service), "DeletingLoadBalancer", "Deleting load balancer"));
             let gone = normal(&reference(service), "DeletedLoadBalancer", "Deleted load balancer");
-            plan.push(show(service, &[]).on_success(gone));
+            plan.push(set_ingress(service, &[]).on_success(gone));
         }
         return plan;
     }
@@ -129,33 +129,33 @@ pub fn plan(observed: &Observed, reserved: &mut Reserved) -> Plan {
         Ok(addresses) => {
             plan.events.push(normal(&reference(service), "EnsuringLoadBalancer", "Ensuring load balancer"));
             let ensured = normal(&reference(service), "EnsuredLoadBalancer", "Ensured load balancer");
-            plan.push(show(service, &addresses).on_success(ensured));
+            plan.push(set_ingress(service, &addresses).on_success(ensured));
             reserved.insert(service.uid().to_owned(), addresses);
         }
         Err(why) => {
             let message = format!("Error syncing load balancer: failed to ensure load balancer: {why}");
             plan.events.push(warning(&reference(service), "SyncLoadBalancerFailed", message));
-            plan.ops.extend(give_way(observed));
+            plan.ops.extend(release_requested_ip(observed));
         }
     }
     plan
 }
 
-fn asked_for(service: &Service) -> Option<IpAddr> {
+fn requested_ip(service: &Service) -> Option<IpAddr> {
     service.spec.as_ref()?.load_balancer_ip.as_ref()?.parse().ok()
 }
 
 /// A Service that waits for its requested IP keeps its old one, unless another Service requests that. Otherwise two
 /// Services that swap IPs would deadlock.
-fn give_way(Observed { service, services, .. }: &Observed) -> Option<Op> {
-    let asked = asked_for(service)?;
-    let is_awaited = |own: &IpAddr| services.iter().any(|other| is_balanced(other) && asked_for(other) == Some(*own));
+fn release_requested_ip(Observed { service, services, .. }: &Observed) -> Option<Op> {
+    let asked = requested_ip(service)?;
+    let is_awaited = |own: &IpAddr| services.iter().any(|other| is_managed(other) && requested_ip(other) == Some(*own));
     let goes = |own: &IpAddr| *own != asked && own.is_ipv4() == asked.is_ipv4() && is_awaited(own);
     let (gone, kept): (Vec<_>, Vec<_>) = ingress(service).into_iter().partition(goes);
-    (!gone.is_empty()).then(|| show(service, &kept))
+    (!gone.is_empty()).then(|| set_ingress(service, &kept))
 }
 
-fn show(service: &Service, addresses: &[IpAddr]) -> Op {
+fn set_ingress(service: &Service, addresses: &[IpAddr]) -> Op {
     let mut shown = service.clone();
     external::count_assignment(&mut shown, addresses.is_empty());
     let ingress = |address: &IpAddr| LoadBalancerIngress {
@@ -183,7 +183,7 @@ fn addresses(observed: &Observed, reserved: &Reserved) -> Result<Vec<IpAddr>, St
     let taken: Vec<IpAddr> = theirs.chain(pending.copied()).collect();
     let asked = spec.and_then(|spec| spec.load_balancer_ip.as_deref()).filter(|asked| !asked.is_empty());
     let families = spec.and_then(|spec| spec.ip_families.clone()).unwrap_or_else(|| vec!["IPv4".to_owned()]);
-    let asked = asked.map(|asked| granted(asked, &families, pool, &taken)).transpose()?;
+    let asked = asked.map(|asked| validate_requested_ip(asked, &families, pool, &taken)).transpose()?;
     let held = reserved.get(service.uid()).unwrap_or(shown);
     let of_family = |family: &String| {
         let fits = |address: &IpAddr| address.is_ipv4() == (family == "IPv4") && !taken.contains(address);
@@ -195,7 +195,7 @@ fn addresses(observed: &Observed, reserved: &Reserved) -> Result<Vec<IpAddr>, St
     if found.is_empty() { Err("no free IP in --load-balancer-addresses".to_owned()) } else { Ok(found) }
 }
 
-fn granted(asked: &str, families: &[String], pool: &[Range], taken: &[IpAddr]) -> Result<IpAddr, String> {
+fn validate_requested_ip(asked: &str, families: &[String], pool: &[Range], taken: &[IpAddr]) -> Result<IpAddr, String> {
     let address = asked.parse::<IpAddr>().map_err(|_| format!("{asked:?} is not a valid IP address"))?;
     if !pool.iter().any(|range| range.contains(&address)) {
         Err(format!("{asked} is not in --load-balancer-addresses"))
@@ -210,7 +210,7 @@ fn granted(asked: &str, families: &[String], pool: &[Range], taken: &[IpAddr]) -
 
 /// Returns the node that announces a Service's IP. Rendezvous hashing lets each node compute this independently, and
 /// moves few IPs when a node joins or leaves.
-pub fn answering<'a>(
+pub fn announcing_node<'a>(
     service: &Service,
     address: &IpAddr,
     nodes: &'a [Arc<Node>],
@@ -219,13 +219,13 @@ pub fn answering<'a>(
     let local = service.spec.as_ref().and_then(|spec| spec.external_traffic_policy.as_deref()) == Some("Local");
     let own = Vec::from_iter(slices.iter().filter(|slice| local && of_service(slice, service)));
     let serves = |node: &str| own.iter().any(|slice| has_serving_endpoint(slice, node));
-    let able = nodes.iter().filter(|node| is_able(node) && has_family(node, address));
+    let able = nodes.iter().filter(|node| can_announce(node) && has_family(node, address));
     let able = able.map(|node| node.name()).filter(|node| !local || serves(node));
     able.max_by_key(|node| digest::digest(&digest::SHA256, format!("{node}#{address}").as_bytes()).as_ref().to_vec())
 }
 
 /// Whether a node may announce load balancer IPs.
-pub fn is_able(node: &Node) -> bool {
+pub fn can_announce(node: &Node) -> bool {
     let conditions = node.status.as_ref().and_then(|status| status.conditions.as_ref());
     let is = |kind: &str| conditions.into_iter().flatten().any(|c| c.type_ == kind && c.status == "True");
     is("Ready") && !is("NetworkUnavailable") && node.label(EXCLUDED).is_none()
@@ -330,7 +330,7 @@ mod tests {
         let of = service("s", json!({}), &[]);
         let address = |number: u8| IpAddr::from([10, 0, 0, number]);
         let answers = |nodes: &[Arc<Node>]| -> Vec<Option<String>> {
-            (0..100).map(|n| answering(&of, &address(n), nodes, &[]).map(str::to_owned)).collect()
+            (0..100).map(|n| announcing_node(&of, &address(n), nodes, &[]).map(str::to_owned)).collect()
         };
         let (all, fewer) = (answers(&nodes), answers(&nodes[..2]));
         for (before, after) in all.iter().zip(&fewer) {
@@ -338,7 +338,7 @@ mod tests {
         }
         assert!(["a", "b", "c"].iter().all(|name| all.iter().filter(|n| n.as_deref() == Some(name)).count() > 10));
         let unable = [node("a", "Unknown", json!({})), node("b", "True", json!({EXCLUDED: ""}))];
-        assert_eq!(answering(&of, &address(1), &unable, &[]), None);
+        assert_eq!(announcing_node(&of, &address(1), &unable, &[]), None);
     }
 
     #[test]
@@ -352,8 +352,8 @@ mod tests {
         })));
         for number in 0..20 {
             let address = IpAddr::from([10, 0, 0, number]);
-            assert_eq!(answering(&of, &address, &nodes, std::slice::from_ref(&slice)), Some("b"));
-            assert_eq!(answering(&of, &address, &nodes, &[]), None);
+            assert_eq!(announcing_node(&of, &address, &nodes, std::slice::from_ref(&slice)), Some("b"));
+            assert_eq!(announcing_node(&of, &address, &nodes, &[]), None);
         }
     }
 
@@ -377,9 +377,9 @@ mod tests {
     #[test]
     fn who_answers_can_carry_the_traffic() {
         let (of, nodes) = (service("s", json!({}), &[]), [node("a", "True", json!({}))]);
-        assert_eq!(answering(&of, &"fd00::1".parse().expect("an address"), &nodes, &[]), None);
+        assert_eq!(announcing_node(&of, &"fd00::1".parse().expect("an address"), &nodes, &[]), None);
         let conditions = ["Ready", "NetworkUnavailable"].map(|kind| json!({"type": kind, "status": "True"}));
-        assert!(!is_able(&object(json!({"status": {"conditions": conditions}}))));
+        assert!(!can_announce(&object(json!({"status": {"conditions": conditions}}))));
         let draining = json!({"addresses": [], "nodeName": "a", "conditions": {"ready": false, "serving": true}});
         assert!(has_serving_endpoint(&object(json!({"addressType": "IPv4", "endpoints": [draining]})), "a"));
     }

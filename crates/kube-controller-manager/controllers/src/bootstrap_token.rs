@@ -23,7 +23,7 @@ fn text<'a>(secret: &'a Secret, key: &str) -> &'a str {
 }
 
 /// Returns the token's expiry. A malformed one counts as expired.
-fn ends(secret: &Secret) -> Option<Timestamp> {
+fn expiration(secret: &Secret) -> Option<Timestamp> {
     let given = text(secret, "expiration");
     (!given.is_empty()).then(|| api::meta::deadline(given).unwrap_or(Timestamp::UNIX_EPOCH))
 }
@@ -31,7 +31,7 @@ fn ends(secret: &Secret) -> Option<Timestamp> {
 /// Deletes a token that has expired.
 pub fn clean(secret: &Secret, now: Timestamp) -> Plan {
     let mut plan = Plan::default();
-    match ends(secret) {
+    match expiration(secret) {
         Some(end) if end > now => plan.requeue_at(end, now),
         Some(_) if !secret.deleting() => plan.push(Op::delete_unchanged(secret)),
         _ => {}
@@ -45,7 +45,7 @@ pub fn sign(info: &ConfigMap, tokens: &[Arc<Secret>], now: Timestamp) -> Plan {
     let Some(kubeconfig) = info.data.as_ref().and_then(|data| data.get(KUBECONFIG)) else { return plan };
     let mut signatures = BTreeMap::new();
     for token in tokens.iter().filter(|token| signs(token)) {
-        match ends(token) {
+        match expiration(token) {
             Some(end) if end <= now => continue,
             Some(end) => plan.requeue_at(end, now),
             None => {}

@@ -16,7 +16,7 @@ const NODES: &str = "system:nodes";
 const NODE: &str = "system:node:";
 const KUBELET_CLIENT: &str = "kubernetes.io/kube-apiserver-client-kubelet";
 /// The shortest certificate lifetime.
-const LEAST: SignedDuration = SignedDuration::from_mins(10);
+const MIN_LIFETIME: SignedDuration = SignedDuration::from_mins(10);
 const KEPT_DONE: SignedDuration = SignedDuration::from_hours(1);
 const KEPT_PENDING: SignedDuration = SignedDuration::from_hours(24);
 
@@ -38,7 +38,7 @@ const SIGNERS: [(&str, Rule); 4] = [
 ];
 
 /// Returns a usage other than `needed`, "digital signature" and "key encipherment".
-fn stray<'a>(usages: &'a [String], needed: &str) -> Option<&'a String> {
+fn extra_usage<'a>(usages: &'a [String], needed: &str) -> Option<&'a String> {
     usages.iter().find(|usage| !["digital signature", "key encipherment", needed].contains(&usage.as_str()))
 }
 
@@ -47,7 +47,7 @@ fn lacks(usages: &[String], needed: &str) -> bool {
 }
 
 fn client(_: &Subject, usages: &[String]) -> Option<String> {
-    match stray(usages, "client auth") {
+    match extra_usage(usages, "client auth") {
         Some(usage) => Some(format!("invalid usage for client certificate: {usage}")),
         None => {
             lacks(usages, "client auth").then(|| "missing required usage for client certificate: client auth".into())
@@ -60,7 +60,7 @@ fn kubelet(subject: &Subject, names: Option<&str>, usages: &[String], needed: &s
     let group = (subject.organizations != [NODES]).then_some("subject organization is not system:nodes");
     let user =
         (!subject.common_name.starts_with(NODE)).then_some("subject common name does not begin with system:node:");
-    let misused = stray(usages, needed).is_some() || lacks(usages, needed) || lacks(usages, "digital signature");
+    let misused = extra_usage(usages, needed).is_some() || lacks(usages, needed) || lacks(usages, "digital signature");
     let mut wanted = ["digital signature", "key encipherment", needed];
     wanted.sort_unstable();
     group
@@ -174,7 +174,8 @@ fn certificate(spec: &CertificateSigningRequestSpec, rule: Rule, signer: &dyn Si
         return Err(why);
     }
     let wanted = spec.expiration_seconds.map(|seconds| SignedDuration::from_secs(seconds.into()));
-    let lifetime = wanted.map_or(signer.lifetime(), |wanted| wanted.clamp(LEAST, signer.lifetime().max(LEAST)));
+    let lifetime =
+        wanted.map_or(signer.lifetime(), |wanted| wanted.clamp(MIN_LIFETIME, signer.lifetime().max(MIN_LIFETIME)));
     signer.sign(&text, &usages, lifetime)
 }
 
@@ -313,7 +314,7 @@ mod tests {
 
     #[test]
     fn a_request_does_not_outlive_its_certificate() {
-        let pem = pki::Authority::create_for("a", LEAST, at(1000)).expect("made").cert_pem;
+        let pem = pki::Authority::create_for("a", MIN_LIFETIME, at(1000)).expect("made").cert_pem;
         let mut issued = request("x", "", json!([{"type": "Approved", "status": "True"}]));
         issued.status.get_or_insert_default().certificate = Some(ByteString(pem.into_bytes()));
         assert_eq!([1599, 1600].map(|second| clean(&issued, at(second)).ops.len()), [0, 1]);

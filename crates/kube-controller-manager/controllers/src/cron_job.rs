@@ -28,7 +28,7 @@ pub struct Observed<'a> {
     pub local_zone: &'a TimeZone,
 }
 
-struct View<'a> {
+struct CronJobSync<'a> {
     cron_job: &'a CronJob,
     spec: &'a CronJobSpec,
     jobs: &'a [Arc<Job>],
@@ -40,7 +40,7 @@ struct View<'a> {
 }
 
 pub fn plan(observed: &Observed, now: Timestamp) -> Plan {
-    let mut view = View {
+    let mut view = CronJobSync {
         cron_job: observed.cron_job,
         spec: &observed.cron_job.spec,
         jobs: observed.jobs,
@@ -50,7 +50,7 @@ pub fn plan(observed: &Observed, now: Timestamp) -> Plan {
         now,
         plan: Plan::default(),
     };
-    view.note_jobs();
+    view.update_status_from_jobs();
     view.warn();
     // Until `lastScheduleTime` is stored, the Job is the only record of its run, so cleanup and scheduling wait for the
     // next sync.
@@ -60,7 +60,7 @@ pub fn plan(observed: &Observed, now: Timestamp) -> Plan {
     let has_ended = active(&view.status) < observed.cron_job.status.as_ref().map_or(0, active);
     if recorded == view.status.last_schedule_time.as_ref() && !has_ended {
         view.clean_up();
-        view.plan = view.plan.each_aside();
+        view.plan = view.plan.each_independent();
         if !view.cron_job.deleting() {
             view.schedule();
         }
@@ -97,9 +97,9 @@ pub fn job_name(cron_job: &CronJob, scheduled: Timestamp) -> String {
     format!("{}-{}", cron_job.name(), scheduled.as_second() / 60)
 }
 
-impl View<'_> {
+impl CronJobSync<'_> {
     /// Updates the status from the Jobs. A finished Job gets one Event, when it leaves the active list.
-    fn note_jobs(&mut self) {
+    fn update_status_from_jobs(&mut self) {
         for entry in self.status.active.take().unwrap_or_default() {
             let job = self.jobs.iter().find(|job| Some(job.uid()) == entry.uid.as_deref());
             let name = entry.name.as_deref().unwrap_or_default();
@@ -134,9 +134,9 @@ impl View<'_> {
     }
 
     fn warn(&mut self) {
-        let strangers =
+        let unexpected =
             self.jobs.iter().filter(|job| finished_condition(job).is_none() && !is_active(self.cron_job, job));
-        if let Some(job) = strangers.max_by_key(|job| (job.created(), job.name())) {
+        if let Some(job) = unexpected.max_by_key(|job| (job.created(), job.name())) {
             let message = format!("Saw a job that the controller did not create or forgot: {}", job.name());
             self.plan.events.push(warning(&self.about, "UnexpectedJob", message));
         }
@@ -291,7 +291,7 @@ impl View<'_> {
         let message = format!("Created job {}", job.name());
         self.plan.push(
             Op::create(&job)
-                .counted([CRON_SKEW.lapse(due, self.now)])
+                .counted([CRON_SKEW.elapsed(due, self.now)])
                 .or_exists()
                 .guarded(Guard::unchanged(self.cron_job))
                 .on_success(normal(&self.about, "SuccessfulCreate", message))

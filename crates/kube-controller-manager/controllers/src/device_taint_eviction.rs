@@ -44,11 +44,11 @@ pub fn plan(claim: &ResourceClaim, observed: &Observed, rules: &[Arc<DeviceTaint
         plan.push(
             Op::delete(&*pod)
                 .on_success(event)
-                .counted([DEVICE_TAINT_DELETIONS.of(1), DEVICE_TAINT_DELAY.lapse(due, now)]),
+                .counted([DEVICE_TAINT_DELETIONS.of(1), DEVICE_TAINT_DELAY.elapsed(due, now)]),
         );
     }
     plan.ops.iter_mut().for_each(|op| op.guard.clone_from(&guard));
-    plan.each_aside()
+    plan.each_independent()
 }
 
 /// Returns the scheduled pods that use a claim and are not yet terminating.
@@ -86,7 +86,7 @@ pub(crate) fn selects(rule: &DeviceTaintRule, device: [&String; 3]) -> bool {
     pairs.all(|(wanted, actual)| wanted.as_ref().is_none_or(|wanted| wanted == actual))
 }
 
-pub fn drives_out(slice: &ResourceSlice) -> bool {
+pub fn has_no_execute_taint(slice: &ResourceSlice) -> bool {
     let mut taints = slice.spec.devices.iter().flatten().flat_map(|device| device.taints.iter().flatten());
     taints.any(|taint| taint.effect == "NoExecute")
 }

@@ -16,7 +16,7 @@ use crate::{pods, selector};
 /// An eviction that was granted and did not lead to a deletion within this time no longer counts.
 const DELETION_TIMEOUT_SECONDS: i64 = 120;
 /// The retry interval after an owner's scale could not be read. No watch event signals that it is readable again.
-const ASK_AGAIN: Duration = Duration::from_secs(30);
+const RETRY_INTERVAL: Duration = Duration::from_secs(30);
 const SYNC_FAILED: &str = "SyncFailed";
 const DISRUPTION_ALLOWED: &str = "DisruptionAllowed";
 
@@ -30,7 +30,7 @@ pub struct Observed<'a> {
 
 pub type Scale = Result<(String, i32), String>;
 
-struct Numbers {
+struct ExpectedCounts {
     expected: i32,
     desired: i32,
 }
@@ -47,17 +47,17 @@ pub fn plan(observed: &Observed, now: jiff::Timestamp) -> Plan {
         plan.events.push(normal(&reference(budget), "NoPods", "No matching pods found"));
     }
     let disrupted = still_disrupted(budget, &pods, now, &mut plan);
-    let status = match numbers(observed, &pods, &mut plan) {
-        Ok(numbers) => {
+    let status = match counts(observed, &pods, &mut plan) {
+        Ok(counts) => {
             let is_healthy =
                 |pod: &Pod| pods::is_active(pod) && pods::is_ready(pod) && !disrupted.contains_key(pod.name());
             let healthy = i32::try_from(pods.iter().filter(|pod| is_healthy(pod)).count()).unwrap_or(i32::MAX);
-            build(budget, healthy, &numbers, disrupted, now)
+            build(budget, healthy, &counts, disrupted, now)
         }
         Err(why) => {
             let message = format!("Failed to calculate the number of expected pods: {why}");
             plan.events.push(warning(&reference(budget), "CalculateExpectedPodCountFailed", message));
-            plan.requeue(ASK_AGAIN);
+            plan.requeue(RETRY_INTERVAL);
             // Allow no disruptions, and keep the other fields.
             PodDisruptionBudgetStatus {
                 conditions: Some(conditions(budget, ["False", SYNC_FAILED, &why], now)),
@@ -87,21 +87,23 @@ pub fn needs_sizes(budget: &PodDisruptionBudget) -> bool {
     budget.spec.as_ref().is_some_and(|spec| spec.max_unavailable.is_some() || is_share(spec))
 }
 
-fn numbers(observed: &Observed, pods: &[&Arc<Pod>], plan: &mut Plan) -> Result<Numbers, String> {
+fn counts(observed: &Observed, pods: &[&Arc<Pod>], plan: &mut Plan) -> Result<ExpectedCounts, String> {
     use IntOrString::{Int, String as Text};
     let spec = observed.budget.spec.clone().unwrap_or_default();
     if let Some(max) = &spec.max_unavailable {
         let expected = expected_scale(observed, pods, plan)?;
         let desired = (expected - scaled_value(max, expected, Round::Up)).max(0);
-        return Ok(Numbers { expected, desired });
+        return Ok(ExpectedCounts { expected, desired });
     }
     match &spec.min_available {
-        Some(Int(count)) => Ok(Numbers { expected: i32::try_from(pods.len()).unwrap_or(i32::MAX), desired: *count }),
+        Some(Int(count)) => {
+            Ok(ExpectedCounts { expected: i32::try_from(pods.len()).unwrap_or(i32::MAX), desired: *count })
+        }
         Some(text @ Text(_)) => {
             let expected = expected_scale(observed, pods, plan)?;
-            Ok(Numbers { expected, desired: scaled_value(text, expected, Round::Up) })
+            Ok(ExpectedCounts { expected, desired: scaled_value(text, expected, Round::Up) })
         }
-        None => Ok(Numbers { expected: 0, desired: 0 }),
+        None => Ok(ExpectedCounts { expected: 0, desired: 0 }),
     }
 }
 
@@ -115,7 +117,7 @@ fn expected_scale(observed: &Observed, pods: &[&Arc<Pod>], plan: &mut Plan) -> R
         scales.insert(uid, scale);
     }
     if pods.iter().any(|pod| pod.controller().is_none()) {
-        let selector = selector::spelt(observed.budget.spec.as_ref().and_then(|spec| spec.selector.as_ref()));
+        let selector = selector::go_string(observed.budget.spec.as_ref().and_then(|spec| spec.selector.as_ref()));
         let message = format!(
             "Pods selected by this PodDisruptionBudget (selector: {selector}) were found to be unmanaged. As a result, the status of \
              the PDB cannot be calculated correctly, which may result in undefined behavior. To account for these pods please set \
@@ -152,19 +154,19 @@ fn still_disrupted(
 fn build(
     budget: &PodDisruptionBudget,
     healthy: i32,
-    numbers: &Numbers,
+    counts: &ExpectedCounts,
     disrupted: BTreeMap<String, Time>,
     now: jiff::Timestamp,
 ) -> PodDisruptionBudgetStatus {
-    let allowed = if numbers.expected <= 0 { 0 } else { (healthy - numbers.desired).max(0) };
+    let allowed = if counts.expected <= 0 { 0 } else { (healthy - counts.desired).max(0) };
     let said = if allowed > 0 { ["True", "SufficientPods", ""] } else { ["False", "InsufficientPods", ""] };
     PodDisruptionBudgetStatus {
         conditions: Some(conditions(budget, said, now)),
         current_healthy: Some(healthy),
-        desired_healthy: Some(numbers.desired),
+        desired_healthy: Some(counts.desired),
         disrupted_pods: (!disrupted.is_empty()).then_some(disrupted),
         disruptions_allowed: Some(allowed),
-        expected_pods: Some(numbers.expected),
+        expected_pods: Some(counts.expected),
         observed_generation: budget.meta().generation,
     }
 }

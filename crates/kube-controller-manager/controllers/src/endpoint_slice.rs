@@ -65,7 +65,7 @@ pub fn plan(observed: &Observed) -> Plan {
         plan.ops.extend(others.iter().filter(|slice| !slice.deleting()).map(|slice| delete(service, slice)));
     }
     // Create, then update, then delete, so that an endpoint that moves is briefly in two slices instead of none.
-    plan.ops.sort_by_key(|op| (op.strand, op.is_delete(), !op.is_create()));
+    plan.ops.sort_by_key(|op| (op.sequence, op.is_delete(), !op.is_create()));
     let distribution = service.spec.as_ref().and_then(|spec| spec.traffic_distribution.as_deref()).unwrap_or_default();
     let writes = SLICE_WRITES
         .count(plan.ops.len())
@@ -91,7 +91,7 @@ fn listed(observed: &Observed, plan: &mut Plan) -> Vec<Arc<Pod>> {
 }
 
 /// How many endpoints are added to these slices, removed from them, and changed.
-pub(crate) fn turnover<'a>(
+pub(crate) fn count_changes<'a>(
     slices: impl Iterator<Item = &'a EndpointSlice>,
     wanted: impl Iterator<Item = &'a Endpoint>,
 ) -> [usize; 3] {
@@ -117,7 +117,7 @@ fn by_ports(observed: &Observed, family: &str, plan: &mut Plan) -> BTreeMap<Vec<
         }
     }
     if topology::is_auto(observed.service) {
-        share_out(observed, family, &mut wanted, plan);
+        add_topology_hints(observed, family, &mut wanted, plan);
     } else if observed.was_auto && is_hinted(observed, family) {
         let message = format!("Topology Aware Hints has been disabled, addressType: {family}");
         plan.events.push(warning(&reference(observed.service), "TopologyAwareHintsDisabled", message));
@@ -132,7 +132,7 @@ fn plan_family(observed: &Observed, family: &str, plan: &mut Plan) {
         existing.entry(ports_of(slice)).or_default().push(slice);
     }
     let before = existing.values().flatten().map(|slice| &***slice);
-    let [added, removed, _] = turnover(before, wanted.values().flat_map(Endpoints::values));
+    let [added, removed, _] = count_changes(before, wanted.values().flat_map(Endpoints::values));
     plan.samples.extend([SLICE_ADDED.count(added), SLICE_REMOVED.count(removed)]);
     let trigger_time = trigger_time(observed, family, &wanted);
     if wanted.is_empty() {
@@ -143,8 +143,13 @@ fn plan_family(observed: &Observed, family: &str, plan: &mut Plan) {
         existing.into_iter().partition(|(ports, _)| wanted.contains_key(ports));
     for (ports, endpoints) in wanted {
         let slices = fitting.remove(&ports).or_else(|| Some(spare.pop_first()?.1)).unwrap_or_default();
-        let shape =
-            Shape { service: observed.service, family, ports: &ports, trigger_time, most: observed.max_endpoints };
+        let shape = SliceTemplate {
+            service: observed.service,
+            family,
+            ports: &ports,
+            trigger_time,
+            most: observed.max_endpoints,
+        };
         pack(&shape, endpoints, &slices, plan);
     }
     plan.ops.extend(spare.into_values().flatten().map(|slice| delete(observed.service, slice)));
@@ -168,7 +173,7 @@ fn is_hinted(observed: &Observed, family: &str) -> bool {
     of_family.flat_map(|slice| slice.endpoints.iter().flatten()).any(|endpoint| endpoint.hints.is_some())
 }
 
-fn share_out(observed: &Observed, family: &str, wanted: &mut BTreeMap<Vec<Port>, Endpoints>, plan: &mut Plan) {
+fn add_topology_hints(observed: &Observed, family: &str, wanted: &mut BTreeMap<Vec<Port>, Endpoints>, plan: &mut Plan) {
     let mut endpoints: Vec<&mut Endpoint> = wanted.values_mut().flat_map(Endpoints::values_mut).collect();
     let about = reference(observed.service);
     match topology::hint(&mut endpoints, &(observed.nodes)()) {
@@ -192,7 +197,7 @@ struct Draft<'a> {
 }
 
 /// The properties shared by the slices into which a set of endpoints is packed.
-struct Shape<'a> {
+struct SliceTemplate<'a> {
     service: &'a Service,
     family: &'a str,
     ports: &'a [Port],
@@ -200,7 +205,7 @@ struct Shape<'a> {
     most: usize,
 }
 
-fn pack(shape: &Shape, mut wanted: Endpoints, slices: &[&Arc<EndpointSlice>], plan: &mut Plan) {
+fn pack(shape: &SliceTemplate, mut wanted: Endpoints, slices: &[&Arc<EndpointSlice>], plan: &mut Plan) {
     let service = shape.service;
     let mut drafts: Vec<Draft> = slices.iter().map(|slice| keep(slice, &mut wanted)).collect();
     let mut fresh: Vec<Endpoint> = wanted.into_values().collect();
@@ -325,7 +330,7 @@ fn slice_ports(ports: &[Port]) -> Option<Vec<EndpointPort>> {
     (!ports.is_empty()).then(|| ports.iter().map(convert).collect())
 }
 
-fn created(&Shape { service, family, ports, trigger_time, .. }: &Shape, endpoints: &[Endpoint]) -> Op {
+fn created(&SliceTemplate { service, family, ports, trigger_time, .. }: &SliceTemplate, endpoints: &[Endpoint]) -> Op {
     let mut slice = EndpointSlice {
         metadata: ObjectMeta {
             generate_name: Some(format!("{}-", service.name())),
@@ -342,7 +347,7 @@ fn created(&Shape { service, family, ports, trigger_time, .. }: &Shape, endpoint
     failing(in_family(Op::create, &slice).counted([SLICE_CHANGES.of(1).with("operation", "create")]), service)
 }
 
-fn updated(&Shape { service, ports, trigger_time, .. }: &Shape, draft: &Draft) -> Op {
+fn updated(&SliceTemplate { service, ports, trigger_time, .. }: &SliceTemplate, draft: &Draft) -> Op {
     let mut slice = EndpointSlice { endpoints: Some(draft.endpoints.clone()), ..(**draft.slice).clone() };
     slice.ports = slice_ports(ports);
     slice.metadata.labels = Some(labels(service));
@@ -358,7 +363,7 @@ fn delete(service: &Service, slice: &EndpointSlice) -> Op {
 /// Gives each IP family its own sequence of writes. No endpoint moves between families, so a failure in one need not
 /// stop the other.
 pub(crate) fn in_family(write: fn(&EndpointSlice) -> Op, slice: &EndpointSlice) -> Op {
-    Op { strand: u8::from(slice.address_type == "IPv6"), ..write(slice) }
+    Op { sequence: u8::from(slice.address_type == "IPv6"), ..write(slice) }
 }
 
 fn failing(op: Op, service: &Service) -> Op {
@@ -584,6 +589,6 @@ mod tests {
     fn each_family_is_a_strand() {
         let slices = created(&run(&service(json!({})), &[], &[pod(1, true)]));
         let plan = run(&service(json!({"ipFamilies": ["IPv4", "IPv6"]})), &slices, &[pod(1, false)]);
-        assert_eq!(Vec::from_iter(plan.ops.iter().map(|op| (op.strand, op.is_create()))), [(0, false), (1, true)]);
+        assert_eq!(Vec::from_iter(plan.ops.iter().map(|op| (op.sequence, op.is_create()))), [(0, false), (1, true)]);
     }
 }

@@ -9,7 +9,7 @@ use k8s_openapi::api::core::v1::{EndpointAddress, EndpointSubset, Endpoints, Ser
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointConditions, EndpointPort, EndpointSlice};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
-use crate::endpoint_slice::{MANAGED_BY, SERVICE_NAME, in_family, turnover};
+use crate::endpoint_slice::{MANAGED_BY, SERVICE_NAME, count_changes, in_family};
 use crate::endpoints::LAST_APPLIED;
 use crate::meta::{Meta, controller_reference};
 use crate::metrics::{MIRROR_ADDED, MIRROR_CHANGES, MIRROR_REMOVED, MIRROR_SKIPPED, MIRROR_UPDATED};
@@ -50,7 +50,7 @@ pub fn plan(observed: &Observed) -> Plan {
         }
     }
     plan.ops.extend(left.into_iter().map(|slice| counted(in_family(Op::delete, slice), "delete")));
-    plan.ops.sort_by_key(|op| op.strand);
+    plan.ops.sort_by_key(|op| op.sequence);
     plan
 }
 
@@ -62,7 +62,7 @@ fn report(endpoints: &Endpoints, before: &[Arc<EndpointSlice>], after: &[Endpoin
     let size = |subset: &EndpointSubset| subset.addresses.iter().chain(&subset.not_ready_addresses).flatten().count();
     let skipped = endpoints.subsets.iter().flatten().map(|subset| size(subset).saturating_sub(MAX_PER_SUBSET)).sum();
     let [added, removed, updated] =
-        turnover(before.iter().map(Arc::as_ref), after.iter().flat_map(|slice| slice.endpoints.iter().flatten()));
+        count_changes(before.iter().map(Arc::as_ref), after.iter().flat_map(|slice| slice.endpoints.iter().flatten()));
     plan.samples = vec![
         MIRROR_ADDED.count(added),
         MIRROR_REMOVED.count(removed),
@@ -90,12 +90,12 @@ fn is_mirrored(endpoints: &Endpoints, service: Option<&Service>) -> bool {
 }
 
 /// A set of ports, and the endpoints that serve exactly those, by IP.
-type Offer = (Vec<EndpointPort>, BTreeMap<String, Endpoint>);
+type PortGroup = (Vec<EndpointPort>, BTreeMap<String, Endpoint>);
 
 /// Builds one slice per set of ports and IP family, or several if one would be too large.
 fn slices(endpoints: &Endpoints) -> Vec<EndpointSlice> {
     let mut slices = Vec::new();
-    for ((ports, all), family) in offers(endpoints).iter().flat_map(|offer| [(offer, "IPv4"), (offer, "IPv6")]) {
+    for ((ports, all), family) in port_groups(endpoints).iter().flat_map(|offer| [(offer, "IPv4"), (offer, "IPv6")]) {
         let of_family = all.iter().filter(|(ip, _)| ip.contains(':') == (family == "IPv6")).map(|(_, it)| it.clone());
         slices.extend(Vec::from_iter(of_family).chunks(MAX_PER_SUBSET).map(|chunk| EndpointSlice {
             metadata: metadata(endpoints),
@@ -107,24 +107,24 @@ fn slices(endpoints: &Endpoints) -> Vec<EndpointSlice> {
     slices
 }
 
-fn offers(endpoints: &Endpoints) -> Vec<Offer> {
-    let mut offers: Vec<Offer> = Vec::new();
+fn port_groups(endpoints: &Endpoints) -> Vec<PortGroup> {
+    let mut port_groups: Vec<PortGroup> = Vec::new();
     for subset in endpoints.subsets.iter().flatten() {
         let ports = ports(subset);
-        let at = offers.iter().position(|(known, _)| *known == ports).unwrap_or_else(|| {
-            offers.push((ports, BTreeMap::new()));
-            offers.len() - 1
+        let at = port_groups.iter().position(|(known, _)| *known == ports).unwrap_or_else(|| {
+            port_groups.push((ports, BTreeMap::new()));
+            port_groups.len() - 1
         });
         let ready = subset.addresses.iter().flatten().map(|address| (address, true));
         let others = subset.not_ready_addresses.iter().flatten().map(|address| (address, false));
         for (address, ready) in ready.chain(others).take(MAX_PER_SUBSET) {
-            let listed = offers[at].1.entry(canonical(&address.ip)).or_insert_with(|| endpoint(address, ready));
+            let listed = port_groups[at].1.entry(canonical(&address.ip)).or_insert_with(|| endpoint(address, ready));
             if !ready && listed.target_ref == address.target_ref {
                 listed.conditions.get_or_insert_default().ready = Some(false);
             }
         }
     }
-    offers
+    port_groups
 }
 
 fn ports(subset: &EndpointSubset) -> Vec<EndpointPort> {
@@ -297,6 +297,6 @@ mod tests {
     fn each_family_is_a_strand() {
         let (endpoints, service) = (endpoints(json!({}), both()), service(Value::Null));
         let plan = plan(&Observed { endpoints: Some(&endpoints), service: Some(&service), slices: &[] });
-        assert_eq!(Vec::from_iter(plan.ops.iter().map(|op| op.strand)), [0, 1]);
+        assert_eq!(Vec::from_iter(plan.ops.iter().map(|op| op.sequence)), [0, 1]);
     }
 }

@@ -12,7 +12,7 @@ use crate::metrics::{EPHEMERAL_CLAIMS, EPHEMERAL_ERRORS};
 use crate::plan::{Op, Plan, reference, warning};
 
 /// The retry interval while a PVC of another owner has the name. Its deletion does not requeue the pod.
-const LOOK_AGAIN: Duration = Duration::from_secs(15);
+const RETRY_INTERVAL: Duration = Duration::from_secs(15);
 
 pub fn plan(pod: &Pod, claim: impl Fn(&str) -> Option<Arc<PersistentVolumeClaim>>) -> Plan {
     let mut plan = Plan::default();
@@ -26,7 +26,7 @@ pub fn plan(pod: &Pod, claim: impl Fn(&str) -> Option<Arc<PersistentVolumeClaim>
             |why| warning(&reference(pod), "FailedBinding", format!("ephemeral volume {}: {why}", volume.name));
         match claim(&name) {
             None => {
-                let op = Op::create(&made(pod, volume, name.clone()))
+                let op = Op::create(&new_claim(pod, volume, name.clone()))
                     .or_exists()
                     .attempted(EPHEMERAL_CLAIMS.of(1), EPHEMERAL_ERRORS.of(1));
                 plan.push(op.on_failure(failed(format!("create PVC {name}: {{error}}"))));
@@ -36,14 +36,14 @@ pub fn plan(pod: &Pod, claim: impl Fn(&str) -> Option<Arc<PersistentVolumeClaim>
                 let (at, pod) = (pod.namespace(), pod.name());
                 plan.events
                     .push(failed(format!("PVC {at}/{name} was not created for pod {at}/{pod} (pod is not owner)")));
-                plan.requeue(LOOK_AGAIN);
+                plan.requeue(RETRY_INTERVAL);
             }
         }
     }
     plan
 }
 
-fn made(pod: &Pod, volume: &Volume, name: String) -> PersistentVolumeClaim {
+fn new_claim(pod: &Pod, volume: &Volume, name: String) -> PersistentVolumeClaim {
     let template = volume.ephemeral.as_ref().and_then(|source| source.volume_claim_template.clone());
     let template = template.unwrap_or_default();
     let given = template.metadata.unwrap_or_default();
@@ -74,8 +74,8 @@ mod tests {
         let pod: Pod =
             object(json!({"metadata": {"name": "p", "namespace": "ns", "uid": "u"}, "spec": {"containers": [],
             "volumes": [{"name": "v", "ephemeral": {"volumeClaimTemplate": template}}, {"name": "w"}]}}));
-        let made = plan(&pod, |_| None);
-        assert_eq!(made.ops.iter().map(line).collect::<Vec<_>>(), ["create persistentvolumeclaims/p-v"]);
+        let new_claim = plan(&pod, |_| None);
+        assert_eq!(new_claim.ops.iter().map(line).collect::<Vec<_>>(), ["create persistentvolumeclaims/p-v"]);
         let of = |uid: &str| -> Arc<PersistentVolumeClaim> {
             let owner = json!({"apiVersion": "v1", "kind": "Pod", "name": "p", "uid": uid, "controller": true});
             Arc::new(object(json!({"metadata": {"name": "p-v", "ownerReferences": [owner]}})))

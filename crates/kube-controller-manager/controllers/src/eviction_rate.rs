@@ -23,19 +23,19 @@ pub struct Rates {
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Zone {
     pub ready: usize,
-    pub silent: usize,
+    pub not_ready: usize,
 }
 
 /// A zone is unhealthy only if more than this many nodes are not ready.
-const FEW: usize = 2;
+const MAX_TOLERATED_UNREADY: usize = 2;
 
 impl Rates {
     /// Returns a zone's eviction rate. A zone without any ready node has the normal rate, provided that other zones
     /// have one.
     pub fn of(&self, zone: Zone) -> f64 {
-        let all = zone.ready + zone.silent;
-        let share = zone.silent as f64 / all.max(1) as f64;
-        if zone.ready == 0 || zone.silent <= FEW || share < self.unhealthy {
+        let all = zone.ready + zone.not_ready;
+        let share = zone.not_ready as f64 / all.max(1) as f64;
+        if zone.ready == 0 || zone.not_ready <= MAX_TOLERATED_UNREADY || share < self.unhealthy {
             return self.normal;
         }
         if all > self.large { self.secondary } else { 0.0 }
@@ -44,12 +44,12 @@ impl Rates {
 
 /// Whether a node may get its NoExecute taint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Turn {
+pub enum EvictionPermit {
     Now,
     /// Ask again after this time or, without one, when the zone's health changes.
     Later(Option<Duration>),
     /// No node in the cluster is ready, so the fault is probably in the control plane.
-    Nobody,
+    AllNodesUnready,
 }
 
 /// How often a kubelet renews its Lease, by default.
@@ -59,41 +59,43 @@ const HEARTBEAT: Duration = Duration::from_secs(10);
 /// heartbeats are staggered. A node is therefore tainted only after its zone has allowed evictions for a settling time,
 /// by which the others have been counted.
 #[derive(Debug)]
-pub struct Turns {
-    patience: Duration,
+pub struct EvictionLimiter {
+    settling_time: Duration,
     /// When each node started to wait for its eviction, without interruption.
-    asking: HashMap<String, Timestamp>,
+    waiting_since: HashMap<String, Timestamp>,
     /// The last evicted node of each zone, and the time.
     last: HashMap<String, (String, Timestamp)>,
 }
 
-impl Turns {
+impl EvictionLimiter {
     /// By default, kubelets send five heartbeats per `grace` period. A shorter period does not make heartbeats more
     /// frequent, so the settling time is at least one heartbeat interval.
     pub fn new(grace: Duration) -> Self {
-        Self { patience: (grace / 4).max(HEARTBEAT), asking: HashMap::new(), last: HashMap::new() }
+        Self { settling_time: (grace / 4).max(HEARTBEAT), waiting_since: HashMap::new(), last: HashMap::new() }
     }
 
     /// Forgets a node that no longer waits for eviction.
     pub fn withdraw(&mut self, node: &str) {
-        self.asking.remove(node);
+        self.waiting_since.remove(node);
     }
 
-    pub fn take(&mut self, zone: &str, node: &str, rate: f64, now: Timestamp) -> Turn {
+    pub fn take(&mut self, zone: &str, node: &str, rate: f64, now: Timestamp) -> EvictionPermit {
         if rate <= 0.0 {
             self.withdraw(node);
-            return Turn::Later(None);
+            return EvictionPermit::Later(None);
         }
-        let since = *self.asking.entry(node.to_owned()).or_insert(now);
+        let since = *self.waiting_since.entry(node.to_owned()).or_insert(now);
         let other = self.last.get(zone).filter(|(last, _)| last != node);
-        let waits =
-            other.map(|(_, at)| (*at, Duration::from_secs_f64(1.0 / rate))).into_iter().chain([(since, self.patience)]);
+        let waits = other
+            .map(|(_, at)| (*at, Duration::from_secs_f64(1.0 / rate)))
+            .into_iter()
+            .chain([(since, self.settling_time)]);
         let next = waits.map(|(from, wait)| from.checked_add(wait).unwrap_or(Timestamp::MAX)).fold(now, Timestamp::max);
         if next > now {
-            return Turn::Later(Duration::try_from(next.duration_since(now)).ok());
+            return EvictionPermit::Later(Duration::try_from(next.duration_since(now)).ok());
         }
         self.last.insert(zone.to_owned(), (node.to_owned(), now));
-        Turn::Now
+        EvictionPermit::Now
     }
 }
 
@@ -106,8 +108,8 @@ mod tests {
 
     #[test]
     fn the_more_are_silent_the_fewer_are_given_up() {
-        let check = |ready, silent, expected: f64| {
-            let rate = RATES.of(Zone { ready, silent });
+        let check = |ready, not_ready, expected: f64| {
+            let rate = RATES.of(Zone { ready, not_ready });
             assert!((rate - expected).abs() < f64::EPSILON, "{ready} ready, {silent} silent: {rate}");
         };
         check(3, 0, 0.1);
@@ -120,24 +122,28 @@ mod tests {
 
     #[test]
     fn the_first_to_fall_silent_waits_for_the_others() {
-        let mut turns = Turns::new(Duration::from_secs(8));
-        let later = |seconds| Turn::Later(Some(Duration::from_secs(seconds)));
-        assert_eq!(turns.take("a", "n1", 0.1, at(0)), later(10));
-        assert_eq!(turns.take("a", "n1", 0.0, at(9)), Turn::Later(None), "the zone has turned out unhealthy");
-        assert_eq!(turns.take("a", "n1", 0.1, at(60)), later(10), "it may be about to come back with the others");
-        assert_eq!(turns.take("a", "n1", 0.1, at(70)), Turn::Now);
-        turns.withdraw("n1");
-        assert_eq!(turns.take("a", "n1", 0.1, at(900)), later(10));
+        let mut limiter = EvictionLimiter::new(Duration::from_secs(8));
+        let later = |seconds| EvictionPermit::Later(Some(Duration::from_secs(seconds)));
+        assert_eq!(limiter.take("a", "n1", 0.1, at(0)), later(10));
+        assert_eq!(
+            limiter.take("a", "n1", 0.0, at(9)),
+            EvictionPermit::Later(None),
+            "the zone has turned out unhealthy"
+        );
+        assert_eq!(limiter.take("a", "n1", 0.1, at(60)), later(10), "it may be about to come back with the others");
+        assert_eq!(limiter.take("a", "n1", 0.1, at(70)), EvictionPermit::Now);
+        limiter.withdraw("n1");
+        assert_eq!(limiter.take("a", "n1", 0.1, at(900)), later(10));
     }
 
     #[test]
     fn one_after_the_other() {
-        let mut turns = Turns { patience: Duration::ZERO, ..Turns::new(Duration::ZERO) };
-        assert_eq!(turns.take("a", "n1", 0.1, at(0)), Turn::Now);
-        assert_eq!(turns.take("a", "n1", 0.1, at(1)), Turn::Now, "it is its turn still");
-        assert_eq!(turns.take("a", "n2", 0.1, at(2)), Turn::Later(Some(Duration::from_secs(9))));
-        assert_eq!(turns.take("b", "n3", 0.1, at(2)), Turn::Now);
-        assert_eq!(turns.take("a", "n2", 0.0, at(20)), Turn::Later(None));
-        assert_eq!(turns.take("a", "n2", 0.1, at(20)), Turn::Now);
+        let mut limiter = EvictionLimiter { settling_time: Duration::ZERO, ..EvictionLimiter::new(Duration::ZERO) };
+        assert_eq!(limiter.take("a", "n1", 0.1, at(0)), EvictionPermit::Now);
+        assert_eq!(limiter.take("a", "n1", 0.1, at(1)), EvictionPermit::Now, "it is its turn still");
+        assert_eq!(limiter.take("a", "n2", 0.1, at(2)), EvictionPermit::Later(Some(Duration::from_secs(9))));
+        assert_eq!(limiter.take("b", "n3", 0.1, at(2)), EvictionPermit::Now);
+        assert_eq!(limiter.take("a", "n2", 0.0, at(20)), EvictionPermit::Later(None));
+        assert_eq!(limiter.take("a", "n2", 0.1, at(20)), EvictionPermit::Now);
     }
 }

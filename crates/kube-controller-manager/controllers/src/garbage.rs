@@ -128,7 +128,7 @@ impl Graph {
     }
 
     /// Like [`Graph::remove`], but also records that the object's deletion was observed.
-    pub fn bury(&mut self, uid: &str) -> Vec<Uid> {
+    pub fn mark_deleted(&mut self, uid: &str) -> Vec<Uid> {
         if let Some(node) = self.node(uid).filter(|_| self.dependents.contains_key(uid)) {
             self.deleted.insert(uid.to_owned(), node.target.namespace.is_some());
         }
@@ -167,7 +167,7 @@ impl Graph {
             let is_gone = self.deleted.get(&owner.uid).is_some_and(is_resolved);
             return if is_gone { OwnerState::Absent } else { OwnerState::Unknown };
         };
-        match is_in_reach(found, dependent) {
+        match is_in_scope(found, dependent) {
             // A cluster-scoped object's reference to a namespaced owner is unresolvable, and never causes a deletion.
             false if dependent.target.namespace.is_none() => OwnerState::Present,
             false => OwnerState::Absent,
@@ -197,7 +197,7 @@ impl Graph {
             return (plan, next);
         }
         if !node.deleting && !node.owners.is_empty() {
-            self.judge(node, state, &mut plan);
+            self.plan_dependent(node, state, &mut plan);
         }
         (plan, Vec::new())
     }
@@ -205,7 +205,7 @@ impl Graph {
     /// Orphans the dependents before removing the finalizer, so that the work resumes after a crash in between.
     fn release_dependents(&self, node: &Node, plan: &mut Plan) {
         for dependent in self.dependents(&node.uid) {
-            plan.push(drop_owners(dependent, &[node.uid.as_str()]).aside());
+            plan.push(drop_owners(dependent, &[node.uid.as_str()]).independent());
         }
         plan.push(drop_finalizer(node, ORPHAN).after(self.dependents(&node.uid).map(|it| it.target.clone())));
     }
@@ -225,10 +225,10 @@ impl Graph {
         self.dependents(&node.uid).filter(|dependent| !dependent.deleting).map(|node| node.uid.clone()).collect()
     }
 
-    fn judge(&self, node: &Node, state: &dyn Fn(&OwnerReference) -> OwnerState, plan: &mut Plan) {
+    fn plan_dependent(&self, node: &Node, state: &dyn Fn(&OwnerReference) -> OwnerState, plan: &mut Plan) {
         let states: Vec<(&OwnerReference, OwnerState)> =
             node.owners.iter().map(|owner| (owner, state(owner))).collect();
-        let misplaced = |owner: &&OwnerReference| self.node(&owner.uid).is_some_and(|found| !is_in_reach(found, node));
+        let misplaced = |owner: &&OwnerReference| self.node(&owner.uid).is_some_and(|found| !is_in_scope(found, node));
         plan.events.extend(node.owners.iter().filter(misplaced).map(|owner| invalid_namespace(node, owner)));
         let has = |wanted| states.iter().any(|(_, state)| *state == wanted);
         if has(OwnerState::Unknown) {
@@ -308,7 +308,7 @@ fn drop_finalizer(node: &Node, finalizer: &str) -> Op {
     merge(node, json!({"finalizers": left}))
 }
 
-fn is_in_reach(owner: &Node, dependent: &Node) -> bool {
+fn is_in_scope(owner: &Node, dependent: &Node) -> bool {
     owner.target.namespace.is_none() || owner.target.namespace == dependent.target.namespace
 }
 
@@ -366,14 +366,14 @@ mod tests {
         for node in [node("o", Some("ns"), json!([])), own.clone(), foreign.clone()] {
             graph.observe(node);
         }
-        graph.bury("o");
+        graph.mark_deleted("o");
         assert_eq!(graph.owner_state(&foreign, &foreign.owners[0]), OwnerState::Unknown);
         let (plan, _) = graph.plan("d", &|owner| graph.owner_state(&own, owner));
         assert!(
             matches!(&plan.ops[0].verb, Verb::Delete { resource_version: Some(seen), .. } if seen == "7"),
             "{plan:?}"
         );
-        let _ = ["d", "c"].map(|uid| graph.bury(uid));
+        let _ = ["d", "c"].map(|uid| graph.mark_deleted(uid));
         assert!(graph.deleted.is_empty());
     }
 
@@ -394,6 +394,6 @@ mod tests {
         }
         graph.release_dependents(&owner, &mut plan);
         let [a, b, last] = &plan.ops[..] else { panic!("{plan:?}") };
-        assert!([a, b].iter().all(|op| op.is_aside && op.needs.is_empty() && last.needs.contains(&op.target)));
+        assert!([a, b].iter().all(|op| op.is_independent && op.needs.is_empty() && last.needs.contains(&op.target)));
     }
 }

@@ -20,7 +20,7 @@ use crate::node_ipam::Pool;
 use crate::node_lifecycle::{is_ready, zone_of};
 use crate::resource_claim::has_admin_access;
 use crate::stateful_set::max_unavailable;
-use crate::volume::tally::{csi_plugin, is_attached, plugin};
+use crate::volume::metrics::{csi_plugin, is_attached, plugin};
 
 #[derive(Debug, Default)]
 pub struct Observed {

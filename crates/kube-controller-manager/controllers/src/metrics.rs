@@ -17,14 +17,14 @@ pub struct Metric {
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Buckets {
     /// The first bound, the factor from one to the next, and how many there are.
-    Growing(f64, f64, u16),
+    Exponential(f64, f64, u16),
     Listed(&'static [f64]),
 }
 
-use Buckets::{Growing, Listed};
+use Buckets::{Exponential, Listed};
 
-const MILLISECONDS: Option<Buckets> = Some(Growing(0.001, 2.0, 15));
-const ENDPOINTS: Option<Buckets> = Some(Growing(2.0, 2.0, 15));
+const MILLISECONDS: Option<Buckets> = Some(Exponential(0.001, 2.0, 15));
+const ENDPOINTS: Option<Buckets> = Some(Exponential(2.0, 2.0, 15));
 const EVICTION: Option<Buckets> =
     Some(Listed(&[0.005, 0.025, 0.1, 0.5, 1.0, 2.5, 10.0, 30.0, 60.0, 120.0, 180.0, 240.0]));
 const STORAGE: Option<Buckets> =
@@ -48,7 +48,7 @@ impl Metric {
     }
 
     /// The seconds from `since` until `now`.
-    pub fn lapse(&'static self, since: Timestamp, now: Timestamp) -> Sample {
+    pub fn elapsed(&'static self, since: Timestamp, now: Timestamp) -> Sample {
         self.of(now.duration_since(since).as_secs_f64().max(0.0))
     }
 }
@@ -71,7 +71,7 @@ macro_rules! metrics {
 
 metrics! {
     JOB_SYNCS "job_controller_job_syncs_total" None, "Number of Job syncs";
-    JOB_SYNC_DURATION "job_controller_job_sync_duration_seconds" Some(Growing(0.004, 2.0, 15)),
+    JOB_SYNC_DURATION "job_controller_job_sync_duration_seconds" Some(Exponential(0.004, 2.0, 15)),
         "Job sync duration in seconds";
     JOBS_FINISHED "job_controller_jobs_finished_total" None, "Number of finished Jobs";
     JOB_PODS_FINISHED "job_controller_job_pods_finished_total" None, "Number of finished pods counted in Job status";
@@ -91,11 +91,11 @@ metrics! {
         "Number of syncs skipped because the informer cache was stale";
     STATEFUL_SET_SKIPS "statefulset_controller_stale_sync_skips_total" None,
         "Number of syncs skipped because the informer cache was stale";
-    DELETION_AGE "replicaset_controller_sorting_deletion_age_ratio" Some(Growing(0.25, 2.0, 6)),
+    DELETION_AGE "replicaset_controller_sorting_deletion_age_ratio" Some(Exponential(0.25, 2.0, 6)),
         "Ratio of the age of a ready pod deleted in a scale-down to the age of the youngest pod";
-    CRON_SKEW "cronjob_controller_job_creation_skew_duration_seconds" Some(Growing(1.0, 2.0, 10)),
+    CRON_SKEW "cronjob_controller_job_creation_skew_duration_seconds" Some(Exponential(1.0, 2.0, 10)),
         "Seconds between a CronJob's scheduled time and the creation of its Job";
-    TTL_DELAY "ttl_after_finished_controller_job_deletion_duration_seconds" Some(Growing(0.1, 2.0, 14)),
+    TTL_DELAY "ttl_after_finished_controller_job_deletion_duration_seconds" Some(Exponential(0.1, 2.0, 14)),
         "Seconds between the expiry of a Job's TTL and its deletion";
     NODE_EVICTIONS "node_collector_evictions_total" None, "Number of node evictions";
     TAINT_DELETIONS "taint_eviction_controller_pod_deletions_total" None,
@@ -106,7 +106,7 @@ metrics! {
         "Number of pods force-deleted by the pod garbage collector";
     FORCED_DELETION_ERRORS "pod_gc_collector_force_delete_pod_errors_total" None,
         "Number of errors when force-deleting pods";
-    NODE_CHECK "node_collector_update_node_health_duration_seconds" Some(Growing(0.001, 4.0, 8)),
+    NODE_CHECK "node_collector_update_node_health_duration_seconds" Some(Exponential(0.001, 4.0, 8)),
         "Seconds taken to update the health of one node";
     TAINT_DELAY "taint_eviction_controller_pod_deletion_duration_seconds" EVICTION,
         "Seconds between a node taint taking effect on a pod and the pod's deletion";

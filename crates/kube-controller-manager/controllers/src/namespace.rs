@@ -13,7 +13,7 @@ const FINALIZER: &str = "kubernetes";
 
 /// The result of one pass of deleting a namespace's content.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Findings {
+pub struct DeletionResult {
     pub discovery_error: Option<String>,
     pub delete_error: Option<String>,
     /// Remaining objects per `plural.group`.
@@ -22,7 +22,7 @@ pub struct Findings {
     pub finalizers: BTreeMap<String, usize>,
 }
 
-impl Findings {
+impl DeletionResult {
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
@@ -34,13 +34,13 @@ pub fn needs_finalizing(namespace: &Namespace) -> bool {
 }
 
 /// Reports the findings in the status. If nothing remains, removes the `kubernetes` finalizer.
-pub fn plan(namespace: &Namespace, findings: &Findings, now: jiff::Timestamp) -> Plan {
+pub fn plan(namespace: &Namespace, findings: &DeletionResult, now: jiff::Timestamp) -> Plan {
     let mut plan = Plan::default();
     let mut copy = namespace.clone();
     let status = copy.status.get_or_insert_default();
     status.phase = Some("Terminating".into());
     let conditions = status.conditions.get_or_insert_default();
-    for (kind, ok, trouble) in verdicts(findings) {
+    for (kind, ok, trouble) in condition_texts(findings) {
         set(conditions, kind, ok, trouble, now);
     }
     // `finalize` writes no status. If other finalizers keep the namespace, update the status first, or it would stay
@@ -65,10 +65,10 @@ fn is_held_by_others(namespace: &Namespace) -> bool {
     in_spec.any(|name| name != FINALIZER) || namespace.metadata.finalizers.as_ref().is_some_and(|all| !all.is_empty())
 }
 
-type Said = (&'static str, String);
+type Problem = (&'static str, String);
 
 /// Returns for each condition its type, its reason and message on success, and those of the current problem, if any.
-fn verdicts(findings: &Findings) -> [(&'static str, (&'static str, &'static str), Option<Said>); 5] {
+fn condition_texts(findings: &DeletionResult) -> [(&'static str, (&'static str, &'static str), Option<Problem>); 5] {
     let remaining = describe(&findings.remaining, |kind, count| format!("{kind} has {count} resource instances"));
     let held = describe(&findings.finalizers, |name, count| format!("{name} in {count} resource instances"));
     [
@@ -111,7 +111,7 @@ fn set(
     conditions: &mut Vec<NamespaceCondition>,
     kind: &str,
     ok: (&'static str, &'static str),
-    trouble: Option<Said>,
+    trouble: Option<Problem>,
     now: jiff::Timestamp,
 ) {
     let (status, reason, message) = match trouble {
@@ -142,23 +142,29 @@ mod tests {
 
     #[test]
     fn what_remains_is_said_once_and_nothing_lets_it_go() {
-        let run = |status: Value, findings: &Findings| {
+        let run = |status: Value, findings: &DeletionResult| {
             let namespace = json!({"metadata": {"name": "n"}, "spec": {"finalizers": [FINALIZER]}, "status": status});
             plan(&object(namespace), findings, at(0))
         };
         let failed = Some("no".to_owned());
         for (findings, reason) in [
-            (Findings { discovery_error: failed.clone(), ..Findings::default() }, "DiscoveryFailed"),
-            (Findings { delete_error: failed, ..Findings::default() }, "ContentDeletionFailed"),
-            (Findings { remaining: [("pods.".into(), 2)].into(), ..Findings::default() }, "SomeResourcesRemain"),
-            (Findings { finalizers: [("x.io/f".into(), 1)].into(), ..Findings::default() }, "SomeFinalizersRemain"),
+            (DeletionResult { discovery_error: failed.clone(), ..DeletionResult::default() }, "DiscoveryFailed"),
+            (DeletionResult { delete_error: failed, ..DeletionResult::default() }, "ContentDeletionFailed"),
+            (
+                DeletionResult { remaining: [("pods.".into(), 2)].into(), ..DeletionResult::default() },
+                "SomeResourcesRemain",
+            ),
+            (
+                DeletionResult { finalizers: [("x.io/f".into(), 1)].into(), ..DeletionResult::default() },
+                "SomeFinalizersRemain",
+            ),
         ] {
             let said = status(&run(Value::Null, &findings)).expect("written");
             let troubles = said["conditions"].as_array().into_iter().flatten().filter(|said| said["status"] == "True");
             assert_eq!(Vec::from_iter(troubles.map(|trouble| &trouble["reason"])), [reason]);
             assert_eq!(run(said, &findings).ops, []);
         }
-        let last = run(Value::Null, &Findings::default());
+        let last = run(Value::Null, &DeletionResult::default());
         assert_eq!(Vec::from_iter(last.ops.iter().map(line)), ["update namespaces/n/finalize"]);
     }
 
@@ -168,7 +174,7 @@ mod tests {
             json!({"metadata": {"name": "n", "finalizers": ["x.io/f"]}, "spec": {"finalizers": [FINALIZER]}}),
             json!({"metadata": {"name": "n"}, "spec": {"finalizers": [FINALIZER, "x.io/f"]}}),
         ] {
-            let run = |held: &Value| plan(&object(held.clone()), &Findings::default(), at(0));
+            let run = |held: &Value| plan(&object(held.clone()), &DeletionResult::default(), at(0));
             held["status"] = status(&run(&held)).expect("written");
             assert_eq!(line(&run(&held).ops[0]), "update namespaces/n/finalize");
         }
@@ -178,9 +184,9 @@ mod tests {
     fn one_without_finalizers_is_not_written_until_it_is_empty() {
         let mut bare: Namespace = object(json!({"metadata": {"name": "n", "deletionTimestamp": time(at(0))}}));
         assert!(needs_finalizing(&bare));
-        let full = Findings { remaining: [("pods.".into(), 2)].into(), ..Findings::default() };
+        let full = DeletionResult { remaining: [("pods.".into(), 2)].into(), ..DeletionResult::default() };
         assert_eq!(plan(&bare, &full, at(0)).ops, []);
-        assert_eq!(line(&plan(&bare, &Findings::default(), at(0)).ops[0]), "update namespaces/n/finalize");
+        assert_eq!(line(&plan(&bare, &DeletionResult::default(), at(0)).ops[0]), "update namespaces/n/finalize");
         bare.metadata.finalizers = Some(vec!["x.io/f".into()]);
         assert!(!needs_finalizing(&bare));
     }

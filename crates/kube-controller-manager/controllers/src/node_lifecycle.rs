@@ -14,7 +14,7 @@ use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{Node, NodeCondition, Pod, Taint};
 use serde_json::{Value, json};
 
-use crate::eviction_rate::{Turn, Zone};
+use crate::eviction_rate::{EvictionPermit, Zone};
 use crate::meta::{Meta, time};
 use crate::metrics::NODE_EVICTIONS;
 use crate::plan::{EventType, Op, PatchType, Plan, Target, normal, reference, warning};
@@ -47,14 +47,14 @@ impl Config {
 /// A node's last heartbeat timestamps, and when this controller saw them change.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Heartbeat {
-    signs: (Option<Timestamp>, Option<Timestamp>),
+    timestamps: (Option<Timestamp>, Option<Timestamp>),
     pub seen: Timestamp,
 }
 
 impl Heartbeat {
     /// Records that the Lease's `renewTime` changed at `seen`, when no plan was made.
     pub fn note_renewal(&mut self, renew_time: Timestamp, seen: Timestamp) {
-        (self.signs.1, self.seen) = (Some(renew_time), seen);
+        (self.timestamps.1, self.seen) = (Some(renew_time), seen);
     }
 }
 
@@ -64,7 +64,7 @@ pub struct Observed<'a> {
     /// Pods bound to this node.
     pub pods: &'a [Arc<Pod>],
     /// Whether the node may get a NoExecute taint if it is not ready.
-    pub turn: Turn,
+    pub permit: EvictionPermit,
 }
 
 /// The caller keeps `heartbeat` per node, starting with `None`. An expired grace period counts only if `is_confirmed`:
@@ -77,13 +77,13 @@ pub fn plan(
     now: Timestamp,
 ) -> Plan {
     let mut plan = Plan::default();
-    let beat = listen(observed, heartbeat, &mut plan, now);
+    let beat = record_heartbeat(observed, heartbeat, &mut plan, now);
     let mut node = observed.node.clone();
     let deadline = beat.checked_add(config.grace_of(&node)).unwrap_or(Timestamp::MAX);
     if deadline > now {
         plan.requeue_at(deadline, now);
     } else if is_confirmed {
-        silence(&mut node, now);
+        mark_unknown(&mut node, now);
     }
     // Write the Node once per sync. The resulting watch event triggers the next.
     if !write_conditions(observed, &node, &mut plan) {
@@ -95,7 +95,7 @@ pub fn plan(
         for pod in observed.pods.iter().filter(|pod| pods::is_ready(pod) && !pods::is_terminal(pod)) {
             mark_not_ready(pod, now, &mut plan);
         }
-        plan.ops[first..].iter_mut().for_each(|op| op.is_aside = true);
+        plan.ops[first..].iter_mut().for_each(|op| op.is_independent = true);
     }
     plan
 }
@@ -109,19 +109,24 @@ pub fn removed(name: &str) -> Plan {
 }
 
 /// Records a changed heartbeat, and returns when the last one was seen.
-fn listen(observed: &Observed, heartbeat: &mut Option<Heartbeat>, plan: &mut Plan, now: Timestamp) -> Timestamp {
+fn record_heartbeat(
+    observed: &Observed,
+    heartbeat: &mut Option<Heartbeat>,
+    plan: &mut Plan,
+    now: Timestamp,
+) -> Timestamp {
     let reported = find(observed.node, "Ready").and_then(|ready| ready.last_heartbeat_time.as_ref()).map(|at| at.0);
     let renewed = observed.lease.and_then(|lease| lease.spec.as_ref()?.renew_time.as_ref()).map(|at| at.0);
-    let signs = (reported, renewed);
+    let timestamps = (reported, renewed);
     match heartbeat {
-        Some(old) if old.signs == signs => old.seen,
+        Some(old) if old.timestamps == timestamps => old.seen,
         known => {
             if known.is_none() {
                 let name = observed.node.name();
                 let message = format!("Node {name} event: Registered Node {name} in Controller");
                 plan.event(reference(observed.node), EventType::Normal, "RegisteredNode", message);
             }
-            *known = Some(Heartbeat { signs, seen: now });
+            *known = Some(Heartbeat { timestamps, seen: now });
             now
         }
     }
@@ -141,7 +146,7 @@ pub fn is_ready(node: &Node) -> bool {
 
 /// Returns the index keys under which a node is counted for zone health, or none if it has the `exclude-disruption`
 /// label.
-pub fn headings(node: &Node) -> Vec<String> {
+pub fn health_keys(node: &Node) -> Vec<String> {
     let state = if is_ready(node) { "ready" } else { "silent" };
     node.label(EXCLUDE_DISRUPTION)
         .map_or_else(|| vec![state.into(), format!("{state} {}", zone_of(node))], |_| Vec::new())
@@ -149,24 +154,24 @@ pub fn headings(node: &Node) -> Vec<String> {
 
 /// Returns a zone's node counts, given the number of nodes under each of the [`health_keys`]. Returns `None` if no node
 /// in the cluster is ready.
-pub fn census(count: impl Fn(&str) -> usize, zone: &str) -> Option<Zone> {
+pub fn zone_counts(count: impl Fn(&str) -> usize, zone: &str) -> Option<Zone> {
     (count("ready") > 0)
-        .then(|| Zone { ready: count(&format!("ready {zone}")), silent: count(&format!("silent {zone}")) })
+        .then(|| Zone { ready: count(&format!("ready {zone}")), not_ready: count(&format!("silent {zone}")) })
 }
 
 /// Whether the node waits for its NoExecute taint. A node that has never reported gets none, and must not use up the
 /// rate limit.
-pub fn needs_turn(node: &Node) -> bool {
-    find(node, "Ready").is_some_and(|ready| ready.status != "True") && !is_driven_out(node)
+pub fn needs_eviction_permit(node: &Node) -> bool {
+    find(node, "Ready").is_some_and(|ready| ready.status != "True") && !has_eviction_taint(node)
 }
 
 /// Whether the node already has the not-ready or unreachable NoExecute taint.
-fn is_driven_out(node: &Node) -> bool {
+fn has_eviction_taint(node: &Node) -> bool {
     let mut taints = node.spec.iter().flat_map(|spec| spec.taints.iter().flatten());
     taints.any(|taint| taint.effect == "NoExecute" && matches!(taint.key.as_str(), NOT_READY | UNREACHABLE))
 }
 
-fn silence(node: &mut Node, now: Timestamp) {
+fn mark_unknown(node: &mut Node, now: Timestamp) {
     let created = node.metadata.creation_timestamp.clone();
     let conditions = node.status.get_or_insert_default().conditions.get_or_insert_default();
     for kind in KUBELET_CONDITIONS {
@@ -204,7 +209,7 @@ fn write_conditions(observed: &Observed, node: &Node, plan: &mut Plan) -> bool {
 }
 
 /// Returns the keys and effects of the taints that the node's conditions require.
-fn wanted_taints(node: &Node, drive_out: bool) -> Vec<(&'static str, &'static str)> {
+fn wanted_taints(node: &Node, no_execute: bool) -> Vec<(&'static str, &'static str)> {
     let mut taints = Vec::new();
     let troubles = [
         ("Ready", "False", NOT_READY),
@@ -217,7 +222,7 @@ fn wanted_taints(node: &Node, drive_out: bool) -> Vec<(&'static str, &'static st
     for (kind, status, key) in troubles {
         if find(node, kind).is_some_and(|condition| condition.status == status) {
             taints.push((key, "NoSchedule"));
-            if kind == "Ready" && drive_out {
+            if kind == "Ready" && no_execute {
                 taints.push((key, "NoExecute"));
             }
         }
@@ -239,9 +244,12 @@ fn is_ours(taint: &Taint) -> bool {
 }
 
 fn write_taints(observed: &Observed, node: &Node, now: Timestamp, plan: &mut Plan) {
-    let driven_out = is_driven_out(observed.node);
-    let wanted = wanted_taints(node, observed.turn == Turn::Now || driven_out && observed.turn != Turn::Nobody);
-    if let (Turn::Later(Some(wait)), false, false) = (observed.turn, is_ready(node), driven_out) {
+    let is_tainted = has_eviction_taint(observed.node);
+    let wanted = wanted_taints(
+        node,
+        observed.permit == EvictionPermit::Now || is_tainted && observed.permit != EvictionPermit::AllNodesUnready,
+    );
+    if let (EvictionPermit::Later(Some(wait)), false, false) = (observed.permit, is_ready(node), is_tainted) {
         plan.requeue(wait);
     }
     let current: Vec<Taint> =
@@ -261,7 +269,7 @@ fn write_taints(observed: &Observed, node: &Node, now: Timestamp, plan: &mut Pla
         }
     }
     if taints != current {
-        let is_new = !driven_out && taints.iter().any(|taint| is_ours(taint) && taint.effect == "NoExecute");
+        let is_new = !is_tainted && taints.iter().any(|taint| is_ours(taint) && taint.effect == "NoExecute");
         let eviction = is_new.then(|| NODE_EVICTIONS.of(1).with("zone", &zone_of(node)));
         let taints = if taints.is_empty() { Value::Null } else { json!(taints) };
         // The list is replaced as a whole, so it must be the one that was read.
@@ -307,25 +315,25 @@ mod tests {
         }))
     }
 
-    fn check(node: &Node, heard: i64, turn: Turn, expected: &[&str]) {
-        let signs = (Some(at(0)), None);
-        let mut heartbeat = Some(Heartbeat { signs, seen: at(heard) });
+    fn check(node: &Node, heard: i64, permit: EvictionPermit, expected: &[&str]) {
+        let timestamps = (Some(at(0)), None);
+        let mut heartbeat = Some(Heartbeat { timestamps, seen: at(heard) });
         let pods = [crate::testing::pod("p", "o", json!({}), "Running", true)];
-        let observed = Observed { node, lease: None, pods: &pods, turn };
+        let observed = Observed { node, lease: None, pods: &pods, permit };
         let plan = plan(&observed, &mut heartbeat, &CONFIG, true, at(1000));
         assert_eq!(plan.ops.iter().map(line).collect::<Vec<_>>(), expected);
     }
 
     #[test]
     fn a_silent_node_is_marked_and_its_pods_with_it() {
-        check(&node("True", json!([])), 990, Turn::Now, &[]);
-        check(&node("True", json!([])), 950, Turn::Now, &["update nodes/n/status", "patch pods/p/status"]);
+        check(&node("True", json!([])), 990, EvictionPermit::Now, &[]);
+        check(&node("True", json!([])), 950, EvictionPermit::Now, &["update nodes/n/status", "patch pods/p/status"]);
     }
 
     #[test]
     fn an_unconfirmed_timeout_changes_nothing() {
-        let mut heartbeat = Some(Heartbeat { signs: (Some(at(0)), None), seen: at(0) });
-        let observed = Observed { node: &node("True", json!([])), lease: None, pods: &[], turn: Turn::Now };
+        let mut heartbeat = Some(Heartbeat { timestamps: (Some(at(0)), None), seen: at(0) });
+        let observed = Observed { node: &node("True", json!([])), lease: None, pods: &[], permit: EvictionPermit::Now };
         assert!(plan(&observed, &mut heartbeat, &CONFIG, false, at(1000)).ops.is_empty());
     }
 
@@ -333,13 +341,13 @@ mod tests {
     fn taints_follow_the_conditions() {
         let taint = |key: &str, effect: &str| json!({"key": key, "effect": effect});
         let both = json!([taint(NOT_READY, "NoSchedule"), taint(NOT_READY, "NoExecute")]);
-        check(&node("True", json!([])), 999, Turn::Now, &[]);
-        check(&node("True", both.clone()), 999, Turn::Now, &["patch nodes/n"]);
-        check(&node("False", both.clone()), 999, Turn::Now, &[]);
-        check(&node("False", json!([])), 999, Turn::Now, &["patch nodes/n"]);
+        check(&node("True", json!([])), 999, EvictionPermit::Now, &[]);
+        check(&node("True", both.clone()), 999, EvictionPermit::Now, &["patch nodes/n"]);
+        check(&node("False", both.clone()), 999, EvictionPermit::Now, &[]);
+        check(&node("False", json!([])), 999, EvictionPermit::Now, &["patch nodes/n"]);
         // With no node ready anywhere nobody is driven out, so the second taint goes.
-        check(&node("False", both), 999, Turn::Nobody, &["patch nodes/n"]);
-        check(&node("True", json!([taint("mine", "NoExecute")])), 999, Turn::Now, &[]);
+        check(&node("False", both), 999, EvictionPermit::AllNodesUnready, &["patch nodes/n"]);
+        check(&node("True", json!([taint("mine", "NoExecute")])), 999, EvictionPermit::Now, &[]);
     }
 
     #[test]
@@ -349,9 +357,9 @@ mod tests {
             json!([taint(NOT_READY, "NoSchedule"), taint(NOT_READY, "NoExecute")]),
             json!([taint(NOT_READY, "NoSchedule")]),
         );
-        let later = Turn::Later(Some(Duration::from_secs(9)));
+        let later = EvictionPermit::Later(Some(Duration::from_secs(9)));
         check(&node("False", one.clone()), 999, later, &[]);
-        check(&node("False", one), 999, Turn::Now, &["patch nodes/n"]);
+        check(&node("False", one), 999, EvictionPermit::Now, &["patch nodes/n"]);
         // Who has been given up stays so.
         check(&node("False", both), 999, later, &[]);
     }
@@ -360,7 +368,7 @@ mod tests {
     fn a_node_that_a_finalizer_holds_is_watched_over_still() {
         let mut node = node("True", json!([]));
         node.metadata.deletion_timestamp = Some(time(at(1)));
-        check(&node, 950, Turn::Now, &["update nodes/n/status", "patch pods/p/status"]);
+        check(&node, 950, EvictionPermit::Now, &["update nodes/n/status", "patch pods/p/status"]);
     }
 
     #[test]
@@ -371,8 +379,9 @@ mod tests {
                 node.metadata.labels = Some([((*label).to_owned(), String::new())].into());
                 Arc::new(node)
             };
-            let all = Vec::from_iter(nodes.iter().flat_map(|node| headings(&labelled(node))));
-            census(|heading| all.iter().filter(|one| *one == heading).count(), "").map(|zone| (zone.ready, zone.silent))
+            let all = Vec::from_iter(nodes.iter().flat_map(|node| health_keys(&labelled(node))));
+            zone_counts(|heading| all.iter().filter(|one| *one == heading).count(), "")
+                .map(|zone| (zone.ready, zone.not_ready))
         };
         assert_eq!(count(&[("True", "x"), ("Unknown", "x"), ("Unknown", EXCLUDE_DISRUPTION)]), Some((1, 1)));
         assert_eq!(count(&[("True", EXCLUDE_DISRUPTION), ("Unknown", "x")]), None);
@@ -383,15 +392,15 @@ mod tests {
         let mut new: Node = object(
             json!({"metadata": {"name": "n"}, "spec": {"taints": [{"key": NOT_READY, "effect": "NoSchedule"}]}}),
         );
-        check(&new, 0, Turn::Now, &[]);
+        check(&new, 0, EvictionPermit::Now, &[]);
         new.spec.get_or_insert_default().unschedulable = Some(true);
-        check(&new, 0, Turn::Now, &["patch nodes/n"]);
+        check(&new, 0, EvictionPermit::Now, &["patch nodes/n"]);
     }
 
     #[test]
     fn a_node_that_never_reported_takes_no_turn() {
-        assert!(needs_turn(&node("Unknown", json!([]))));
-        assert!(!needs_turn(&Node::default()));
+        assert!(needs_eviction_permit(&node("Unknown", json!([]))));
+        assert!(!needs_eviction_permit(&Node::default()));
     }
 
     #[test]
@@ -402,8 +411,8 @@ mod tests {
 
     #[test]
     fn denied_taints_keep_no_pod_ready() {
-        let silent = node("Unknown", json!([]));
-        let observed = Observed { node: &silent, lease: None, pods: &[], turn: Turn::Now };
+        let not_ready = node("Unknown", json!([]));
+        let observed = Observed { node: &not_ready, lease: None, pods: &[], permit: EvictionPermit::Now };
         assert!(plan(&observed, &mut None, &CONFIG, true, at(0)).ops[0].denied_is_ok);
     }
 }

@@ -151,7 +151,7 @@ pub struct Event {
 /// Events that depend on a write's outcome. In their messages, `{name}` becomes the object's name and `{error}` the
 /// error.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Announce {
+pub struct OpEvents {
     pub success: Option<Event>,
     pub failure: Vec<Event>,
 }
@@ -160,7 +160,7 @@ pub struct Announce {
 pub struct Op {
     pub target: Target,
     pub verb: Verb,
-    pub announce: Announce,
+    pub events: OpEvents,
     pub samples: Vec<Sample>,
     /// Recorded instead of `samples` if the write fails.
     pub failure_samples: Vec<Sample>,
@@ -170,34 +170,34 @@ pub struct Op {
     /// A conflict does not stop the rest of the plan.
     pub stale_is_ok: bool,
     /// If the write is rejected, only the plan's other writes to the same object are skipped.
-    pub is_aside: bool,
+    pub is_independent: bool,
     /// Like `is_independent`, but only for a denial by admission or authorization, or a 500. A conflict still shows
     /// that the plan is out of date.
     pub denied_is_ok: bool,
     /// The write is also skipped if a write to one of these objects was rejected.
     pub needs: Vec<Target>,
     /// Consecutive writes with the same number are executed like a separate plan: a failure stops only them.
-    pub strand: u8,
+    pub sequence: u8,
     /// A hash of the update, which must not be sent twice in a row: see [`Op::unless_repeated`].
     pub intent: Option<u64>,
 }
 
 impl Op {
     pub(crate) fn new(target: Target, verb: Verb) -> Self {
-        let (announce, samples) = (Announce::default(), Vec::new());
+        let (events, samples) = (OpEvents::default(), Vec::new());
         Self {
             target,
             verb,
-            announce,
+            events,
             samples,
             failure_samples: Vec::new(),
             guard: None,
             exists_is_ok: false,
             stale_is_ok: false,
-            is_aside: false,
+            is_independent: false,
             denied_is_ok: false,
             needs: Vec::new(),
-            strand: 0,
+            sequence: 0,
             intent: None,
         }
     }
@@ -276,12 +276,12 @@ impl Op {
     }
 
     pub fn on_success(mut self, event: Event) -> Self {
-        self.announce.success = Some(event);
+        self.events.success = Some(event);
         self
     }
 
     pub fn on_failure(mut self, event: Event) -> Self {
-        self.announce.failure.push(event);
+        self.events.failure.push(event);
         self
     }
 
@@ -310,8 +310,8 @@ impl Op {
         self
     }
 
-    pub fn aside(mut self) -> Self {
-        self.is_aside = true;
+    pub fn independent(mut self) -> Self {
+        self.is_independent = true;
         self
     }
 
@@ -380,12 +380,12 @@ impl Plan {
     }
 
     /// Marks every write as independent, for a plan about unrelated objects.
-    pub fn each_aside(self) -> Self {
-        Self { ops: self.ops.into_iter().map(Op::aside).collect(), ..self }
+    pub fn each_independent(self) -> Self {
+        Self { ops: self.ops.into_iter().map(Op::independent).collect(), ..self }
     }
 
     /// Whether the plan updates a terminating object, which it does only to remove a finalizer.
-    pub fn lets_go(&self) -> bool {
+    pub fn removes_finalizer(&self) -> bool {
         let is_last =
             |op: &Op| matches!(&op.verb, Verb::Update { object, subresource: None } if api::meta::is_deleting(object));
         self.ops.iter().any(is_last)

@@ -48,7 +48,7 @@ pub fn plan(observed: &Observed, now: jiff::Timestamp) -> Plan {
             _ => {}
         }
     }
-    plan.each_aside()
+    plan.each_independent()
 }
 
 fn plan_terminated(observed: &Observed, now: jiff::Timestamp, plan: &mut Plan) {

@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::{
     Pod, ReplicationController, ReplicationControllerCondition, ReplicationControllerStatus,
 };
 
-use crate::claim::claim;
+use crate::controller_ref::claim;
 use crate::meta::{Meta, nonzero, time};
 use crate::plan::{Failure, Op, Plan};
 use crate::pods::await_availability;

@@ -80,7 +80,7 @@ fn reservation(pod: &Pod, claim: &ResourceClaim) -> Option<Op> {
     is_due.then(|| {
         let mut claim = claim.clone();
         devices::reserve(&mut claim, pod.name(), pod.uid());
-        Op::update_status(&claim).aside()
+        Op::update_status(&claim).independent()
     })
 }
 

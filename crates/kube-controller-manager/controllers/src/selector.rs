@@ -40,7 +40,7 @@ pub fn from_labels(labels: &Labels) -> LabelSelector {
 }
 
 /// Formats a selector as Go prints it in upstream's Events.
-pub fn spelt(selector: Option<&LabelSelector>) -> String {
+pub fn go_string(selector: Option<&LabelSelector>) -> String {
     let Some(selector) = selector else { return "nil".to_owned() };
     let labels = selector.match_labels.iter().flatten().map(|(key, value)| format!("{key}: {value},"));
     let terms = selector.match_expressions.iter().flatten().map(|term| {

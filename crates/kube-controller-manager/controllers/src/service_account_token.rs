@@ -113,7 +113,7 @@ pub fn plan_gone(namespace: &str, name: &str, accounts: &[Arc<ServiceAccount>]) 
         pruned.secrets.iter_mut().for_each(|secrets| secrets.retain(|secret| secret.name.as_deref() != Some(name)));
         if pruned.secrets != account.secrets {
             let gone = Guard::Absent { target: target.clone(), uid: String::new() };
-            plan.push(Op::update(&pruned).aside().guarded(gone));
+            plan.push(Op::update(&pruned).independent().guarded(gone));
         }
     }
     plan

@@ -16,10 +16,10 @@ use crate::pods;
 pub type Waiting = HashMap<String, (Timestamp, Timestamp)>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Verdict {
-    Stay,
-    Leave,
-    LeaveAfter(i64),
+enum Tolerance {
+    Forever,
+    Expired,
+    ForSeconds(i64),
 }
 
 pub fn plan(node: &Node, pods: &[Arc<Pod>], waiting: &mut Waiting, now: Timestamp) -> Plan {
@@ -32,21 +32,21 @@ pub fn plan(node: &Node, pods: &[Arc<Pod>], waiting: &mut Waiting, now: Timestam
         .collect();
     let tainted = taints.iter().map(|taint| taint.time_added.as_ref().map_or(now, |time| time.0)).max();
     for pod in pods.iter().filter(|pod| !pod.deleting()) {
-        match judge(pod, &taints) {
-            Verdict::Stay => {
+        match tolerance_of(pod, &taints) {
+            Tolerance::Forever => {
                 if waiting.remove(pod.uid()).is_some() {
                     let message = format!("Cancelling deletion of Pod {}/{}", pod.namespace(), pod.name());
                     plan.event(reference(pod.as_ref()), EventType::Normal, "TaintManagerEviction", message);
                 }
             }
-            Verdict::Leave => evict(pod, tainted.map_or(now, |at| at.max(pod.created())), now, &mut plan),
-            Verdict::LeaveAfter(seconds) => {
+            Tolerance::Expired => evict(pod, tainted.map_or(now, |at| at.max(pod.created())), now, &mut plan),
+            Tolerance::ForSeconds(seconds) => {
                 let at = end_of_wait(waiting, pod, seconds, now);
                 if at <= now { evict(pod, at, now, &mut plan) } else { plan.requeue_at(at, now) }
             }
         }
     }
-    plan.each_aside()
+    plan.each_independent()
 }
 
 /// Returns when a pod is evicted. A later taint with a shorter toleration gets its full period from now, but does not
@@ -57,19 +57,19 @@ fn end_of_wait(waiting: &mut Waiting, pod: &Pod, seconds: i64, now: Timestamp) -
     *ends
 }
 
-fn judge(pod: &Pod, taints: &[&Taint]) -> Verdict {
+fn tolerance_of(pod: &Pod, taints: &[&Taint]) -> Tolerance {
     if taints.is_empty() {
-        return Verdict::Stay;
+        return Tolerance::Forever;
     }
     let tolerations = pod.spec.as_ref().and_then(|spec| spec.tolerations.as_deref()).unwrap_or_default();
     if taints.iter().any(|taint| !tolerations.iter().any(|toleration| tolerates(toleration, taint))) {
-        return Verdict::Leave;
+        return Tolerance::Expired;
     }
     let used = taints.iter().filter_map(|taint| tolerations.iter().find(|toleration| tolerates(toleration, taint)));
     match used.filter_map(|toleration| toleration.toleration_seconds).min() {
-        None => Verdict::Stay,
-        Some(seconds) if seconds <= 0 => Verdict::Leave,
-        Some(seconds) => Verdict::LeaveAfter(seconds),
+        None => Tolerance::Forever,
+        Some(seconds) if seconds <= 0 => Tolerance::Expired,
+        Some(seconds) => Tolerance::ForSeconds(seconds),
     }
 }
 
@@ -80,7 +80,7 @@ fn evict(pod: &Pod, due: Timestamp, now: Timestamp, plan: &mut Plan) {
         let message = "Taint manager: deleting due to NoExecute taint";
         plan.push(pods::disruption(pod, "DeletionByTaintManager", message, now));
     }
-    plan.push(Op::delete(pod).counted([TAINT_DELETIONS.of(1), TAINT_DELAY.lapse(due, now)]));
+    plan.push(Op::delete(pod).counted([TAINT_DELETIONS.of(1), TAINT_DELAY.elapsed(due, now)]));
 }
 
 #[cfg(test)]
@@ -88,7 +88,7 @@ mod tests {
     use super::*;
     use k8s_openapi::api::core::v1::Toleration;
 
-    fn check(tolerations: &[(&str, Option<i64>)], taints: &[&str], expected: Verdict) {
+    fn check(tolerations: &[(&str, Option<i64>)], taints: &[&str], expected: Tolerance) {
         let mut pod = Pod::default();
         let convert = |(key, seconds): &(&str, Option<i64>)| Toleration {
             key: Some((*key).into()),
@@ -101,19 +101,19 @@ mod tests {
             .iter()
             .map(|key| Taint { key: (*key).into(), effect: "NoExecute".into(), value: None, time_added: None })
             .collect();
-        assert_eq!(judge(&pod, &taints.iter().collect::<Vec<_>>()), expected);
+        assert_eq!(tolerance_of(&pod, &taints.iter().collect::<Vec<_>>()), expected);
     }
 
     #[test]
     fn the_shortest_toleration_counts() {
-        check(&[], &[], Verdict::Stay);
-        check(&[], &["a"], Verdict::Leave);
-        check(&[("a", None)], &["a"], Verdict::Stay);
-        check(&[("a", None)], &["a", "b"], Verdict::Leave);
-        check(&[("a", Some(300)), ("b", Some(60))], &["a", "b"], Verdict::LeaveAfter(60));
-        check(&[("a", Some(300)), ("b", Some(60))], &["a"], Verdict::LeaveAfter(300));
-        check(&[("a", None), ("a", Some(1))], &["a"], Verdict::Stay);
-        check(&[("a", Some(0))], &["a"], Verdict::Leave);
+        check(&[], &[], Tolerance::Forever);
+        check(&[], &["a"], Tolerance::Expired);
+        check(&[("a", None)], &["a"], Tolerance::Forever);
+        check(&[("a", None)], &["a", "b"], Tolerance::Expired);
+        check(&[("a", Some(300)), ("b", Some(60))], &["a", "b"], Tolerance::ForSeconds(60));
+        check(&[("a", Some(300)), ("b", Some(60))], &["a"], Tolerance::ForSeconds(300));
+        check(&[("a", None), ("a", Some(1))], &["a"], Tolerance::Forever);
+        check(&[("a", Some(0))], &["a"], Tolerance::Expired);
     }
 
     #[test]

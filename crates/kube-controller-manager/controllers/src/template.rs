@@ -31,14 +31,14 @@ pub fn canonical(value: Value) -> Value {
     match value {
         Value::Object(fields) => {
             let said = fields.into_iter().map(|(name, value)| (name, canonical(value)));
-            Value::Object(said.filter(|(name, value)| says_something(name, value)).collect())
+            Value::Object(said.filter(|(name, value)| is_significant(name, value)).collect())
         }
         Value::Array(items) => Value::Array(items.into_iter().map(canonical).collect()),
         other => other,
     }
 }
 
-fn says_something(name: &str, value: &Value) -> bool {
+fn is_significant(name: &str, value: &Value) -> bool {
     match value {
         Value::Null => false,
         Value::Bool(false) => !FALSE_BY_DEFAULT.contains(&name),

@@ -74,7 +74,7 @@ pub fn status(plan: &Plan) -> Option<Value> {
 
 /// What a plan says aloud, whether at once or with a write.
 pub fn said(plan: &Plan) -> Vec<String> {
-    let with_writes = plan.ops.iter().filter_map(|op| op.announce.success.as_ref());
+    let with_writes = plan.ops.iter().filter_map(|op| op.events.success.as_ref());
     plan.events.iter().chain(with_writes).map(|event| format!("{}: {}", event.reason, event.message)).collect()
 }
 

@@ -27,30 +27,27 @@ pub fn weight(node: &Node) -> Option<(Option<String>, Option<String>)> {
     if !ready || CONTROL_PLANES.iter().any(|role| node.label(role).is_some()) {
         return None;
     }
-    let processors = status.and_then(|status| status.allocatable.as_ref()).and_then(|all| all.get("cpu"));
-    Some((
-        node.label(ZONE).filter(|zone| !zone.is_empty()).map(str::to_owned),
-        processors.map(|amount| amount.0.clone()),
-    ))
+    let cpu = status.and_then(|status| status.allocatable.as_ref()).and_then(|all| all.get("cpu"));
+    Some((node.label(ZONE).filter(|zone| !zone.is_empty()).map(str::to_owned), cpu.map(|amount| amount.0.clone())))
 }
 
 /// Returns each zone's fraction of the allocatable CPU.
 fn ratios(nodes: &[Arc<Node>]) -> Result<BTreeMap<String, f64>, String> {
     let mut zones: BTreeMap<String, f64> = BTreeMap::new();
-    for (zone, processors) in nodes.iter().filter_map(|node| weight(node)) {
-        let processors = processors.and_then(|amount| amount.parse::<Quantity>().ok()).map(|amount| amount.as_f64());
-        let (Some(zone), Some(processors)) = (zone, processors.filter(|amount| *amount > 0.0)) else {
+    for (zone, cpu) in nodes.iter().filter_map(|node| weight(node)) {
+        let cpu = cpu.and_then(|amount| amount.parse::<Quantity>().ok()).map(|amount| amount.as_f64());
+        let (Some(zone), Some(cpu)) = (zone, cpu.filter(|amount| *amount > 0.0)) else {
             return Err(
                 "Insufficient Node information: allocatable CPU or zone not specified on one or more nodes".into()
             );
         };
-        *zones.entry(zone).or_default() += processors;
+        *zones.entry(zone).or_default() += cpu;
     }
     if zones.len() < 2 {
         return Err("Nodes only ready in one zone".into());
     }
     let total: f64 = zones.values().sum();
-    zones.values_mut().for_each(|processors| *processors /= total);
+    zones.values_mut().for_each(|cpu| *cpu /= total);
     Ok(zones)
 }
 
@@ -61,7 +58,7 @@ pub fn hint(endpoints: &mut [&mut Endpoint], nodes: &[Arc<Node>]) -> Result<(), 
     let mut able: Vec<&mut &mut Endpoint> = endpoints.iter_mut().filter(|endpoint| ready(endpoint)).collect();
     let desired = desired(&ratios(nodes)?, able.len())?;
     let zones: Option<Vec<String>> = able.iter().map(|endpoint| endpoint.zone.clone()).collect();
-    let zones = shared_out(zones.ok_or("One or more endpoints do not have a zone specified")?, &desired);
+    let zones = redistribute(zones.ok_or("One or more endpoints do not have a zone specified")?, &desired);
     for (endpoint, zone) in able.iter_mut().zip(zones) {
         endpoint.hints = Some(EndpointHints { for_zones: Some(vec![ForZone { name: zone }]), for_nodes: None });
     }
@@ -87,7 +84,7 @@ fn desired(ratios: &BTreeMap<String, f64>, endpoints: usize) -> Result<BTreeMap<
 
 /// Reassigns endpoints from zones with too many to zones with too few, while that improves the balance.
 #[allow(clippy::cast_precision_loss)]
-fn shared_out(mut zones: Vec<String>, desired: &BTreeMap<String, f64>) -> Vec<String> {
+fn redistribute(mut zones: Vec<String>, desired: &BTreeMap<String, f64>) -> Vec<String> {
     loop {
         let mut missing = desired.clone();
         zones.iter().for_each(|zone| *missing.entry(zone.clone()).or_default() -= 1.0);

@@ -18,7 +18,7 @@ pub fn plan(job: &Job, now: jiff::Timestamp) -> Plan {
         return plan;
     }
     let op = Op::delete_unchanged(job).propagation(Propagation::Foreground);
-    plan.push(op.counted([TTL_DELAY.lapse(expires, now)]));
+    plan.push(op.counted([TTL_DELAY.elapsed(expires, now)]));
     plan
 }
 

@@ -14,7 +14,7 @@ use crate::index::Index;
 use crate::informers::Cache;
 use crate::work::Controller;
 
-struct Shell {
+struct LoadBalancerController {
     services: Cache<Service>,
     pool: Vec<Range>,
     reserved: Mutex<Reserved>,
@@ -40,7 +40,7 @@ pub fn build(setup: &mut Setup) -> Built {
                 Change::Added(_) => false,
                 Change::Deleted(_) => true,
                 Change::Updated { old, new } => {
-                    (&old.spec, balancer::is_balanced(old)) != (&new.spec, balancer::is_balanced(new))
+                    (&old.spec, balancer::is_managed(old)) != (&new.spec, balancer::is_managed(new))
                         || balancer::ingress(old).iter().any(|address| !balancer::ingress(new).contains(address))
                 }
             };
@@ -49,15 +49,15 @@ pub fn build(setup: &mut Setup) -> Built {
             }
         });
     }
-    built(work, 1, Shell { services: setup.caches.services.clone(), pool, reserved: Mutex::default() })
+    built(work, 1, LoadBalancerController { services: setup.caches.services.clone(), pool, reserved: Mutex::default() })
 }
 
-impl Controller for Shell {
+impl Controller for LoadBalancerController {
     fn plan(&self, key: &Key, _failure: Option<&Failure>, now: Timestamp) -> Plan {
         let Some(service) = self.services.get(key) else { return Plan::default() };
         let mut plan = Plan::default();
         // Listing all Services for each ordinary one would take quadratic time.
-        if !self.pool.is_empty() && (balancer::is_balanced(&service) || !balancer::ingress(&service).is_empty()) {
+        if !self.pool.is_empty() && (balancer::is_managed(&service) || !balancer::ingress(&service).is_empty()) {
             let observed = Observed { service: &service, services: &self.services.list(), pool: &self.pool };
             plan = balancer::plan(&observed, &mut self.reserved.lock());
         } else if pending::is_unclaimed(&service) {

@@ -9,7 +9,7 @@ use super::{Built, Setup, built};
 use crate::informers::Cache;
 use crate::work::Controller;
 
-struct Shell {
+struct ClusterRoleAggregationController {
     roles: Cache<ClusterRole>,
 }
 
@@ -20,10 +20,10 @@ pub fn build(setup: &mut Setup) -> Built {
         let aggregated = roles.list().into_iter().filter(|role| role.aggregation_rule.is_some());
         aggregated.for_each(|role| waker.add(Key::of(role.as_ref())));
     });
-    built(work, 1, Shell { roles: setup.caches.cluster_roles.clone() })
+    built(work, 1, ClusterRoleAggregationController { roles: setup.caches.cluster_roles.clone() })
 }
 
-impl Controller for Shell {
+impl Controller for ClusterRoleAggregationController {
     fn plan(&self, key: &Key, _failure: Option<&Failure>, _now: Timestamp) -> Plan {
         let Some(role) = self.roles.get(key) else { return Plan::default() };
         cluster_role::plan(&role, &self.roles.list())

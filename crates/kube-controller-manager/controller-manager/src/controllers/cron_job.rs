@@ -13,7 +13,7 @@ use crate::indexes::Indexes;
 use crate::informers::Cache;
 use crate::work::Controller;
 
-struct Shell {
+struct CronJobController {
     cron_jobs: Cache<CronJob>,
     indexes: Indexes,
     local_zone: TimeZone,
@@ -27,11 +27,12 @@ pub fn build(setup: &mut Setup) -> Built {
         tracing::warn!(%error, "failed to determine the local time zone; CronJobs without spec.timeZone use UTC");
         TimeZone::UTC
     });
-    let shell = Shell { cron_jobs: setup.caches.cron_jobs.clone(), indexes: setup.indexes.clone(), local_zone };
-    built(work, setup.flags.concurrent_cron_job_syncs, shell)
+    let controller =
+        CronJobController { cron_jobs: setup.caches.cron_jobs.clone(), indexes: setup.indexes.clone(), local_zone };
+    built(work, setup.flags.concurrent_cron_job_syncs, controller)
 }
 
-impl Controller for Shell {
+impl Controller for CronJobController {
     fn plan(&self, key: &Key, _failure: Option<&Failure>, now: Timestamp) -> Plan {
         let Some(cron_job) = self.cron_jobs.get(key) else { return Plan::default() };
         let jobs = self.indexes.jobs.of(cron_job.uid());

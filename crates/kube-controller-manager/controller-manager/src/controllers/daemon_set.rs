@@ -18,7 +18,7 @@ use crate::indexes::Indexes;
 use crate::informers::Caches;
 use crate::work::Controller;
 
-struct Shell {
+struct DaemonSetController {
     caches: Caches,
     indexes: Indexes,
     backoff: Mutex<Backoff>,
@@ -43,7 +43,7 @@ pub fn build(setup: &mut Setup) -> Built {
     built(
         work,
         setup.flags.concurrent_daemonset_syncs,
-        Shell { caches: setup.caches.clone(), indexes: setup.indexes.clone(), backoff },
+        DaemonSetController { caches: setup.caches.clone(), indexes: setup.indexes.clone(), backoff },
     )
 }
 
@@ -61,7 +61,7 @@ fn matters(change: &Change<Node>) -> bool {
     old.meta().labels != new.meta().labels || spec(old) != spec(new)
 }
 
-impl Controller for Shell {
+impl Controller for DaemonSetController {
     fn skips(&self) -> Option<&'static Metric> {
         Some(&DAEMON_SET_SKIPS)
     }

@@ -15,7 +15,7 @@ use crate::indexes::Indexes;
 use crate::informers::{Cache, Caches};
 use crate::work::{Controller, owner_key};
 
-struct Shell {
+struct DeploymentController {
     caches: Caches,
     indexes: Indexes,
 }
@@ -34,8 +34,8 @@ pub fn build(setup: &mut Setup) -> Built {
             waker.add(key);
         }
     });
-    let shell = Shell { caches: setup.caches.clone(), indexes: setup.indexes.clone() };
-    built(work, setup.flags.concurrent_deployment_syncs, shell)
+    let controller = DeploymentController { caches: setup.caches.clone(), indexes: setup.indexes.clone() };
+    built(work, setup.flags.concurrent_deployment_syncs, controller)
 }
 
 fn adopters(deployments: &Cache<Deployment>, set: &ReplicaSet) -> Vec<Key> {
@@ -66,7 +66,7 @@ fn recreates(deployment: &Deployment) -> bool {
     deployment.spec.as_ref().and_then(|spec| spec.strategy.as_ref()?.type_.as_deref()) == Some("Recreate")
 }
 
-impl Controller for Shell {
+impl Controller for DeploymentController {
     fn plan(&self, key: &Key, failure: Option<&Failure>, now: Timestamp) -> Plan {
         let Some(deployment) = self.caches.deployments.get(key) else { return Plan::default() };
         let sets = self.indexes.replica_sets.candidates(deployment.uid(), &key.namespace);

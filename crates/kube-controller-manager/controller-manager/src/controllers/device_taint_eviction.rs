@@ -9,7 +9,7 @@ use std::time::Duration;
 use api::devices::{allocation, claims_of, results};
 use api::promoted::DeviceTaintRule;
 use client::{Change, Key};
-use controllers::device_taint_eviction::{self, Observed, drives_out, evicting_rules};
+use controllers::device_taint_eviction::{self, Observed, evicting_rules, has_no_execute_taint};
 use controllers::device_taint_rule::{self, Cluster};
 use controllers::meta::Meta;
 use controllers::{Failure, Plan, pods};
@@ -26,7 +26,7 @@ use crate::work::{Controller, Work};
 /// How long changes to claims and pods are collected before a rule's pods are counted again.
 const RECOUNT_DELAY: Duration = Duration::from_secs(1);
 
-struct Shell {
+struct DeviceTaintEvictionController {
     caches: Caches,
     pools: Index<ResourceSlice>,
     /// By the name of the rule.
@@ -53,7 +53,7 @@ pub fn build(setup: &mut Setup) -> Built {
     let (claims, waker) = (setup.caches.device_claims.clone(), work.clone());
     slices.on_change(move |change| {
         let slice = change.object();
-        if matches!(change, Change::Deleted(_)) || !drives_out(slice) {
+        if matches!(change, Change::Deleted(_)) || !has_no_execute_taint(slice) {
             return;
         }
         for claim in claims.list() {
@@ -75,7 +75,7 @@ pub fn build(setup: &mut Setup) -> Built {
     built(
         work,
         setup.flags.concurrent_device_taint_eviction_syncs.into(),
-        Shell { caches: setup.caches.clone(), pools, evictions: Mutex::default() },
+        DeviceTaintEvictionController { caches: setup.caches.clone(), pools, evictions: Mutex::default() },
     )
 }
 
@@ -100,7 +100,7 @@ fn recount(rules: &Cache<DeviceTaintRule>, work: &Work) {
     }
 }
 
-impl Shell {
+impl DeviceTaintEvictionController {
     fn with_evictions<T>(&self, rule: &DeviceTaintRule, visit: impl FnOnce(&mut Evictions) -> T) -> T {
         let mut all = self.evictions.lock();
         let evictions = all.entry(rule.name().to_owned()).or_default();
@@ -132,7 +132,7 @@ impl Shell {
     }
 }
 
-impl Cluster for Shell {
+impl Cluster for DeviceTaintEvictionController {
     fn claims(&self) -> Vec<Arc<ResourceClaim>> {
         self.caches.device_claims.list()
     }
@@ -146,7 +146,7 @@ impl Cluster for Shell {
     }
 }
 
-impl Controller for Shell {
+impl Controller for DeviceTaintEvictionController {
     fn plan(&self, key: &Key, _failure: Option<&Failure>, now: Timestamp) -> Plan {
         if key.namespace.is_empty() {
             return self.plan_rule(key, now);

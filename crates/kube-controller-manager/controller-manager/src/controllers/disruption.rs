@@ -22,7 +22,7 @@ use crate::label_index::LabelIndex;
 use crate::scale;
 use crate::work::Controller;
 
-struct Shell {
+struct DisruptionController {
     caches: Caches,
     labels: LabelIndex,
     /// The desired replicas of uncached workloads by UID, fetched for the next plan of each PDB.
@@ -69,7 +69,11 @@ pub fn build(setup: &mut Setup) -> Built {
     built(
         work,
         setup.flags.concurrent_disruption_syncs.into(),
-        Shell { caches: setup.caches.clone(), labels: setup.indexes.labels.clone(), looked_up: Mutex::default() },
+        DisruptionController {
+            caches: setup.caches.clone(),
+            labels: setup.indexes.labels.clone(),
+            looked_up: Mutex::default(),
+        },
     )
 }
 
@@ -78,7 +82,7 @@ fn covers(budget: &PodDisruptionBudget, pod: &Arc<Pod>) -> bool {
     wanted.is_some_and(|wanted| selector::matches(wanted, pod.meta().labels.as_ref()))
 }
 
-impl Controller for Shell {
+impl Controller for DisruptionController {
     fn look_up<'a>(&'a self, key: &'a Key, client: &'a Client) -> Option<BoxFuture<'a, ()>> {
         let budget = self.caches.budgets.get(key).filter(|budget| disruption::needs_sizes(budget))?;
         let pods = self.candidates(&budget);
@@ -120,7 +124,7 @@ impl Controller for Shell {
     }
 }
 
-impl Shell {
+impl DisruptionController {
     fn candidates(&self, budget: &PodDisruptionBudget) -> Vec<Arc<Pod>> {
         let required = budget.spec.as_ref().and_then(|spec| spec.selector.as_ref()?.match_labels.as_ref());
         self.labels.candidates(budget.namespace(), required.into_iter().flatten())

@@ -20,7 +20,7 @@ use crate::informers::Caches;
 use crate::label_index::LabelIndex;
 use crate::work::{Controller, Work};
 
-struct Shell {
+struct EndpointSliceController {
     caches: Caches,
     labels: LabelIndex,
     /// The slices of this controller, by `namespace/name` of their Service.
@@ -52,14 +52,14 @@ pub fn build(setup: &mut Setup) -> Built {
         }
     });
     let max_endpoints = setup.flags.max_endpoints_per_slice.into();
-    let shell = Shell {
+    let controller = EndpointSliceController {
         caches: setup.caches.clone(),
         labels: setup.indexes.labels.clone(),
         slices,
         max_endpoints,
         auto: Mutex::default(),
     };
-    built(work, setup.flags.concurrent_service_endpoint_syncs, shell)
+    built(work, setup.flags.concurrent_service_endpoint_syncs, controller)
 }
 
 /// Queues the Service that a changed slice of `manager` names, both before and after the change.
@@ -91,7 +91,7 @@ pub(super) fn index_by_service(setup: &mut Setup, manager: &'static str) -> Inde
     })
 }
 
-impl Controller for Shell {
+impl Controller for EndpointSliceController {
     fn plan(&self, key: &Key, _failure: Option<&Failure>, _now: Timestamp) -> Plan {
         let was_auto = self.auto.lock().remove(key);
         let Some(service) = self.caches.services.get(key) else { return Plan::default() };
@@ -110,7 +110,7 @@ impl Controller for Shell {
         endpoint_slice::plan(&observed)
     }
 
-    fn tally(&self, _key: &Key, _plan: &Plan, code: u16, _took: std::time::Duration) -> Vec<Sample> {
+    fn samples(&self, _key: &Key, _plan: &Plan, code: u16, _took: std::time::Duration) -> Vec<Sample> {
         let result = match code {
             200 => "success",
             409 => "stale",

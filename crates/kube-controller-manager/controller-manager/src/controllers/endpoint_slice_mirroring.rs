@@ -14,7 +14,7 @@ use crate::index::Index;
 use crate::informers::Caches;
 use crate::work::Controller;
 
-struct Shell {
+struct EndpointSliceMirroringController {
     caches: Caches,
     /// The slices of this controller, by `namespace/name` of their Service.
     slices: Index<EndpointSlice>,
@@ -26,11 +26,15 @@ pub fn build(setup: &mut Setup) -> Built {
     work.on_self(&mut setup.informers.endpoints);
     work.on_self(&mut setup.informers.services);
     on_slices(setup, &work, CONTROLLER, setup.flags.mirroring_endpointslice_updates_batch_period);
-    built(work, setup.flags.mirroring_concurrent_service_endpoint_syncs, Shell { caches: setup.caches.clone(), slices })
+    built(
+        work,
+        setup.flags.mirroring_concurrent_service_endpoint_syncs,
+        EndpointSliceMirroringController { caches: setup.caches.clone(), slices },
+    )
 }
 
-impl Controller for Shell {
-    fn tally(&self, _key: &Key, _plan: &Plan, _code: u16, took: std::time::Duration) -> Vec<Sample> {
+impl Controller for EndpointSliceMirroringController {
+    fn samples(&self, _key: &Key, _plan: &Plan, _code: u16, took: std::time::Duration) -> Vec<Sample> {
         vec![MIRROR_DURATION.of(took.as_secs_f64())]
     }
 

@@ -18,7 +18,7 @@ use crate::informers::Caches;
 use crate::label_index::LabelIndex;
 use crate::work::{Controller, Work};
 
-struct Shell {
+struct EndpointsController {
     caches: Caches,
     labels: LabelIndex,
     /// Deleted Services whose manually managed Endpoints are still in the cache.
@@ -27,8 +27,12 @@ struct Shell {
 
 pub fn build(setup: &mut Setup) -> Built {
     let work = setup.work("endpoint");
-    let shell = Shell { caches: setup.caches.clone(), labels: setup.indexes.labels.clone(), deleted: Arc::default() };
-    let (all, deleted) = (setup.caches.endpoints.clone(), shell.deleted.clone());
+    let controller = EndpointsController {
+        caches: setup.caches.clone(),
+        labels: setup.indexes.labels.clone(),
+        deleted: Arc::default(),
+    };
+    let (all, deleted) = (setup.caches.endpoints.clone(), controller.deleted.clone());
     setup.informers.services.on_change(move |change| {
         let Change::Deleted(service) = change else { return };
         let key = Key::of(service.as_ref());
@@ -44,7 +48,7 @@ pub fn build(setup: &mut Setup) -> Built {
         }
     });
     on_pods(setup, &work, setup.flags.endpoint_updates_batch_period);
-    built(work, setup.flags.concurrent_endpoint_syncs, shell)
+    built(work, setup.flags.concurrent_endpoint_syncs, controller)
 }
 
 /// Whether an update changed nothing but annotations. Ignoring those prevents a hot loop with a webhook that adds a
@@ -82,7 +86,7 @@ fn matters(change: &Change<Pod>) -> bool {
     old.meta().labels != new.meta().labels || facts(old) != facts(new)
 }
 
-impl Shell {
+impl EndpointsController {
     fn delete_left(&self, key: &Key) -> Option<Op> {
         let service = self.deleted.lock().remove(key)?;
         let left = self.caches.endpoints.get(key).filter(|found| endpoints::is_left_by(found, &service))?;
@@ -91,7 +95,7 @@ impl Shell {
     }
 }
 
-impl Controller for Shell {
+impl Controller for EndpointsController {
     fn plan(&self, key: &Key, _failure: Option<&Failure>, _now: Timestamp) -> Plan {
         let service = self.caches.services.get(key);
         if let Some(op) = self.delete_left(key).filter(|_| service.is_none()) {

@@ -9,7 +9,7 @@ use super::{Built, Setup, built};
 use crate::informers::Cache;
 use crate::work::{Controller, owner_key};
 
-struct Shell {
+struct EphemeralVolumeController {
     pods: Cache<Pod>,
     claims: Cache<PersistentVolumeClaim>,
 }
@@ -31,10 +31,10 @@ pub fn build(setup: &mut Setup) -> Built {
         }
     });
     let (pods, claims) = (setup.caches.pods.clone(), setup.caches.claims.clone());
-    built(work, setup.flags.concurrent_ephemeralvolume_syncs, Shell { pods, claims })
+    built(work, setup.flags.concurrent_ephemeralvolume_syncs, EphemeralVolumeController { pods, claims })
 }
 
-impl Controller for Shell {
+impl Controller for EphemeralVolumeController {
     fn plan(&self, key: &Key, _failure: Option<&Failure>, _now: Timestamp) -> Plan {
         let Some(pod) = self.pods.get(key) else { return Plan::default() };
         ephemeral_volume::plan(&pod, |name| self.claims.get(&Key::new(&key.namespace, name)))

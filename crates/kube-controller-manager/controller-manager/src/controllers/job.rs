@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use client::{Change, Key};
-use controllers::job::{self, Observed, Streak};
+use controllers::job::{self, FailureBackoff, Observed};
 use controllers::meta::Meta;
 use controllers::metrics::{JOB_SKIPS, Metric, Sample};
 use controllers::plan::Op;
@@ -24,11 +24,11 @@ use crate::work::{Controller, Work};
 /// The name prefix in the key of a pod whose Job may be gone. A Job's name cannot contain a slash.
 const STRAY: &str = "pods/";
 
-struct Shell {
+struct JobController {
     caches: Caches,
     indexes: Indexes,
     /// The UID and failure backoff of each unfinished Job.
-    streaks: Mutex<HashMap<Key, (String, Streak)>>,
+    backoffs: Mutex<HashMap<Key, (String, FailureBackoff)>>,
 }
 
 pub fn build(setup: &mut Setup) -> Built {
@@ -44,10 +44,11 @@ pub fn build(setup: &mut Setup) -> Built {
         jobs.list_in(pod.namespace()).iter().filter(selects).map(|job| Key::of(job.as_ref())).collect()
     });
     on_strays(setup, &work);
-    setup.samples.follow(&mut setup.informers.jobs, job::tally::of_others);
-    setup.samples.follow(&mut setup.informers.pods, job::tally::finalizers);
-    let shell = Shell { caches: setup.caches.clone(), indexes: setup.indexes.clone(), streaks: Mutex::default() };
-    built(work, setup.flags.concurrent_job_syncs, shell)
+    setup.samples.follow(&mut setup.informers.jobs, job::metrics::of_others);
+    setup.samples.follow(&mut setup.informers.pods, job::metrics::finalizers);
+    let controller =
+        JobController { caches: setup.caches.clone(), indexes: setup.indexes.clone(), backoffs: Mutex::default() };
+    built(work, setup.flags.concurrent_job_syncs, controller)
 }
 
 /// Queues pods with the tracking finalizer whose Job is missing or has just been deleted.
@@ -75,7 +76,7 @@ fn release(caches: &Caches, pod: &Pod) -> Option<Op> {
     job::release_stray(pod, |name| caches.jobs.get(&Key::new(pod.namespace(), name)))
 }
 
-impl Controller for Shell {
+impl Controller for JobController {
     fn skips(&self) -> Option<&'static Metric> {
         Some(&JOB_SKIPS)
     }
@@ -85,18 +86,18 @@ impl Controller for Shell {
             let pod = self.caches.pods.get(&Key::new(&key.namespace, name));
             return Plan { ops: Vec::from_iter(pod.and_then(|pod| release(&self.caches, &pod))), ..Plan::default() };
         }
-        let known = self.streaks.lock().remove(key);
+        let known = self.backoffs.lock().remove(key);
         let Some(job) = self.caches.jobs.get(key) else { return Plan::default() };
-        let mut streak = known.filter(|(uid, _)| uid == job.uid()).unwrap_or_default().1;
+        let mut failures = known.filter(|(uid, _)| uid == job.uid()).unwrap_or_default().1;
         let pods = self.indexes.pods.candidates(job.uid(), &key.namespace);
-        let plan = job::plan(&Observed { job: &job, pods: &pods }, &mut streak, now);
+        let plan = job::plan(&Observed { job: &job, pods: &pods }, &mut failures, now);
         if job::finished_condition(&job).is_none() {
-            self.streaks.lock().insert(key.clone(), (job.uid().to_owned(), streak));
+            self.backoffs.lock().insert(key.clone(), (job.uid().to_owned(), failures));
         }
         plan
     }
 
-    fn tally(&self, key: &Key, plan: &Plan, code: u16, took: Duration) -> Vec<Sample> {
-        self.caches.jobs.get(key).map(|job| job::tally::sync(&job, plan, code != 200, took)).unwrap_or_default()
+    fn samples(&self, key: &Key, plan: &Plan, code: u16, took: Duration) -> Vec<Sample> {
+        self.caches.jobs.get(key).map(|job| job::metrics::sync(&job, plan, code != 200, took)).unwrap_or_default()
     }
 }

@@ -18,7 +18,7 @@ use super::{Built, Setup, built};
 use crate::informers::Caches;
 use crate::work::{Controller, is_unused};
 
-struct Shell {
+struct LegacyTokenController {
     caches: Caches,
     period: Duration,
     /// Secrets whose next check is postponed, because a pod uses them or an administrator has re-enabled them.
@@ -28,8 +28,8 @@ struct Shell {
 pub fn build(setup: &mut Setup) -> Built {
     let work = setup.work("legacy_serviceaccount_token_cleaner");
     let period = setup.flags.legacy_service_account_token_clean_up_period;
-    let shell = Shell { caches: setup.caches.clone(), period, postponed: Arc::default() };
-    let (waker, postponed) = (work.clone(), shell.postponed.clone());
+    let controller = LegacyTokenController { caches: setup.caches.clone(), period, postponed: Arc::default() };
+    let (waker, postponed) = (work.clone(), controller.postponed.clone());
     setup.informers.token_secrets.on_change(move |change| {
         let key = Key::of(change.object().as_ref());
         if let Change::Updated { old, new } = change
@@ -48,10 +48,10 @@ pub fn build(setup: &mut Setup) -> Built {
     });
     let (waker, secrets) = (work.clone(), setup.caches.token_secrets.clone());
     setup.informers.token_tracking.on_change(move |_| waker.add_each(&secrets.list()));
-    built(work, 1, shell)
+    built(work, 1, controller)
 }
 
-impl Controller for Shell {
+impl Controller for LegacyTokenController {
     fn reads_secrets(&self) -> bool {
         true
     }

@@ -3,11 +3,11 @@
 
 use std::sync::Arc;
 
-use crate::counted::Counted;
 use crate::flags::Flags;
 use crate::indexes::Indexes;
 use crate::informers::{Caches, Informers};
 use crate::names::{AUTOSCALER, GARBAGE_COLLECTOR, MIGRATOR, NAMESPACE};
+use crate::object_counts::ObjectCounts;
 use crate::samples::Samples;
 use crate::work::{Controller, Metrics, Work};
 
@@ -24,7 +24,6 @@ mod endpoint_slice;
 mod endpoint_slice_mirroring;
 mod endpoints;
 mod ephemeral_volume;
-mod in_use;
 mod job;
 mod legacy_token;
 mod node_ipam;
@@ -32,6 +31,7 @@ mod node_lifecycle;
 mod node_ttl;
 mod pod_certificates;
 mod pod_gc;
+mod protection;
 mod replica_set;
 mod replication_controller;
 mod resource_claim;
@@ -55,7 +55,7 @@ pub struct Setup<'a> {
     pub flags: &'a Flags,
     pub metrics: &'a Metrics,
     pub samples: &'a Samples,
-    pub counted: &'a Arc<Counted>,
+    pub counted: &'a Arc<ObjectCounts>,
 }
 
 /// A controller ready to run.
@@ -217,25 +217,25 @@ pub const TABLE: &[Row] = &[
         ["persistentvolumeclaim-protection-controller", "pvc-protection"],
         "pvc-protection-controller",
         "pvc-protection-controller",
-        in_use::claims,
+        protection::claims,
     ),
     row(
         ["persistentvolume-protection-controller", "pv-protection"],
         "pv-protection-controller",
         "pv-protection-controller",
-        in_use::volumes,
+        protection::volumes,
     ),
     row(
         ["volumeattributesclass-protection-controller", "volumeattributesclass-protection-controller"],
         "vac-protection-controller",
         "volumeattributesclass-protection-controller",
-        in_use::attributes_classes,
+        protection::attributes_classes,
     ),
     row(
         ["podgroup-protection-controller", "podgroup-protection-controller"],
         "podgroup-protection-controller",
         "podgroup-protection-controller",
-        in_use::pod_groups,
+        protection::pod_groups,
     ),
     row(
         ["persistentvolume-attach-detach-controller", "attachdetach"],

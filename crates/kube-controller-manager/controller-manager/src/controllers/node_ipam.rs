@@ -14,7 +14,7 @@ use crate::index::Index;
 use crate::informers::Cache;
 use crate::work::Controller;
 
-struct Shell {
+struct NodeIpamController {
     nodes: Cache<Node>,
     pools: Vec<Pool>,
     services: Vec<ipnet::IpNet>,
@@ -39,14 +39,18 @@ pub fn build(setup: &mut Setup) -> Built {
         left.map(|pool| NODE_RELEASES.of(1).with("clusterCIDR", &pool.cluster.to_string())).collect()
     });
     let services = setup.flags.service_cluster_ip_range.clone();
-    built(work, 1, Shell { nodes: setup.caches.nodes.clone(), pools, services, reserved: Mutex::default() })
+    built(
+        work,
+        1,
+        NodeIpamController { nodes: setup.caches.nodes.clone(), pools, services, reserved: Mutex::default() },
+    )
 }
 
 fn lacks(node: &Node) -> bool {
     node_ipam::cidrs(node).is_empty()
 }
 
-impl Controller for Shell {
+impl Controller for NodeIpamController {
     fn plan(&self, key: &Key, _failure: Option<&Failure>, _now: Timestamp) -> Plan {
         let Some(node) = self.nodes.get(key) else { return Plan::default() };
         let observed =

@@ -4,11 +4,11 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use client::{Change, Key};
-use controllers::eviction_rate::{Rates, Turn, Turns};
+use controllers::eviction_rate::{EvictionLimiter, EvictionPermit, Rates};
 use controllers::meta::Meta;
 use controllers::metrics::{NODE_CHECK, NODE_EVICTIONS, Sample};
 use controllers::node_lifecycle::lease_checks::{Checks, TOLERANCE};
-use controllers::node_lifecycle::{self, Config, Heartbeat, Observed, is_ready, needs_turn, zone_of};
+use controllers::node_lifecycle::{self, Config, Heartbeat, Observed, is_ready, needs_eviction_permit, zone_of};
 use controllers::{Failure, Plan, pods};
 use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;
@@ -22,7 +22,7 @@ use crate::indexes::Indexes;
 use crate::informers::{Caches, Feed, NODE_LEASES};
 use crate::work::{Controller, Work};
 
-struct Shell {
+struct NodeLifecycleController {
     caches: Caches,
     indexes: Indexes,
     counted: Index<Node>,
@@ -31,7 +31,7 @@ struct Shell {
     checks: Arc<Mutex<Checks>>,
     healthy: Arc<HealthyNodes>,
     rates: Rates,
-    turns: Mutex<Turns>,
+    limiter: Mutex<EvictionLimiter>,
 }
 
 /// Ready nodes whose next plan is already scheduled, with the last Lease renewal since their previous plan.
@@ -63,7 +63,7 @@ impl HealthyNodes {
 
 pub fn build(setup: &mut Setup) -> Built {
     let work = setup.work("node_lifecycle_controller");
-    let counted = Index::follow(&mut setup.informers.nodes, node_lifecycle::headings);
+    let counted = Index::follow(&mut setup.informers.nodes, node_lifecycle::health_keys);
     work.on_self(&mut setup.informers.nodes);
     let healthy = Arc::new(HealthyNodes::default());
     let (waker, renewals) = (work.clone(), healthy.clone());
@@ -84,8 +84,8 @@ pub fn build(setup: &mut Setup) -> Built {
         unhealthy: setup.flags.unhealthy_zone_threshold,
         large: setup.flags.large_cluster_size_threshold,
     };
-    let turns = Mutex::new(Turns::new(config.grace));
-    let shell = Shell {
+    let limiter = Mutex::new(EvictionLimiter::new(config.grace));
+    let controller = NodeLifecycleController {
         caches,
         indexes,
         counted,
@@ -94,9 +94,9 @@ pub fn build(setup: &mut Setup) -> Built {
         checks: Arc::default(),
         healthy,
         rates,
-        turns,
+        limiter,
     };
-    built(work, 4, shell)
+    built(work, 4, controller)
 }
 
 fn ready_condition(node: &Node) -> Option<&NodeCondition> {
@@ -148,8 +148,8 @@ fn wake_unready(nodes: &mut Feed<Node>, waker: Work) {
     });
 }
 
-impl Controller for Shell {
-    fn tally(&self, key: &Key, _plan: &Plan, _code: u16, took: std::time::Duration) -> Vec<Sample> {
+impl Controller for NodeLifecycleController {
+    fn samples(&self, key: &Key, _plan: &Plan, _code: u16, took: std::time::Duration) -> Vec<Sample> {
         // The counter starts at zero in each zone, so that `increase()` sees the first eviction.
         let evictions = self.caches.nodes.get(key).map(|node| NODE_EVICTIONS.of(0).with("zone", &zone_of(&node)));
         evictions.into_iter().chain([NODE_CHECK.of(took.as_secs_f64())]).collect()
@@ -159,7 +159,7 @@ impl Controller for Shell {
         // First, so that a renewal that arrives during this plan queues another.
         let renewal = self.healthy.remove(&key.name, now);
         let Some(node) = self.caches.nodes.get(key) else {
-            self.turns.lock().withdraw(&key.name);
+            self.limiter.lock().withdraw(&key.name);
             let known = self.heartbeats.lock().remove(&key.name);
             return known.map(|_| node_lifecycle::removed(&key.name)).unwrap_or_default();
         };
@@ -173,7 +173,7 @@ impl Controller for Shell {
             is_marked || heartbeat.as_ref().is_some_and(|beat| self.checks.lock().confirms(beat.seen, grace));
         let lease = self.caches.leases.get(&Key::new(NODE_LEASES, &key.name));
         let pods = if is_ready(&node) { Vec::new() } else { self.indexes.pods_by_node.get(&key.name) };
-        let observed = Observed { node: &node, lease: lease.as_deref(), pods: &pods, turn: self.turn(&node, now) };
+        let observed = Observed { node: &node, lease: lease.as_deref(), pods: &pods, permit: self.permit(&node, now) };
         let mut plan = node_lifecycle::plan(&observed, &mut heartbeat, &self.config, is_confirmed, now);
         if let Some(beat) = heartbeat.as_ref().filter(|_| !is_marked) {
             let mut checks = self.checks.lock();
@@ -192,7 +192,7 @@ impl Controller for Shell {
     }
 }
 
-impl Shell {
+impl NodeLifecycleController {
     /// Checks the Lease cache in the background. The task ends with the informer at the latest.
     fn check_leases(&self, now: Timestamp) {
         let (leases, checks, grace) = (self.caches.leases.clone(), self.checks.clone(), self.config.grace);
@@ -204,16 +204,16 @@ impl Shell {
     }
 
     /// Returns whether the node may get a NoExecute taint if it is not ready.
-    fn turn(&self, node: &Node, now: Timestamp) -> Turn {
-        let zone = || node_lifecycle::census(|heading| self.counted.count(heading), &zone_of(node));
-        let turn = match (!is_ready(node)).then(zone) {
-            None => Turn::Now,
-            Some(None) => Turn::Nobody,
-            Some(Some(_)) if !needs_turn(node) => Turn::Later(None),
-            Some(Some(zone)) => return self.turns.lock().take(&zone_of(node), node.name(), self.rates.of(zone), now),
+    fn permit(&self, node: &Node, now: Timestamp) -> EvictionPermit {
+        let zone = || node_lifecycle::zone_counts(|heading| self.counted.count(heading), &zone_of(node));
+        let permit = match (!is_ready(node)).then(zone) {
+            None => EvictionPermit::Now,
+            Some(None) => EvictionPermit::AllNodesUnready,
+            Some(Some(_)) if !needs_eviction_permit(node) => EvictionPermit::Later(None),
+            Some(Some(zone)) => return self.limiter.lock().take(&zone_of(node), node.name(), self.rates.of(zone), now),
         };
-        self.turns.lock().withdraw(node.name());
-        turn
+        self.limiter.lock().withdraw(node.name());
+        permit
     }
 }
 

@@ -13,7 +13,7 @@ use crate::work::Controller;
 
 const WORKERS: usize = 5;
 
-struct Shell(Cache<Node>);
+struct NodeTtlController(Cache<Node>);
 
 pub fn build(setup: &mut Setup) -> Built {
     let work = setup.work("ttlcontroller");
@@ -27,10 +27,10 @@ pub fn build(setup: &mut Setup) -> Built {
             waker.add(Key::of(node.as_ref()));
         }
     });
-    built(work, WORKERS, Shell(setup.caches.nodes.clone()))
+    built(work, WORKERS, NodeTtlController(setup.caches.nodes.clone()))
 }
 
-impl Controller for Shell {
+impl Controller for NodeTtlController {
     fn plan(&self, key: &Key, _failure: Option<&Failure>, _now: Timestamp) -> Plan {
         self.0.get(key).map(|node| node_ttl::plan(&node, self.0.count())).unwrap_or_default()
     }

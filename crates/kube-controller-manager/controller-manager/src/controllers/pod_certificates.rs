@@ -33,7 +33,7 @@ pub fn publisher(setup: &mut Setup) -> Built {
 }
 
 impl Controller for Publisher {
-    fn tally(&self, _key: &Key, _plan: &Plan, code: u16, took: Duration) -> Vec<Sample> {
+    fn samples(&self, _key: &Key, _plan: &Plan, code: u16, took: Duration) -> Vec<Sample> {
         [TRUST_BUNDLE_SYNCS.of(1), TRUST_BUNDLE_DURATION.of(took.as_secs_f64())]
             .map(|sample| sample.with("code", &code.to_string()))
             .into()

@@ -18,9 +18,9 @@ use crate::informers::Caches;
 use crate::work::Controller;
 
 /// The delay before a pass, which batches pods that finish together.
-const GATHER: Duration = Duration::from_secs(5);
+const BATCH_DELAY: Duration = Duration::from_secs(5);
 
-struct Shell {
+struct PodGcController {
     caches: Caches,
     by_node: Index<Pod>,
     /// Pods that have finished or are being deleted, in one bucket.
@@ -42,24 +42,30 @@ pub fn build(setup: &mut Setup) -> Built {
         let lost = !node.is_empty() && known.is_none();
         let stuck = pod.deleting() && known.is_none_or(|node| pod_gc::is_out_of_service(&node));
         if !matches!(change, Change::Deleted(_)) && (lost || stuck || pods::is_terminal(pod)) {
-            waker.add_after(Key::default(), GATHER);
+            waker.add_after(Key::default(), BATCH_DELAY);
         }
     });
     let waker = work.clone();
     setup.informers.nodes.on_change(move |change| {
         if matches!(change, Change::Deleted(_)) || pod_gc::is_out_of_service(change.object()) {
-            waker.add_after(Key::default(), GATHER);
+            waker.add_after(Key::default(), BATCH_DELAY);
         }
     });
     let (caches, threshold) = (setup.caches.clone(), setup.flags.terminated_pod_gc_threshold);
     built(
         work,
         1,
-        Shell { caches, by_node: setup.indexes.pods_by_node.clone(), ending, threshold, missing: Mutex::default() },
+        PodGcController {
+            caches,
+            by_node: setup.indexes.pods_by_node.clone(),
+            ending,
+            threshold,
+            missing: Mutex::default(),
+        },
     )
 }
 
-impl Controller for Shell {
+impl Controller for PodGcController {
     fn plan(&self, _key: &Key, _failure: Option<&Failure>, now: Timestamp) -> Plan {
         let all = self.candidates();
         let missing = self.track_missing(&all, now);
@@ -83,7 +89,7 @@ fn quarantine() -> jiff::SignedDuration {
     jiff::SignedDuration::try_from(QUARANTINE).unwrap_or(jiff::SignedDuration::MAX)
 }
 
-impl Shell {
+impl PodGcController {
     /// Returns the pods that a plan could delete: those that are ending, and those on unknown nodes.
     fn candidates(&self) -> Vec<Arc<Pod>> {
         let unknown =

@@ -16,7 +16,7 @@ use crate::indexes::Indexes;
 use crate::informers::Cache;
 use crate::work::Controller;
 
-struct Shell {
+struct ReplicaSetController {
     sets: Cache<ReplicaSet>,
     indexes: Indexes,
 }
@@ -29,11 +29,11 @@ pub fn build(setup: &mut Setup) -> Built {
     work.on_orphan(&mut setup.informers.pods, move |pod| {
         labels.replica_sets_of(pod).iter().map(|set| Key::of(set.as_ref())).collect()
     });
-    let shell = Shell { sets: setup.caches.replica_sets.clone(), indexes: setup.indexes.clone() };
-    built(work, setup.flags.concurrent_replicaset_syncs, shell)
+    let controller = ReplicaSetController { sets: setup.caches.replica_sets.clone(), indexes: setup.indexes.clone() };
+    built(work, setup.flags.concurrent_replicaset_syncs, controller)
 }
 
-impl Controller for Shell {
+impl Controller for ReplicaSetController {
     fn skips(&self) -> Option<&'static Metric> {
         Some(&REPLICA_SET_SKIPS)
     }

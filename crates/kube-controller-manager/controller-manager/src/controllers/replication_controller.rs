@@ -14,7 +14,7 @@ use crate::indexes::Indexes;
 use crate::informers::Cache;
 use crate::work::Controller;
 
-struct Shell {
+struct ReplicationManager {
     controllers: Cache<ReplicationController>,
     indexes: Indexes,
 }
@@ -31,11 +31,14 @@ pub fn build(setup: &mut Setup) -> Built {
         };
         controllers.list_in(pod.namespace()).iter().filter(selects).map(|found| Key::of(found.as_ref())).collect()
     });
-    let shell = Shell { controllers: setup.caches.replication_controllers.clone(), indexes: setup.indexes.clone() };
-    built(work, setup.flags.concurrent_rc_syncs, shell)
+    let manager = ReplicationManager {
+        controllers: setup.caches.replication_controllers.clone(),
+        indexes: setup.indexes.clone(),
+    };
+    built(work, setup.flags.concurrent_rc_syncs, manager)
 }
 
-impl Controller for Shell {
+impl Controller for ReplicationManager {
     fn plan(&self, key: &Key, failure: Option<&Failure>, now: Timestamp) -> Plan {
         let Some(controller) = self.controllers.get(key) else { return Plan::default() };
         let pods = self.indexes.pods.candidates(controller.uid(), &key.namespace);

@@ -17,7 +17,7 @@ use crate::work::{Controller, owner_key};
 /// The name prefix in a pod's key. A ResourceClaim's name cannot contain a colon.
 const POD: &str = "pod:";
 
-struct Shell {
+struct ResourceClaimController {
     caches: Caches,
     owned: Index<ResourceClaim>,
     /// Pods that have claims, by namespace.
@@ -62,10 +62,14 @@ pub fn build(setup: &mut Setup) -> Built {
     setup.informers.claim_templates.on_change(move |change| {
         waiting.get(change.object().namespace()).iter().for_each(|pod| waker.add(pod_key(pod.namespace(), pod.name())));
     });
-    built(work, setup.flags.concurrent_resourceclaim_syncs.into(), Shell { caches: setup.caches.clone(), owned, users })
+    built(
+        work,
+        setup.flags.concurrent_resourceclaim_syncs.into(),
+        ResourceClaimController { caches: setup.caches.clone(), owned, users },
+    )
 }
 
-impl Controller for Shell {
+impl Controller for ResourceClaimController {
     fn plan(&self, key: &Key, _failure: Option<&Failure>, _now: Timestamp) -> Plan {
         let beside = |name: &str| Key::new(&key.namespace, name);
         let (pod, claim) = (

@@ -15,26 +15,26 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::{Built, Setup, built};
-use crate::counted::Counted;
 use crate::informers::{Cache, Caches, Feed, Object};
+use crate::object_counts::ObjectCounts;
 use crate::work::{Controller, Work};
 
-struct Shell {
+struct ResourceQuotaController {
     caches: Caches,
-    counted: Arc<Counted>,
+    counted: Arc<ObjectCounts>,
     sync_period: Duration,
-    waker: Waker,
+    waker: QuotaQueue,
 }
 
 /// The work queue, with a record of which syncs may lower usage. A sync that only follows a status write must not.
 #[derive(Clone)]
-struct Waker {
+struct QuotaQueue {
     work: Work,
     /// When each quota was last fully recalculated, and whether the result was written. Removed when another is needed.
     settled: Arc<Mutex<HashMap<Key, (Instant, bool)>>>,
 }
 
-impl Waker {
+impl QuotaQueue {
     fn add(&self, key: Key) {
         self.settled.lock().remove(&key);
         self.work.add(key);
@@ -42,7 +42,7 @@ impl Waker {
 
     /// Returns whether this sync is a full recalculation. One is due every `period`, because a charged object may never
     /// have been created.
-    fn take_cause(&self, key: &Key, period: Duration) -> bool {
+    fn start_recalculation(&self, key: &Key, period: Duration) -> bool {
         let mut settled = self.settled.lock();
         let has_cause = settled.get(key).is_none_or(|(at, is_written)| !is_written || at.elapsed() >= period);
         if has_cause {
@@ -59,7 +59,7 @@ impl Waker {
 }
 
 pub fn build(setup: &mut Setup) -> Built {
-    let work = Waker { work: setup.work("resourcequota_primary"), settled: Arc::default() };
+    let work = QuotaQueue { work: setup.work("resourcequota_primary"), settled: Arc::default() };
     let waker = work.clone();
     setup.informers.resource_quotas.on_change(move |change| {
         let quota = change.object();
@@ -84,13 +84,13 @@ pub fn build(setup: &mut Setup) -> Built {
         let quotas = if namespace.is_empty() { all.list() } else { all.list_in(namespace) };
         wake(&quotas, resource, &waker);
     });
-    let shell = Shell {
+    let controller = ResourceQuotaController {
         caches: setup.caches.clone(),
         counted: setup.counted.clone(),
         sync_period: setup.flags.resource_quota_sync_period,
         waker: work.clone(),
     };
-    built(work.work, setup.flags.concurrent_resource_quota_syncs, shell)
+    built(work.work, setup.flags.concurrent_resource_quota_syncs, controller)
 }
 
 /// Queues the quotas that limit a resource when an object is deleted, or its usage or scope changes.
@@ -98,7 +98,7 @@ fn on_less<K: Object>(
     feed: &mut Feed<K>,
     resource: &'static str,
     quotas: &Cache<ResourceQuota>,
-    work: &Waker,
+    work: &QuotaQueue,
     subject: fn(&K) -> Subject<'_>,
 ) {
     let (quotas, work) = (quotas.clone(), work.clone());
@@ -121,7 +121,7 @@ fn counts_otherwise<K>(change: &Change<K>, quotas: &[Arc<ResourceQuota>], subjec
     }
 }
 
-fn wake(quotas: &[Arc<ResourceQuota>], resource: &str, work: &Waker) {
+fn wake(quotas: &[Arc<ResourceQuota>], resource: &str, work: &QuotaQueue) {
     // A quota with new limits may be writing its first count, which still includes the deleted object.
     let concerned = quotas
         .iter()
@@ -129,9 +129,9 @@ fn wake(quotas: &[Arc<ResourceQuota>], resource: &str, work: &Waker) {
     concerned.for_each(|quota| work.add(Key::of(quota.as_ref())));
 }
 
-impl Controller for Shell {
+impl Controller for ResourceQuotaController {
     fn plan(&self, key: &Key, _failure: Option<&Failure>, now: Timestamp) -> Plan {
-        let may_have_shrunk = self.waker.take_cause(key, self.sync_period);
+        let may_have_shrunk = self.waker.start_recalculation(key, self.sync_period);
         let Some(quota) = self.caches.resource_quotas.get(key) else {
             self.waker.settled.lock().remove(key);
             return Plan::default();
@@ -163,19 +163,19 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_cause_lasts_until_its_count_is_written() {
-        let waker = Waker { work: crate::testing::work(), settled: Arc::default() };
+        let waker = QuotaQueue { work: crate::testing::work(), settled: Arc::default() };
         let (key, period) = (Key::new("n", "q"), Duration::from_secs(100));
         let count = |is_done: bool| {
-            let has_cause = waker.take_cause(&key, period);
+            let has_cause = waker.start_recalculation(&key, period);
             waker.settle(&key, is_done);
             has_cause
         };
         assert_eq!([false, true, false, true].map(count), [true, true, false, false]);
         tokio::time::advance(period).await;
-        assert!(waker.take_cause(&key, period));
+        assert!(waker.start_recalculation(&key, period));
         waker.add(key.clone());
         waker.settle(&key, true);
-        assert!(waker.take_cause(&key, period), "another has come during the write");
+        assert!(waker.start_recalculation(&key, period), "another has come during the write");
     }
 
     #[test]

@@ -11,7 +11,7 @@ use super::{Built, Setup, built};
 use crate::informers::Caches;
 use crate::work::Controller;
 
-struct Shell {
+struct RootCaController {
     caches: Caches,
     pem: Option<String>,
 }
@@ -21,11 +21,11 @@ pub fn build(setup: &mut Setup) -> Built {
     work.on_self(&mut setup.informers.namespaces);
     let waker = work.clone();
     setup.informers.config_maps.on_change(move |change| waker.add(Key::new("", change.object().namespace())));
-    built(work, 2, Shell { caches: setup.caches.clone(), pem: setup.flags.root_ca.clone() })
+    built(work, 2, RootCaController { caches: setup.caches.clone(), pem: setup.flags.root_ca.clone() })
 }
 
-impl Controller for Shell {
-    fn tally(&self, _key: &Key, _plan: &Plan, code: u16, took: std::time::Duration) -> Vec<Sample> {
+impl Controller for RootCaController {
+    fn samples(&self, _key: &Key, _plan: &Plan, code: u16, took: std::time::Duration) -> Vec<Sample> {
         [ROOT_CA_SYNCS.of(1), ROOT_CA_DURATION.of(took.as_secs_f64())]
             .map(|sample| sample.with("code", &code.to_string()))
             .into()

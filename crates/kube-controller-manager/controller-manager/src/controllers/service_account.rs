@@ -10,7 +10,7 @@ use super::{Built, Setup, built};
 use crate::informers::Caches;
 use crate::work::Controller;
 
-struct Shell {
+struct ServiceAccountController {
     caches: Caches,
 }
 
@@ -25,10 +25,10 @@ pub fn build(setup: &mut Setup) -> Built {
             waker.add(Key::new("", account.namespace()));
         }
     });
-    built(work, 2, Shell { caches: setup.caches.clone() })
+    built(work, 2, ServiceAccountController { caches: setup.caches.clone() })
 }
 
-impl Controller for Shell {
+impl Controller for ServiceAccountController {
     fn plan(&self, key: &Key, _failure: Option<&Failure>, _now: Timestamp) -> Plan {
         let Some(namespace) = self.caches.namespaces.get(key) else { return Plan::default() };
         let exists = self.caches.service_accounts.get(&Key::new(&key.name, DEFAULT_ACCOUNT)).is_some();

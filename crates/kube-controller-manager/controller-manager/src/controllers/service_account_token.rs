@@ -13,17 +13,17 @@ use crate::informers::Caches;
 use crate::signer::Signer;
 use crate::work::Controller;
 
-struct Shell {
+struct TokenController {
     caches: Caches,
-    issuer: Option<Signed>,
+    issuer: Option<TokenIssuer>,
 }
 
-struct Signed {
+struct TokenIssuer {
     signer: Arc<Signer>,
     root_ca: Option<String>,
 }
 
-impl Issuer for Signed {
+impl Issuer for TokenIssuer {
     fn sign(&self, claims: &Claims) -> Option<String> {
         let signed = self.signer.sign(claims);
         signed.inspect_err(|error| tracing::error!(?error, "failed to sign ServiceAccount token")).ok()
@@ -37,7 +37,7 @@ impl Issuer for Signed {
 pub fn build(setup: &mut Setup) -> Built {
     let work = setup.work("serviceaccount_tokens_secret");
     let root_ca = setup.flags.root_ca.clone();
-    let issuer = setup.flags.signer.clone().map(|signer| Signed { signer, root_ca });
+    let issuer = setup.flags.signer.clone().map(|signer| TokenIssuer { signer, root_ca });
     if issuer.is_some() {
         work.on_self(&mut setup.informers.token_secrets);
         let (waker, secrets) = (work.clone(), setup.caches.token_secrets.clone());
@@ -50,10 +50,10 @@ pub fn build(setup: &mut Setup) -> Built {
         tracing::warn!("\"serviceaccount-token-controller\" is disabled because there is no private key");
     }
     let workers = setup.flags.concurrent_serviceaccount_token_syncs;
-    built(work, workers, Shell { caches: setup.caches.clone(), issuer })
+    built(work, workers, TokenController { caches: setup.caches.clone(), issuer })
 }
 
-impl Controller for Shell {
+impl Controller for TokenController {
     fn reads_secrets(&self) -> bool {
         true
     }

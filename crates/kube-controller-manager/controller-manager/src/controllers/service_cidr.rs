@@ -14,7 +14,7 @@ use super::{Built, Setup, built};
 use crate::informers::Cache;
 use crate::work::{Controller, Work, is_unused};
 
-struct Shell {
+struct ServiceCidrController {
     ranges: Cache<ServiceCIDR>,
     addresses: Cache<IPAddress>,
 }
@@ -35,11 +35,14 @@ pub fn build(setup: &mut Setup) -> Built {
             going(&ranges, &waker);
         }
     });
-    let shell = Shell { ranges: setup.caches.service_cidrs.clone(), addresses: setup.caches.ip_addresses.clone() };
-    built(work, 1, shell)
+    let controller = ServiceCidrController {
+        ranges: setup.caches.service_cidrs.clone(),
+        addresses: setup.caches.ip_addresses.clone(),
+    };
+    built(work, 1, controller)
 }
 
-impl Controller for Shell {
+impl Controller for ServiceCidrController {
     fn plan(&self, key: &Key, _failure: Option<&Failure>, now: Timestamp) -> Plan {
         let Some(range) = self.ranges.get(key) else { return Plan::default() };
         let (ranges, addresses) = (self.ranges.list(), self.addresses.list());
@@ -47,7 +50,7 @@ impl Controller for Shell {
     }
 
     fn confirm(&self, key: &Key, plan: &Plan, client: &Client) -> Option<BoxFuture<'static, bool>> {
-        let range = self.ranges.get(key).filter(|_| plan.lets_go())?;
+        let range = self.ranges.get(key).filter(|_| plan.removes_finalizer())?;
         Some(Box::pin(is_unused(Api::all(client.clone()), service_cidr::needing(&range, &self.ranges.list()))))
     }
 }

@@ -24,7 +24,7 @@ use crate::informers::Caches;
 use crate::request;
 use crate::work::Controller;
 
-struct Shell {
+struct StatefulSetController {
     caches: Caches,
     indexes: Indexes,
     /// The targets of unfinished volume moves, by the keys of their PVCs.
@@ -64,7 +64,7 @@ pub fn build(setup: &mut Setup) -> Built {
     let incoming = Index::follow(&mut setup.informers.volumes, |volume| {
         local_volumes::moves::reserved_name(volume).map(|(namespace, name)| Key::new(namespace, name).to_string())
     });
-    let shell = Shell {
+    let controller = StatefulSetController {
         incoming,
         caches: setup.caches.clone(),
         indexes: setup.indexes.clone(),
@@ -72,10 +72,10 @@ pub fn build(setup: &mut Setup) -> Built {
         honors_max_unavailable,
         unconfirmed: Mutex::default(),
     };
-    built(work, setup.flags.concurrent_statefulset_syncs, shell)
+    built(work, setup.flags.concurrent_statefulset_syncs, controller)
 }
 
-impl Controller for Shell {
+impl Controller for StatefulSetController {
     fn skips(&self) -> Option<&'static Metric> {
         Some(&STATEFUL_SET_SKIPS)
     }

@@ -14,7 +14,7 @@ use crate::indexes::Indexes;
 use crate::informers::Caches;
 use crate::work::Controller;
 
-struct Shell {
+struct TaintEvictionController {
     caches: Caches,
     indexes: Indexes,
     waiting: Mutex<HashMap<String, Waiting>>,
@@ -25,8 +25,8 @@ pub fn build(setup: &mut Setup) -> Built {
     let waker = work.clone();
     setup.informers.nodes.on_change(move |change| {
         let matters = match change {
-            Change::Added(node) => drives_out(node),
-            Change::Updated { old, new } => drives_out(old) || drives_out(new),
+            Change::Added(node) => has_no_execute_taint(node),
+            Change::Updated { old, new } => has_no_execute_taint(old) || has_no_execute_taint(new),
             Change::Deleted(_) => true,
         };
         if matters {
@@ -36,19 +36,19 @@ pub fn build(setup: &mut Setup) -> Built {
     let (nodes, waker) = (setup.caches.nodes.clone(), work.clone());
     setup.informers.pods.on_change(move |change| {
         let key = Key::new("", pods::node_name(change.object()));
-        if nodes.get(&key).is_some_and(|node| drives_out(&node)) {
+        if nodes.get(&key).is_some_and(|node| has_no_execute_taint(&node)) {
             waker.add(key);
         }
     });
     let (caches, indexes) = (setup.caches.clone(), setup.indexes.clone());
-    built(work, 4, Shell { caches, indexes, waiting: Mutex::default() })
+    built(work, 4, TaintEvictionController { caches, indexes, waiting: Mutex::default() })
 }
 
-fn drives_out(node: &Node) -> bool {
+fn has_no_execute_taint(node: &Node) -> bool {
     node.spec.iter().flat_map(|spec| spec.taints.iter().flatten()).any(|taint| taint.effect == "NoExecute")
 }
 
-impl Controller for Shell {
+impl Controller for TaintEvictionController {
     fn plan(&self, key: &Key, _failure: Option<&Failure>, now: Timestamp) -> Plan {
         let Some(node) = self.caches.nodes.get(key) else {
             self.waiting.lock().remove(&key.name);

@@ -9,7 +9,7 @@ use super::{Built, Setup, built};
 use crate::informers::Cache;
 use crate::work::Controller;
 
-struct Shell {
+struct TtlAfterFinishedController {
     jobs: Cache<Job>,
 }
 
@@ -22,10 +22,14 @@ pub fn build(setup: &mut Setup) -> Built {
             waker.add(Key::of(job.as_ref()));
         }
     });
-    built(work, setup.flags.concurrent_ttl_after_finished_syncs, Shell { jobs: setup.caches.jobs.clone() })
+    built(
+        work,
+        setup.flags.concurrent_ttl_after_finished_syncs,
+        TtlAfterFinishedController { jobs: setup.caches.jobs.clone() },
+    )
 }
 
-impl Controller for Shell {
+impl Controller for TtlAfterFinishedController {
     fn plan(&self, key: &Key, _failure: Option<&Failure>, now: Timestamp) -> Plan {
         self.jobs.get(key).map(|job| ttl_after_finished::plan(&job, now)).unwrap_or_default()
     }

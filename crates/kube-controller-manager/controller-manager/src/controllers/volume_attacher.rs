@@ -11,7 +11,7 @@ use client::kube::api::ListParams;
 use client::kube::{Api, Client};
 use controllers::meta::Meta;
 use controllers::volume::attach::{self, AtNode, Cluster, Observed, Unneeded, unique_name, volumes_of};
-use controllers::volume::tally;
+use controllers::volume::metrics;
 use controllers::{Failure, Plan, pods};
 use futures::future::BoxFuture;
 use jiff::Timestamp;
@@ -31,7 +31,7 @@ const VOLUMES: &str = "volumes";
 const STRAY_INTERVAL: Duration = Duration::from_secs(5);
 
 #[derive(Clone)]
-struct Known {
+struct VolumeState {
     caches: Caches,
     /// Only pods that may need an attachment.
     pods_by_node: Index<Pod>,
@@ -39,7 +39,7 @@ struct Known {
     by_node: Index<VolumeAttachment>,
     by_volume: Index<VolumeAttachment>,
     /// PVs by their unique names.
-    twins: Index<PersistentVolume>,
+    by_unique_name: Index<PersistentVolume>,
     /// Pods and attachments by the unique names of their inline volumes.
     inline_users: Index<Pod>,
     by_inline: Index<VolumeAttachment>,
@@ -49,8 +49,8 @@ struct Known {
 /// The VolumeAttachments that a plan detaches by force, and the pods that it was based on.
 type Forced = (Vec<String>, Vec<Arc<Pod>>);
 
-struct Shell {
-    known: Known,
+struct AttachDetachController {
+    known: VolumeState,
     may_force: bool,
     unneeded: Mutex<HashMap<Key, Unneeded>>,
     forced: Mutex<HashMap<Key, Forced>>,
@@ -58,7 +58,7 @@ struct Shell {
 
 pub fn build(setup: &mut Setup) -> Built {
     let (work, feeds) = (setup.work("attachdetach"), &mut *setup.informers);
-    let known = Known {
+    let known = VolumeState {
         caches: setup.caches.clone(),
         pods_by_node: Index::follow(&mut feeds.pods, |pod| {
             may_attach(pod).then(|| pods::node_name(pod).to_owned()).filter(|node| !node.is_empty())
@@ -66,7 +66,7 @@ pub fn build(setup: &mut Setup) -> Built {
         pods_by_claim: setup.indexes.pods_by_claim.clone(),
         by_node: Index::follow(&mut feeds.attachments, |of| Some(of.spec.node_name.clone())),
         by_volume: Index::follow(&mut feeds.attachments, |of| of.spec.source.persistent_volume_name.clone()),
-        twins: Index::follow(&mut feeds.volumes, unique_name),
+        by_unique_name: Index::follow(&mut feeds.volumes, unique_name),
         inline_users: Index::follow(&mut feeds.pods, inline_names),
         by_inline: Index::follow(&mut feeds.attachments, inline_name),
         work: work.clone(),
@@ -97,13 +97,13 @@ pub fn build(setup: &mut Setup) -> Built {
         known.wake(pods.iter().flat_map(|pod| inline_names(pod)));
         pods.iter().flat_map(|pod| volumes_of(pod, known)).collect()
     });
-    setup.samples.time(&mut feeds.attachments, tally::attaching, |now| now.is_some());
-    setup.samples.time(&mut feeds.attachments, tally::detaching, |now| now.is_none());
-    setup.samples.follow(&mut feeds.attachments, tally::failures);
+    setup.samples.time(&mut feeds.attachments, metrics::attaching, |now| now.is_some());
+    setup.samples.time(&mut feeds.attachments, metrics::detaching, |now| now.is_none());
+    setup.samples.follow(&mut feeds.attachments, metrics::failures);
     built(
         work,
         4,
-        Shell {
+        AttachDetachController {
             known,
             may_force: !setup.flags.disable_force_detach_on_timeout,
             unneeded: Mutex::default(),
@@ -113,7 +113,7 @@ pub fn build(setup: &mut Setup) -> Built {
 }
 
 fn may_attach(pod: &Pod) -> bool {
-    controllers::in_use::claims(pod).next().is_some() || attach::inline_volumes(pod).next().is_some()
+    controllers::protection::claims(pod).next().is_some() || attach::inline_volumes(pod).next().is_some()
 }
 
 fn inline_names(pod: &Pod) -> Vec<String> {
@@ -124,7 +124,7 @@ fn inline_name(of: &VolumeAttachment) -> Option<String> {
     attach::inline_source(of).and_then(|volume| unique_name(&volume))
 }
 
-impl Known {
+impl VolumeState {
     /// Queues volumes by their unique names, and the nodes to which they are attached as inline volumes.
     fn wake(&self, names: impl IntoIterator<Item = String>) {
         for name in names {
@@ -137,23 +137,24 @@ impl Known {
     fn follow<K: Object>(
         &self,
         feed: &mut Feed<K>,
-        volumes: impl Fn(&Known, &K) -> Vec<String> + Send + Sync + 'static,
+        volumes: impl Fn(&VolumeState, &K) -> Vec<String> + Send + Sync + 'static,
     ) {
         let known = self.clone();
         feed.on_change(move |change| {
             for volume in volumes(&known, change.object()).iter().filter(|name| !name.is_empty()) {
                 let name = known.volume(volume).and_then(|volume| unique_name(&volume));
                 known.wake(name.clone());
-                let twins = name.iter().flat_map(|name| known.twins.get(name)).filter(|twin| twin.name() != volume);
+                let by_unique_name =
+                    name.iter().flat_map(|name| known.by_unique_name.get(name)).filter(|twin| twin.name() != volume);
                 let attached =
-                    twins.flat_map(|twin| known.by_volume.get(twin.name())).chain(known.by_volume.get(volume));
+                    by_unique_name.flat_map(|twin| known.by_volume.get(twin.name())).chain(known.by_volume.get(volume));
                 attached.for_each(|of| known.work.add(Key::new(NODES, &of.spec.node_name)));
             }
         });
     }
 }
 
-impl Cluster for Known {
+impl Cluster for VolumeState {
     fn node(&self, name: &str) -> Option<Arc<Node>> {
         self.caches.nodes.get(&Key::new("", name))
     }
@@ -175,7 +176,7 @@ impl Cluster for Known {
     }
 }
 
-impl Controller for Shell {
+impl Controller for AttachDetachController {
     fn plan(&self, key: &Key, _failure: Option<&Failure>, now: Timestamp) -> Plan {
         if &*key.namespace == VOLUMES {
             return self.volume(&key.name, now);
@@ -214,18 +215,18 @@ async fn has_no_other_pods(client: Client, node: &str, known: &[Arc<Pod>]) -> bo
         .is_ok_and(|live| !live.items.iter().any(is_new))
 }
 
-impl Shell {
+impl AttachDetachController {
     fn volume(&self, name: &str, now: Timestamp) -> Plan {
         let known = &self.known;
-        let twins = known.twins.get(name);
+        let by_unique_name = known.by_unique_name.get(name);
         let (mut users, mut attachments) = (known.inline_users.get(name), known.by_inline.get(name));
         users.retain(|pod| !pods::node_name(pod).is_empty());
         let inline =
             || attach::inline_volumes(users.first()?).find(|volume| unique_name(volume).as_deref() == Some(name));
-        let Some(volume) = twins.first().cloned().or_else(inline) else {
+        let Some(volume) = by_unique_name.first().cloned().or_else(inline) else {
             return Plan::default();
         };
-        for twin in &twins {
+        for twin in &by_unique_name {
             let claim = claim_key(twin).unwrap_or_default().to_string();
             let uses = |pod: &Arc<Pod>| volumes_of(pod, known).iter().any(|used| used == twin.name());
             users.extend(

@@ -7,9 +7,9 @@ use api::volumes;
 use client::kube::{Api, Client};
 use client::{Change, Key};
 use controllers::meta::Meta as _;
-use controllers::volume::tally;
+use controllers::volume::metrics;
 use controllers::volume::{claim, host_path, limited, local_reclaim, moves};
-use controllers::{Failure, Plan, in_use};
+use controllers::{Failure, Plan, protection};
 use futures::future::BoxFuture;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
@@ -22,7 +22,7 @@ use crate::work::Controller;
 /// How long after a pod's creation its PVCs are synced, to report that they wait for it to be scheduled.
 const TO_SCHEDULE: Duration = Duration::from_secs(15);
 
-struct Shell {
+struct PersistentVolumeController {
     caches: Caches,
     /// PVs by the key in their `claimRef`, which is empty for unclaimed ones.
     volumes: Index<PersistentVolume>,
@@ -60,15 +60,17 @@ pub fn build(setup: &mut Setup) -> Built {
     let waker = work.clone();
     feeds.pods.on_change(move |change| {
         if let Change::Added(pod) = change {
-            in_use::claims(pod).for_each(|name| waker.add_after(Key::new(pod.namespace(), &name), TO_SCHEDULE));
+            protection::claims(pod).for_each(|name| waker.add_after(Key::new(pod.namespace(), &name), TO_SCHEDULE));
         }
     });
-    setup.samples.time(&mut setup.informers.claims, tally::provisioning, |now| now.is_some_and(api::volumes::is_bound));
-    setup.samples.time(&mut setup.informers.volumes, tally::deleting, |now| now.is_none());
+    setup
+        .samples
+        .time(&mut setup.informers.claims, metrics::provisioning, |now| now.is_some_and(api::volumes::is_bound));
+    setup.samples.time(&mut setup.informers.volumes, metrics::deleting, |now| now.is_none());
     built(
         work,
         1,
-        Shell {
+        PersistentVolumeController {
             caches: setup.caches.clone(),
             volumes,
             pods_by_claim: setup.indexes.pods_by_claim.clone(),
@@ -77,7 +79,7 @@ pub fn build(setup: &mut Setup) -> Built {
     )
 }
 
-impl Controller for Shell {
+impl Controller for PersistentVolumeController {
     fn plan(&self, key: &Key, _failure: Option<&Failure>, now: Timestamp) -> Plan {
         let Caches { claims, volumes, storage_classes, nodes, .. } = &self.caches;
         if key.namespace.is_empty() {

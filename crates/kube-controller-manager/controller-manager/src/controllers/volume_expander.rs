@@ -11,7 +11,7 @@ use super::{Built, Setup, built};
 use crate::informers::Cache;
 use crate::work::Controller;
 
-struct Shell {
+struct VolumeExpansionController {
     claims: Cache<PersistentVolumeClaim>,
     volumes: Cache<PersistentVolume>,
 }
@@ -19,10 +19,14 @@ struct Shell {
 pub fn build(setup: &mut Setup) -> Built {
     let work = setup.work("volume_expand");
     work.on_self(&mut setup.informers.claims);
-    built(work, 2, Shell { claims: setup.caches.claims.clone(), volumes: setup.caches.volumes.clone() })
+    built(
+        work,
+        2,
+        VolumeExpansionController { claims: setup.caches.claims.clone(), volumes: setup.caches.volumes.clone() },
+    )
 }
 
-impl Controller for Shell {
+impl Controller for VolumeExpansionController {
     fn plan(&self, key: &Key, _failure: Option<&Failure>, _now: Timestamp) -> Plan {
         let Some(claim) = self.claims.get(key).filter(|claim| volumes::is_bound(claim)) else {
             return Plan::default();

@@ -121,7 +121,7 @@ async fn a_refusal_aside_spares_only_its_own_object_and_what_needs_it() {
         patch("b").after([target("d")]),
         patch("c").after([target("a")]),
     ];
-    assert!(executor.execute(&Plan { ops, ..Plan::default() }.each_aside()).await.error.is_some());
+    assert!(executor.execute(&Plan { ops, ..Plan::default() }.each_independent()).await.error.is_some());
     assert_eq!(*log.lock(), ["POST /api/v1/pods", "PATCH /api/v1/pods/b"]);
 }
 
@@ -135,7 +135,7 @@ async fn a_plan_ends_with_the_term() {
         term.cancel();
     };
     let (done, ()) = tokio::join!(executor.execute(&plan), resign);
-    assert!(matches!(done.error, Some(Error::Resigned)));
+    assert!(matches!(done.error, Some(Error::NotLeader)));
     assert_eq!(log.lock().len(), 3);
 }
 
@@ -215,7 +215,7 @@ fn a_refusal_is_judged_by_code_and_causes_whatever_its_words() {
     let judged = |status: Value| {
         let status: kube::core::Status = serde_json::from_value(status).expect("a Status");
         let Err(error) = refused(&Op::create(&Pod::default()), String::new(), &status) else { panic!("it is refused") };
-        (error.is_denial(), error.is_pointless())
+        (error.is_denial(), error.is_permanent())
     };
     assert_eq!(judged(json!({"code": 500})), (true, false));
     assert_eq!(judged(json!({"code": 429, "message": "failed calling webhook"})), (false, false));
@@ -227,7 +227,7 @@ fn a_refusal_is_judged_by_code_and_causes_whatever_its_words() {
 #[tokio::test]
 async fn a_failure_ends_only_its_own_strand() {
     let ((executor, log), mut plan) = (executor(1, 403), creates(3));
-    plan.push(Op { strand: 1, ..Op::update(&Pod::default()) });
+    plan.push(Op { sequence: 1, ..Op::update(&Pod::default()) });
     assert!(executor.execute(&plan).await.error.is_some());
     assert_eq!(*log.lock(), ["POST /api/v1/namespaces/ns/pods", "PUT /api/v1/pods"]);
 }

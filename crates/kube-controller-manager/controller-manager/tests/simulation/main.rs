@@ -157,7 +157,7 @@ fn a_seed_replays_what_happened() {
 fn simulated() -> impl Iterator<Item = &'static str> {
     const GATED: &[&str] =
         &["kube-apiserver-serving-clustertrustbundle-publisher-controller", "podcertificaterequest-cleaner-controller"];
-    controller_manager::manager::names().into_iter().map(|(_, name)| name).filter(|name| !GATED.contains(name))
+    controller_manager::controllers::names().into_iter().map(|(_, name)| name).filter(|name| !GATED.contains(name))
 }
 
 #[test]

@@ -9,8 +9,8 @@ use k8s_openapi::api::autoscaling::v2::{
 };
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as Text;
 
-use super::replicas::{Aim, Share, Tolerance, ceil, counts, is_ready, propose};
-use super::{Failed, Proposal, View, words};
+use super::replicas::{MetricGoal, PodMetric, Tolerance, ceil, counts, is_ready, propose};
+use super::{Failed, HpaSync, Proposal, messages};
 use crate::meta::Meta;
 
 /// The fetched values of a metric, in milli-units.
@@ -22,14 +22,14 @@ pub enum Values {
 }
 
 /// The fetched metrics, or the fetch errors, by their index in `spec.metrics`.
-pub type Custom = BTreeMap<usize, Result<Values, String>>;
+pub type CustomMetrics = BTreeMap<usize, Result<Values, String>>;
 
 fn shown(value: i64) -> Text {
     Quantity::from_milli(value, Format::DecimalSi).into()
 }
 
 /// Parses a target value, which validation requires to be positive, into milli-units.
-fn thousandths(text: Option<&Text>) -> i64 {
+fn milli_target(text: Option<&Text>) -> i64 {
     text.and_then(|text| text.0.parse::<Quantity>().ok()).map_or(1, |value| value.milli_value())
 }
 
@@ -41,7 +41,7 @@ fn total(value: i64) -> MetricValueStatus {
     MetricValueStatus { value: Some(shown(value)), ..Default::default() }
 }
 
-impl View<'_> {
+impl HpaSync<'_> {
     pub(super) fn custom(&self, at: usize, metric: &MetricSpec, current: i32) -> Result<Proposal, Failed> {
         let reason = match metric.type_.as_str() {
             "Pods" => "FailedGetPodsMetric",
@@ -51,7 +51,7 @@ impl View<'_> {
         let failed = |why: String| (reason, why);
         let values =
             self.observed.custom.get(&at).cloned().unwrap_or_else(|| Err("the metric was not fetched".to_owned()));
-        let values = values.map_err(|why| failed(words::unread(metric, self.hpa.namespace(), &why)))?;
+        let values = values.map_err(|why| failed(messages::fetch_error(metric, self.hpa.namespace(), &why)))?;
         match (&metric.pods, &metric.object, &metric.external, values) {
             (Some(of), _, _, Values::Pods(values)) => {
                 let (replicas, ratio, value) = self.of_pods(&values, &of.target, current).map_err(failed)?;
@@ -60,13 +60,13 @@ impl View<'_> {
                 Ok(proposal(replicas, ratio, format!("pods metric {}", of.metric.name), status))
             }
             (_, Some(of), _, Values::One(value)) => {
-                let target = by_type(&of.target).ok_or_else(|| failed(words::NO_TARGET.to_owned()))?;
+                let target = by_type(&of.target).ok_or_else(|| failed(messages::NO_TARGET.to_owned()))?;
                 let (replicas, ratio, current) = self.of_one(value, &target, current).map_err(failed)?;
                 let (described_object, metric_of) = (of.described_object.clone(), of.metric.clone());
                 let object = Some(ObjectMetricStatus { current, described_object, metric: metric_of });
                 let status = MetricStatus { type_: metric.type_.clone(), object, ..Default::default() };
                 let name = match target.average_value {
-                    Some(_) => words::external(&of.metric),
+                    Some(_) => messages::external(&of.metric),
                     None => format!("{} metric {}", of.described_object.kind, of.metric.name),
                 };
                 Ok(proposal(replicas, ratio, name, status))
@@ -75,7 +75,7 @@ impl View<'_> {
                 let (replicas, ratio, current) = self.of_one(value, &of.target, current).map_err(failed)?;
                 let external = Some(ExternalMetricStatus { current, metric: of.metric.clone() });
                 let status = MetricStatus { type_: metric.type_.clone(), external, ..Default::default() };
-                Ok(proposal(replicas, ratio, words::external(&of.metric), status))
+                Ok(proposal(replicas, ratio, messages::external(&of.metric), status))
             }
             _ => Err(failed(format!("unknown metric source type {:?}", metric.type_))),
         }
@@ -89,28 +89,28 @@ impl View<'_> {
         current: i32,
     ) -> Result<(i32, f64, i64), String> {
         self.any_pods()?;
-        let aim = Aim::Average(thousandths(target.average_value.as_ref()).into());
+        let goal = MetricGoal::Average(milli_target(target.average_value.as_ref()).into());
         let share = |pod: &std::sync::Arc<k8s_openapi::api::core::v1::Pod>| {
             let value = values.get(pod.name()).copied().map(i128::from);
             let value = value.or((crate::pods::phase(pod) == "Pending").then_some(0));
-            Share { value, request: 0, ready: is_ready(pod, None, None, self.now) }
+            PodMetric { value, request: 0, ready: is_ready(pod, None, None, self.now) }
         };
-        let shares: Vec<Share> = self.observed.pods.iter().filter(|pod| counts(pod)).map(share).collect();
-        let (replicas, level) = propose(current, &shares, aim, self.tolerance())?;
-        Ok((replicas, level.ratio(aim), i64::try_from(level.average).unwrap_or(i64::MAX)))
+        let shares: Vec<PodMetric> = self.observed.pods.iter().filter(|pod| counts(pod)).map(share).collect();
+        let (replicas, level) = propose(current, &shares, goal, self.tolerance())?;
+        Ok((replicas, level.ratio(goal), i64::try_from(level.average).unwrap_or(i64::MAX)))
     }
 
     /// Computes the replica count for a single-valued metric, whose target is either a total or an average per replica.
     fn of_one(&self, value: i64, target: &MetricTarget, current: i32) -> Result<(i32, f64, MetricValueStatus), String> {
         let tolerance = self.tolerance();
         if target.average_value.is_some() {
-            let (wanted, running) = (thousandths(target.average_value.as_ref()) as f64, self.observed.scale.current);
+            let (wanted, running) = (milli_target(target.average_value.as_ref()) as f64, self.observed.scale.current);
             let ratio = value as f64 / (wanted * f64::from(running));
             let replicas = if tolerance.holds(ratio) { running } else { ceil(value as f64 / wanted, 1) };
             let among = i64::from(running.max(1));
             return Ok((replicas, ratio, average(value / among + i64::from(value % among > 0))));
         }
-        let ratio = value as f64 / thousandths(target.value.as_ref()) as f64;
+        let ratio = value as f64 / milli_target(target.value.as_ref()) as f64;
         if current != 0 && !tolerance.holds(ratio) {
             self.any_pods().map_err(|why| format!("unable to calculate ready pods: {why}"))?;
         }

@@ -10,7 +10,7 @@ use features::{Gate, carry};
 use k8s_openapi::api::autoscaling::v2::HorizontalPodAutoscaler;
 use serde_json::Value;
 
-use super::View;
+use super::HpaSync;
 use crate::plan::{Op, Verb};
 
 const SCALED_TO_ZERO: &str = "ScaledToZero";
@@ -23,7 +23,7 @@ fn is_scaled_to_zero(hpa: &HorizontalPodAutoscaler) -> bool {
     conditions.any(|condition| condition.type_ == SCALED_TO_ZERO && condition.status == "True")
 }
 
-impl View<'_> {
+impl HpaSync<'_> {
     /// Returns whether a target without replicas is left alone.
     pub(super) fn is_paused(&self, min_replicas: i32) -> bool {
         if self.features.is_on(Gate::HPAScaleToZero) { !is_scaled_to_zero(self.hpa) } else { min_replicas != 0 }
@@ -34,7 +34,7 @@ impl View<'_> {
         if !self.features.is_on(Gate::HPAScaleToZero) {
             return true;
         }
-        self.say(SCALED_TO_ZERO, true, SCALED_TO_ZERO, "the HPA controller scaled the workload to zero");
+        self.set_condition(SCALED_TO_ZERO, true, SCALED_TO_ZERO, "the HPA controller scaled the workload to zero");
         if !is_scaled_to_zero(self.hpa) {
             self.plan.requeue(CONDITION_DELAY);
         }
@@ -51,7 +51,7 @@ impl View<'_> {
             conditions.for_each(|all| all.retain(|condition| condition.type_ != SCALED_TO_ZERO));
         } else if rescaled.is_some() || is_scaled_to_zero(self.hpa) {
             let message = "the HPA controller did not scale the workload to zero";
-            self.say(SCALED_TO_ZERO, false, "NotScaledToZero", message);
+            self.set_condition(SCALED_TO_ZERO, false, "NotScaledToZero", message);
         }
     }
 
@@ -92,7 +92,7 @@ mod tests {
     use features::{Features, Version};
     use serde_json::json;
 
-    use super::super::{Custom, Memory, Observed, Scale, Usage, Values, WarmUp, plan};
+    use super::super::{CustomMetrics, Observed, Scale, ScaleHistory, Usage, Values, WarmUp, plan};
     use super::*;
     use crate::testing::{at, object, status};
 
@@ -120,14 +120,15 @@ mod tests {
                 scale: &Scale { wanted: self.replicas, current: self.replicas },
                 pods: &[],
                 usage: &Ok(Usage::new()),
-                custom: &Custom::from([(0, Ok(Values::One(jobs * 1000)))]),
+                custom: &CustomMetrics::from([(0, Ok(Values::One(jobs * 1000)))]),
                 tolerance: 0.1,
                 warm_up: WarmUp::default(),
                 selector: "app=web",
-                claimants: &[],
-                refusal: None,
+                selecting_hpas: &[],
+                update_error: None,
             };
-            let decision = plan(self.features, &object(cached), &observed, &mut Memory::new(Duration::ZERO), at(9));
+            let decision =
+                plan(self.features, &object(cached), &observed, &mut ScaleHistory::new(Duration::ZERO), at(9));
             self.replicas = decision.replicas.unwrap_or(self.replicas);
             status(&decision.plan).map(|status| self.hpa["status"] = status).is_some()
         }

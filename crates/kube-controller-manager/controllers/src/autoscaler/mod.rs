@@ -20,15 +20,15 @@ use crate::meta::time;
 use crate::metrics::COMPUTATIONS;
 use crate::plan::{Plan, normal, reference, warning};
 
+pub mod behavior;
 pub mod custom;
 mod gated;
-pub mod pace;
+mod messages;
 pub mod replicas;
 mod resource;
-mod words;
 
-pub use custom::{Custom, Values};
-pub use pace::Memory;
+pub use behavior::ScaleHistory;
+pub use custom::{CustomMetrics, Values};
 use replicas::{Reading, Tolerance, WarmUp};
 
 const CANNOT_COMPUTE: &str = "FailedComputeMetricsReplicas";
@@ -51,15 +51,15 @@ pub struct Observed<'a> {
     pub pods: &'a [Arc<Pod>],
     /// The resource metrics, or the error from fetching them.
     pub usage: &'a Result<Usage, String>,
-    pub custom: &'a Custom,
+    pub custom: &'a CustomMetrics,
     pub tolerance: f64,
     pub warm_up: WarmUp,
     /// The label selector in the target's `scale` subresource.
     pub selector: &'a str,
     /// The HPAs that select any of these pods, as `namespace/name`.
-    pub claimants: &'a [String],
+    pub selecting_hpas: &'a [String],
     /// The error from updating the scale. After such an error, the caller plans again to report it in the status.
-    pub refusal: Option<&'a str>,
+    pub update_error: Option<&'a str>,
 }
 
 /// The plan, and the new replica count if it changes.
@@ -79,7 +79,7 @@ struct Proposal {
 }
 
 /// The working state of one HPA sync.
-struct View<'a> {
+struct HpaSync<'a> {
     hpa: &'a HorizontalPodAutoscaler,
     spec: &'a HorizontalPodAutoscalerSpec,
     observed: &'a Observed<'a>,
@@ -96,19 +96,19 @@ pub fn plan(
     features: Features,
     hpa: &HorizontalPodAutoscaler,
     observed: &Observed,
-    memory: &mut Memory,
+    history: &mut ScaleHistory,
     now: Timestamp,
 ) -> Decision {
-    let mut view = View::new(features, hpa, observed, now);
+    let mut view = HpaSync::new(features, hpa, observed, now);
     let message = "the HPA controller was able to get the target's current scale";
-    view.say("AbleToScale", true, "SucceededGetScale", message);
-    let replicas = view.decide(memory);
+    view.set_condition("AbleToScale", true, "SucceededGetScale", message);
+    let replicas = view.decide(history);
     view.finish(replicas)
 }
 
 /// Reports that the target's scale could not be read.
-pub fn lost(features: Features, hpa: &HorizontalPodAutoscaler, why: &str, now: Timestamp) -> Plan {
-    let (usage, custom) = (Ok(Usage::new()), Custom::new());
+pub fn scale_unreadable(features: Features, hpa: &HorizontalPodAutoscaler, why: &str, now: Timestamp) -> Plan {
+    let (usage, custom) = (Ok(Usage::new()), CustomMetrics::new());
     let (scale, usage, custom) = (&Scale::default(), &usage, &custom);
     let observed = Observed {
         scale,
@@ -118,24 +118,24 @@ pub fn lost(features: Features, hpa: &HorizontalPodAutoscaler, why: &str, now: T
         tolerance: 0.0,
         warm_up: WarmUp::default(),
         selector: "",
-        claimants: &[],
-        refusal: None,
+        selecting_hpas: &[],
+        update_error: None,
     };
-    let mut view = View::new(features, hpa, &observed, now);
+    let mut view = HpaSync::new(features, hpa, &observed, now);
     let message = format!("the HPA controller was unable to get the target's current scale: {why}");
-    view.say("AbleToScale", false, "FailedGetScale", &message);
+    view.set_condition("AbleToScale", false, "FailedGetScale", &message);
     view.plan.events.push(warning(&reference(hpa), "FailedGetScale", why.to_owned()));
     view.write_status();
     view.plan
 }
 
-impl<'a> View<'a> {
+impl<'a> HpaSync<'a> {
     fn new(features: Features, hpa: &'a HorizontalPodAutoscaler, observed: &'a Observed<'a>, now: Timestamp) -> Self {
         let (spec, shown, plan) = (&hpa.spec, hpa.clone(), Plan::default());
         Self { hpa, spec, observed, shown, plan, now, features, set_conditions: Vec::new() }
     }
 
-    fn say(&mut self, kind: &'static str, holds: bool, reason: &str, message: &str) {
+    fn set_condition(&mut self, kind: &'static str, holds: bool, reason: &str, message: &str) {
         self.set_conditions.push(kind);
         let status = if holds { "True" } else { "False" };
         let conditions = self.shown.status.get_or_insert_default().conditions.get_or_insert_default();
@@ -155,51 +155,52 @@ impl<'a> View<'a> {
     }
 
     /// Returns the new replica count, or `None` to keep the current one.
-    fn decide(&mut self, memory: &mut Memory) -> Option<i32> {
+    fn decide(&mut self, history: &mut ScaleHistory) -> Option<i32> {
         let current = self.observed.scale.wanted;
         let (least, most) = (self.spec.min_replicas.unwrap_or(1), self.spec.max_replicas);
         self.shown.status.get_or_insert_default().current_metrics = None;
         if current == 0 && self.is_paused(least) {
             let message = "scaling is disabled since the replica count of the target is zero";
-            self.say("ScalingActive", false, "ScalingDisabled", message);
+            self.set_condition("ScalingActive", false, "ScalingDisabled", message);
             return None;
         }
         if current > most {
-            return self.rescale(most, "Current number of replicas above Spec.MaxReplicas", memory);
+            return self.rescale(most, "Current number of replicas above Spec.MaxReplicas", history);
         }
         if current < least {
-            return self.rescale(least, "Current number of replicas below Spec.MinReplicas", memory);
+            return self.rescale(least, "Current number of replicas below Spec.MinReplicas", history);
         }
         let proposal = self.proposal(current)?;
-        let (paced, calm) = memory.pace(self.spec.behavior.as_ref(), current, proposal.replicas, self.now);
-        let (reason, message) = words::stabilized(proposal.replicas, calm);
-        self.say("AbleToScale", true, reason, message);
-        let wanted = paced.clamp(least, most);
-        let (reason, message) = words::limited(calm, wanted, least, most);
-        self.say("ScalingLimited", reason != "DesiredWithinRange", reason, message);
+        let (limited, recommended) =
+            history.apply_behavior(self.spec.behavior.as_ref(), current, proposal.replicas, self.now);
+        let (reason, message) = messages::stabilized(proposal.replicas, recommended);
+        self.set_condition("AbleToScale", true, reason, message);
+        let wanted = limited.clamp(least, most);
+        let (reason, message) = messages::limited(recommended, wanted, least, most);
+        self.set_condition("ScalingLimited", reason != "DesiredWithinRange", reason, message);
         let why = match proposal.replicas.cmp(&current) {
             Ordering::Greater => format!("{} above target", proposal.name),
             Ordering::Less => "All metrics below target".to_owned(),
             Ordering::Equal => String::new(),
         };
-        self.rescale(wanted, &why, memory)
+        self.rescale(wanted, &why, history)
     }
 
-    fn rescale(&mut self, wanted: i32, why: &str, memory: &mut Memory) -> Option<i32> {
+    fn rescale(&mut self, wanted: i32, why: &str, history: &mut ScaleHistory) -> Option<i32> {
         let current = self.observed.scale.wanted;
         if wanted == current || (wanted == 0 && !self.prepare_zero()) {
             return None;
         }
-        if let Some(error) = self.observed.refusal {
+        if let Some(error) = self.observed.update_error {
             let message = format!("the HPA controller was unable to update the target scale: {error}");
-            self.say("AbleToScale", false, "FailedUpdateScale", &message);
+            self.set_condition("AbleToScale", false, "FailedUpdateScale", &message);
             let message = format!("New size: {wanted}; reason: {why}; error: {error}");
             self.plan.events.push(warning(&reference(self.hpa), "FailedRescale", message));
             return None;
         }
-        memory.note(wanted - current, self.now);
+        history.record_scale(wanted - current, self.now);
         let message = format!("the HPA controller was able to update the target scale to {wanted}");
-        self.say("AbleToScale", true, "SucceededRescale", &message);
+        self.set_condition("AbleToScale", true, "SucceededRescale", &message);
         let message = format!("New size: {wanted}; reason: {why}");
         self.plan.events.push(normal(&reference(self.hpa), "SuccessfulRescale", message));
         self.shown.status.get_or_insert_default().last_scale_time = Some(time(self.now));
@@ -207,8 +208,8 @@ impl<'a> View<'a> {
     }
 
     /// Returns an error if the selector is missing or invalid, or if another HPA selects the same pods.
-    fn confusion(&self) -> Option<Failed> {
-        let Observed { selector, claimants, .. } = self.observed;
+    fn selector_error(&self) -> Option<Failed> {
+        let Observed { selector, selecting_hpas, .. } = self.observed;
         if selector.is_empty() {
             return Some(("InvalidSelector", "the HPA target's scale is missing a selector".to_owned()));
         }
@@ -216,16 +217,16 @@ impl<'a> View<'a> {
             let why = format!("couldn't convert selector into a corresponding internal selector object: {error}");
             return Some(("InvalidSelector", why));
         }
-        let all = claimants.join(" ");
-        (claimants.len() > 1).then(|| {
+        let all = selecting_hpas.join(" ");
+        (selecting_hpas.len() > 1).then(|| {
             ("AmbiguousSelector", format!("pods by selector {selector} are controlled by multiple HPAs: [{all}]"))
         })
     }
 
     /// Returns the largest proposal of all metrics. A metric that cannot be read prevents scaling down, but not up.
     fn proposal(&mut self, current: i32) -> Option<Proposal> {
-        if let Some((reason, why)) = self.confusion() {
-            self.say("ScalingActive", false, reason, &why);
+        if let Some((reason, why)) = self.selector_error() {
+            self.set_condition("ScalingActive", false, reason, &why);
             let (reason, why) = if self.observed.selector.is_empty() {
                 ("SelectorRequired", "selector is required")
             } else {
@@ -252,15 +253,20 @@ impl<'a> View<'a> {
             .iter()
             .flatten()
             .zip(&all)
-            .find_map(|(of, one)| Some(words::invalid(of, &one.as_ref().err()?.1)));
+            .find_map(|(of, one)| Some(messages::invalid(of, &one.as_ref().err()?.1)));
         let best = all.into_iter().flatten().rev().max_by_key(|proposal| (proposal.replicas, proposal.above));
         if let Some(best) = best.filter(|best| failed.is_empty() || best.replicas >= current) {
             let message = format!("the HPA was able to successfully calculate a replica count from {}", best.name);
-            self.say("ScalingActive", true, "ValidMetricFound", &message);
+            self.set_condition("ScalingActive", true, "ValidMetricFound", &message);
             return Some(best);
         }
         let (reason, why) = failed.first()?;
-        self.say("ScalingActive", false, reason, &format!("the HPA was unable to compute the replica count: {why}"));
+        self.set_condition(
+            "ScalingActive",
+            false,
+            reason,
+            &format!("the HPA was unable to compute the replica count: {why}"),
+        );
         self.warn(
             CANNOT_COMPUTE,
             &format!("invalid metrics ({} invalid out of {count}), first error is: {}", failed.len(), first?),
@@ -280,7 +286,7 @@ impl<'a> View<'a> {
     }
 
     fn any_pods(&self) -> Result<(), String> {
-        if self.observed.pods.is_empty() { Err(words::NO_PODS.to_owned()) } else { Ok(()) }
+        if self.observed.pods.is_empty() { Err(messages::NO_PODS.to_owned()) } else { Ok(()) }
     }
 
     fn write_status(&mut self) {

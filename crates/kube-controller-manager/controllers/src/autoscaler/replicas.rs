@@ -34,7 +34,7 @@ pub struct Reading {
 /// One pod's input for a metric. Amounts are integer milli-units, as upstream, because truncation affects the result
 /// near the tolerance and when rounding up.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) struct Share {
+pub(super) struct PodMetric {
     pub value: Option<i128>,
     /// The pod's resource request. Only used for a utilization target.
     pub request: i128,
@@ -43,7 +43,7 @@ pub(super) struct Share {
 
 /// The target of a per-pod metric.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) enum Aim {
+pub(super) enum MetricGoal {
     /// A percentage of the pods' requests.
     Utilization(i128),
     Average(i128),
@@ -51,23 +51,26 @@ pub(super) enum Aim {
 
 /// The pods' current usage, as an average and as a percentage of their requests.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) struct Level {
+pub(super) struct CurrentUsage {
     pub average: i128,
     pub percent: i128,
 }
 
-impl Level {
+impl CurrentUsage {
     /// `shares` must not be empty.
-    fn of(shares: &[Share]) -> Level {
+    fn of(shares: &[PodMetric]) -> CurrentUsage {
         let used: i128 = shares.iter().filter_map(|share| share.value).sum();
         let requested: i128 = shares.iter().map(|share| share.request).sum();
-        Level { average: used / shares.len().max(1) as i128, percent: (100 * used).checked_div(requested).unwrap_or(0) }
+        CurrentUsage {
+            average: used / shares.len().max(1) as i128,
+            percent: (100 * used).checked_div(requested).unwrap_or(0),
+        }
     }
 
-    pub fn ratio(self, aim: Aim) -> f64 {
-        match aim {
-            Aim::Utilization(percent) => self.percent as f64 / percent.max(1) as f64,
-            Aim::Average(average) => self.average as f64 / average.max(1) as f64,
+    pub fn ratio(self, goal: MetricGoal) -> f64 {
+        match goal {
+            MetricGoal::Utilization(percent) => self.percent as f64 / percent.max(1) as f64,
+            MetricGoal::Average(average) => self.average as f64 / average.max(1) as f64,
         }
     }
 }
@@ -114,29 +117,34 @@ pub(super) fn counts(pod: &Pod) -> bool {
 }
 
 /// Returns the replica count that brings the per-pod usage to the target, and the current usage of the ready pods.
-pub(super) fn propose(current: i32, shares: &[Share], aim: Aim, tolerance: Tolerance) -> Result<(i32, Level), String> {
+pub(super) fn propose(
+    current: i32,
+    shares: &[PodMetric],
+    goal: MetricGoal,
+    tolerance: Tolerance,
+) -> Result<(i32, CurrentUsage), String> {
     let ready = Vec::from_iter(shares.iter().copied().filter(|share| share.ready && share.value.is_some()));
     if ready.is_empty() {
         return Err("did not receive metrics for targeted pods (pods might be unready)".to_owned());
     }
-    if matches!(aim, Aim::Utilization(_)) && ready.iter().all(|share| share.request == 0) {
+    if matches!(goal, MetricGoal::Utilization(_)) && ready.iter().all(|share| share.request == 0) {
         return Err("no metrics returned matched known pods".to_owned());
     }
-    let level = Level::of(&ready);
-    let ratio = level.ratio(aim);
+    let level = CurrentUsage::of(&ready);
+    let ratio = level.ratio(goal);
     let awaited = ratio > 1.0 && shares.iter().any(|share| share.value.is_some() && !share.ready);
     if !awaited && shares.iter().all(|share| share.value.is_some()) {
         return Ok((if tolerance.holds(ratio) { current } else { ceil(ratio, ready.len()) }, level));
     }
-    let assumed = |share: &Share| match (share.value, aim) {
-        (None, Aim::Utilization(percent)) if ratio < 1.0 => Some(share.request * percent.max(100) / 100),
-        (None, Aim::Average(average)) if ratio < 1.0 => Some(average),
+    let assumed = |share: &PodMetric| match (share.value, goal) {
+        (None, MetricGoal::Utilization(percent)) if ratio < 1.0 => Some(share.request * percent.max(100) / 100),
+        (None, MetricGoal::Average(average)) if ratio < 1.0 => Some(average),
         (None, _) => (ratio > 1.0).then_some(0),
         (Some(_), _) if !share.ready => awaited.then_some(0),
         (value, _) => value,
     };
-    let filled = Vec::from_iter(shares.iter().filter_map(|it| Some(Share { value: Some(assumed(it)?), ..*it })));
-    let cautious = Level::of(&filled).ratio(aim);
+    let filled = Vec::from_iter(shares.iter().filter_map(|it| Some(PodMetric { value: Some(assumed(it)?), ..*it })));
+    let cautious = CurrentUsage::of(&filled).ratio(goal);
     let turned = (ratio < 1.0 && cautious > 1.0) || (ratio > 1.0 && cautious < 1.0);
     let wanted = ceil(cautious, filled.len());
     let against = (cautious < 1.0 && wanted > current) || (cautious > 1.0 && wanted < current);
@@ -155,13 +163,13 @@ mod tests {
 
     const TOLERANCE: Tolerance = Tolerance { up: 0.1, down: 0.1 };
 
-    fn share(value: Option<f64>, ready: bool) -> Share {
-        Share { value: value.map(milli), request: 0, ready }
+    fn share(value: Option<f64>, ready: bool) -> PodMetric {
+        PodMetric { value: value.map(milli), request: 0, ready }
     }
 
-    fn check(current: i32, shares: &[Share], expected: i32) {
+    fn check(current: i32, shares: &[PodMetric], expected: i32) {
         assert_eq!(
-            propose(current, shares, Aim::Average(1000), TOLERANCE).expect("a proposal").0,
+            propose(current, shares, MetricGoal::Average(1000), TOLERANCE).expect("a proposal").0,
             expected,
             "{shares:?}"
         );
@@ -172,7 +180,7 @@ mod tests {
         check(2, &[share(Some(2.0), true), share(Some(2.0), true)], 4);
         check(2, &[share(Some(1.05), true), share(Some(1.05), true)], 2);
         check(4, &[share(Some(0.3), true); 4], 2);
-        assert!(propose(1, &[share(None, true)], Aim::Average(1000), TOLERANCE).is_err());
+        assert!(propose(1, &[share(None, true)], MetricGoal::Average(1000), TOLERANCE).is_err());
     }
 
     #[test]
@@ -188,8 +196,8 @@ mod tests {
     #[test]
     fn a_utilization_is_whole_percent() {
         let replicas = |pods: usize, used: f64, request: i128, percent: i128| {
-            let shares = vec![Share { value: Some(milli(used)), request, ready: true }; pods];
-            propose(2, &shares, Aim::Utilization(percent), TOLERANCE).ok().map(|(replicas, _)| replicas)
+            let shares = vec![PodMetric { value: Some(milli(used)), request, ready: true }; pods];
+            propose(2, &shares, MetricGoal::Utilization(percent), TOLERANCE).ok().map(|(replicas, _)| replicas)
         };
         assert_eq!(replicas(3, 0.1, 100, 60), Some(5));
         assert_eq!(replicas(2, 1.009, 1000, 50), Some(4));

@@ -8,12 +8,12 @@ use k8s_openapi::api::core::v1::{Container, Pod};
 use registry::amounts::Amounts;
 use registry::pod_amounts::{self, Count};
 
-use super::replicas::{Aim, Reading, Share, counts, is_ready, milli, propose};
-use super::{Failed, Proposal, Text, Usage, View, parsed};
+use super::replicas::{MetricGoal, PodMetric, Reading, counts, is_ready, milli, propose};
+use super::{Failed, HpaSync, Proposal, Text, Usage, parsed};
 use crate::meta::Meta;
 use crate::pods;
 
-impl View<'_> {
+impl HpaSync<'_> {
     /// Returns `None` for a metric of another type.
     pub(super) fn resource(&self, metric: &MetricSpec, current: i32) -> Option<Result<Proposal, Failed>> {
         let (name, container, target, reason, called) = match (&metric.resource, &metric.container_resource) {
@@ -38,11 +38,11 @@ impl View<'_> {
             Proposal { replicas, above, name: format!("{name} {what}"), status }
         };
         let failed = |why| (reason, format!("failed to get {name} {lacking}: {why}"));
-        Some(self.weigh(name, container, target, current).map(proposal).map_err(failed))
+        Some(self.resource_replicas(name, container, target, current).map(proposal).map_err(failed))
     }
 
     /// Returns the replica count, whether usage is above the target, and the value for the status.
-    fn weigh(
+    fn resource_replicas(
         &self,
         name: &str,
         container: Option<&str>,
@@ -61,18 +61,19 @@ impl View<'_> {
         }
         self.any_pods()?;
         let percent = target.average_utilization;
-        let aim = percent
-            .map_or(Aim::Average(milli(parsed(target.average_value.as_ref()))), |it| Aim::Utilization(it.into()));
+        let goal = percent.map_or(MetricGoal::Average(milli(parsed(target.average_value.as_ref()))), |it| {
+            MetricGoal::Utilization(it.into())
+        });
         let mut shares = Vec::new();
         for pod in self.observed.pods.iter().filter(|pod| counts(pod)) {
             let (value, reading) = reading(usage, pod, name, container).unzip();
-            shares.push(Share {
+            shares.push(PodMetric {
                 value: value.or((pods::phase(pod) == "Pending").then_some(0)),
                 request: if percent.is_some() { milli(request(pod, name, container)?) } else { 0 },
                 ready: is_ready(pod, reading, (name == "cpu").then_some(self.observed.warm_up), self.now),
             });
         }
-        let (replicas, level) = propose(current, &shares, aim, self.tolerance())?;
+        let (replicas, level) = propose(current, &shares, goal, self.tolerance())?;
         let format = if name == "memory" { Format::BinarySi } else { Format::DecimalSi };
         let shown = MetricValueStatus {
             average_utilization: percent.map(|_| i32::try_from(level.percent).unwrap_or(i32::MAX)),
@@ -81,7 +82,7 @@ impl View<'_> {
             )),
             value: None,
         };
-        Ok((replicas, level.ratio(aim) > 1.0, shown))
+        Ok((replicas, level.ratio(goal) > 1.0, shown))
     }
 }
 

@@ -33,10 +33,10 @@ fn autoscaler(spec: Value) -> HorizontalPodAutoscaler {
 }
 
 fn run(spec: Value, replicas: i32, usage: Result<Usage, String>) -> Decision {
-    run_with(spec, replicas, usage, &Custom::new())
+    run_with(spec, replicas, usage, &CustomMetrics::new())
 }
 
-fn run_with(spec: Value, replicas: i32, usage: Result<Usage, String>, custom: &Custom) -> Decision {
+fn run_with(spec: Value, replicas: i32, usage: Result<Usage, String>, custom: &CustomMetrics) -> Decision {
     run_changed(spec, replicas, usage, custom, |_| {})
 }
 
@@ -44,7 +44,7 @@ fn run_changed(
     spec: Value,
     replicas: i32,
     usage: Result<Usage, String>,
-    custom: &Custom,
+    custom: &CustomMetrics,
     change: fn(&mut Observed),
 ) -> Decision {
     let pods: Vec<Arc<Pod>> = (0..replicas).map(|at| pod(&format!("p{at}"))).collect();
@@ -57,13 +57,13 @@ fn run_changed(
         custom,
         tolerance: 0.1,
         selector: "app=web",
-        claimants: &[],
-        refusal: None,
+        selecting_hpas: &[],
+        update_error: None,
     };
     change(&mut observed);
-    let mut memory = Memory::default();
-    memory.pace(None, replicas, replicas, at(0));
-    plan(Features::DEFAULT, &autoscaler(spec), &observed, &mut memory, at(NOW))
+    let mut history = ScaleHistory::default();
+    history.apply_behavior(None, replicas, replicas, at(0));
+    plan(Features::DEFAULT, &autoscaler(spec), &observed, &mut history, at(NOW))
 }
 
 fn condition(decision: &Decision, kind: &str) -> Value {
@@ -103,7 +103,7 @@ fn without_metrics_nothing_changes() {
 
 /// One metric that others serve, of two pods: the replicas, what is shown of it, and why.
 fn check_custom(metric: Value, values: Values, expected: (Option<i32>, Value, &str)) {
-    let custom = Custom::from([(0, Ok(values))]);
+    let custom = CustomMetrics::from([(0, Ok(values))]);
     let decision = run_with(json!({"metrics": [metric]}), 2, Ok(Usage::new()), &custom);
     let shown = status(&decision.plan).expect("a status")["currentMetrics"][0].clone();
     let kind = shown["type"].as_str().unwrap_or_default().to_lowercase();
@@ -141,7 +141,7 @@ fn metrics_that_others_serve() {
 
 #[test]
 fn a_metric_that_nobody_serves_is_said() {
-    let custom = Custom::from([(0, Err("the server could not find the requested resource".to_owned()))]);
+    let custom = CustomMetrics::from([(0, Err("the server could not find the requested resource".to_owned()))]);
     let metric = json!({"type": "External", "external": {"target": {"type": "Value", "value": "5"}, "metric": {"name": "depth"}}});
     let blind = run_with(json!({"metrics": [metric]}), 2, Ok(Usage::new()), &custom);
     let shown = condition(&blind, "ScalingActive");
@@ -166,11 +166,11 @@ fn a_pod_requests_what_all_that_keeps_running_does() {
 
 #[test]
 fn what_keeps_it_from_scaling_is_said() {
-    let busy = |change| run_changed(json!({}), 2, Ok(usage(&[0.1, 0.1])), &Custom::new(), change);
-    let refused = busy(|observed| observed.refusal = Some("denied"));
+    let busy = |change| run_changed(json!({}), 2, Ok(usage(&[0.1, 0.1])), &CustomMetrics::new(), change);
+    let refused = busy(|observed| observed.update_error = Some("denied"));
     assert_eq!((refused.replicas, &condition(&refused, "AbleToScale")["reason"]), (None, &json!("FailedUpdateScale")));
     assert!(said(&refused.plan)[0].starts_with("FailedRescale: New size: 4;"));
-    let shared = busy(|observed| observed.claimants = vec!["ns/a".into(), "ns/b".into()].leak());
+    let shared = busy(|observed| observed.selecting_hpas = vec!["ns/a".into(), "ns/b".into()].leak());
     assert_eq!((shared.replicas, &condition(&shared, "ScalingActive")["reason"]), (None, &json!("AmbiguousSelector")));
 }
 
@@ -191,8 +191,10 @@ fn a_metric_that_fails_keeps_its_place_and_is_told() {
 #[test]
 fn a_target_whose_pods_are_not_found_is_not_scaled_to_the_least() {
     let external = json!({"metric": {"name": "q"}, "target": {"type": "Value", "value": "1"}});
-    let (spec, custom) =
-        (json!({"metrics": [{"type": "External", "external": external}]}), Custom::from([(0, Ok(Values::One(5_000)))]));
+    let (spec, custom) = (
+        json!({"metrics": [{"type": "External", "external": external}]}),
+        CustomMetrics::from([(0, Ok(Values::One(5_000)))]),
+    );
     let decision = run_changed(spec, 4, Ok(Usage::new()), &custom, |observed| observed.pods = &[]);
     assert_eq!(decision.replicas, None);
     assert!(
@@ -208,7 +210,7 @@ fn external(name: &str, average: &str) -> Value {
 
 #[test]
 fn what_others_serve_is_whole_thousandths() {
-    let custom = Custom::from([(0, Ok(Values::One(2100)))]);
+    let custom = CustomMetrics::from([(0, Ok(Values::One(2100)))]);
     let decision = run_with(json!({"metrics": [external("q", "300m")]}), 9, Ok(Usage::new()), &custom);
     assert_eq!(decision.replicas, Some(7));
     let shown = status(&decision.plan).expect("a status");
@@ -228,7 +230,7 @@ fn the_type_of_an_objects_target_says_which_amount_counts() {
 #[test]
 fn a_pending_pod_is_not_taken_to_be_busy() {
     let of = json!({"metric": {"name": "m"}, "target": {"type": "AverageValue", "averageValue": "10"}});
-    let custom = Custom::from([(0, Ok(Values::Pods([("p0".to_owned(), 2000)].into())))]);
+    let custom = CustomMetrics::from([(0, Ok(Values::Pods([("p0".to_owned(), 2000)].into())))]);
     let spec = json!({"metrics": [{"type": "Pods", "pods": of}]});
     let decision = run_changed(spec, 2, Ok(Usage::new()), &custom, |observed| {
         let pending: Pod = object(json!({"metadata": {"name": "p1"}, "status": {"phase": "Pending"}}));
@@ -256,7 +258,7 @@ fn a_part_of_a_pod_does_not_stand_for_it() {
 
 #[test]
 fn of_metrics_that_agree_the_first_is_named() {
-    let custom = Custom::from([(0, Ok(Values::One(4000))), (1, Ok(Values::One(4000)))]);
+    let custom = CustomMetrics::from([(0, Ok(Values::One(4000))), (1, Ok(Values::One(4000)))]);
     let spec = json!({"metrics": [external("a", "1"), external("b", "1")]});
     assert!(said(&run_with(spec, 2, Ok(Usage::new()), &custom).plan)[0].contains("external metric a("));
 }
@@ -265,7 +267,8 @@ fn of_metrics_that_agree_the_first_is_named() {
 fn what_was_not_worked_out_is_not_shown() {
     let off = run(json!({}), 0, Ok(Usage::new()));
     assert!(status(&off.plan).expect("a status")["currentMetrics"].is_null());
-    let confused = run_changed(json!({}), 2, Ok(Usage::new()), &Custom::new(), |observed| observed.selector = "");
+    let confused =
+        run_changed(json!({}), 2, Ok(Usage::new()), &CustomMetrics::new(), |observed| observed.selector = "");
     assert_eq!(status(&confused.plan).expect("a status")["desiredReplicas"], 9);
 }
 

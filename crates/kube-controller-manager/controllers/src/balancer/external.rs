@@ -63,7 +63,7 @@ pub(super) fn count_assignment(service: &mut Service, is_release: bool) {
 
 /// Returns the write that removes the assignment count from a Service that no longer needs a pool address.
 pub fn reset_count(service: &Service) -> Option<Op> {
-    service.annotation(ASSIGNMENTS).filter(|_| !super::is_balanced(service) && !service.deleting())?;
+    service.annotation(ASSIGNMENTS).filter(|_| !super::is_managed(service) && !service.deleting())?;
     let metadata = json!({"resourceVersion": service.metadata.resource_version, "annotations": {ASSIGNMENTS: null}});
     Some(Op::patch_status(Target::of(service), PatchType::Merge, json!({"metadata": metadata})))
 }

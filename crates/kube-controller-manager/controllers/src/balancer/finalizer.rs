@@ -3,7 +3,7 @@
 use k8s_openapi::api::core::v1::Service;
 use serde_json::json;
 
-use super::{Range, has_class, ingress, is_balanced};
+use super::{Range, has_class, ingress, is_managed};
 use crate::meta::Meta;
 use crate::plan::{Op, PatchType, Target, normal, reference};
 
@@ -20,7 +20,7 @@ pub fn is_owned(service: &Service) -> bool {
 pub fn update(service: &Service, pool: &[Range]) -> Option<Op> {
     let is_pooled =
         !has_class(service) && ingress(service).iter().any(|ip| pool.iter().any(|range| range.contains(ip)));
-    let (is_wanted, is_present) = (is_pooled && is_balanced(service), service.has_finalizer(FINALIZER));
+    let (is_wanted, is_present) = (is_pooled && is_managed(service), service.has_finalizer(FINALIZER));
     let is_due = if is_wanted { !is_present } else { is_owned(service) || (is_pooled && is_present) };
     if !is_due {
         return None;

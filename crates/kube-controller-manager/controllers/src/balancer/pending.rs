@@ -5,7 +5,7 @@ use std::sync::Arc;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Service;
 
-use super::is_balanced;
+use super::is_managed;
 use crate::meta::after_seconds;
 use crate::plan::{Plan, reference, warning};
 
@@ -16,7 +16,7 @@ const MESSAGE: &str = "No controller has assigned an address, and the built-in l
 
 /// Whether the Service waits for the default load balancer, and no controller has started to work on it.
 pub fn is_unclaimed(service: &Service) -> bool {
-    is_balanced(service) && !has_ingress(service) && service.metadata.finalizers.as_ref().is_none_or(Vec::is_empty)
+    is_managed(service) && !has_ingress(service) && service.metadata.finalizers.as_ref().is_none_or(Vec::is_empty)
 }
 
 fn has_ingress(service: &Service) -> bool {
@@ -27,7 +27,7 @@ fn has_ingress(service: &Service) -> bool {
 /// Warns about an unclaimed Service, unless one of `services` shows that another load balancer is installed.
 pub fn plan(service: &Service, services: &[Arc<Service>], now: Timestamp) -> Plan {
     let mut plan = Plan::default();
-    if !is_unclaimed(service) || services.iter().any(|other| is_balanced(other) && has_ingress(other)) {
+    if !is_unclaimed(service) || services.iter().any(|other| is_managed(other) && has_ingress(other)) {
         return plan;
     }
     let due = service.metadata.creation_timestamp.as_ref().map_or(now, |time| after_seconds(time.0, GRACE_SECONDS));

@@ -11,7 +11,7 @@ use k8s_openapi::api::apps::v1::{ControllerRevision, DaemonSet, DaemonSetStatus}
 use k8s_openapi::api::core::v1::{Node, Pod};
 
 use crate::backoff::Backoff;
-use crate::claim::claim;
+use crate::controller_ref::claim;
 use crate::meta::{Meta, nonzero};
 use crate::plan::{Op, Plan, normal, reference, warning};
 use crate::{pods, revision, selector};
@@ -37,7 +37,7 @@ pub struct Observed<'a> {
 /// Pods by the node that they are bound or pinned to, oldest first.
 type ByNode<'a> = BTreeMap<String, Vec<&'a Arc<Pod>>>;
 
-struct View<'a> {
+struct DaemonSetSync<'a> {
     set: &'a DaemonSet,
     nodes: &'a [Arc<Node>],
     by_node: ByNode<'a>,
@@ -88,7 +88,8 @@ pub fn plan(observed: &Observed, backoff: &mut Backoff, now: jiff::Timestamp) ->
     let hash = revision::hash_of(&current).to_owned();
     let by_node = by_node(&claimed.mine);
     let desired = observed.nodes.iter().map(|node| i32::from(placement::decide(set, node).should_run)).sum();
-    let mut view = View { desired, set, nodes: observed.nodes, by_node, hash, now, changes: Changes::default() };
+    let mut view =
+        DaemonSetSync { desired, set, nodes: observed.nodes, by_node, hash, now, changes: Changes::default() };
     view.write_status(&mut plan);
     pods::await_availability(&claimed.mine, view.min_ready_seconds(), now, &mut plan);
     view.place(backoff, &mut plan);
@@ -135,7 +136,7 @@ fn by_node(pods: &[Arc<Pod>]) -> ByNode<'_> {
     map
 }
 
-impl<'a> View<'a> {
+impl<'a> DaemonSetSync<'a> {
     fn min_ready_seconds(&self) -> i32 {
         self.set.spec.as_ref().and_then(|spec| spec.min_ready_seconds).unwrap_or_default()
     }
@@ -157,7 +158,7 @@ impl<'a> View<'a> {
             if verdict.should_run && vacant {
                 self.changes.create.push(node.name().to_owned());
             } else if verdict.should_continue {
-                self.tidy(node.name(), &pods, backoff, plan);
+                self.prune_node(node.name(), &pods, backoff, plan);
             } else {
                 pods.iter().filter(|pod| !pod.deleting()).for_each(|pod| self.changes.delete(pod));
             }
@@ -174,7 +175,7 @@ impl<'a> View<'a> {
         unscheduled.into_iter().filter(|pod| !pod.deleting()).for_each(|pod| self.changes.delete(pod));
     }
 
-    fn tidy(&mut self, node: &str, pods: &[&'a Arc<Pod>], backoff: &mut Backoff, plan: &mut Plan) {
+    fn prune_node(&mut self, node: &str, pods: &[&'a Arc<Pod>], backoff: &mut Backoff, plan: &mut Plan) {
         let about = reference(self.set);
         let mut running = Vec::new();
         for pod in pods.iter().filter(|pod| !pod.deleting()) {
@@ -221,7 +222,7 @@ impl<'a> View<'a> {
         for pod in self.changes.delete.into_values().take(BURST_REPLICAS) {
             plan.push(
                 Op::delete(pod.as_ref())
-                    .aside()
+                    .independent()
                     .on_success(normal(&about, "SuccessfulDelete", "Deleted pod: {name}"))
                     .on_failure(warning(&about, "FailedDelete", "Error deleting: {error}")),
             );

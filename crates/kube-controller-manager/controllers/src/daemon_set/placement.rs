@@ -12,22 +12,22 @@ use crate::{node_match, pods};
 const TEMPLATE_GENERATION: &str = "deprecated.daemonset.template.generation";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Verdict {
+pub struct Eligibility {
     /// A pod should be started here.
     pub should_run: bool,
     /// An existing pod may stay. A NoSchedule taint prevents new pods but does not evict running ones.
     pub should_continue: bool,
 }
 
-pub fn decide(set: &DaemonSet, node: &Node) -> Verdict {
-    let no = Verdict { should_run: false, should_continue: false };
+pub fn decide(set: &DaemonSet, node: &Node) -> Eligibility {
+    let no = Eligibility { should_run: false, should_continue: false };
     let Some(spec) = set.spec.as_ref().and_then(|spec| spec.template.spec.as_ref()) else { return no };
     let elsewhere = spec.node_name.as_deref().is_some_and(|name| !name.is_empty() && name != node.name());
     if elsewhere || !node_match::fits_affinity(spec, node) {
         return no;
     }
     let tolerations = with_default_tolerations(spec);
-    Verdict {
+    Eligibility {
         should_run: node_match::tolerates_all(&tolerations, node, &["NoSchedule", "NoExecute"]),
         should_continue: node_match::tolerates_all(&tolerations, node, &["NoExecute"]),
     }

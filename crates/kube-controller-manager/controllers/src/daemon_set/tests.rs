@@ -1,6 +1,6 @@
 use serde_json::{Value, json};
 
-use super::placement::{Verdict, decide};
+use super::placement::{Eligibility, decide};
 use super::*;
 use crate::testing::{at, object, writes};
 
@@ -11,7 +11,7 @@ fn check(pod_spec: Value, node: Value, should_run: bool, should_continue: bool) 
     }));
     let mut node: Node = object(node);
     node.metadata.name = Some("n1".into());
-    assert_eq!(decide(&set, &node), Verdict { should_run, should_continue }, "{node:?}");
+    assert_eq!(decide(&set, &node), Eligibility { should_run, should_continue }, "{node:?}");
 }
 
 fn plain() -> Value {

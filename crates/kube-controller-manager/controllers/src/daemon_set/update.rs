@@ -5,18 +5,18 @@ use std::sync::Arc;
 use k8s_openapi::api::apps::v1::RollingUpdateDaemonSet;
 use k8s_openapi::api::core::v1::Pod;
 
-use super::{View, placement};
+use super::{DaemonSetSync, placement};
 use crate::meta::{Meta, Round, scaled_value};
 use crate::plan::Plan;
 use crate::pods;
 
 /// The new and the old pod of one node, not counting terminating pods. Duplicates are removed by `place` first.
-struct Pair<'a> {
+struct NodePods<'a> {
     new: Option<&'a Arc<Pod>>,
     old: Option<&'a Arc<Pod>>,
 }
 
-impl<'a> View<'a> {
+impl<'a> DaemonSetSync<'a> {
     fn rolling(&self) -> Option<RollingUpdateDaemonSet> {
         let strategy = self.set.spec.as_ref()?.update_strategy.clone().unwrap_or_default();
         (strategy.type_.as_deref() != Some("OnDelete")).then(|| strategy.rolling_update.unwrap_or_default())
@@ -40,28 +40,29 @@ impl<'a> View<'a> {
         if self.max_surge() == 0 {
             return self.replace();
         }
-        let (stranded, broken): (Vec<_>, Vec<_>) = self.stranded().into_iter().partition(|pod| pods::is_ready(pod));
+        let (irreplaceable, broken): (Vec<_>, Vec<_>) =
+            self.irreplaceable().into_iter().partition(|pod| pods::is_ready(pod));
         broken.into_iter().for_each(|pod| self.changes.delete(pod));
-        let wrecked = self.wrecked();
-        self.surge(wrecked);
-        let spare = if wrecked == 0 { self.spare() } else { 0 };
-        stranded.into_iter().take(spare).for_each(|pod| self.changes.delete(pod));
+        let unavailable_on_tainted = self.unavailable_on_tainted();
+        self.surge(unavailable_on_tainted);
+        let spare = if unavailable_on_tainted == 0 { self.spare() } else { 0 };
+        irreplaceable.into_iter().take(spare).for_each(|pod| self.changes.delete(pod));
     }
 
     /// Returns the old pods that cannot get a replacement because of a NoSchedule taint.
-    fn stranded(&self) -> Vec<&'a Arc<Pod>> {
-        let lone_old = self.on_closed_nodes().filter_map(|pair| pair.old.filter(|_| pair.new.is_none()));
+    fn irreplaceable(&self) -> Vec<&'a Arc<Pod>> {
+        let lone_old = self.on_tainted_nodes().filter_map(|pair| pair.old.filter(|_| pair.new.is_none()));
         lone_old.filter(|pod| pods::is_active(pod)).collect()
     }
 
     /// Counts the unavailable new pods on nodes with such a taint. They count against maxSurge, because they may have
     /// broken their nodes, and the rollout would break the next one.
-    fn wrecked(&self) -> i32 {
-        self.on_closed_nodes().filter_map(|pair| pair.new).map(|new| i32::from(!self.available(new))).sum()
+    fn unavailable_on_tainted(&self) -> i32 {
+        self.on_tainted_nodes().filter_map(|pair| pair.new).map(|new| i32::from(!self.available(new))).sum()
     }
 
-    fn on_closed_nodes(&self) -> impl Iterator<Item = Pair<'a>> {
-        let closed = placement::Verdict { should_run: false, should_continue: true };
+    fn on_tainted_nodes(&self) -> impl Iterator<Item = NodePods<'a>> {
+        let closed = placement::Eligibility { should_run: false, should_continue: true };
         let nodes = self.nodes.iter().filter(move |node| placement::decide(self.set, node) == closed);
         nodes.filter_map(|node| self.pair(self.by_node.get(node.name())?))
     }
@@ -74,10 +75,10 @@ impl<'a> View<'a> {
         served.saturating_sub(usize::try_from(self.desired).unwrap_or_default())
     }
 
-    fn pair(&self, pods: &[&'a Arc<Pod>]) -> Option<Pair<'a>> {
+    fn pair(&self, pods: &[&'a Arc<Pod>]) -> Option<NodePods<'a>> {
         let (new, old): (Vec<&Arc<Pod>>, Vec<&Arc<Pod>>) =
             pods.iter().copied().filter(|pod| !pod.deleting()).partition(|pod| self.updated(pod));
-        (new.len() <= 1 && old.len() <= 1).then(|| Pair { new: new.first().copied(), old: old.first().copied() })
+        (new.len() <= 1 && old.len() <= 1).then(|| NodePods { new: new.first().copied(), old: old.first().copied() })
     }
 
     /// Deletes old pods: unready ones at once, others as far as maxUnavailable allows. A node with a terminating,
@@ -89,18 +90,18 @@ impl<'a> View<'a> {
         let (mut unavailable, mut broken, mut candidates) = (missing, Vec::new(), Vec::new());
         for pods in self.by_node.values() {
             match self.pair(pods) {
-                Some(Pair { new: Some(new), old: None }) => {
+                Some(NodePods { new: Some(new), old: None }) => {
                     unavailable += i32::from(!self.available(new));
                 }
-                Some(Pair { new: None, old: Some(old) }) if pods::is_terminal(old) => {
+                Some(NodePods { new: None, old: Some(old) }) if pods::is_terminal(old) => {
                     // `place` deletes finished pods, with a backoff.
                     unavailable += 1;
                 }
-                Some(Pair { new: None, old: Some(old) }) if !pods::is_ready(old) => {
+                Some(NodePods { new: None, old: Some(old) }) if !pods::is_ready(old) => {
                     unavailable += 1;
                     broken.push(old);
                 }
-                Some(Pair { new: None, old: Some(old) }) => candidates.push(old),
+                Some(NodePods { new: None, old: Some(old) }) => candidates.push(old),
                 _ => unavailable += 1,
             }
         }
@@ -111,16 +112,18 @@ impl<'a> View<'a> {
     }
 
     /// Starts new pods beside the old ones. `place` deletes an old pod once its replacement is available.
-    fn surge(&mut self, wrecked: i32) {
-        let (mut surging, mut urgent, mut candidates) = (wrecked, Vec::new(), Vec::new());
+    fn surge(&mut self, unavailable_on_tainted: i32) {
+        let (mut surging, mut urgent, mut candidates) = (unavailable_on_tainted, Vec::new(), Vec::new());
         for node in self.nodes.iter().filter(|node| placement::decide(self.set, node).should_run) {
             let pods = self.by_node.get(node.name()).map(Vec::as_slice).unwrap_or_default();
             match self.pair(pods) {
                 None => surging += 1,
-                Some(Pair { old: None, .. }) => {}
-                Some(Pair { new: Some(new), old: Some(_) }) => surging += i32::from(!self.available(new)),
-                Some(Pair { new: None, old: Some(old) }) if !pods::is_ready(old) => urgent.push(node.name().to_owned()),
-                Some(Pair { new: None, old: Some(_) }) => candidates.push(node.name().to_owned()),
+                Some(NodePods { old: None, .. }) => {}
+                Some(NodePods { new: Some(new), old: Some(_) }) => surging += i32::from(!self.available(new)),
+                Some(NodePods { new: None, old: Some(old) }) if !pods::is_ready(old) => {
+                    urgent.push(node.name().to_owned())
+                }
+                Some(NodePods { new: None, old: Some(_) }) => candidates.push(node.name().to_owned()),
             }
         }
         let room = usize::try_from(self.max_surge() - surging).unwrap_or_default();

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet};
 use k8s_openapi::api::core::v1::Pod;
 
-use crate::claim::claim;
+use crate::controller_ref::claim;
 use crate::meta::{Meta, Round, scaled_value};
 use crate::plan::{Event, Failure, Op, Plan, normal, reference, warning};
 use crate::{pods, selector};
@@ -56,7 +56,7 @@ pub fn plan(observed: &Observed, now: jiff::Timestamp) -> Plan {
     let deployment = observed.deployment;
     let Some(spec) = &deployment.spec else { return Plan::default() };
     if selector::is_empty(&spec.selector) {
-        return refuse_everything(deployment);
+        return reject_empty_selector(deployment);
     }
     let claimed = claim(deployment, observed.sets, |labels| selector::matches(&spec.selector, labels));
     let mut rollout = Rollout::new(observed, &claimed.mine, now);
@@ -65,13 +65,13 @@ pub fn plan(observed: &Observed, now: jiff::Timestamp) -> Plan {
         rollout.write_status_only();
         return rollout.plan;
     }
-    rollout.note_pause();
+    rollout.sync_paused_condition();
     let paused = spec.paused == Some(true);
     let recreate = spec.strategy.as_ref().and_then(|strategy| strategy.type_.as_deref()) == Some("Recreate");
     if !paused && let Some(back) = rollback::asked(deployment, &claimed.mine) {
         rollout.plan.push(back);
     } else if paused || rollout.is_scaling() {
-        rollout.number_sets();
+        rollout.sync_revisions();
         rollout.scale_all();
         if paused {
             rollout.clean_up();
@@ -85,7 +85,7 @@ pub fn plan(observed: &Observed, now: jiff::Timestamp) -> Plan {
     rollout.plan
 }
 
-fn refuse_everything(deployment: &Deployment) -> Plan {
+fn reject_empty_selector(deployment: &Deployment) -> Plan {
     let mut plan = Plan::default();
     let seen = deployment.status.as_ref().and_then(|status| status.observed_generation);
     if seen.unwrap_or_default() < deployment.generation() {
@@ -129,7 +129,7 @@ impl<'a> Rollout<'a> {
     }
 
     fn recreate(&mut self, observed: &Observed) {
-        self.number_sets();
+        self.sync_revisions();
         let shrunk = self.scale_down_all_old();
         let old_pods = self
             .pods
@@ -150,7 +150,7 @@ impl<'a> Rollout<'a> {
     }
 
     fn roll(&mut self, observed: &Observed) {
-        self.number_sets();
+        self.sync_revisions();
         if self.new.is_none() {
             self.create_new(observed.name_taken);
         } else if !self.grow_new() {

@@ -58,7 +58,7 @@ mod tests {
             json!({"metadata": {"annotations": {key: value, "cause": version}}, "spec": spec})
         };
         let sets = ["1", "2", "3"].map(|number| Arc::new(object(with(REVISION, number, number))));
-        let changed = asked(&object(with(ROLLBACK_TO, "0", "new")), &sets).and_then(|op| op.announce.success);
+        let changed = asked(&object(with(ROLLBACK_TO, "0", "new")), &sets).and_then(|op| op.events.success);
         assert!(changed.expect("an event").message.ends_with("revision 3"));
         for (to, version, reason) in
             [("0", "2", ""), ("1", "1", ""), ("3", "3", "TemplateUnchanged"), ("7", "3", "RevisionNotFound")]
@@ -67,7 +67,7 @@ mod tests {
             let Verb::Update { object, .. } = op.verb else { panic!("an update") };
             assert_eq!(object["spec"]["template"]["metadata"]["labels"]["v"], version);
             assert_eq!(object["metadata"]["annotations"], json!({"cause": version}));
-            assert_eq!(op.announce.success.expect("an event").reason, format!("DeploymentRollback{reason}"));
+            assert_eq!(op.events.success.expect("an event").reason, format!("DeploymentRollback{reason}"));
         }
     }
 }

@@ -143,8 +143,8 @@ impl Rollout<'_> {
     pub(super) fn scale_all(&mut self) {
         if let Some(single) = self.active_or_latest() {
             match single {
-                Which::New => self.scale_new(self.replicas),
-                Which::Old(index) => self.scale_old(index, self.replicas),
+                SetRef::New => self.scale_new(self.replicas),
+                SetRef::Old(index) => self.scale_old(index, self.replicas),
             };
             return;
         }
@@ -160,25 +160,25 @@ impl Rollout<'_> {
         }
     }
 
-    fn active_or_latest(&self) -> Option<Which> {
+    fn active_or_latest(&self) -> Option<SetRef> {
         let active: Vec<usize> = (0..self.old.len()).filter(|index| replicas(&self.old[*index]) > 0).collect();
         let new_active = self.new.as_ref().is_some_and(|new| replicas(new) > 0);
         match (active.as_slice(), new_active) {
-            ([], _) if self.new.is_some() => Some(Which::New),
+            ([], _) if self.new.is_some() => Some(SetRef::New),
             ([], _) => {
                 let latest = (0..self.old.len()).max_by_key(|index| self.old[*index].created())?;
-                Some(Which::Old(latest))
+                Some(SetRef::Old(latest))
             }
-            ([index], false) => Some(Which::Old(*index)),
+            ([index], false) => Some(SetRef::Old(*index)),
             _ => None,
         }
     }
 
     fn scale_proportionally(&mut self) {
-        let mut members: Vec<Which> =
-            (0..self.old.len()).filter(|index| replicas(&self.old[*index]) > 0).map(Which::Old).collect();
+        let mut members: Vec<SetRef> =
+            (0..self.old.len()).filter(|index| replicas(&self.old[*index]) > 0).map(SetRef::Old).collect();
         if self.new.as_ref().is_some_and(|new| replicas(new) > 0) {
-            members.push(Which::New);
+            members.push(SetRef::New);
         }
         let total: i32 = members.iter().map(|which| replicas(self.set(*which))).sum();
         // Proportional scaling uses the whole surge, so it is capped: a huge maxSurge only means "no limit".
@@ -203,16 +203,16 @@ impl Rollout<'_> {
         }
         for (which, size) in members.into_iter().zip(sizes) {
             match which {
-                Which::New => self.scale_new(size),
-                Which::Old(index) => self.scale_old(index, size),
+                SetRef::New => self.scale_new(size),
+                SetRef::Old(index) => self.scale_old(index, size),
             };
         }
     }
 
-    fn set(&self, which: Which) -> &ReplicaSet {
+    fn set(&self, which: SetRef) -> &ReplicaSet {
         match which {
-            Which::New => self.new.as_ref().expect("only chosen when there is one"),
-            Which::Old(index) => &self.old[index],
+            SetRef::New => self.new.as_ref().expect("only chosen when there is one"),
+            SetRef::Old(index) => &self.old[index],
         }
     }
 
@@ -246,7 +246,7 @@ fn desired(set: &ReplicaSet) -> Option<i32> {
 }
 
 #[derive(Clone, Copy)]
-enum Which {
+enum SetRef {
     New,
     Old(usize),
 }

@@ -77,7 +77,7 @@ pub fn without_hash(template: &PodTemplateSpec) -> PodTemplateSpec {
 impl Rollout<'_> {
     /// Gives the new ReplicaSet the highest revision and the Deployment's annotations, and copies that revision to the
     /// Deployment.
-    pub(super) fn number_sets(&mut self) {
+    pub(super) fn sync_revisions(&mut self) {
         let next = self.old.iter().map(revision).max().unwrap_or_default().saturating_add(1);
         let Some(new) = &mut self.new else { return };
         let min_ready_seconds = self.deployment.spec.as_ref().and_then(|spec| spec.min_ready_seconds);

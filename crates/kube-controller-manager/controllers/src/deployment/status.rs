@@ -34,7 +34,7 @@ impl Rollout<'_> {
     }
 
     /// A paused rollout makes no progress and must not run into its deadline.
-    pub(super) fn note_pause(&mut self) {
+    pub(super) fn sync_paused_condition(&mut self) {
         if !self.has_deadline() {
             return;
         }
@@ -99,14 +99,14 @@ impl Rollout<'_> {
         if !self.has_deadline() {
             remove(&mut status, PROGRESSING);
         } else if !settled && !is_refused {
-            self.judge_progress(&mut status, current.as_ref());
+            self.update_progress(&mut status, current.as_ref());
             self.requeue_for_deadline(&status);
         }
-        self.carry_failures(&mut status);
+        self.copy_failures(&mut status);
         self.write(status);
     }
 
-    fn judge_progress(&mut self, status: &mut DeploymentStatus, current: Option<&DeploymentCondition>) {
+    fn update_progress(&mut self, status: &mut DeploymentStatus, current: Option<&DeploymentCondition>) {
         let made = self.plan.ops.iter().find(|op| op.is_create()).map(|op| &*op.target.name);
         let subject = match self.new.as_ref().map(|new| new.name()).or(made) {
             Some(new) => format!("ReplicaSet \"{new}\""),
@@ -145,7 +145,7 @@ impl Rollout<'_> {
     }
 
     /// Copies a ReplicaSet's ReplicaFailure condition to the Deployment, preferring the new ReplicaSet's.
-    fn carry_failures(&self, status: &mut DeploymentStatus) {
+    fn copy_failures(&self, status: &mut DeploymentStatus) {
         let failure = self.new.iter().chain(&self.old).find_map(|set| {
             let conditions = set.status.as_ref()?.conditions.as_ref()?;
             conditions.iter().find(|condition| condition.type_ == REPLICA_FAILURE).cloned()

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use k8s_openapi::api::batch::v1::UncountedTerminatedPods;
 use k8s_openapi::api::core::v1::Pod;
 
-use super::policy::{Verdict, handled};
-use super::{TRACKING_FINALIZER, View, indexes, is_let_go, size, untrack};
+use super::policy::{FailureAction, handled};
+use super::{JobSync, TRACKING_FINALIZER, indexes, is_untracked_and_deleted, size, untrack};
 use crate::meta::Meta;
 use crate::plan::Target;
 use crate::pods;
@@ -15,7 +15,7 @@ use crate::pods;
 /// The maximum number of UIDs in `uncountedTerminatedPods`. Further pods wait for the next sync.
 const MAX_UNCOUNTED: usize = 500;
 
-impl View<'_> {
+impl JobSync<'_> {
     /// Step 3: moves uncounted pods that have lost their finalizer, or are gone, into the counters.
     pub(super) fn count_settled(&mut self) {
         let held: HashMap<&str, ()> =
@@ -52,7 +52,7 @@ impl View<'_> {
         for pod in fresh {
             let is_full = self.uncounted_failed.len() + self.uncounted_succeeded.len() >= MAX_UNCOUNTED;
             if is_full && !(self.indexed() && pods::is_succeeded(&pod)) {
-                self.has_unnoted |= !self.indexed();
+                self.has_unrecorded |= !self.indexed();
             } else if !pods::is_succeeded(&pod) {
                 if !self.is_ignored(&pod) {
                     self.uncounted_failed.insert(pod.uid().to_owned());
@@ -74,12 +74,13 @@ impl View<'_> {
     /// A terminating pod counts as failed, unless `podReplacementPolicy` is `Failed`.
     pub(super) fn counts_as_failed(&self, pod: &Pod) -> bool {
         let only_failed = self.spec.pod_replacement_policy.as_deref() == Some("Failed");
-        !is_let_go(pod) && (pods::is_failed(pod) || pod.deleting() && !only_failed && !pods::is_succeeded(pod))
+        !is_untracked_and_deleted(pod)
+            && (pods::is_failed(pod) || pod.deleting() && !only_failed && !pods::is_succeeded(pod))
     }
 
     /// Whether the pod failure policy ignores the pod, or its index is out of range.
     fn is_ignored(&self, pod: &Pod) -> bool {
-        self.verdict(pod) == Verdict::Ignore
+        self.failure_action(pod) == FailureAction::Ignore
             || self.indexed() && indexes::of(pod).is_none_or(|index| Some(index) >= self.completions())
     }
 
@@ -101,9 +102,10 @@ impl View<'_> {
     }
 
     /// Step 2: removes the finalizers of the recorded pods, after the status update that records them.
-    pub(super) fn release_noted(&mut self) {
+    pub(super) fn release_recorded(&mut self) {
         let noted = self.uncounted();
-        let latest = if self.is_judged() || self.job.deleting() { BTreeMap::new() } else { self.latest_failures() };
+        let latest =
+            if self.is_outcome_decided() || self.job.deleting() { BTreeMap::new() } else { self.latest_failures() };
         let release = |pod: &&Arc<Pod>| {
             let ignored = self.counts_as_failed(pod) && self.is_ignored(pod);
             let by_index = self.indexed()
@@ -116,7 +118,7 @@ impl View<'_> {
             pod.has_finalizer(TRACKING_FINALIZER) && counted && latest.values().all(|kept| kept.uid() != pod.uid())
         };
         let policy = self.spec.pod_failure_policy.as_ref();
-        let let_go = |pod: &Pod| untrack(pod).aside().after([Target::of(self.job)]).counted(handled(policy, pod));
+        let let_go = |pod: &Pod| untrack(pod).independent().after([Target::of(self.job)]).counted(handled(policy, pod));
         let ops: Vec<_> = self.pods.iter().filter(release).map(|pod| let_go(pod)).collect();
         self.plan.ops.extend(ops);
     }

@@ -5,8 +5,8 @@
 
 use k8s_openapi::api::batch::v1::{Job, JobCondition};
 
-use super::View;
-use super::policy::{Verdict, fulfilled};
+use super::JobSync;
+use super::policy::{FailureAction, fulfilled};
 use crate::meta::{Meta, after_seconds, nonzero, time};
 use crate::plan::{Op, normal, reference, warning};
 use crate::pods;
@@ -15,7 +15,7 @@ use crate::pods;
 const FAILURES: [&str; 5] =
     ["BackoffLimitExceeded", "DeadlineExceeded", "PodFailurePolicy", "MaxFailedIndexesExceeded", "FailedIndexes"];
 
-impl View<'_> {
+impl JobSync<'_> {
     pub(super) fn start(&mut self) {
         if self.status.start_time.is_none() && !self.suspended() {
             self.status.start_time = Some(time(self.now));
@@ -23,10 +23,10 @@ impl View<'_> {
     }
 
     pub(super) fn decide(&mut self) {
-        if !self.is_judged() {
-            self.judge();
+        if !self.is_outcome_decided() {
+            self.decide_outcome();
         }
-        if self.is_judged() {
+        if self.is_outcome_decided() {
             // A suspended Job has no start time, but a finished Job must have one.
             self.status.start_time.get_or_insert_with(|| time(self.now));
             if self.condition("FailureTarget").is_some() {
@@ -40,7 +40,7 @@ impl View<'_> {
         }
     }
 
-    fn judge(&mut self) {
+    fn decide_outcome(&mut self) {
         if let Some((reason, message)) = self.failure() {
             self.set_condition("FailureTarget", "True", reason, &message);
         } else if let Some(rule) = self.spec.success_policy.as_ref().and_then(|p| fulfilled(p, &self.succeeded_indexes))
@@ -62,19 +62,20 @@ impl View<'_> {
     }
 
     fn failure(&mut self) -> Option<(&'static str, String)> {
-        let verdicts = self.pods.iter().filter(|pod| !super::is_let_go(pod)).map(|pod| self.verdict(pod));
-        let failing = verdicts.into_iter().find_map(|verdict| match verdict {
-            Verdict::FailJob(why) => Some(why),
+        let verdicts =
+            self.pods.iter().filter(|pod| !super::is_untracked_and_deleted(pod)).map(|pod| self.failure_action(pod));
+        let failing = verdicts.into_iter().find_map(|failure_action| match failure_action {
+            FailureAction::FailJob(why) => Some(why),
             _ => None,
         });
         if let Some(why) = failing {
             return Some(("PodFailurePolicy", why));
         }
-        self.exhaustion().or_else(|| self.failure_of_indexes())
+        self.exceeded_limit().or_else(|| self.failure_of_indexes())
     }
 
     /// Returns the reason and message if the Job has exceeded its backoff limit or its deadline.
-    fn exhaustion(&mut self) -> Option<(&'static str, String)> {
+    fn exceeded_limit(&mut self) -> Option<(&'static str, String)> {
         let limit = self.spec.backoff_limit.unwrap_or(6);
         if self.failed() > limit || self.restarted_too_often(limit) {
             return Some(("BackoffLimitExceeded", "Job has reached the specified backoff limit".to_owned()));
@@ -118,7 +119,7 @@ impl View<'_> {
             let (reason, message) = (target.reason.unwrap_or_default(), target.message.unwrap_or_default());
             self.set_condition("Failed", "True", &reason, &message);
             let known = FAILURES.iter().find(|known| **known == reason).unwrap_or(&FAILURES[0]);
-            self.news = Some(warning(&about, known, message));
+            self.condition_event = Some(warning(&about, known, message));
         } else {
             // The start time may come from an earlier leader whose clock was ahead.
             self.status.completion_time = Some(time(self.now)).max(self.status.start_time.clone());
@@ -129,7 +130,7 @@ impl View<'_> {
                 let message = "Too many succeeded pods running after completion count reached";
                 self.plan.events.push(warning(&about, "TooManySucceededPods", message));
             }
-            self.news = Some(normal(&about, "Completed", "Job completed"));
+            self.condition_event = Some(normal(&about, "Completed", "Job completed"));
         }
     }
 
@@ -141,12 +142,12 @@ impl View<'_> {
             (true, _) => {
                 self.set_condition("Suspended", "True", "JobSuspended", "Job suspended");
                 self.status.start_time = None;
-                self.news = Some(normal(&about, "Suspended", "Job suspended"));
+                self.condition_event = Some(normal(&about, "Suspended", "Job suspended"));
             }
             (false, Some("True")) => {
                 self.set_condition("Suspended", "False", "JobResumed", "Job resumed");
                 self.status.start_time = Some(time(self.now));
-                self.news = Some(normal(&about, "Resumed", "Job resumed"));
+                self.condition_event = Some(normal(&about, "Resumed", "Job resumed"));
             }
             (false, _) => {}
         }
@@ -177,12 +178,12 @@ impl View<'_> {
         let old = self.job.status.clone().unwrap_or_default();
         if old != self.status {
             let changed = Job { status: Some(self.status.clone()), ..self.job.clone() };
-            let mut op = Op::update_status(&changed).counted(super::tally::progress(self.job, &changed));
-            op.announce.success = self.news.take();
+            let mut op = Op::update_status(&changed).counted(super::metrics::progress(self.job, &changed));
+            op.events.success = self.condition_event.take();
             // If an outcome cannot be stored, no pods are deleted for it: their failures could lead to another outcome.
-            self.plan.push(if self.is_judged() { op } else { op.or_denied() });
+            self.plan.push(if self.is_outcome_decided() { op } else { op.or_denied() });
         }
-        self.release_noted();
+        self.release_recorded();
         self.plan.ops.extend(later);
     }
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{ContainerStatus, EnvVar, EnvVarSource, ObjectFieldSelector, Pod};
 
-use super::{COMPLETION_INDEX, TRACKING_FINALIZER, View, indexes, size, untrack};
+use super::{COMPLETION_INDEX, JobSync, TRACKING_FINALIZER, indexes, size, untrack};
 use crate::meta::{Meta, after_seconds};
 use crate::metrics::JOB_PODS_CREATED;
 use crate::plan::{Guard, Op, Target, normal, reference, warning};
@@ -20,24 +20,24 @@ const MAX_GENERATE_NAME: usize = 58;
 const BACKOFF_SECONDS: i64 = 10;
 const MAX_BACKOFF_SECONDS: i64 = 600;
 
-impl View<'_> {
+impl JobSync<'_> {
     pub(super) fn manage(&mut self) {
         if self.suspended() {
             let active: Vec<Arc<Pod>> = self.active().take(MAX_CHANGES_PER_SYNC).cloned().collect();
-            self.dismiss(&active);
+            self.delete_uncounted(&active);
             return;
         }
         let active: Vec<Arc<Pod>> = self.active().cloned().collect();
         let wanted = self.wanted(size(active.len()));
         let surplus = self.surplus(&active, wanted);
         if !surplus.is_empty() {
-            self.dismiss(&surplus);
+            self.delete_uncounted(&surplus);
             return;
         }
         let waits_for_end = self.spec.pod_replacement_policy.as_deref() == Some("Failed");
         let occupied = size(active.len()) + if waits_for_end { self.terminating() } else { 0 };
         let missing = usize::try_from(wanted - occupied).unwrap_or_default().min(MAX_CHANGES_PER_SYNC);
-        if missing == 0 || self.has_unnoted {
+        if missing == 0 || self.has_unrecorded {
             return;
         }
         if self.spec.backoff_limit_per_index.is_some() {
@@ -60,7 +60,7 @@ impl View<'_> {
     /// not run through all the other indexes.
     fn start_indexes(&mut self, missing: usize) {
         let latest = self.latest_failures();
-        let due = |index: &i32| latest.get(index).map(|failed| self.may_follow(failed)).filter(|at| *at > self.now);
+        let due = |index: &i32| latest.get(index).map(|failed| self.retry_time(failed)).filter(|at| *at > self.now);
         let next = latest.keys().filter_map(due).min();
         let ops: Vec<Op> = self
             .free_indexes()
@@ -89,7 +89,7 @@ impl View<'_> {
     /// Returns the pods to delete: those with a duplicate or finished index, then those with the least progress.
     fn surplus(&self, active: &[Arc<Pod>], wanted: i32) -> Vec<Arc<Pod>> {
         let mut ranked: Vec<Arc<Pod>> = active.to_vec();
-        ranked.sort_by_cached_key(|pod| worth(pod));
+        ranked.sort_by_cached_key(|pod| progress_rank(pod));
         let mut surplus = Vec::new();
         if self.indexed() {
             let mut seen: BTreeSet<i32> = self.succeeded_indexes.union(&self.failed_indexes).copied().collect();
@@ -126,9 +126,9 @@ impl View<'_> {
     }
 
     /// Deletes pods without counting them as failed, by removing their finalizers first.
-    fn dismiss(&mut self, pods: &[Arc<Pod>]) {
+    fn delete_uncounted(&mut self, pods: &[Arc<Pod>]) {
         let tracked = pods.iter().filter(|pod| pod.has_finalizer(TRACKING_FINALIZER));
-        self.plan.ops.extend(tracked.map(|pod| untrack(pod).aside()));
+        self.plan.ops.extend(tracked.map(|pod| untrack(pod).independent()));
         self.delete(pods);
     }
 
@@ -148,7 +148,7 @@ impl View<'_> {
         pod.metadata.finalizers.get_or_insert_default().push(TRACKING_FINALIZER.into());
         if let Some(index) = index {
             give_index(&mut pod, self.job.name(), index);
-            self.inherit(&mut pod, failed);
+            self.annotate_failure_counts(&mut pod, failed);
         }
         let about = reference(self.job);
         let reason = match (self.failed(), self.spec.pod_replacement_policy.as_deref()) {
@@ -169,7 +169,7 @@ impl View<'_> {
 
 /// Ranks pods by the progress that deleting them would lose. A pod without the finalizer ranks lowest, because its
 /// result would not be counted.
-fn worth(pod: &Pod) -> impl Ord + use<> {
+fn progress_rank(pod: &Pod) -> impl Ord + use<> {
     let stage = (!pods::node_name(pod).is_empty(), pods::phase_rank(pod), pods::is_ready(pod));
     let freshness = (pods::ready_since(pod), pods::restarts(pod), pod.created());
     (pod.has_finalizer(TRACKING_FINALIZER), stage, Reverse(freshness), pod.uid().to_owned())

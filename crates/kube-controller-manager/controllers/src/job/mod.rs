@@ -11,22 +11,22 @@ use std::sync::Arc;
 use k8s_openapi::api::batch::v1::{Job, JobCondition, JobSpec, JobStatus};
 use k8s_openapi::api::core::v1::Pod;
 
-use crate::claim::claim;
+use crate::controller_ref::claim;
 use crate::meta::Meta;
 use crate::plan::{Event, Guard, Kind, Op, Plan, Target};
 use crate::pods::{self, TRACKING_FINALIZER};
 use crate::selector;
-use policy::Verdict;
-pub use streak::Streak;
+pub use failure_backoff::FailureBackoff;
+use policy::FailureAction;
 
 mod count;
+mod failure_backoff;
 mod finish;
 pub mod indexes;
 mod manage;
+pub mod metrics;
 mod per_index;
 mod policy;
-mod streak;
-pub mod tally;
 #[cfg(test)]
 mod tests;
 
@@ -38,14 +38,14 @@ pub struct Observed<'a> {
     pub pods: &'a [Arc<Pod>],
 }
 
-struct View<'a> {
+struct JobSync<'a> {
     job: &'a Job,
     spec: &'a JobSpec,
     pods: Vec<Arc<Pod>>,
     /// The status as the plan will leave it.
     status: JobStatus,
     /// The Event for a new condition. It is emitted only if the status update succeeds.
-    news: Option<Event>,
+    condition_event: Option<Event>,
     /// The pods in `status.uncountedTerminatedPods`.
     uncounted_succeeded: BTreeSet<String>,
     uncounted_failed: BTreeSet<String>,
@@ -54,13 +54,13 @@ struct View<'a> {
     /// Indexes that are not retried. Empty without `backoffLimitPerIndex`.
     failed_indexes: BTreeSet<i32>,
     /// More pods have terminated than fit into the uncounted lists, so the number of missing pods is not known yet.
-    has_unnoted: bool,
+    has_unrecorded: bool,
     backoff_until: Option<jiff::Timestamp>,
     now: jiff::Timestamp,
     plan: Plan,
 }
 
-pub fn plan(observed: &Observed, streak: &mut Streak, now: jiff::Timestamp) -> Plan {
+pub fn plan(observed: &Observed, failures: &mut FailureBackoff, now: jiff::Timestamp) -> Plan {
     let (job, Some(spec)) = (observed.job, &observed.job.spec) else { return Plan::default() };
     if other_manager(job).is_some() {
         return Plan::default();
@@ -68,7 +68,7 @@ pub fn plan(observed: &Observed, streak: &mut Streak, now: jiff::Timestamp) -> P
     if finished_condition(job).is_some() {
         let held = |pod: &&Arc<Pod>| pod.has_finalizer(TRACKING_FINALIZER) && pod.controlled_by(job.uid());
         return Plan {
-            ops: observed.pods.iter().filter(held).map(|pod| untrack(pod).aside()).collect(),
+            ops: observed.pods.iter().filter(held).map(|pod| untrack(pod).independent()).collect(),
             ..Plan::default()
         };
     }
@@ -79,9 +79,9 @@ pub fn plan(observed: &Observed, streak: &mut Streak, now: jiff::Timestamp) -> P
     if claimed.mine.iter().any(|pod| pod.controller().is_none()) {
         return Plan { ops: claimed.ops, ..Plan::default() };
     }
-    let mut view = View::new(job, spec, claimed.mine, now);
-    streak.note(&view.pods, |pod| view.counts_as_failed(pod));
-    view.backoff_until = streak.backoff_until();
+    let mut view = JobSync::new(job, spec, claimed.mine, now);
+    failures.note(&view.pods, |pod| view.counts_as_failed(pod));
+    view.backoff_until = failures.backoff_until();
     view.plan.ops.extend(claimed.ops);
     view.start();
     view.count_settled();
@@ -110,7 +110,7 @@ pub fn release_stray(pod: &Pod, job: impl FnOnce(&str) -> Option<Arc<Job>>) -> O
 }
 
 /// Whether the pod was deleted as surplus, or after it was counted. Its outcome no longer matters.
-fn is_let_go(pod: &Pod) -> bool {
+fn is_untracked_and_deleted(pod: &Pod) -> bool {
     pod.deleting() && !pod.has_finalizer(TRACKING_FINALIZER)
 }
 
@@ -125,7 +125,7 @@ pub fn finished_condition(job: &Job) -> Option<&JobCondition> {
     conditions.iter().find(|c| matches!(c.type_.as_str(), "Complete" | "Failed") && c.status == "True")
 }
 
-impl<'a> View<'a> {
+impl<'a> JobSync<'a> {
     fn new(job: &'a Job, spec: &'a JobSpec, pods: Vec<Arc<Pod>>, now: jiff::Timestamp) -> Self {
         let status = job.status.clone().unwrap_or_default();
         let uncounted = status.uncounted_terminated_pods.clone().unwrap_or_default();
@@ -139,8 +139,8 @@ impl<'a> View<'a> {
             uncounted_failed: uncounted.failed.into_iter().flatten().collect(),
             succeeded_indexes,
             failed_indexes,
-            news: None,
-            has_unnoted: false,
+            condition_event: None,
+            has_unrecorded: false,
             backoff_until: None,
             status,
             now,
@@ -152,12 +152,12 @@ impl<'a> View<'a> {
         self.spec.completion_mode.as_deref() == Some("Indexed")
     }
 
-    fn verdict(&self, pod: &Pod) -> Verdict {
-        policy::verdict(self.spec.pod_failure_policy.as_ref(), pod)
+    fn failure_action(&self, pod: &Pod) -> FailureAction {
+        policy::failure_action(self.spec.pod_failure_policy.as_ref(), pod)
     }
 
     /// Whether the Job's success or failure is decided, so that no more pods are created.
-    fn is_judged(&self) -> bool {
+    fn is_outcome_decided(&self) -> bool {
         self.condition("SuccessCriteriaMet").is_some() || self.condition("FailureTarget").is_some()
     }
 

@@ -8,8 +8,8 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 
 use super::manage::{backoff, finished_at};
-use super::policy::Verdict;
-use super::{TRACKING_FINALIZER, View, indexes, size};
+use super::policy::FailureAction;
+use super::{JobSync, TRACKING_FINALIZER, indexes, size};
 use crate::meta::Meta;
 
 const FAILURES: &str = "batch.kubernetes.io/job-index-failure-count";
@@ -19,17 +19,17 @@ fn count(pod: &Pod, annotation: &str) -> i32 {
     pod.annotation(annotation).and_then(|text| text.parse().ok()).unwrap_or_default()
 }
 
-impl View<'_> {
+impl JobSync<'_> {
     /// Records the indexes that will not be retried.
     pub(super) fn note_failed_indexes(&mut self) {
         let Some(limit) = self.spec.backoff_limit_per_index else { return };
         let over = |pod: &&Arc<Pod>| {
             pod.has_finalizer(TRACKING_FINALIZER)
                 && self.counts_as_failed(pod)
-                && match self.verdict(pod) {
-                    Verdict::FailIndex => true,
-                    Verdict::Ignore => false,
-                    Verdict::Count | Verdict::FailJob(_) => count(pod, FAILURES) >= limit,
+                && match self.failure_action(pod) {
+                    FailureAction::FailIndex => true,
+                    FailureAction::Ignore => false,
+                    FailureAction::Count | FailureAction::FailJob(_) => count(pod, FAILURES) >= limit,
                 }
         };
         let failed: Vec<i32> = self.pods.iter().filter(over).filter_map(|pod| indexes::of(pod)).collect();
@@ -77,18 +77,18 @@ impl View<'_> {
     }
 
     /// Returns when the replacement of a failed pod may start.
-    pub(super) fn may_follow(&self, failed: &Pod) -> Timestamp {
+    pub(super) fn retry_time(&self, failed: &Pod) -> Timestamp {
         let tries = count(failed, FAILURES) + count(failed, IGNORED) + 1;
         backoff(finished_at(failed), usize::try_from(tries).unwrap_or_default())
     }
 
     /// Annotates a new pod with the failure counts of its index.
-    pub(super) fn inherit(&self, pod: &mut Pod, failed: Option<&Pod>) {
+    pub(super) fn annotate_failure_counts(&self, pod: &mut Pod, failed: Option<&Pod>) {
         if self.spec.backoff_limit_per_index.is_none() {
             return;
         }
         let before = failed.map_or((0, 0), |failed| {
-            let ignored = self.verdict(failed) == Verdict::Ignore;
+            let ignored = self.failure_action(failed) == FailureAction::Ignore;
             (count(failed, FAILURES) + i32::from(!ignored), count(failed, IGNORED) + i32::from(ignored))
         });
         let annotations = pod.metadata.annotations.get_or_insert_default();

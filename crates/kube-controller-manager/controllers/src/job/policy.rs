@@ -14,7 +14,7 @@ use crate::pods;
 
 /// The action for a failed pod.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub(super) enum FailureAction {
     Count,
     Ignore,
     FailIndex,
@@ -23,18 +23,18 @@ pub(super) enum Verdict {
 }
 
 /// Returns the action of the first rule that matches the pod.
-pub(super) fn verdict(policy: Option<&PodFailurePolicy>, pod: &Pod) -> Verdict {
+pub(super) fn failure_action(policy: Option<&PodFailurePolicy>, pod: &Pod) -> FailureAction {
     if !pods::is_failed(pod) {
-        return Verdict::Count;
+        return FailureAction::Count;
     }
     let rules = policy.into_iter().flat_map(|policy| policy.rules.iter().enumerate());
     let matching = rules.filter_map(|(at, rule)| Some((at, rule, matched(rule, pod)?))).next();
-    let Some((at, rule, why)) = matching else { return Verdict::Count };
+    let Some((at, rule, why)) = matching else { return FailureAction::Count };
     match rule.action.as_str() {
-        "Ignore" => Verdict::Ignore,
-        "FailIndex" => Verdict::FailIndex,
-        "FailJob" => Verdict::FailJob(format!("{why} matching FailJob rule at index {at}")),
-        _ => Verdict::Count,
+        "Ignore" => FailureAction::Ignore,
+        "FailIndex" => FailureAction::FailIndex,
+        "FailJob" => FailureAction::FailJob(format!("{why} matching FailJob rule at index {at}")),
+        _ => FailureAction::Count,
     }
 }
 
@@ -104,20 +104,24 @@ mod tests {
 
     #[test]
     fn the_first_rule_that_fits_decides() {
-        let check = |rules: Value, pod: &Pod, expected: Verdict| {
+        let check = |rules: Value, pod: &Pod, expected: FailureAction| {
             let policy: PodFailurePolicy = object(json!({"rules": rules}));
-            assert_eq!(verdict(Some(&policy), pod), expected, "{rules}");
+            assert_eq!(failure_action(Some(&policy), pod), expected, "{rules}");
         };
         let codes = |action: &str, operator: &str, values: &[i32]| json!({"action": action, "onExitCodes": {"operator": operator, "values": values}});
         let ignored = json!({"action": "Ignore", "onPodConditions": [{"type": "DisruptionTarget"}]});
         let why = "Container c for pod ns/p failed with exit code 3 matching FailJob rule at index 1";
-        check(json!([ignored, codes("FailJob", "In", &[3])]), &failed(3, "Ready"), Verdict::FailJob(why.to_owned()));
-        check(json!([ignored, codes("FailJob", "In", &[3])]), &failed(3, "DisruptionTarget"), Verdict::Ignore);
-        check(json!([codes("FailIndex", "NotIn", &[3])]), &failed(4, "Ready"), Verdict::FailIndex);
-        check(json!([codes("FailIndex", "NotIn", &[3])]), &failed(0, "Ready"), Verdict::Count);
+        check(
+            json!([ignored, codes("FailJob", "In", &[3])]),
+            &failed(3, "Ready"),
+            FailureAction::FailJob(why.to_owned()),
+        );
+        check(json!([ignored, codes("FailJob", "In", &[3])]), &failed(3, "DisruptionTarget"), FailureAction::Ignore);
+        check(json!([codes("FailIndex", "NotIn", &[3])]), &failed(4, "Ready"), FailureAction::FailIndex);
+        check(json!([codes("FailIndex", "NotIn", &[3])]), &failed(0, "Ready"), FailureAction::Count);
         let why = "Pod ns/p has condition Ready matching FailJob rule at index 0".to_owned();
         let ready = json!([{"action": "FailJob", "onPodConditions": [{"type": "Ready", "status": "True"}]}]);
-        check(ready, &failed(1, "Ready"), Verdict::FailJob(why));
+        check(ready, &failed(1, "Ready"), FailureAction::FailJob(why));
     }
 
     #[test]

@@ -22,7 +22,7 @@ fn pod(name: &str, phase: &str, tracked: bool) -> Arc<Pod> {
 }
 
 fn run(job: &Job, pods: &[Arc<Pod>]) -> Plan {
-    plan(&Observed { job, pods }, &mut Streak::default(), at(100_000))
+    plan(&Observed { job, pods }, &mut FailureBackoff::default(), at(100_000))
 }
 
 fn check(spec: Value, pods: &[Arc<Pod>], expected: &[&str]) {
@@ -81,10 +81,10 @@ fn the_deadline_ends_a_job_in_two_steps() {
     let late = |status| job(json!({"activeDeadlineSeconds": 10}), status);
     let first = run(&late(json!({"startTime": "1970-01-01T00:00:00Z"})), &[pod("a", "Running", true)]);
     assert_eq!(writes(&first), ["patch pods/a", "delete pods/a"]);
-    let verdict = status(&first).expect("written");
-    assert_eq!(verdict["uncountedTerminatedPods"]["failed"], json!(["uid-a"]));
-    assert_eq!(verdict["conditions"][0]["type"], "FailureTarget");
-    let last = run(&late(verdict), &[]);
+    let failure_action = status(&first).expect("written");
+    assert_eq!(failure_action["uncountedTerminatedPods"]["failed"], json!(["uid-a"]));
+    assert_eq!(failure_action["conditions"][0]["type"], "FailureTarget");
+    let last = run(&late(failure_action), &[]);
     assert_eq!(status(&last).expect("written")["conditions"][1]["type"], "Failed");
     assert_eq!(said(&last), ["DeadlineExceeded: Job was active longer than specified deadline"]);
     assert!(last.events.is_empty(), "it is said only if the status is written");
@@ -140,9 +140,9 @@ fn an_index_that_waits_keeps_its_place() {
 fn a_policy_ends_a_job_early() {
     let policy = json!({"rules": [{"action": "FailJob", "onPodConditions": [{"type": "Ready", "status": "False"}]}]});
     let ended = run(&job(json!({"podFailurePolicy": policy}), json!({})), &[pod("a", "Failed", true)]);
-    let verdict = &status(&ended).expect("written")["conditions"][0];
+    let failure_action = &status(&ended).expect("written")["conditions"][0];
     let why = "Pod ns/a has condition Ready matching FailJob rule at index 0";
-    assert_eq!((&verdict["reason"], &verdict["message"]), (&json!("PodFailurePolicy"), &json!(why)));
+    assert_eq!((&failure_action["reason"], &failure_action["message"]), (&json!("PodFailurePolicy"), &json!(why)));
 
     let ignored = json!({"rules": [{"action": "Ignore", "onPodConditions": [{"type": "Ready", "status": "False"}]}]});
     let plan = run(&job(json!({"podFailurePolicy": ignored}), json!({})), &[pod("a", "Failed", true)]);
@@ -273,7 +273,7 @@ fn a_pod_has_ended_when_its_sidecars_have() {
 #[test]
 fn a_pod_that_cannot_be_dismissed_keeps_no_other_alive() {
     let plan = run(&job(json!({"suspend": true}), json!({})), &[pod("a", "Running", true)]);
-    assert!(plan.ops.iter().any(|op| op.target.name == "a" && !op.is_delete() && op.is_aside), "{plan:?}");
+    assert!(plan.ops.iter().any(|op| op.target.name == "a" && !op.is_delete() && op.is_independent), "{plan:?}");
 }
 
 #[test]
@@ -286,5 +286,5 @@ fn a_denied_status_holds_up_only_the_counting() {
 #[test]
 fn a_finished_job_lets_each_pod_go_by_itself() {
     let finished = job(json!({}), json!({"conditions": [{"type": "Complete", "status": "True"}]}));
-    assert!(run(&finished, &[pod("a", "Succeeded", true)]).ops[0].is_aside);
+    assert!(run(&finished, &[pod("a", "Succeeded", true)]).ops[0].is_independent);
 }

@@ -4,7 +4,7 @@ use api::quantity::Quantity;
 use api::volumes;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 
-use super::{MAX_WRITES, View};
+use super::{MAX_WRITES, StatefulSetSync};
 use crate::meta::Meta;
 use crate::plan::{Op, Plan, Target, normal, reference, warning};
 
@@ -28,7 +28,7 @@ fn should_grow(claim: &PersistentVolumeClaim, size: Quantity) -> bool {
         && claim.annotation(APPLIED_SIZE).and_then(|text| text.parse().ok()) != Some(size)
 }
 
-impl View<'_> {
+impl StatefulSetSync<'_> {
     /// Expands the PVCs of existing replicas. Call it last, so that a rejected expansion delays no pod.
     pub(super) fn expand_claims(&self, can_expand: &dyn Fn(&str) -> bool, plan: &mut Plan) {
         let mut unsupported = None;
@@ -63,8 +63,8 @@ impl View<'_> {
         let resources = larger.spec.get_or_insert_default().resources.get_or_insert_default();
         resources.requests.get_or_insert_default().insert("storage".to_owned(), size.into());
         // In its own sequence, it runs even if a write to a pod fails.
-        Op { strand: 1, ..Op::update(&larger) }
-            .aside()
+        Op { sequence: 1, ..Op::update(&larger) }
+            .independent()
             .on_success(normal(&about, "SuccessfulExpand", format!("requested expansion of PVC {name} to {size}")))
             .on_failure(warning(&about, "FailedExpand", format!("cannot expand PVC {name} to {size}: {{error}}")))
     }

@@ -11,7 +11,7 @@ use features::{Features, Version};
 use k8s_openapi::api::apps::v1::{ControllerRevision, StatefulSet, StatefulSetSpec, StatefulSetStatus};
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 
-use crate::claim::claim;
+use crate::controller_ref::claim;
 use crate::meta::{Meta, nonzero};
 use crate::plan::{Op, Plan, normal, reference, warning};
 use crate::revision::{self, HASH_LABEL};
@@ -39,7 +39,7 @@ pub struct Observed<'a> {
     pub claims: &'a [Arc<PersistentVolumeClaim>],
 }
 
-struct View<'a> {
+struct StatefulSetSync<'a> {
     set: &'a StatefulSet,
     spec: &'a StatefulSetSpec,
     /// The pods within the desired ordinals. `condemned` has those outside.
@@ -68,12 +68,12 @@ pub fn plan(features: Features, observed: &Observed, can_expand: &dyn Fn(&str) -
     plan.ops.extend(ensured.op.filter(|_| !set.deleting()));
     let update = ensured.revision;
     let claimed = claim_members(set, spec, observed.pods, &mut plan);
-    let view = View::new(observed, spec, &claimed, current(set, &history.mine, &update), update, now);
+    let view = StatefulSetSync::new(observed, spec, &claimed, current(set, &history.mine, &update), update, now);
     view.write_status(features.version(), &claimed, &mut plan);
     pods::await_availability(&claimed, view.min_ready_seconds(), now, &mut plan);
     let live = |revision: &ControllerRevision| view.is_live(revision, &claimed);
     let limit = spec.revision_history_limit.unwrap_or(10);
-    plan.ops.extend(revision::clean_up(&history.mine, &live, limit).into_iter().map(Op::aside));
+    plan.ops.extend(revision::clean_up(&history.mine, &live, limit).into_iter().map(Op::independent));
     if !set.deleting() {
         view.step(&mut plan);
         view.expand_claims(can_expand, &mut plan);
@@ -115,7 +115,7 @@ enum Health {
     Available,
 }
 
-impl<'a> View<'a> {
+impl<'a> StatefulSetSync<'a> {
     fn new(
         observed: &Observed<'a>,
         spec: &'a StatefulSetSpec,

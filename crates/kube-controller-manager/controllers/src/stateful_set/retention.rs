@@ -4,11 +4,11 @@
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 
-use super::{Health, View, identity};
+use super::{Health, StatefulSetSync, identity};
 use crate::meta::{Meta, controller_reference};
 use crate::plan::{Event, Guard, Op, Plan, Target, reference, warning};
 
-impl View<'_> {
+impl StatefulSetSync<'_> {
     /// Updates the PVCs' owner references. This must precede any pod deletion.
     pub(super) fn own_claims(&self, plan: &mut Plan) {
         let may_shrink = self.may_shrink();
@@ -46,7 +46,7 @@ impl View<'_> {
         let (set, pod) = (self.set.name(), identity::pod_name(self.set.name(), ordinal));
         let why = format!("could not update claim {} for delete policy ownerRefs: {{error}}", claim.name());
         let message = format!("update Pod {pod} in StatefulSet {set} failed error: {why}");
-        Some(Op::update(&claim).guarded(alive).aside().on_failure(warning(
+        Some(Op::update(&claim).guarded(alive).independent().on_failure(warning(
             &reference(self.set),
             "FailedUpdate",
             message,

@@ -265,7 +265,7 @@ fn a_claim_that_cannot_be_owned_holds_up_only_its_own_pod() {
     let plan = run(spec, &[(0, "Running", true, "new")], &[claim]);
     let [owning, deletion] =
         ["d-db-0", "db-0"].map(|name| plan.ops.iter().rfind(|op| op.target.name == name).expect("a write"));
-    assert!(owning.is_aside && deletion.needs.contains(&owning.target), "{plan:?}");
+    assert!(owning.is_independent && deletion.needs.contains(&owning.target), "{plan:?}");
 }
 
 #[test]

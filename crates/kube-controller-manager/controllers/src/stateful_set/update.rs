@@ -5,7 +5,7 @@ use std::sync::Arc;
 use k8s_openapi::api::apps::v1::{RollingUpdateStatefulSetStrategy, StatefulSetSpec};
 use k8s_openapi::api::core::v1::Pod;
 
-use super::{Health, View, identity};
+use super::{Health, StatefulSetSync, identity};
 use crate::meta::{Meta, Round, scaled_value};
 use crate::plan::Plan;
 use crate::revision::{self, HASH_LABEL};
@@ -17,7 +17,7 @@ pub fn max_unavailable(spec: &StatefulSetSpec) -> usize {
     usize::try_from(count).unwrap_or_default().max(1)
 }
 
-impl View<'_> {
+impl StatefulSetSync<'_> {
     pub(super) fn rolls(&self) -> bool {
         self.spec.update_strategy.as_ref().and_then(|strategy| strategy.type_.as_deref()) != Some("OnDelete")
     }
@@ -34,7 +34,7 @@ impl View<'_> {
 
     /// Without `rollingUpdate`, the lowest ordinals are recreated at the current revision, as many as now have it. A
     /// parallel set is exempt, because it replaces broken pods out of order and would recreate them unchanged forever.
-    fn awaits_its_turn(&self, ordinal: i32) -> bool {
+    fn stays_at_current_revision(&self, ordinal: i32) -> bool {
         let bare = self.spec.update_strategy.as_ref().is_some_and(|strategy| strategy.rolling_update.is_none());
         let current =
             self.replicas.values().filter(|pod| !pod.deleting() && pod.label(HASH_LABEL) == Some(self.current.name()));
@@ -43,7 +43,7 @@ impl View<'_> {
 
     /// Builds the pod of an ordinal. Below the partition, it gets the current revision instead of the update revision.
     pub(super) fn pod_for(&self, ordinal: i32) -> Pod {
-        let old = self.rolls() && (ordinal < self.first_updated() || self.awaits_its_turn(ordinal));
+        let old = self.rolls() && (ordinal < self.first_updated() || self.stays_at_current_revision(ordinal));
         let template = if old { revision::template_of(&self.current) } else { None };
         match template {
             Some(template) => identity::pod(self.set, &template, self.current.name(), ordinal),

@@ -215,7 +215,7 @@ impl<'a> Attached<'a> {
         cluster.pods_on(&self.attachment.spec.node_name).iter().filter(|pod| needs_volumes(pod)).any(|pod| {
             volumes_of(pod, cluster).iter().any(|name| name == self.pv_name())
                 || inline_volumes(pod).any(|volume| unique_name(&volume) == self.name)
-                || crate::in_use::claims(pod).any(|name| owner == Some((pod.namespace(), &*name)))
+                || crate::protection::claims(pod).any(|name| owner == Some((pod.namespace(), &*name)))
         })
     }
 
@@ -244,7 +244,7 @@ pub fn node(at: &AtNode, cluster: &impl Cluster, unneeded: &mut Unneeded, now: T
         let (it, uid) = (Attached::new(attachment, node, &needed, cluster), attachment.uid());
         // A controller that ignores the record may have listed the volume again, for example after a rollback.
         if let Some(node) = node.filter(|node| !it.is_listed && recorded(node).contains(uid)) {
-            plan.push(Op::delete(it.attachment).aside().guarded(Guard::unchanged(node)));
+            plan.push(Op::delete(it.attachment).independent().guarded(Guard::unchanged(node)));
             detaching.insert(uid);
             continue;
         }
@@ -274,7 +274,10 @@ pub fn node(at: &AtNode, cluster: &impl Cluster, unneeded: &mut Unneeded, now: T
         if node.is_none() {
             unneeded.leaving.insert(uid.to_owned());
             plan.push(
-                Op::delete(it.attachment).aside().guarded(Guard::no::<Node>(at.name)).counted([forced_detach(None)]),
+                Op::delete(it.attachment)
+                    .independent()
+                    .guarded(Guard::no::<Node>(at.name))
+                    .counted([forced_detach(None)]),
             );
         }
     }
@@ -295,7 +298,7 @@ fn is_ours(of: &VolumeAttachment) -> bool {
 
 /// Whether the volume has not been attached, and its driver now has `attachRequired: false`.
 fn is_obsolete(of: &VolumeAttachment, cluster: &impl Cluster) -> bool {
-    !super::tally::is_attached(of)
+    !super::metrics::is_attached(of)
         && cluster.driver(&of.spec.attacher).is_some_and(|driver| driver.spec.attach_required == Some(false))
 }
 
@@ -312,7 +315,7 @@ fn list<'a>(node: &'a Node, staying: &'a [Attached], needed: &Needed, plan: &mut
     let all = node.status.iter().flat_map(|status| status.volumes_attached.iter().flatten());
     let mut wanted =
         BTreeMap::from_iter(all.filter(|of| !of.name.starts_with(CSI)).map(|of| (&*of.name, &*of.device_path)));
-    for it in staying.iter().filter(|it| super::tally::is_attached(it.attachment)) {
+    for it in staying.iter().filter(|it| super::metrics::is_attached(it.attachment)) {
         let Some(name) = &it.name else { continue };
         let message = format!("AttachVolume.Attach succeeded for volume {:?} ", source_name(it.attachment));
         let told = needed.get(name).into_iter().flatten().filter(|_| !it.is_listed);
@@ -335,7 +338,7 @@ fn node_patch(node: &Node, wanted: &BTreeMap<&str, &str>, detaching: &BTreeSet<&
     let metadata = json!({"resourceVersion": node.metadata.resource_version, "annotations": {DETACHING: uids}});
     let patch = json!({"metadata": metadata, "status": {"volumesAttached": list}});
     // In its own sequence, it also runs after a failed deletion.
-    Some(Op { strand: 1, ..Op::patch_status(Target::of(node), PatchType::Merge, patch) })
+    Some(Op { sequence: 1, ..Op::patch_status(Target::of(node), PatchType::Merge, patch) })
 }
 
 /// Whether the attachment is for the volume with this unique name.
@@ -362,7 +365,7 @@ pub fn volume(observed: &Observed, cluster: &impl Cluster) -> Plan {
     let mut plan = Plan::default();
     let Some(name) = unique_name(observed.volume) else { return plan };
     attach(&name, observed, cluster, &mut plan);
-    plan.each_aside()
+    plan.each_independent()
 }
 
 /// Adds events for pods whose VolumeAttachment gets no response, usually because the driver has no attacher.
@@ -407,7 +410,8 @@ fn attach(name: &str, observed: &Observed, cluster: &impl Cluster, plan: &mut Pl
             served.push(node);
             all_share &= is_shared(&volume);
         } else if !served.contains(&node) {
-            let message = format!("Multi-Attach error for volume {shown:?} {}", in_the_way(pod, users, &nodes));
+            let message =
+                format!("Multi-Attach error for volume {shown:?} {}", multi_attach_detail(pod, users, &nodes));
             plan.events.push(warning(&about, FAILED, message));
         }
         let own = attachments.iter().find(|attachment| attachment.spec.node_name == node);
@@ -428,7 +432,7 @@ fn is_shared(volume: &PersistentVolume) -> bool {
 }
 
 /// Returns the detail of a Multi-Attach error. Pods in other namespaces are only counted.
-fn in_the_way(pod: &Pod, users: &[Arc<Pod>], attached_to: &[&str]) -> String {
+fn multi_attach_detail(pod: &Pod, users: &[Arc<Pod>], attached_to: &[&str]) -> String {
     let holds = |other: &&Arc<Pod>| needs_volumes(other) && attached_to.contains(&pods::node_name(other));
     let (near, far): (Vec<_>, Vec<_>) =
         users.iter().filter(holds).partition(|other| other.namespace() == pod.namespace());

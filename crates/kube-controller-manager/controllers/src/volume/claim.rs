@@ -44,19 +44,19 @@ pub fn plan(claim: &PersistentVolumeClaim, observed: &Observed, provisions_host_
     let named = volume_name(claim);
     let volume = observed.volumes.iter().find(|volume| !named.is_empty() && volume.name() == named);
     if claim.annotation(BOUND).is_some() {
-        keep(claim, volume, &mut plan);
+        sync_bound(claim, volume, &mut plan);
     } else if claim.deleting() {
         return plan;
     } else if named.is_empty() {
-        seek(claim, observed, provisions_host_paths, &mut plan);
+        find_or_provision(claim, observed, provisions_host_paths, &mut plan);
     } else {
-        take(claim, volume, &mut plan);
+        bind_named(claim, volume, &mut plan);
     }
     plan
 }
 
 /// Syncs a bound PVC. It becomes Lost if its PV is gone or bound to another PVC.
-fn keep(claim: &PersistentVolumeClaim, volume: Option<&Arc<PersistentVolume>>, plan: &mut Plan) {
+fn sync_bound(claim: &PersistentVolumeClaim, volume: Option<&Arc<PersistentVolume>>, plan: &mut Plan) {
     let lost = match volume {
         None if volume_name(claim).is_empty() => {
             ("ClaimLost", "Bound claim has lost reference to PersistentVolume. Data on the volume is lost!")
@@ -74,7 +74,7 @@ fn keep(claim: &PersistentVolumeClaim, volume: Option<&Arc<PersistentVolume>>, p
 }
 
 /// Syncs an unbound PVC with a `volumeName`, which can bind only to that PV.
-fn take(claim: &PersistentVolumeClaim, volume: Option<&Arc<PersistentVolume>>, plan: &mut Plan) {
+fn bind_named(claim: &PersistentVolumeClaim, volume: Option<&Arc<PersistentVolume>>, plan: &mut Plan) {
     let Some(volume) = volume else { return set_phase(claim, "Pending", plan) };
     let about = reference(claim);
     if is_promised(volume, claim) {
@@ -96,7 +96,7 @@ fn take(claim: &PersistentVolumeClaim, volume: Option<&Arc<PersistentVolume>>, p
 }
 
 /// Binds a PVC that names no PV to one that its first pod can reach, or provisions a new one.
-fn seek(claim: &PersistentVolumeClaim, observed: &Observed, provisions_host_paths: bool, plan: &mut Plan) {
+fn find_or_provision(claim: &PersistentVolumeClaim, observed: &Observed, provisions_host_paths: bool, plan: &mut Plan) {
     // A controller can recreate a PVC while `volumes move` replaces it. Even if it asks for more, it must not start empty.
     match observed.volumes.iter().find(|volume| moves::reserves(volume, claim)) {
         Some(volume) if is_promised(volume, claim) => return bind(claim, volume, plan),
@@ -115,8 +115,10 @@ fn seek(claim: &PersistentVolumeClaim, observed: &Observed, provisions_host_path
         Some(_) if !made_by_hand => false,
         Some(_) => observed.node.is_some_and(|node| reaches(volume, node)),
     };
-    if let Some(volume) =
-        candidates(claim, observed.volumes.iter()).into_iter().filter(near).min_by_key(|volume| worth(volume))
+    if let Some(volume) = candidates(claim, observed.volumes.iter())
+        .into_iter()
+        .filter(near)
+        .min_by_key(|volume| access_mode_rank(volume))
     {
         return bind(claim, volume, plan);
     }
@@ -148,7 +150,7 @@ fn seek(claim: &PersistentVolumeClaim, observed: &Observed, provisions_host_path
 }
 
 /// Ranks PVs, lowest first. One with more access modes is saved for PVCs that need them, even if it is smaller.
-fn worth(volume: &PersistentVolume) -> usize {
+fn access_mode_rank(volume: &PersistentVolume) -> usize {
     let free = volume.spec.as_ref().filter(|spec| spec.claim_ref.is_none());
     free.and_then(|spec| spec.access_modes.as_ref()).map_or(0, Vec::len)
 }

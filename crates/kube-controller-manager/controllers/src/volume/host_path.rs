@@ -8,7 +8,7 @@ use k8s_openapi::api::storage::v1::StorageClass;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use super::IN_TREE_FINALIZER;
-use super::provision::{beyond_a_directory, create, requested};
+use super::provision::{create, requested, unsupported_feature};
 use super::release::{phase, policy};
 use crate::meta::Meta;
 use crate::plan::{Op, Plan, reference, warning};
@@ -23,7 +23,7 @@ pub(super) fn provision(claim: &PersistentVolumeClaim, class: &StorageClass, is_
         return plan.events.push(failure(format!("provisioning in volume plugin {PROVISIONER:?} is disabled; {hint}")));
     }
     let options = class.mount_options.iter().flatten().next().map(|_| "mountOptions");
-    if let Some(what) = beyond_a_directory(claim).or(options) {
+    if let Some(what) = unsupported_feature(claim).or(options) {
         return plan.events.push(failure(format!("{PROVISIONER} does not support {what}")));
     }
     let annotations = [

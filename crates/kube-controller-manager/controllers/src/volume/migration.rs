@@ -5,7 +5,7 @@ use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use serde_json::json;
 
 use super::IN_TREE_FINALIZER;
-use super::provision::ASKED;
+use super::provision::PROVISIONER_ANNOTATIONS;
 use crate::meta::Meta;
 use crate::plan::{Op, PatchType, Plan, Target, normal, reference};
 use api::volumes::PROVISIONED_BY;
@@ -27,7 +27,7 @@ pub fn annotate_volume(volume: &PersistentVolume) -> Option<Op> {
 
 /// Returns the update that names the CSI driver on a PVC that was assigned to an in-tree provisioner.
 pub fn annotate_claim(claim: &PersistentVolumeClaim) -> Option<Op> {
-    let driver = Plugin::named(ASKED.iter().find_map(|key| claim.annotation(key))?)?.driver();
+    let driver = Plugin::named(PROVISIONER_ANNOTATIONS.iter().find_map(|key| claim.annotation(key))?)?.driver();
     (claim.annotation(MIGRATED_TO) != Some(driver)).then(|| {
         let mut changed = claim.clone();
         changed.metadata.annotations.get_or_insert_default().insert(MIGRATED_TO.to_owned(), driver.to_owned());
@@ -56,7 +56,8 @@ mod tests {
 
     #[test]
     fn objects_of_an_in_tree_provisioner_are_annotated_once() {
-        let annotations = json!({PROVISIONED_BY: "kubernetes.io/cinder", ASKED[1]: "kubernetes.io/cinder"});
+        let annotations =
+            json!({PROVISIONED_BY: "kubernetes.io/cinder", PROVISIONER_ANNOTATIONS[1]: "kubernetes.io/cinder"});
         let old = json!({"metadata": {"annotations": annotations, "finalizers": [IN_TREE_FINALIZER, "a/b"]}});
         let volume: PersistentVolume = written(&annotate_volume(&object(old.clone())).expect("an update"));
         let claim: PersistentVolumeClaim = written(&annotate_claim(&object(old)).expect("an update"));

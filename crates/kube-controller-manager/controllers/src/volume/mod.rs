@@ -9,11 +9,11 @@ pub mod expand;
 pub mod host_path;
 pub mod limited;
 pub mod local_reclaim;
+pub mod metrics;
 mod migration;
 pub mod moves;
 pub mod provision;
 pub mod release;
-pub mod tally;
 pub mod unused;
 
 /// Keeps a PV until the in-tree plugin that provisioned it has deleted its data.

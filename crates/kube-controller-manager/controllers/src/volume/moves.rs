@@ -80,7 +80,7 @@ fn finish(source: &PersistentVolume, state: &Move, observed: &Observed, plan: &m
     let (Some(target), Some(wanted)) = ((observed.volume)(&state.target), wanted) else {
         return plan.events.push(stuck(format!("PersistentVolume {} or the saved PVC is gone", state.target)));
     };
-    if let Some(node) = observed.node.filter(|node| is_unaware(node, source)) {
+    if let Some(node) = observed.node.filter(|node| has_unmarked_stale_copy(node, source)) {
         let name = node.name();
         return plan.events.push(stuck(format!("Node {name} must record that its copy is stale; start or remove it")));
     }
@@ -130,7 +130,7 @@ fn finish(source: &PersistentVolume, state: &Move, observed: &Observed, plan: &m
 }
 
 /// Whether the node holds the source without knowing that it is stale. Earlier kubelets never record that.
-fn is_unaware(node: &Node, source: &PersistentVolume) -> bool {
+fn has_unmarked_stale_copy(node: &Node, source: &PersistentVolume) -> bool {
     let lists = |key| node.annotation(key).map(|list| list.split(',').any(|uid| uid == source.uid()));
     lists(HELD) == Some(true) && lists(SUPERSEDED) == Some(false)
 }

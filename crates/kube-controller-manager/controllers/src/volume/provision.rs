@@ -5,12 +5,12 @@ use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, 
 use k8s_openapi::api::storage::v1::StorageClass;
 use local_volumes::VOLUME_TYPE;
 
-use super::tally;
+use super::metrics;
 use crate::meta::Meta;
 use crate::metrics::VOLUME_ERRORS;
 use crate::plan::{Op, Plan, normal, reference, warning};
 
-pub(super) const ASKED: [&str; 2] =
+pub(super) const PROVISIONER_ANNOTATIONS: [&str; 2] =
     ["volume.kubernetes.io/storage-provisioner", "volume.beta.kubernetes.io/storage-provisioner"];
 
 pub fn waits_for_pod(class: &StorageClass) -> bool {
@@ -20,7 +20,7 @@ pub fn waits_for_pod(class: &StorageClass) -> bool {
 pub(super) fn plan(claim: &PersistentVolumeClaim, class: &StorageClass, node: Option<&Node>, plan: &mut Plan) {
     let about = reference(claim);
     if let Some(plugin) = csi_translation::Plugin::named(&class.provisioner) {
-        return ask(claim, plugin.driver(), plan);
+        return request_external(claim, plugin.driver(), plan);
     }
     if class.provisioner.starts_with("kubernetes.io/") {
         let message = format!("no volume plugin matched name: {}", class.provisioner);
@@ -28,9 +28,9 @@ pub(super) fn plan(claim: &PersistentVolumeClaim, class: &StorageClass, node: Op
     }
     let provisioner = &*class.provisioner;
     if !local_volumes::is_built_in(provisioner) {
-        return ask(claim, provisioner, plan);
+        return request_external(claim, provisioner, plan);
     }
-    if let Some(what) = beyond_a_directory(claim) {
+    if let Some(what) = unsupported_feature(claim) {
         let message = format!("{provisioner} only provisions empty directories and does not support {what}");
         return plan.events.push(warning(&about, "ProvisioningFailed", message));
     }
@@ -54,14 +54,14 @@ pub(super) fn create(claim: &PersistentVolumeClaim, volume: &PersistentVolume, p
         format!("Error creating provisioned PV object for claim {}/{}: {{error}}", claim.namespace(), claim.name());
     let made = Op::create(volume)
         .or_exists()
-        .else_counted([tally::operation(&VOLUME_ERRORS, "provision", provisioner)])
+        .else_counted([metrics::operation(&VOLUME_ERRORS, "provision", provisioner)])
         .on_failure(warning(&about, "ProvisioningFailed", failed));
     made.on_success(normal(&about, "ProvisioningSucceeded", message))
 }
 
 /// Returns a requested feature that an empty directory cannot provide. Ignoring a `dataSource` would make a failed
 /// restore look successful.
-pub(super) fn beyond_a_directory(claim: &PersistentVolumeClaim) -> Option<&'static str> {
+pub(super) fn unsupported_feature(claim: &PersistentVolumeClaim) -> Option<&'static str> {
     let spec = claim.spec.as_ref()?;
     let asked = [
         (spec.data_source.is_some() || spec.data_source_ref.is_some(), "dataSource"),
@@ -72,22 +72,22 @@ pub(super) fn beyond_a_directory(claim: &PersistentVolumeClaim) -> Option<&'stat
     asked.into_iter().find_map(|(is_asked, what)| is_asked.then_some(what))
 }
 
-fn ask(claim: &PersistentVolumeClaim, provisioner: &str, plan: &mut Plan) {
+fn request_external(claim: &PersistentVolumeClaim, provisioner: &str, plan: &mut Plan) {
     let message = format!(
         "Waiting for a volume to be created either by the external provisioner '{provisioner}' or manually by the system \
          administrator. If volume creation is delayed, please verify that the provisioner is running and correctly \
          registered."
     );
     plan.events.push(normal(&reference(claim), "ExternalProvisioning", message));
-    if ASKED.iter().all(|annotation| claim.annotation(annotation) == Some(provisioner)) {
+    if PROVISIONER_ANNOTATIONS.iter().all(|annotation| claim.annotation(annotation) == Some(provisioner)) {
         return;
     }
     let mut asking = claim.clone();
     let annotations = asking.metadata.annotations.get_or_insert_default();
-    annotations.extend(ASKED.map(|annotation| (annotation.to_owned(), provisioner.to_owned())));
+    annotations.extend(PROVISIONER_ANNOTATIONS.map(|annotation| (annotation.to_owned(), provisioner.to_owned())));
     plan.push(
         Op::update(&asking)
-            .else_counted([tally::operation(&VOLUME_ERRORS, "provision", provisioner)])
+            .else_counted([metrics::operation(&VOLUME_ERRORS, "provision", provisioner)])
             .on_failure(warning(&reference(claim), "ProvisioningFailed", "Error saving claim: {error}")),
     );
 }
@@ -171,9 +171,9 @@ mod tests {
 
     #[test]
     fn a_claim_that_has_asked_already_says_whom_it_waits_for() {
-        let annotations = BTreeMap::from(ASKED.map(|name| (name, "example.com/p")));
+        let annotations = BTreeMap::from(PROVISIONER_ANNOTATIONS.map(|name| (name, "example.com/p")));
         let mut made = Plan::default();
-        ask(&object(json!({"metadata": {"annotations": annotations}})), "example.com/p", &mut made);
+        request_external(&object(json!({"metadata": {"annotations": annotations}})), "example.com/p", &mut made);
         assert!(made.ops.is_empty() && said(&made)[0].starts_with("ExternalProvisioning"), "{made:?}");
     }
 }

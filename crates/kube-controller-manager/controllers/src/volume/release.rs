@@ -4,7 +4,7 @@ use api::volumes::{BY_CONTROLLER, LOCAL, PROVISIONED_BY, claim_ref, volume_name}
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use local_volumes::limited::PROVISIONER as LIMITED;
 
-use super::{migration, tally};
+use super::{metrics, migration};
 use crate::meta::Meta;
 use crate::metrics::VOLUME_ERRORS;
 use crate::plan::{Event, Guard, Kind, Op, Plan, Target, reference, warning};
@@ -27,7 +27,7 @@ pub fn plan(volume: &PersistentVolume, claim: Option<&PersistentVolumeClaim>) ->
         Some(claim) if volume_name(claim).is_empty() => {
             plan.events.extend(other_mode(volume, claim).into_iter().flatten())
         }
-        Some(_) => give_up(volume, &mut plan),
+        Some(_) => unbind(volume, &mut plan),
     }
     plan
 }
@@ -47,7 +47,7 @@ fn other_mode(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> Optio
 }
 
 /// Deletes or unbinds a PV whose PVC is bound to another PV.
-fn give_up(volume: &PersistentVolume, plan: &mut Plan) {
+fn unbind(volume: &PersistentVolume, plan: &mut Plan) {
     if volume.annotation(PROVISIONED_BY).is_some() && policy(volume) == "Delete" {
         return reclaim(volume, None, plan);
     }
@@ -96,7 +96,7 @@ fn reclaim(volume: &PersistentVolume, guard: Option<Guard>, plan: &mut Plan) {
 fn fail(volume: &PersistentVolume, reason: &'static str, why: String, plan: &mut Plan) {
     if phase(volume) != "Failed" {
         let event = warning(&reference(volume), reason, &why);
-        let error = tally::operation(&VOLUME_ERRORS, &policy(volume).to_lowercase(), &tally::plugin(volume));
+        let error = metrics::operation(&VOLUME_ERRORS, &policy(volume).to_lowercase(), &metrics::plugin(volume));
         plan.push(Op::update_status(&shown(volume, "Failed", Some(why))).on_success(event).counted([error]));
     }
 }

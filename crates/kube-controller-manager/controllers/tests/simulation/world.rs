@@ -71,7 +71,7 @@ impl World {
             if !self.write(op) {
                 return;
             }
-            let said = op.announce.success.iter().map(|event| format!("{} {}", event.reason, event.message));
+            let said = op.events.success.iter().map(|event| format!("{} {}", event.reason, event.message));
             self.events.extend(said);
         }
     }

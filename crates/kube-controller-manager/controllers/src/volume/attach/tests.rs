@@ -278,7 +278,7 @@ fn a_failed_detachment_does_not_hold_up_the_list() {
     let mut other = world(&[], json!({"volumesAttached": [{"name": format!("{UNIQUE}2"), "devicePath": ""}]}));
     other.node["metadata"]["annotations"][DETACHING] = "first".into();
     let plan = other.plan_node(&other.attached("a", true), 0);
-    assert_eq!(Vec::from_iter(plan.ops.iter().map(|op| (op.is_delete(), op.strand))), [(true, 0), (false, 1)]);
+    assert_eq!(Vec::from_iter(plan.ops.iter().map(|op| (op.is_delete(), op.sequence))), [(true, 0), (false, 1)]);
 }
 
 #[test]
@@ -304,5 +304,5 @@ fn a_deleted_pod_needs_its_volumes_only_while_it_runs() {
 #[test]
 fn the_nodes_of_a_shared_volume_do_not_wait_for_each_other() {
     let plan = World { mode: "ReadWriteMany", ..world(&["b", "c"], json!({})) }.plan(&["a"]);
-    assert_eq!(Vec::from_iter(plan.ops.iter().map(|op| op.is_aside)), [true; 2]);
+    assert_eq!(Vec::from_iter(plan.ops.iter().map(|op| op.is_independent)), [true; 2]);
 }

@@ -11,11 +11,11 @@ pub const NO_PODS: &str = "no pods returned by selector while calculating replic
 pub const NO_TARGET: &str = "invalid object metric source: neither a value target nor an average value target was set";
 
 pub fn external(metric: &MetricIdentifier) -> String {
-    format!("external metric {}({})", metric.name, spelt(metric.selector.as_ref()))
+    format!("external metric {}({})", metric.name, go_string(metric.selector.as_ref()))
 }
 
 /// Returns the error for a custom or external metric that could not be fetched.
-pub fn unread(metric: &MetricSpec, namespace: &str, why: &str) -> String {
+pub fn fetch_error(metric: &MetricSpec, namespace: &str, why: &str) -> String {
     match metric {
         MetricSpec { pods: Some(of), .. } => format!("unable to get metric {}: {why}", of.metric.name),
         MetricSpec { object: Some(of), .. } => {
@@ -23,7 +23,7 @@ pub fn unread(metric: &MetricSpec, namespace: &str, why: &str) -> String {
             format!("unable to get metric {name}: {} on {namespace} {}/{why}", object.kind, object.name)
         }
         MetricSpec { external: Some(of), .. } => {
-            let (name, selector) = (&of.metric.name, spelt(of.metric.selector.as_ref()));
+            let (name, selector) = (&of.metric.name, go_string(of.metric.selector.as_ref()));
             format!("unable to get external metric {namespace}/{name}/{selector}: {why}")
         }
         _ => why.to_owned(),
@@ -50,8 +50,8 @@ pub fn invalid(metric: &MetricSpec, why: &str) -> String {
 }
 
 /// Reason and message of `AbleToScale`.
-pub fn stabilized(proposed: i32, calm: i32) -> (&'static str, &'static str) {
-    match calm.cmp(&proposed) {
+pub fn stabilized(proposed: i32, recommended: i32) -> (&'static str, &'static str) {
+    match recommended.cmp(&proposed) {
         Ordering::Less => (
             "ScaleUpStabilized",
             "recent recommendations were lower than current one, applying the lowest recent recommendation",
@@ -65,8 +65,8 @@ pub fn stabilized(proposed: i32, calm: i32) -> (&'static str, &'static str) {
 }
 
 /// Reason and message of `ScalingLimited`.
-pub fn limited(calm: i32, allowed: i32, least: i32, most: i32) -> (&'static str, &'static str) {
-    match calm.cmp(&allowed) {
+pub fn limited(recommended: i32, allowed: i32, least: i32, most: i32) -> (&'static str, &'static str) {
+    match recommended.cmp(&allowed) {
         Ordering::Greater if allowed == most => {
             ("TooManyReplicas", "the desired replica count is more than the maximum replica count")
         }

@@ -12,17 +12,17 @@ use crate::meta::Meta;
 use crate::pods;
 
 /// The number of failures at which the backoff reaches its maximum.
-const ENOUGH: usize = 7;
+const MAX_FAILURES: usize = 7;
 
 /// The caller keeps one per Job. After a restart, it is rebuilt from the remaining pods.
 #[derive(Debug, Default)]
-pub struct Streak {
+pub struct FailureBackoff {
     success: Option<Timestamp>,
     /// The failure times by pod UID.
     failures: BTreeMap<String, Timestamp>,
 }
 
-impl Streak {
+impl FailureBackoff {
     pub(super) fn note(&mut self, pods: &[Arc<Pod>], has_failed: impl Fn(&Pod) -> bool) {
         let successes = pods.iter().filter(|pod| pods::is_succeeded(pod)).map(|pod| finished_at(pod));
         self.success = self.success.max(successes.max());
@@ -30,7 +30,7 @@ impl Streak {
         self.failures.extend(failed.map(|pod| (pod.uid().to_owned(), finished_at(pod))));
         let mut times: Vec<Timestamp> = self.failures.values().copied().collect();
         times.sort_unstable();
-        let oldest = times.iter().rev().nth(ENOUGH - 1).copied();
+        let oldest = times.iter().rev().nth(MAX_FAILURES - 1).copied();
         self.failures.retain(|_, at| Some(*at) > self.success && Some(*at) >= oldest);
     }
 
@@ -57,15 +57,15 @@ mod tests {
 
     #[test]
     fn failures_count_when_their_pods_are_gone_until_a_success() {
-        let mut streak = Streak::default();
+        let mut failures = FailureBackoff::default();
         for (second, wait) in (1..).zip([10, 20, 40, 80, 160, 320, 600, 600, 600]) {
-            streak.note(&[ended("Failed", second)], pods::is_failed);
-            streak.note(&[ended("Failed", second)], pods::is_failed);
-            assert_eq!(streak.backoff_until(), Some(at(second + wait)));
+            failures.note(&[ended("Failed", second)], pods::is_failed);
+            failures.note(&[ended("Failed", second)], pods::is_failed);
+            assert_eq!(failures.backoff_until(), Some(at(second + wait)));
         }
-        assert_eq!(streak.failures.len(), ENOUGH);
-        streak.note(&[ended("Succeeded", 20)], pods::is_failed);
-        streak.note(&[ended("Failed", 9)], pods::is_failed);
-        assert_eq!(streak.backoff_until(), None);
+        assert_eq!(failures.failures.len(), MAX_FAILURES);
+        failures.note(&[ended("Succeeded", 20)], pods::is_failed);
+        failures.note(&[ended("Failed", 9)], pods::is_failed);
+        assert_eq!(failures.backoff_until(), None);
     }
 }

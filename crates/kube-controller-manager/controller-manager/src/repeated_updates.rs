@@ -13,20 +13,20 @@ use tokio::time::Instant;
 use crate::expectations::Written;
 
 /// After this time, the next sync sends the update again, in case the webhook has been removed.
-const FADED: Duration = Duration::from_secs(30);
+const EXPIRY: Duration = Duration::from_secs(30);
 
 /// The resourceVersion that an update produced, and the hash of the update.
-type Echo = (u64, u64);
+type SentUpdate = (u64, u64);
 
 #[derive(Default)]
-pub struct Echoes(Mutex<HashMap<Key, Vec<(Echo, Instant)>>>);
+pub struct RepeatedUpdates(Mutex<HashMap<Key, Vec<(SentUpdate, Instant)>>>);
 
-impl Echoes {
-    pub fn leave_out(&self, key: &Key, ops: &mut Vec<Op>) {
+impl RepeatedUpdates {
+    pub fn suppress(&self, key: &Key, ops: &mut Vec<Op>) {
         let mut all = self.0.lock();
         let Some(mut known) = all.remove(key) else { return };
-        known.retain(|(echo, since)| since.elapsed() < FADED && ops.iter().any(|op| repeated(op) == Some(*echo)));
-        ops.retain(|op| known.iter().all(|(echo, _)| repeated(op) != Some(*echo)));
+        known.retain(|(sent, since)| since.elapsed() < EXPIRY && ops.iter().any(|op| repeated(op) == Some(*sent)));
+        ops.retain(|op| known.iter().all(|(sent, _)| repeated(op) != Some(*sent)));
         all.extend((!known.is_empty()).then(|| (key.clone(), known)));
     }
 
@@ -40,7 +40,7 @@ impl Echoes {
 }
 
 /// Returns the earlier update that `op` would repeat.
-fn repeated(op: &Op) -> Option<Echo> {
+fn repeated(op: &Op) -> Option<SentUpdate> {
     let (intent, Verb::Update { object, .. }) = (op.intent?, &op.verb) else { return None };
     Some((api::meta::resource_version(object).parse().ok()?, intent))
 }
@@ -75,21 +75,21 @@ mod tests {
             (2, json!({"metadata": {"annotations": {"a": "b"}}}), 1),
             (2, json!({"metadata": {"annotations": {"at": null}}}), 1),
         ] {
-            let (echoes, key, first) = (Echoes::default(), Key::new("", "s"), update(1, &json!({})));
+            let (repeated_updates, key, first) = (RepeatedUpdates::default(), Key::new("", "s"), update(1, &json!({})));
             let kind = first[0].target.kind.clone();
-            echoes.expect(
+            repeated_updates.expect(
                 &key,
                 &first,
                 &[Written { kind, key: key.clone(), uid: "u".into(), version: 2, deleted: false }],
             );
             for _ in 0..2 {
                 let mut ops = update(version, &changes);
-                echoes.leave_out(&key, &mut ops);
+                repeated_updates.suppress(&key, &mut ops);
                 assert_eq!(ops.len(), expected, "{version} {changes}");
             }
-            tokio::time::advance(FADED).await;
-            echoes.leave_out(&key, &mut update(version, &changes));
-            assert!(echoes.0.lock().is_empty());
+            tokio::time::advance(EXPIRY).await;
+            repeated_updates.suppress(&key, &mut update(version, &changes));
+            assert!(repeated_updates.0.lock().is_empty());
         }
     }
 }

@@ -9,10 +9,10 @@ use daemon::CancellationToken;
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
-use crate::counted::Counted;
 use crate::discovery::{Discovered, discover};
 use crate::garbage::Collector;
 use crate::informers::Pending;
+use crate::object_counts::ObjectCounts;
 use crate::samples::Samples;
 
 /// The initial discovery interval, which doubles while nothing changes. A CRD change triggers discovery at once.
@@ -20,17 +20,17 @@ const FIRST_RECHECK: Duration = Duration::from_secs(10);
 const SHORTEST_RECHECK: Duration = Duration::from_secs(1);
 const LONGEST_RECHECK: Duration = Duration::from_secs(300);
 
-pub struct Kinds {
+pub struct DiscoveryLoop {
     pub client: Client,
     pub samples: Samples,
     pub pending: Pending,
-    pub counted: Arc<Counted>,
+    pub counted: Arc<ObjectCounts>,
     pub collector: Option<Arc<Collector>>,
     pub rediscover: Arc<Notify>,
     pub watching: CancellationToken,
 }
 
-impl Kinds {
+impl DiscoveryLoop {
     /// Returns once the first watches have started, and continues in the background.
     pub async fn start(mut self) {
         let known = self.first().await;
@@ -74,7 +74,7 @@ impl Kinds {
             let outcome = discover(&self.client).await;
             self.samples.take(&DISCOVERY_ERRORS.of(!outcome.as_ref().is_ok_and(|found| found.errors.is_empty())));
             let discovered = match outcome {
-                Ok(discovered) => discovered.recalling(&known),
+                Ok(discovered) => discovered.keeping_failed_groups(&known),
                 Err(error) => {
                     tracing::debug!(%error, "API discovery failed");
                     continue;

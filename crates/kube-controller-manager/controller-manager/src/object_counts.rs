@@ -23,7 +23,7 @@ type Meta = PartialObjectMeta<DynamicObject>;
 /// Called with a resource and the namespace in which its count may have dropped. An empty namespace means all.
 type Handler = Box<dyn Fn(&str, &str) + Send + Sync>;
 
-pub struct Counted {
+pub struct ObjectCounts {
     client: Client,
     token: CancellationToken,
     /// Notified when a quota needs a resource that is not in discovery.
@@ -36,7 +36,7 @@ pub struct Counted {
 struct State {
     served: HashMap<String, Kind>,
     /// The watches by resource, or `None` while the resource is not served.
-    asked: HashMap<String, Option<Watched>>,
+    requested: HashMap<String, Option<Watched>>,
 }
 
 struct Watched {
@@ -45,7 +45,7 @@ struct Watched {
     token: CancellationToken,
 }
 
-impl Counted {
+impl ObjectCounts {
     pub fn new(client: Client, rediscover: Arc<Notify>, token: CancellationToken) -> Self {
         Self { client, token, rediscover, handler: OnceLock::new(), state: Mutex::default() }
     }
@@ -60,7 +60,7 @@ impl Counted {
     /// Returns `None` until the objects have been listed. The handler is called at that point.
     pub fn count(self: &Arc<Self>, resource: &str, namespace: &str) -> Option<usize> {
         let mut state = self.state.lock();
-        if let Some(watched) = state.asked.get(resource) {
+        if let Some(watched) = state.requested.get(resource) {
             let informer = &watched.as_ref()?.informer;
             return informer.is_synced().then(|| informer.list_in(namespace).len());
         }
@@ -68,7 +68,7 @@ impl Counted {
         if watched.is_none() {
             self.rediscover.notify_one();
         }
-        state.asked.insert(resource.to_owned(), watched);
+        state.requested.insert(resource.to_owned(), watched);
         None
     }
 
@@ -77,8 +77,8 @@ impl Counted {
         let namespaced = discovered.kinds.values().filter(|served| served.namespaced && served.can(&["list", "watch"]));
         let mut state = self.state.lock();
         state.served = namespaced.map(|served| (resource_name(&served.kind), served.kind.clone())).collect();
-        let State { served, asked } = &mut *state;
-        for (resource, watched) in asked {
+        let State { served, requested } = &mut *state;
+        for (resource, watched) in requested {
             match (served.get(resource), &watched) {
                 (Some(kind), None) => *watched = Some(self.watch(resource, kind)),
                 (Some(kind), Some(old)) if old.kind != *kind => {
@@ -105,19 +105,19 @@ impl Counted {
             })
             .on_change(move |change| {
                 if let Change::Deleted(object) = change {
-                    this.tell(&name, object.metadata.namespace.as_deref().unwrap_or_default());
+                    this.notify(&name, object.metadata.namespace.as_deref().unwrap_or_default());
                 }
             })
             .start(token.clone());
         let (this, name, listed) = (self.clone(), resource.to_owned(), informer.clone());
         tokio::spawn(async move {
             listed.synced().await;
-            this.tell(&name, "");
+            this.notify(&name, "");
         });
         Watched { kind: kind.clone(), informer, token }
     }
 
-    fn tell(&self, resource: &str, namespace: &str) {
+    fn notify(&self, resource: &str, namespace: &str) {
         if let Some(handler) = self.handler.get() {
             handler(resource, namespace);
         }

@@ -8,7 +8,7 @@ use client::kube::{Api, Client};
 use client::{Change, Key};
 use controllers::meta::Meta as _;
 use controllers::volume::unused;
-use controllers::{Failure, Plan, in_use};
+use controllers::{Failure, Plan, protection};
 use features::Gate;
 use futures::future::BoxFuture;
 use jiff::Timestamp;
@@ -43,7 +43,7 @@ pub fn claims(setup: &mut Setup) -> Built {
             Change::Updated { old, new } if old.uid() != new.uid() => Some(old),
             _ => None,
         };
-        for name in replaced.into_iter().chain([pod]).flat_map(|pod| in_use::claims(pod)) {
+        for name in replaced.into_iter().chain([pod]).flat_map(|pod| protection::claims(pod)) {
             let key = Key { namespace: pod.namespace().to_owned(), name };
             if claims.get(&key).is_some_and(|claim| sets_unused || claim.deleting()) {
                 waker.add(key);
@@ -69,7 +69,7 @@ impl Controller for Claims {
             return Plan::default();
         };
         let pods = self.pods.get(&key.to_string());
-        let plan = in_use::claim(&claim, &pods, now);
+        let plan = protection::claim(&claim, &pods, now);
         match (plan.is_empty(), self.sets_unused) {
             (false, _) => plan,
             (true, true) => unused::plan(&claim, &pods, now),
@@ -78,7 +78,7 @@ impl Controller for Claims {
     }
 
     fn confirm(&self, key: &Key, plan: &Plan, client: &Client) -> Option<BoxFuture<'static, bool>> {
-        let claim = self.claims.get(key).filter(|_| plan.lets_go())?;
+        let claim = self.claims.get(key).filter(|_| plan.removes_finalizer())?;
         if self.cleared.lock().get(key).is_some_and(|uid| uid == claim.uid()) {
             return None;
         }
@@ -87,8 +87,8 @@ impl Controller for Claims {
         let (pods, key, cleared) = (Api::namespaced(client.clone(), &key.namespace), key.clone(), self.cleared.clone());
         Some(Box::pin(async move {
             let holds = |pod: &Pod| {
-                for named in in_use::claims(pod).map(|name| Key::new(&key.namespace, &name)) {
-                    if free.get(&named).is_some_and(|claim| in_use::holds(pod, claim)) {
+                for named in protection::claims(pod).map(|name| Key::new(&key.namespace, &name)) {
+                    if free.get(&named).is_some_and(|claim| protection::holds(pod, claim)) {
                         free.remove(&named);
                     }
                 }
@@ -113,7 +113,7 @@ pub fn pod_groups(setup: &mut Setup) -> Built {
     work.on_self(&mut setup.informers.pod_groups);
     let (groups, waker) = (setup.caches.pod_groups.clone(), work.clone());
     setup.informers.pods.on_change(move |change| {
-        let key = in_use::group_of(change.object()).map(|name| Key::new(change.object().namespace(), name));
+        let key = protection::group_of(change.object()).map(|name| Key::new(change.object().namespace(), name));
         key.filter(|key| groups.get(key).is_some_and(|group| group.deleting()))
             .into_iter()
             .for_each(|key| waker.add(key));
@@ -125,7 +125,7 @@ impl Controller for Groups {
     fn plan(&self, key: &Key, _failure: Option<&Failure>, now: Timestamp) -> Plan {
         let Some(group) = self.groups.get(key) else { return Plan::default() };
         let pods = if group.deleting() { self.pods.list_in(&key.namespace) } else { Vec::new() };
-        in_use::pod_group(&group, &pods, now)
+        protection::pod_group(&group, &pods, now)
     }
 }
 
@@ -139,7 +139,7 @@ pub fn volumes(setup: &mut Setup) -> Built {
 
 impl Controller for Volumes {
     fn plan(&self, key: &Key, _failure: Option<&Failure>, now: Timestamp) -> Plan {
-        self.0.get(key).map(|volume| in_use::volume(&volume, now)).unwrap_or_default()
+        self.0.get(key).map(|volume| protection::volume(&volume, now)).unwrap_or_default()
     }
 }
 
@@ -162,7 +162,7 @@ pub fn attributes_classes(setup: &mut Setup) -> Built {
 impl Controller for Classes {
     fn plan(&self, key: &Key, _failure: Option<&Failure>, now: Timestamp) -> Plan {
         let Some(class) = self.classes.get(key) else { return Plan::default() };
-        in_use::attributes_class(&class, &self.volumes.list(), &self.claims.list(), now)
+        protection::attributes_class(&class, &self.volumes.list(), &self.claims.list(), now)
     }
 }
 

@@ -26,7 +26,7 @@ pub(super) fn operation(metric: &'static Metric, name: &str, plugin: &str) -> Sa
 }
 
 pub fn provisioning(claim: &PersistentVolumeClaim) -> Option<Sample> {
-    let by = claim.annotation(provision::ASKED[0]).filter(|_| !is_bound(claim))?;
+    let by = claim.annotation(provision::PROVISIONER_ANNOTATIONS[0]).filter(|_| !is_bound(claim))?;
     Some(operation(&VOLUME_OPERATIONS, "provision", by))
 }
 

@@ -7,7 +7,7 @@ const DOWN_WINDOW: i32 = 300;
 
 /// The recent recommendations and scale events of one HPA.
 #[derive(Clone, Debug, Default)]
-pub struct Memory {
+pub struct ScaleHistory {
     recommended: Vec<(Timestamp, i32)>,
     /// Changes of the replica count, negative for a scale-down.
     changes: Vec<(Timestamp, i32)>,
@@ -39,13 +39,13 @@ fn since(now: Timestamp, seconds: i32) -> Timestamp {
     now - SignedDuration::from_secs(seconds.into())
 }
 
-impl Memory {
+impl ScaleHistory {
     pub fn new(down_window: std::time::Duration) -> Self {
         Self { down_window: down_window.as_secs().try_into().ok(), ..Self::default() }
     }
 
     /// Returns the replica count that the policies allow, and the stabilized recommendation before that limit.
-    pub(super) fn pace(
+    pub(super) fn apply_behavior(
         &mut self,
         behavior: Option<&HorizontalPodAutoscalerBehavior>,
         current: i32,
@@ -71,18 +71,20 @@ impl Memory {
         };
         let least = within(&up).chain([wanted]).min().unwrap_or(wanted);
         let most = within(&down).chain([wanted]).max().unwrap_or(wanted);
-        let calm = if behavior.is_none() { most } else { current.clamp(least, most) };
+        let recommended = if behavior.is_none() { most } else { current.clamp(least, most) };
         self.recommended.push((now, wanted));
-        let bounded = match calm {
+        let bounded = match recommended {
             // Without `spec.behavior`, each sync may at most double the count, or raise it to 4.
-            calm if calm > current && behavior.is_none() => calm.min(current.saturating_mul(2).max(4)),
-            calm if calm > current => calm.min(self.bound(&up, current, true, now)),
-            calm => calm.max(self.bound(&down, current, false, now)),
+            recommended if recommended > current && behavior.is_none() => {
+                recommended.min(current.saturating_mul(2).max(4))
+            }
+            recommended if recommended > current => recommended.min(self.bound(&up, current, true, now)),
+            recommended => recommended.max(self.bound(&down, current, false, now)),
         };
-        (bounded, calm)
+        (bounded, recommended)
     }
 
-    pub(super) fn note(&mut self, change: i32, now: Timestamp) {
+    pub(super) fn record_scale(&mut self, change: i32, now: Timestamp) {
         self.changes.push((now, change));
     }
 
@@ -128,42 +130,42 @@ mod tests {
 
     #[test]
     fn up_at_once_and_down_after_a_while() {
-        let mut memory = Memory::default();
-        assert_eq!(memory.pace(None, 10, 12, at(0)), (12, 12));
-        assert_eq!(memory.pace(None, 12, 3, at(60)), (12, 12));
-        assert_eq!(memory.pace(None, 12, 3, at(301)), (3, 3));
-        assert_eq!(Memory::default().pace(None, 8, 1, at(0)), (8, 8), "also at first");
+        let mut history = ScaleHistory::default();
+        assert_eq!(history.apply_behavior(None, 10, 12, at(0)), (12, 12));
+        assert_eq!(history.apply_behavior(None, 12, 3, at(60)), (12, 12));
+        assert_eq!(history.apply_behavior(None, 12, 3, at(301)), (3, 3));
+        assert_eq!(ScaleHistory::default().apply_behavior(None, 8, 1, at(0)), (8, 8), "also at first");
     }
 
     #[test]
     fn policies_bound_a_change() {
-        let mut memory = Memory::default();
-        assert_eq!(Memory::default().pace(None, 1, 50, at(0)), (4, 50));
+        let mut history = ScaleHistory::default();
+        assert_eq!(ScaleHistory::default().apply_behavior(None, 1, 50, at(0)), (4, 50));
         // Twice as many or four more in 15 seconds, whichever is more.
         let usual = Some(&HorizontalPodAutoscalerBehavior::default());
-        assert_eq!(memory.pace(usual, 2, 50, at(0)), (6, 50));
-        memory.note(4, at(0));
-        assert_eq!(memory.pace(usual, 6, 50, at(5)), (6, 50));
-        assert_eq!(memory.pace(usual, 6, 50, at(15)), (12, 50));
+        assert_eq!(history.apply_behavior(usual, 2, 50, at(0)), (6, 50));
+        history.record_scale(4, at(0));
+        assert_eq!(history.apply_behavior(usual, 6, 50, at(5)), (6, 50));
+        assert_eq!(history.apply_behavior(usual, 6, 50, at(15)), (12, 50));
         let slow = json!({"scaleDown": {"stabilizationWindowSeconds": 0, "policies": [
             {"type": "Pods", "value": 1, "periodSeconds": 60}]}});
         let slow: HorizontalPodAutoscalerBehavior = object(slow);
-        assert_eq!(Memory::default().pace(Some(&slow), 5, 1, at(0)), (4, 1));
+        assert_eq!(ScaleHistory::default().apply_behavior(Some(&slow), 5, 1, at(0)), (4, 1));
         let never = object(json!({"scaleUp": {"selectPolicy": "Disabled"}}));
-        assert_eq!(Memory::default().pace(Some(&never), 5, 9, at(0)), (5, 9));
+        assert_eq!(ScaleHistory::default().apply_behavior(Some(&never), 5, 9, at(0)), (5, 9));
     }
 
     #[test]
     fn without_a_behaviour_the_highest_of_late_is_restored() {
-        let mut memory = Memory::default();
-        memory.pace(None, 8, 8, at(0));
-        assert_eq!(memory.pace(None, 5, 3, at(15)), (8, 8));
-        assert_eq!(memory.pace(Some(&HorizontalPodAutoscalerBehavior::default()), 5, 3, at(30)), (5, 5));
+        let mut history = ScaleHistory::default();
+        history.apply_behavior(None, 8, 8, at(0));
+        assert_eq!(history.apply_behavior(None, 5, 3, at(15)), (8, 8));
+        assert_eq!(history.apply_behavior(Some(&HorizontalPodAutoscalerBehavior::default()), 5, 3, at(30)), (5, 5));
     }
 
     #[test]
     fn the_usual_window_may_be_longer_than_any_of_a_behaviour() {
-        let mut memory = Memory::new(std::time::Duration::from_secs(7000));
-        assert_eq!([0, 6999, 7000].map(|second| memory.pace(None, 8, 1, at(second)).0), [8, 8, 1]);
+        let mut history = ScaleHistory::new(std::time::Duration::from_secs(7000));
+        assert_eq!([0, 6999, 7000].map(|second| history.apply_behavior(None, 8, 1, at(second)).0), [8, 8, 1]);
     }
 }
