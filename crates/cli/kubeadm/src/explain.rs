@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use scheduling::explain::{Explanation, Objection, Opinion};
+use scheduling::explain::{Explanation, NodeResult, Reason};
 
 #[derive(Debug, Args)]
 pub struct PodArgs {
@@ -49,7 +49,7 @@ pub fn decision(args: &DecisionArgs) -> anyhow::Result<()> {
 
 fn text(head: String, explanation: &Explanation) -> String {
     let mut lines = vec![head];
-    let said = |(plugin, why): &Objection| format!("{plugin}: {why}");
+    let said = |(plugin, why): &Reason| format!("{plugin}: {why}");
     lines.extend(explanation.anywhere.iter().map(|objection| format!("all nodes  {}", said(objection))));
     let widest = explanation.nodes.iter().map(|opinion| opinion.node.len()).max().unwrap_or(0);
     for opinion in &explanation.nodes {
@@ -65,7 +65,7 @@ fn text(head: String, explanation: &Explanation) -> String {
     lines.join("\n") + "\n"
 }
 
-fn scores(opinion: &Opinion) -> String {
+fn scores(opinion: &NodeResult) -> String {
     let parts: Vec<String> = opinion.scores.iter().map(|(plugin, score)| format!("{plugin} {score}")).collect();
     parts.join(", ")
 }
@@ -76,16 +76,16 @@ mod tests {
 
     #[test]
     fn nodes_line_up() {
-        let opinion = |node: &str, against: Vec<Objection>, scores| Opinion {
+        let opinion = |node: &str, against: Vec<Reason>, scores| NodeResult {
             node: node.into(),
             against,
             scores,
-            ..Opinion::default()
+            ..NodeResult::default()
         };
         let nodes = vec![
             opinion("a", vec![], vec![("NodeResourcesFit", 60), ("ImageLocality", 7)]),
             opinion("long", vec![("TaintToleration", "node(s) had untolerated taint(s)".into())], vec![]),
-            Opinion { remarks: vec![("nominatedNodeName", "not looked at".into())], ..opinion("b", vec![], vec![]) },
+            NodeResult { remarks: vec![("nominatedNodeName", "not looked at".into())], ..opinion("b", vec![], vec![]) },
         ];
         let explanation = Explanation { anywhere: vec![], nodes };
         let expected = "web has no node.\n\

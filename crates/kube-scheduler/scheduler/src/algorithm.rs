@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use scheduling::record::{self, Record};
 use scheduling::schedule::decide;
-use scheduling::{Decision, Memory, Outcome, PodInfo, Profile, Snapshot, candidates};
+use scheduling::{Decision, Outcome, PodInfo, Profile, ResultCache, Snapshot, candidates};
 
 use crate::metrics::Metrics;
 use crate::records::Records;
@@ -17,14 +17,14 @@ const PLUGIN_METRICS_PERIOD: u64 = 10;
 
 pub(crate) struct Algorithm {
     /// Plugin results that are reused for equivalent pods.
-    memory: Memory,
+    cache: ResultCache,
     next_seed: u64,
     records: Option<Records>,
 }
 
 impl Algorithm {
     pub fn new(seed: u64) -> Self {
-        Self { memory: Memory::default(), next_seed: seed, records: None }
+        Self { cache: ResultCache::default(), next_seed: seed, records: None }
     }
 
     pub fn set_records(&mut self, records: Option<Records>) {
@@ -49,16 +49,16 @@ impl Algorithm {
         metrics: &Metrics,
     ) -> Outcome {
         let started = Instant::now();
-        let mut laps = metrics.laps(&pod.scheduler_name, seed.is_multiple_of(PLUGIN_METRICS_PERIOD));
+        let mut stages = metrics.stages(&pod.scheduler_name, seed.is_multiple_of(PLUGIN_METRICS_PERIOD));
         let Decision { outcome, evaluated, feasible } =
-            decide(profile, snapshot, pod, seed, Some(&mut self.memory), has_extenders, &mut laps);
+            decide(profile, snapshot, pod, seed, Some(&mut self.cache), has_extenders, &mut stages);
         metrics.algorithm(started.elapsed());
         tracing::debug!(
             target: LOG_TARGET, pod = pod.key(), seed, evaluated, feasible, ?outcome,
             "scheduling cycle finished"
         );
         if let Some(records) = self.records.as_mut().filter(|_| pod.is_recorded) {
-            let outcome = record::words(&outcome);
+            let outcome = record::describe(&outcome);
             let record =
                 || Record { outcome, seed, is_shared: has_extenders, pod: pod.clone(), snapshot: snapshot.clone() };
             if !records.keep(started, record) {
@@ -80,7 +80,7 @@ impl Algorithm {
         pod: &PodInfo,
         seed: u64,
     ) -> Vec<(Arc<str>, i64)> {
-        match candidates(profile, snapshot, pod, seed, &mut self.memory).outcome {
+        match candidates(profile, snapshot, pod, seed, &mut self.cache).outcome {
             Outcome::Candidates(feasible) => feasible,
             _ => Vec::new(),
         }
@@ -88,7 +88,7 @@ impl Algorithm {
 
     /// Discards the cached plugin results.
     pub fn invalidate(&mut self) {
-        self.memory = Memory::default();
+        self.cache = ResultCache::default();
     }
 }
 

@@ -1,6 +1,6 @@
 //! `KubeSchedulerConfiguration`, `kubescheduler.config.k8s.io/v1`.
 
-mod switches;
+mod plugin_sets;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -171,7 +171,7 @@ impl File {
             "podMaxBackoffSeconds: Invalid value: must be greater than or equal to PodInitialBackoffSeconds"
         );
         self.leader_election.check()?;
-        self.say_what_is_ignored();
+        self.warn_about_ignored_fields();
         let percentage = percentage(self.percentage_of_nodes_to_score)?;
         let rate = self.client_connection.rate()?;
         Ok(Config {
@@ -186,7 +186,7 @@ impl File {
     }
 
     /// Warns about upstream fields without effect. They are accepted so that upstream's files work unchanged.
-    fn say_what_is_ignored(&self) {
+    fn warn_about_ignored_fields(&self) {
         let connection = &self.client_connection;
         let mut plugins = self.profiles.iter().flat_map(|profile| &profile.plugin_config);
         let ignored = [
@@ -321,7 +321,7 @@ impl FileProfile {
                 (other, _) => bail!("plugins: unknown extension point {other:?}"),
             }
         }
-        switches::check(&self.plugins.iter().map(|(point, set)| (point.as_str(), set.read())).collect())?;
+        plugin_sets::check(&self.plugins.iter().map(|(point, set)| (point.as_str(), set.read())).collect())?;
         for plugin in &self.plugin_config {
             plugin.check()?;
             let twice = config.args.insert(plugin.name.clone(), plugin.args.clone()).is_some();

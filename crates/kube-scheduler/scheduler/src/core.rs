@@ -39,7 +39,7 @@ use crate::records::Records;
 use crate::volumes::AssumedPvcs;
 use crate::waiting_pods::WaitingPods;
 use binder::ProfileBinders;
-pub use effect::{Binding, Effect, Grouping};
+pub use effect::{Binding, Effect, GroupResult};
 
 /// The state of the scheduler. See the [module documentation](self).
 pub struct Core {

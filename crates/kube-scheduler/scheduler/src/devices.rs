@@ -12,7 +12,7 @@ use crate::profiles::Profiles;
 
 /// The next step for each ResourceClaim of a pod.
 #[derive(Debug)]
-pub struct Claiming {
+pub struct ClaimWrites {
     pub pod: Arc<PodInfo>,
     pub steps: Vec<Step>,
     /// The reserved node, if every step only waits and no ResourceClaim is written.
@@ -21,7 +21,7 @@ pub struct Claiming {
 
 /// The result of one step.
 #[derive(Debug, Default)]
-pub struct Claimed {
+pub struct ClaimWriteResult {
     /// The ResourceClaim after the write, if it is known.
     pub claim: Option<Arc<ResourceClaim>>,
     pub error: Option<String>,
@@ -71,10 +71,10 @@ pub(crate) fn finish_write(
 ) -> Option<bool> {
     match (step, response) {
         (Step::Allocate(claim, _) | Step::Reserve(claim), response) => {
-            Some(devices.hear(key, response) | devices.assume(key, claim, None))
+            Some(devices.set_written_claim(key, response) | devices.assume(key, claim, None))
         }
         (_, None) => None,
-        (_, response) => Some(devices.hear(key, response)),
+        (_, response) => Some(devices.set_written_claim(key, response)),
     }
 }
 

@@ -11,7 +11,7 @@ use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::scheduling::v1alpha2::PodGroup;
 use kube::Api;
 use kube::api::ListParams;
-use scheduling::explain::{Explanation, Objection};
+use scheduling::explain::{Explanation, Reason};
 use scheduling::record::Record;
 use scheduling::{PodInfo, Profile};
 
@@ -23,7 +23,7 @@ use crate::scheduler::Shared;
 use crate::writer::error_message;
 
 /// The timeout for listing the cluster state.
-const PATIENCE: Duration = Duration::from_secs(30);
+const LIST_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A pod's current node, if any, and the results of the plugins for every node.
 pub struct Explained {
@@ -56,14 +56,14 @@ pub async fn explain(
     let _stops = token.clone().drop_guard();
     let informers = informers::start(&client, &shared, features, &token);
     ensure!(
-        tokio::time::timeout(PATIENCE, informers.synced()).await.is_ok(),
-        "timed out after {PATIENCE:?} listing cluster state from the API server"
+        tokio::time::timeout(LIST_TIMEOUT, informers.synced()).await.is_ok(),
+        "timed out after {LIST_TIMEOUT:?} listing cluster state from the API server"
     );
     let mut snapshot = std::mem::take(&mut shared.core.lock().snapshot);
     snapshot.remove_pod(&pod.node_name, &pod.uid);
     let mut explanation = scheduling::explain::explain(profile(&config, &pod)?, &snapshot, &pod, None);
-    let (group, fellows) = group_of(&pod, &Api::namespaced(client, namespace), &pods).await?;
-    explanation.anywhere.extend(beside_plugins(&config, &pod, group.as_ref(), &fellows));
+    let (group, other_members) = group_of(&pod, &Api::namespaced(client, namespace), &pods).await?;
+    explanation.anywhere.extend(unevaluated_reasons(&config, &pod, group.as_ref(), &other_members));
     Ok(Explained { node: Some(pod.node_name.to_string()).filter(|node| !node.is_empty()), explanation })
 }
 
@@ -77,20 +77,26 @@ async fn group_of(
     let group = groups.get_opt(name).await.context("failed to get the pod's PodGroup")?;
     let living = ListParams::default().fields("status.phase!=Succeeded,status.phase!=Failed");
     let all = pods.list(&living).await.context("failed to list the pods of the PodGroup")?;
-    let fellows = all.items.iter().map(PodInfo::new).filter(|other| other.group == pod.group && other.uid != pod.uid);
-    Ok((group, fellows.collect()))
+    let other_members =
+        all.items.iter().map(PodInfo::new).filter(|other| other.group == pod.group && other.uid != pod.uid);
+    Ok((group, other_members.collect()))
 }
 
 /// Returns the influences that were not evaluated: the PodGroup and extenders. If there are any, adds the scheduler's
 /// last message, which accounts for them.
-fn beside_plugins(config: &Config, pod: &PodInfo, group: Option<&PodGroup>, fellows: &[PodInfo]) -> Vec<Objection> {
+fn unevaluated_reasons(
+    config: &Config,
+    pod: &PodInfo,
+    group: Option<&PodGroup>,
+    other_members: &[PodInfo],
+) -> Vec<Reason> {
     let of_group = pod.group.as_ref().and_then(|name| {
         let Some(group) = group else { return Some(format!("PodGroup {name:?} not found")) };
         let count = usize::try_from(group.spec.scheduling_policy.gang.as_ref()?.min_count).ok()?;
-        if fellows.len() + 1 < count {
+        if other_members.len() + 1 < count {
             return Some(format!("requires {count} pods of PodGroup {name:?} to exist and be schedulable"));
         }
-        let placed = fellows.iter().filter(|other| !other.node_name.is_empty()).count();
+        let placed = other_members.iter().filter(|other| !other.node_name.is_empty()).count();
         (placed + 1 < count).then(|| format!("requires enough other pods of PodGroup {name:?} to be schedulable"))
     });
     let extenders = config.extenders.iter().filter(|extender| extender.is_interested(pod));
@@ -139,17 +145,17 @@ mod tests {
         let mut config = Config::load(None, Features::DEFAULT).expect("the defaults");
         let said = json!({"type": "PodScheduled", "status": "False", "message": "no"});
         let mut pod = PodInfo::new(&from_value(json!({"status": {"conditions": [said]}})).expect("a pod"));
-        assert_eq!(beside_plugins(&config, &pod, None, &[]), []);
+        assert_eq!(unevaluated_reasons(&config, &pod, None, &[]), []);
         pod.group = Some("g".into());
-        assert_eq!(beside_plugins(&config, &pod, None, &[])[0].1, r#"PodGroup "g" not found"#);
+        assert_eq!(unevaluated_reasons(&config, &pod, None, &[])[0].1, r#"PodGroup "g" not found"#);
         config.extenders.push(from_value(json!({"urlPrefix": "http://x"})).expect("an extender"));
         let group = from_value(json!({"spec": {"schedulingPolicy": {"gang": {"minCount": 2}}}})).expect("a group");
-        let who = Vec::from_iter(beside_plugins(&config, &pod, Some(&group), &[]).into_iter().map(|(who, _)| who));
+        let who = Vec::from_iter(unevaluated_reasons(&config, &pod, Some(&group), &[]).into_iter().map(|(who, _)| who));
         assert_eq!(who, ["GangScheduling", "Extender", "PodScheduled"]);
         let beside = |node: &str| {
             let fellow =
                 PodInfo::new(&from_value(json!({"spec": {"containers": [], "nodeName": node}})).expect("a pod"));
-            beside_plugins(&config, &pod, Some(&group), &[fellow]).remove(0)
+            unevaluated_reasons(&config, &pod, Some(&group), &[fellow]).remove(0)
         };
         assert_eq!(beside("").1, r#"requires enough other pods of PodGroup "g" to be schedulable"#);
         assert_eq!(beside("n").0, "Extender");

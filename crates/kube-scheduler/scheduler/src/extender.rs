@@ -164,7 +164,7 @@ impl ExtenderConfig {
         settings.insecure = tls.insecure && self.is_https();
         settings.server_name = Some(tls.server_name).filter(|name| !name.is_empty());
         let http = outbound::Client::new(settings, &format!("kube-scheduler/{}", daemon::VERSION))?;
-        let timeout = if self.timeout.is_zero() { PATIENCE } else { self.timeout };
+        let timeout = if self.timeout.is_zero() { DEFAULT_TIMEOUT } else { self.timeout };
         // The leader election fence wraps a `kube::Client`.
         let service = tower::service_fn(move |request: http::Request<Body>| {
             let (http, (head, body)) = (http.clone(), request.into_parts());
@@ -178,7 +178,7 @@ impl ExtenderConfig {
     }
 }
 
-/// The response to `filter`. Like all responses, it is decoded after [`folded`].
+/// The response to `filter`. Like all responses, it is decoded after [`lowercase_keys`].
 #[derive(Debug, Default, Deserialize)]
 struct Filtered {
     nodes: Option<NodeList>,
@@ -205,10 +205,10 @@ struct Priority {
 }
 
 /// Converts field names to lower case, because extenders are written for Go's case-insensitive JSON decoder.
-fn folded(answer: Value) -> Value {
+fn lowercase_keys(answer: Value) -> Value {
     match answer {
         Value::Object(fields) => fields.into_iter().map(|(name, value)| (name.to_lowercase(), value)).collect(),
-        Value::Array(items) => items.into_iter().map(folded).collect(),
+        Value::Array(items) => items.into_iter().map(lowercase_keys).collect(),
         other => other,
     }
 }
@@ -216,7 +216,7 @@ fn folded(answer: Value) -> Value {
 /// Scales extender scores, from 0 to 10, to the plugins' range of 0 to 100.
 const SCALE: i64 = 10;
 /// The default `httpTimeout`.
-const PATIENCE: Duration = Duration::from_secs(5);
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 /// A response may list every Node in full.
 const MAX_RESPONSE_BYTES: usize = 1 << 30;
 
@@ -286,7 +286,7 @@ impl Extenders {
             let body = self.args(config, &pod, &scores).await?;
             let answer = post(config, client, &config.prioritize_verb, &body).await;
             let priorities =
-                answer.and_then(|answer| Ok(serde_json::from_value::<Option<Vec<Priority>>>(folded(answer))?));
+                answer.and_then(|answer| Ok(serde_json::from_value::<Option<Vec<Priority>>>(lowercase_keys(answer))?));
             match priorities {
                 Ok(priorities) => priorities.into_iter().flatten().for_each(|priority| {
                     if let Some(score) = scores.get_mut(&*priority.host) {
@@ -323,7 +323,7 @@ impl Extenders {
         let (config, client) = self.all.iter().find(|(config, _)| binds(config))?;
         let body = json!({"PodName": &*pod.name, "PodNamespace": &*pod.namespace, "PodUID": &*pod.uid, "Node": node});
         let bound = post(config, client, &config.bind_verb, &body).await.map_err(|error| format!("{error:#}"));
-        Some(bound.and_then(|answer| match folded(answer)["error"].as_str() {
+        Some(bound.and_then(|answer| match lowercase_keys(answer)["error"].as_str() {
             Some(error) if !error.is_empty() => Err(error.to_owned()),
             _ => Ok(()),
         }))
@@ -348,7 +348,7 @@ type Fitting = (BTreeSet<String>, BTreeMap<String, Rejection>);
 
 /// Returns the remaining nodes and the rejections. If the response has both node lists, the form of the request wins.
 fn fitting(answer: Value, by_name: bool) -> anyhow::Result<Fitting> {
-    let filtered: Filtered = serde_json::from_value(folded(answer))?;
+    let filtered: Filtered = serde_json::from_value(lowercase_keys(answer))?;
     if let Some(error) = filtered.error.filter(|error| !error.is_empty()) {
         anyhow::bail!(error);
     }

@@ -9,7 +9,7 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
-use scheduling::schedule::Lap;
+use scheduling::schedule::Stage;
 
 use crate::queue::{Place, Queue, Taken};
 
@@ -222,10 +222,10 @@ impl Metrics {
     }
 
     /// Returns the callback that times the stages of a scheduling cycle that starts now.
-    pub fn laps(&self, profile: &str, times_plugins: bool) -> impl FnMut(Lap) + use<'_> {
+    pub fn stages(&self, profile: &str, times_plugins: bool) -> impl FnMut(Stage) + use<'_> {
         let mut run = PluginRun { extension_point: "", plugin: "", profile: profile.to_owned() };
         let [mut point_begun, mut plugin_begun] = [Instant::now(); 2];
-        move |Lap { point, plugin, status }| {
+        move |Stage { point, plugin, status }| {
             let Some(plugin) = plugin else {
                 self.point(point, status, &run.profile, point_begun.elapsed());
                 [point_begun, plugin_begun] = [Instant::now(); 2];

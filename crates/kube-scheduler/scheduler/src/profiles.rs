@@ -36,7 +36,7 @@ impl Profiles {
 
     /// Runs the `permit` plugins, and returns the one that denies or delays the binding.
     pub fn run_permit(&self, snapshot: &Snapshot, pod: &PodInfo, node: &str) -> Option<(&'static str, Permit)> {
-        self.get(pod)?.objection(Cycle { snapshot, pod }, snapshot.node(node)?)
+        self.get(pod)?.run_permit(Cycle { snapshot, pod }, snapshot.node(node)?)
     }
 
     /// Whether the pod has PVCs and its profile enables VolumeBinding.

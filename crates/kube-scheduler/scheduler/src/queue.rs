@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use scheduling::PodInfo;
 use scheduling::framework::Plugin;
-use scheduling::plugins::heeds_neighbours;
+use scheduling::plugins::depends_on_other_pods;
 use scheduling::plugins::priority_sort::PrioritySort;
 
 use crate::slots::Slots;
@@ -79,8 +79,8 @@ struct Entry {
 }
 
 impl Entry {
-    fn is_sociable(&self) -> bool {
-        self.plugins.is_empty() || self.plugins.iter().any(|plugin| heeds_neighbours(plugin))
+    fn depends_on_other_pods(&self) -> bool {
+        self.plugins.is_empty() || self.plugins.iter().any(|plugin| depends_on_other_pods(plugin))
     }
 }
 
@@ -114,7 +114,7 @@ pub struct Queue {
     backing_off: BTreeSet<(Instant, u64, Box<str>)>,
     unschedulable: BTreeSet<(Instant, u64, Box<str>)>,
     /// The number of unschedulable pods that the arrival of another pod could make schedulable.
-    sociable: usize,
+    waiting_for_pods: usize,
     gated: usize,
     serial: u64,
     /// The queue's own moves that are not in the metrics yet: upstream's event name, and the destination.
@@ -135,7 +135,7 @@ impl Queue {
     /// Adds or updates a pod. Returns its new place, if it moved.
     pub fn put(&mut self, pod: Arc<PodInfo>, gated: bool, now: Instant) -> Option<Place> {
         let Some(entry) = self.entries.get_mut(&pod.uid) else { return Some(self.insert(pod, gated, now)) };
-        let changed = entry.pod.wants_differ(&pod);
+        let changed = entry.pod.requirements_differ(&pod);
         // Another pod may have taken its nominated node.
         let is_demoted = pod.nominated_node.is_empty() && !entry.pod.nominated_node.is_empty();
         let is_reranked = entry.rank != self.order.0.rank(&pod);
@@ -272,7 +272,7 @@ impl Queue {
     }
 
     /// Retries an unschedulable pod without a queueing hint. A pod in flight is retried if its attempt fails.
-    pub fn nudge(&mut self, uid: &str, now: Instant) {
+    pub fn force_retry(&mut self, uid: &str, now: Instant) {
         match self.entries.get_mut(uid) {
             Some(entry) if entry.place == Place::InFlight => entry.is_outdated = true,
             Some(entry) if entry.place == Place::Unschedulable => drop(self.retry(uid, now)),
@@ -281,15 +281,15 @@ impl Queue {
     }
 
     /// Whether the pod is in flight, or backing off after an error.
-    pub fn is_detained(&self, uid: &str) -> bool {
+    pub fn is_in_flight_or_after_error(&self, uid: &str) -> bool {
         self.entries
             .get(uid)
             .is_some_and(|it| it.place == Place::InFlight || (it.place == Place::Backoff && it.failed_with_error))
     }
 
     /// Whether the arrival of a pod could make any unschedulable pod schedulable.
-    pub fn awaits_neighbours(&self) -> bool {
-        self.sociable > 0
+    pub fn has_pods_waiting_for_pods(&self) -> bool {
+        self.waiting_for_pods > 0
     }
 
     /// Requeues the unschedulable pods for which `worth_it` is true, given their plugins and victims. Returns where
@@ -372,7 +372,7 @@ impl Queue {
             Place::Backoff => drop(self.backing_off.insert((entry.held_until, serial, uid.into()))),
             Place::Unschedulable => {
                 self.unschedulable.insert((entry.due, serial, uid.into()));
-                self.sociable += usize::from(entry.is_sociable());
+                self.waiting_for_pods += usize::from(entry.depends_on_other_pods());
             }
             Place::Gated => self.gated += 1,
             Place::InFlight => {}
@@ -387,7 +387,7 @@ impl Queue {
             Place::Backoff => drop(self.backing_off.remove(&(entry.held_until, entry.serial, uid.into()))),
             Place::Unschedulable => {
                 self.unschedulable.remove(&(entry.due, entry.serial, uid.into()));
-                self.sociable -= usize::from(entry.is_sociable());
+                self.waiting_for_pods -= usize::from(entry.depends_on_other_pods());
             }
             Place::Gated => self.gated -= 1,
             Place::InFlight => {}
@@ -519,10 +519,10 @@ mod tests {
             queue.put(pod(name, 0), false, now);
             queue.pop(now);
             queue.fail(name, Failure::Unschedulable(vec![plugin]), now);
-            assert_eq!(queue.awaits_neighbours(), expected);
+            assert_eq!(queue.has_pods_waiting_for_pods(), expected);
         }
         queue.remove("b");
-        assert!(!queue.awaits_neighbours());
+        assert!(!queue.has_pods_waiting_for_pods());
     }
 
     #[test]

@@ -13,8 +13,8 @@ use prometheus_client::metrics::gauge::Gauge;
 use tokio::sync::Notify;
 use tokio_util::task::TaskTracker;
 
-use crate::core::{Binding, Core, Effect, Grouping};
-use crate::devices::Claiming;
+use crate::core::{Binding, Core, Effect, GroupResult};
+use crate::devices::ClaimWrites;
 use crate::pod_groups::extender_rounds::ExtenderRounds;
 use crate::slots::{Held, Slots};
 use crate::writer::{Bound, Writer};
@@ -89,12 +89,12 @@ fn take_slots(slots: &mut Slots, effect: &Effect, now: Instant) -> Held {
     let pod = match effect {
         Effect::Bind(binding) => &binding.pod,
         Effect::Report(report) => &report.pod,
-        Effect::Tell(selection) => &selection.pod,
+        Effect::BindVolumes(selection) => &selection.pod,
         Effect::Claim(claiming) => &claiming.pod,
-        Effect::Consult(asked) => &asked.pod,
-        Effect::Plead(request) => &request.pod,
-        Effect::Hear(exchange) => &exchange.members.first().expect("a group has members").pod,
-        Effect::Group(Grouping { group, effects, .. }) => {
+        Effect::FilterNodes(asked) => &asked.pod,
+        Effect::ProcessPreemption(request) => &request.pod,
+        Effect::CallGroupExtenders(exchange) => &exchange.members.first().expect("a group has members").pod,
+        Effect::Group(GroupResult { group, effects, .. }) => {
             let namespace = group.metadata.namespace.as_deref().unwrap_or_default();
             return slots.take(namespace, effects.len().clamp(1, MEMBERS_AT_ONCE), now);
         }
@@ -142,11 +142,11 @@ async fn carry_out(shared: &Shared, writer: &Writer, effect: Effect) {
                 shared.wake.notify_one();
             }
             if let Some(release) = report.release {
-                let claiming = Claiming { pod: report.pod, steps: vec![release], waits_on: None };
+                let claiming = ClaimWrites { pod: report.pod, steps: vec![release], waits_on: None };
                 carry_out_boxed(shared, writer, Effect::Claim(claiming)).await;
             }
         }
-        Effect::Tell(selection) => {
+        Effect::BindVolumes(selection) => {
             let Err(why) = writer.bind_volumes(&selection).await else { return };
             let report = shared.core.lock().volume_binding_failed(&selection, &why, now());
             shared.wake.notify_one();
@@ -154,7 +154,7 @@ async fn carry_out(shared: &Shared, writer: &Writer, effect: Effect) {
                 writer.report(&report).await;
             }
         }
-        Effect::Group(Grouping { group, effects, refusal }) => {
+        Effect::Group(GroupResult { group, effects, refusal }) => {
             for some in effects
                 .into_iter()
                 .map(|effect| carry_out_boxed(shared, writer, effect))
@@ -164,11 +164,11 @@ async fn carry_out(shared: &Shared, writer: &Writer, effect: Effect) {
                 futures::future::join_all(some).await;
             }
             if refusal.is_some() {
-                writer.tell_group(&group, refusal.as_deref()).await;
+                writer.write_group_condition(&group, refusal.as_deref()).await;
             }
         }
         Effect::Scheduled(group) => {
-            if !writer.tell_group(&group, None).await {
+            if !writer.write_group_condition(&group, None).await {
                 shared.core.lock().group_status_failed(&group, now());
             }
         }
@@ -177,7 +177,7 @@ async fn carry_out(shared: &Shared, writer: &Writer, effect: Effect) {
             shared.core.lock().claimed(&claiming, outcomes, now());
             shared.wake.notify_one();
         }
-        Effect::Plead(request) => {
+        Effect::ProcessPreemption(request) => {
             let response = writer.extenders.process_preemption(&request).await.map_err(|error| format!("{error:#}"));
             let report = shared.core.lock().handle_preempt_response(request, response, now());
             shared.wake.notify_one();
@@ -185,7 +185,7 @@ async fn carry_out(shared: &Shared, writer: &Writer, effect: Effect) {
                 carry_out_boxed(shared, writer, Effect::Report(report)).await;
             }
         }
-        Effect::Consult(asked) => {
+        Effect::FilterNodes(asked) => {
             let choice = writer.extenders.choose(&asked).await;
             let effect = shared.core.lock().chosen(asked, choice, now());
             shared.wake.notify_one();
@@ -193,7 +193,7 @@ async fn carry_out(shared: &Shared, writer: &Writer, effect: Effect) {
                 carry_out_boxed(shared, writer, effect).await;
             }
         }
-        Effect::Hear(exchange) => call_extenders_for_group(shared, writer, exchange).await,
+        Effect::CallGroupExtenders(exchange) => call_extenders_for_group(shared, writer, exchange).await,
         Effect::Bind(binding) => bind(shared, writer, binding).await,
     }
 }
@@ -211,11 +211,11 @@ async fn bind(shared: &Shared, writer: &Writer, binding: Binding) {
 
 async fn call_extenders_for_group(shared: &Shared, writer: &Writer, exchange: ExtenderRounds) {
     let mut choices = Vec::new();
-    for some in exchange.questions.chunks(MEMBERS_AT_ONCE) {
+    for some in exchange.filter_requests.chunks(MEMBERS_AT_ONCE) {
         choices.extend(futures::future::join_all(some.iter().map(|asked| writer.extenders.choose(asked))).await);
     }
     let mut victims = Vec::new();
-    for request in &exchange.pleas {
+    for request in &exchange.preempt_requests {
         victims.push(writer.extenders.process_preemption(request).await.map_err(|error| format!("{error:#}")));
     }
     shared.core.lock().handle_group_responses(exchange, choices, victims, now());

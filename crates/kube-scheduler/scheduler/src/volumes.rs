@@ -96,7 +96,7 @@ pub(crate) struct SimulatedBindings {
 impl SimulatedBindings {
     pub fn apply(profiles: &Profiles, snapshot: &mut Snapshot, pod: &PodInfo, node: &str) -> Self {
         let mut original_pvcs = Vec::new();
-        if let Claims::Tell(unbound) = pvc_status(profiles, &snapshot.storage, pod) {
+        if let Claims::Unbound(unbound) = pvc_status(profiles, &snapshot.storage, pod) {
             let found = find_matching_pvs(snapshot, pod, node);
             for name in unbound.into_iter().filter(|name| !has_match(&found, name)) {
                 let key = (pod.namespace.clone(), name);

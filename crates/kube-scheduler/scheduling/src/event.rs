@@ -74,9 +74,9 @@ impl<'a> Event<'a> {
         }
     }
 
-    /// Whether the event matters only to the plugins of [`crate::plugins::heeds_neighbours`]. That is true of most
+    /// Whether the event matters only to the plugins of [`crate::plugins::depends_on_other_pods`]. That is true of most
     /// events.
-    pub fn is_of_neighbours(&self) -> bool {
+    pub fn is_about_other_pods(&self) -> bool {
         match self {
             Event::AssignedPodAdded(_) | Event::NodeDeleted => true,
             Event::AssignedPodUpdated { old, new } => old.requests == new.requests,

@@ -18,28 +18,28 @@ use crate::storage::Claims;
 const SHARE: &str = "percentageOfNodesToScore";
 
 /// The name of a plugin or setting, and its message.
-pub type Objection = (&'static str, String);
+pub type Reason = (&'static str, String);
 
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Explanation {
     /// The reasons that apply to all nodes.
-    pub anywhere: Vec<Objection>,
+    pub anywhere: Vec<Reason>,
     /// The chosen node first, then by descending score, and infeasible nodes last.
-    pub nodes: Vec<Opinion>,
+    pub nodes: Vec<NodeResult>,
 }
 
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Opinion {
+pub struct NodeResult {
     pub node: Arc<str>,
-    pub against: Vec<Objection>,
+    pub against: Vec<Reason>,
     /// The weighted scores. Empty for nodes that are infeasible or were not evaluated.
     pub scores: Vec<(&'static str, i64)>,
     /// Influences on the decision other than filters and scores.
-    pub remarks: Vec<Objection>,
+    pub remarks: Vec<Reason>,
     pub is_chosen: bool,
 }
 
-impl Opinion {
+impl NodeResult {
     pub fn total(&self) -> i64 {
         self.scores.iter().map(|(_, score)| score).sum()
     }
@@ -70,7 +70,8 @@ pub fn explain(profile: &Profile, snapshot: &Snapshot, pod: &PodInfo, seed: Opti
 /// These methods rely on `nodes` still being in the snapshot's order.
 impl Explanation {
     fn tell_of_nomination(&mut self, Cycle { snapshot, pod }: Cycle<'_>, found: &[usize]) {
-        let Some(at) = snapshot.place(&pod.nominated_node).or_else(|| snapshot.place(snapshot.nomination(&pod.uid)?))
+        let Some(at) =
+            snapshot.node_index(&pod.nominated_node).or_else(|| snapshot.node_index(snapshot.nomination(&pod.uid)?))
         else {
             return;
         };
@@ -101,11 +102,11 @@ impl Explanation {
         let totals = Vec::from_iter(found.iter().map(|at| self.nodes[*at].total()));
         let (chosen, is_nominated) = (*select(found, &totals, seed), self.nodes[found[0]].is_chosen);
         let best = self.nodes[chosen].total();
-        for (at, opinion) in self.nodes.iter_mut().enumerate().filter(|(_, it)| it.against.is_empty()) {
-            opinion.is_chosen = at == chosen;
-            opinion.remarks.extend(match found.contains(&at) {
+        for (at, result) in self.nodes.iter_mut().enumerate().filter(|(_, it)| it.against.is_empty()) {
+            result.is_chosen = at == chosen;
+            result.remarks.extend(match found.contains(&at) {
                 true => {
-                    (at != chosen && opinion.total() == best).then(|| ("seed", "tied for the highest score".to_owned()))
+                    (at != chosen && result.total() == best).then(|| ("seed", "tied for the highest score".to_owned()))
                 }
                 false if is_nominated => Some(("nominatedNodeName", "not evaluated".to_owned())),
                 false => {
@@ -123,22 +124,22 @@ impl Explanation {
     fn make_room(&mut self, profile: &Profile, attempt: &mut Attempt<'_>) {
         let first = profile.post_filters().find_map(|plugin| Some((plugin.name(), plugin.post_filter(attempt)?)));
         let Some((plugin, post)) = first else { return };
-        let said = if post.attempted { default_preemption::account(attempt, &post) } else { Vec::new() };
+        let said = if post.attempted { default_preemption::explain_nodes(attempt, &post) } else { Vec::new() };
         if said.is_empty() {
             self.anywhere.push((plugin, post.message.trim_start_matches("preemption: ").to_owned()));
         }
-        for (opinion, said) in self.nodes.iter_mut().zip(said) {
-            opinion.is_chosen = post.nomination == Nomination::Set(opinion.node.clone());
-            opinion.remarks.push((plugin, said));
+        for (result, said) in self.nodes.iter_mut().zip(said) {
+            result.is_chosen = post.nomination == Nomination::Set(result.node.clone());
+            result.remarks.push((plugin, said));
         }
     }
 }
 
 /// Runs `preEnqueue` and every filter on every node.
 fn objections(profile: &Profile, cycle @ Cycle { snapshot, pod }: Cycle<'_>) -> Explanation {
-    let mut anywhere: Vec<Objection> = Vec::new();
+    let mut anywhere: Vec<Reason> = Vec::new();
     anywhere.extend(profile.gate(pod).map(|(plugin, rejection)| (plugin, rejection.to_string())));
-    let mut against: Vec<Vec<Objection>> = snapshot.nodes().iter().map(|_| Vec::new()).collect();
+    let mut against: Vec<Vec<Reason>> = snapshot.nodes().iter().map(|_| Vec::new()).collect();
     for plugin in profile.filters() {
         let (only, mut filter) = match plugin.pre_filter(cycle) {
             PreFilter::Skip => continue,
@@ -157,9 +158,9 @@ fn objections(profile: &Profile, cycle @ Cycle { snapshot, pod }: Cycle<'_>) -> 
             }
         }
     }
-    let opinion =
-        |(node, against): (&Arc<NodeInfo>, _)| Opinion { node: node.name.clone(), against, ..Opinion::default() };
-    Explanation { anywhere, nodes: snapshot.nodes().iter().zip(against).map(opinion).collect() }
+    let result =
+        |(node, against): (&Arc<NodeInfo>, _)| NodeResult { node: node.name.clone(), against, ..NodeResult::default() };
+    Explanation { anywhere, nodes: snapshot.nodes().iter().zip(against).map(result).collect() }
 }
 
 /// Runs a filter on a node, without and then with its nominated pods.
@@ -206,7 +207,7 @@ mod tests {
         let snapshot =
             cluster([node("a", full), node("b", json!({})), node("c", json!({}))], [("b", sized("x", 1000, 0))]);
         let explained = explain(&Profile::default(), &snapshot, &sized("p", 2000, 0), None);
-        let names: Vec<&str> = explained.nodes.iter().map(|opinion| &*opinion.node).collect();
+        let names: Vec<&str> = explained.nodes.iter().map(|result| &*result.node).collect();
         assert_eq!(names, ["c", "b", "a"], "the emptiest first");
         let against: Vec<&str> = explained.nodes[2].against.iter().map(|(plugin, _)| *plugin).collect();
         assert_eq!(against, ["NodeUnschedulable", "NodeResourcesFit"]);
@@ -224,7 +225,7 @@ mod tests {
             let Outcome::Bind(chosen) = schedule(&profile, &snapshot, &pod, seed).outcome else { panic!("it fits") };
             let nodes = explain(&profile, &snapshot, &pod, Some(seed)).nodes;
             assert_eq!((&nodes[0].node, nodes[0].is_chosen), (&chosen, true));
-            let preferred = nodes.iter().find(|opinion| &*opinion.node == "n150").expect("all are told of");
+            let preferred = nodes.iter().find(|result| &*result.node == "n150").expect("all are told of");
             assert!(preferred.is_chosen || (preferred.scores.is_empty() && preferred.remarks[0].0 == SHARE));
             missed += usize::from(!preferred.is_chosen);
         }
@@ -239,7 +240,7 @@ mod tests {
         let mut pod = sized("p", 2000, 5);
         let explained = explain(&Profile::default(), &snapshot, &pod, Some(0));
         assert_eq!(
-            Vec::from_iter(explained.nodes.iter().map(|opinion| &*opinion.remarks[0].1)),
+            Vec::from_iter(explained.nodes.iter().map(|result| &*result.remarks[0].1)),
             [
                 "would evict default/low, which is the least disruptive option",
                 "would evict default/mid, but another node has lower-priority victims",
@@ -268,7 +269,7 @@ mod tests {
         let mut bound = PodInfo::clone(&sized("p", 100, 0));
         bound.node_name = "a".into();
         let explained = explain(&Profile::default(), &snapshot, &bound, None);
-        let against = explained.nodes.iter().map(|opinion| opinion.against.first().map(|(_, why)| &**why));
+        let against = explained.nodes.iter().map(|result| result.against.first().map(|(_, why)| &**why));
         assert_eq!(Vec::from_iter(against), [None, None, Some("Insufficient cpu")]);
     }
 }

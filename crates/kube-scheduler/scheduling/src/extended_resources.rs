@@ -7,7 +7,7 @@ use crate::quantity;
 
 /// One container's request for one extended resource.
 #[derive(Clone, Debug, Deserialize, Serialize)]
-pub struct Counted {
+pub struct ExtendedRequest {
     pub(crate) container: String,
     pub(crate) resource: String,
     pub(crate) count: i64,
@@ -18,14 +18,14 @@ pub struct Counted {
 }
 
 /// Returns the nonzero requests, in the order in which the containers start.
-pub(crate) fn counted(pod: &Pod) -> Box<[Counted]> {
+pub(crate) fn counted(pod: &Pod) -> Box<[ExtendedRequest]> {
     let Some(spec) = &pod.spec else { return Box::default() };
     let init = spec.init_containers.iter().flatten().map(|of| (of, of.restart_policy.as_deref() != Some("Always")));
     let mut all = Vec::new();
     for (nth, (container, is_passing)) in init.chain(spec.containers.iter().map(|of| (of, false))).enumerate() {
         let requests = container.resources.iter().flat_map(|resources| resources.requests.iter().flatten());
         let extended = requests.enumerate().filter(|(_, (resource, _))| resource.contains('/'));
-        all.extend(extended.map(|(at, (resource, amount))| Counted {
+        all.extend(extended.map(|(at, (resource, amount))| ExtendedRequest {
             container: container.name.clone(),
             resource: resource.clone(),
             count: quantity::value(amount),

@@ -12,11 +12,11 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::event::Event;
-use crate::memory::Kept;
 use crate::node::NodeInfo;
 use crate::pod::PodInfo;
 use crate::post_filter::PostFilter;
 use crate::rejection::Rejection;
+use crate::result_cache::CachedCounts;
 use crate::snapshot::Snapshot;
 use attempt::Attempt;
 
@@ -51,7 +51,7 @@ pub trait Filter: Send + Sync {
         None
     }
 
-    /// Whether the result depends only on the node, its pods and the fields that [`PodInfo::asks_as`] compares. It can
+    /// Whether the result depends only on the node, its pods and the fields that [`PodInfo::has_same_requirements`] compares. It can
     /// then be cached.
     fn is_local(&self) -> bool {
         false
@@ -63,7 +63,7 @@ pub trait Filter: Send + Sync {
     /// Simulates removing `pod` from `node`.
     fn remove_pod(&mut self, _pod: &PodInfo, _node: &NodeInfo) {}
 
-    /// Returns the pod counts to cache for equivalent pods: see [`Kept`].
+    /// Returns the pod counts to cache for equivalent pods: see [`CachedCounts`].
     fn into_sums(self: Box<Self>) -> Option<Box<dyn Any + Send>> {
         None
     }
@@ -81,7 +81,7 @@ pub trait Score: Send + Sync {
     /// Brings the raw scores of all feasible nodes into 0..=[`MAX_NODE_SCORE`].
     fn normalize(&self, _nodes: &[&NodeInfo], _scores: &mut [i64]) {}
 
-    /// Returns the pod counts to cache for equivalent pods: see [`Kept`].
+    /// Returns the pod counts to cache for equivalent pods: see [`CachedCounts`].
     fn into_sums(self: Box<Self>) -> Option<Box<dyn Any + Send>> {
         None
     }
@@ -116,7 +116,7 @@ pub trait Plugin: Send + Sync {
     }
 
     /// Like [`Plugin::pre_filter`], but updates the cached counts from [`Filter::into_sums`] instead of recounting.
-    fn pre_filter_again<'a>(&'a self, cycle: Cycle<'a>, _kept: Kept<'a>) -> PreFilter<'a> {
+    fn pre_filter_again<'a>(&'a self, cycle: Cycle<'a>, _kept: CachedCounts<'a>) -> PreFilter<'a> {
         self.pre_filter(cycle)
     }
 
@@ -129,7 +129,7 @@ pub trait Plugin: Send + Sync {
         &'a self,
         cycle: Cycle<'a>,
         feasible: &[&NodeInfo],
-        _kept: Kept<'a>,
+        _kept: CachedCounts<'a>,
     ) -> Option<Box<dyn Score + 'a>> {
         self.pre_score(cycle, feasible)
     }

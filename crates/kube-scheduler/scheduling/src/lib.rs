@@ -4,7 +4,6 @@
 //! seed, so it can be recorded, replayed and explained. A plugin is one file under `plugins/` and one row of
 //! [`plugins::TABLE`]. Preemption victims are chosen in [`plugins::default_preemption`].
 
-mod census;
 pub mod devices;
 pub mod diagnosis;
 pub mod disks;
@@ -15,11 +14,11 @@ pub mod extension_point;
 pub mod framework;
 pub mod key;
 pub mod labels;
-pub mod memory;
 mod migration;
 pub mod node;
 pub mod plugins;
 pub mod pod;
+mod pod_index;
 pub mod ports;
 pub mod post_filter;
 pub mod profile;
@@ -27,6 +26,7 @@ pub mod quantity;
 pub mod record;
 mod rejection;
 pub mod resources;
+pub mod result_cache;
 pub mod schedule;
 mod seed;
 pub mod selector;
@@ -42,10 +42,10 @@ mod topology;
 
 pub use diagnosis::Diagnosis;
 pub use event::Event;
-pub use memory::Memory;
 pub use node::NodeInfo;
 pub use pod::PodInfo;
 pub use profile::Profile;
 pub use rejection::Rejection;
-pub use schedule::{Decision, Outcome, candidates, schedule, schedule_remembering};
+pub use result_cache::ResultCache;
+pub use schedule::{Decision, Outcome, candidates, schedule, schedule_cached};
 pub use snapshot::Snapshot;

@@ -63,7 +63,7 @@ impl NodeInfo {
     }
 
     /// Whether the Node fields that matter to scheduling are equal, ignoring pods. A heartbeat changes none of them.
-    pub fn same_description(&self, other: &NodeInfo) -> bool {
+    pub fn has_same_node_fields(&self, other: &NodeInfo) -> bool {
         self.labels == other.labels
             && self.annotations == other.annotations
             && self.taints == other.taints
@@ -75,7 +75,7 @@ impl NodeInfo {
     }
 
     /// Returns `node` with this node's pods.
-    pub fn redescribed(&self, node: NodeInfo) -> NodeInfo {
+    pub fn with_node(&self, node: NodeInfo) -> NodeInfo {
         let NodeInfo { pods, affinity_pods, anti_affinity_pods, requested, assumed, .. } = self.clone();
         NodeInfo { pods, affinity_pods, anti_affinity_pods, requested, assumed, ..node }
     }

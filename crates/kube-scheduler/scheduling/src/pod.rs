@@ -9,7 +9,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use serde::{Deserialize, Serialize};
 
 use crate::disks::Disk;
-use crate::extended_resources::{Counted, counted};
+use crate::extended_resources::{ExtendedRequest, counted};
 use crate::labels::{Labels, digest};
 use crate::ports::HostPort;
 use crate::resources::Requests;
@@ -61,7 +61,7 @@ pub struct PodInfo {
     pub device_claims: Box<[DeviceClaim]>,
     /// Its extended resource requests, which a DeviceClass may provide.
     #[serde(default)]
-    pub extended: Box<[Counted]>,
+    pub extended: Box<[ExtendedRequest]>,
     /// Whether it has `status.extendedResourceClaimStatus`.
     #[serde(default)]
     pub names_extended_claim: bool,
@@ -207,7 +207,7 @@ impl PodInfo {
     }
 
     /// Whether anything differs that decides where the pod can go.
-    pub fn wants_differ(&self, other: &PodInfo) -> bool {
+    pub fn requirements_differ(&self, other: &PodInfo) -> bool {
         self.labels != other.labels
             || self.gates != other.gates
             || self.device_claims != other.device_claims
@@ -218,7 +218,7 @@ impl PodInfo {
     }
 
     /// Whether the two pods are equivalent to every filter that looks at one node.
-    pub fn asks_as(&self, other: &PodInfo) -> bool {
+    pub fn has_same_requirements(&self, other: &PodInfo) -> bool {
         self.scheduler_name == other.scheduler_name
             && self.priority == other.priority
             && self.requests == other.requests
@@ -229,8 +229,8 @@ impl PodInfo {
     }
 
     /// Whether the two pods are equivalent to the plugins that count pods across nodes, too.
-    pub fn is_like(&self, other: &PodInfo) -> bool {
-        self.asks_as(other)
+    pub fn is_equivalent(&self, other: &PodInfo) -> bool {
+        self.has_same_requirements(other)
             && self.namespace == other.namespace
             && self.labels == other.labels
             && self.owner == other.owner

@@ -19,7 +19,7 @@ pub struct PostFilter {
     /// The pods to evict from the nominated node.
     pub victims: Vec<Arc<PodInfo>>,
     /// All preemption candidates, in no particular order. Extenders choose among them.
-    pub rooms: Vec<Arc<Candidate>>,
+    pub candidates: Vec<Arc<Candidate>>,
     /// A ResourceClaim to deallocate.
     pub release: Option<Step>,
     /// Whether this counts in `scheduler_preemption_attempts_total`.
@@ -76,7 +76,7 @@ impl Candidate {
     }
 
     /// Names the first criterion by which this candidate is worse than `best`.
-    pub(crate) fn drawback(&self, best: &Candidate) -> &'static str {
+    pub(crate) fn losing_criterion(&self, best: &Candidate) -> &'static str {
         let (own, best) = (self.cost, best.cost);
         let counts = [
             (own.pdb_violations > best.pdb_violations, "which violates more PodDisruptionBudgets"),

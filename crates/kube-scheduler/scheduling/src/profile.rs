@@ -167,7 +167,7 @@ impl Profile {
     }
 
     /// Runs `permit`. Returns the first denial, or else the shortest wait, or `None` if all plugins allow the pod.
-    pub fn objection(&self, cycle: Cycle<'_>, node: &NodeInfo) -> Option<(&'static str, Permit)> {
+    pub fn run_permit(&self, cycle: Cycle<'_>, node: &NodeInfo) -> Option<(&'static str, Permit)> {
         let answers = self.at(Point::Permit).map(|plugin| (plugin.name(), plugin.permit(cycle, node)));
         answers.filter(|(_, permit)| *permit != Permit::Allow).min_by_key(|(_, permit)| match permit {
             Permit::Wait(longest) => Some(*longest),

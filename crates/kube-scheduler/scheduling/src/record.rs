@@ -2,15 +2,15 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::memory::Memory;
 use crate::pod::PodInfo;
 use crate::profile::Profile;
+use crate::result_cache::ResultCache;
 use crate::schedule::{Outcome, candidates, schedule};
 use crate::snapshot::Snapshot;
 
 #[derive(Debug, Deserialize, Serialize)]
 pub struct Record {
-    /// The outcome, as [`words`] describes it.
+    /// The outcome, as [`describe`] describes it.
     pub outcome: String,
     pub seed: u64,
     /// Whether extenders chose among the feasible nodes.
@@ -29,14 +29,14 @@ impl Record {
     /// Repeats the decision, and describes it in the format of `outcome`.
     pub fn replay(&self, profile: &Profile) -> String {
         let decision = match self.is_shared {
-            true => candidates(profile, &self.snapshot, &self.pod, self.seed, &mut Memory::default()),
+            true => candidates(profile, &self.snapshot, &self.pod, self.seed, &mut ResultCache::default()),
             false => schedule(profile, &self.snapshot, &self.pod, self.seed),
         };
-        words(&decision.outcome)
+        describe(&decision.outcome)
     }
 }
 
-pub fn words(outcome: &Outcome) -> String {
+pub fn describe(outcome: &Outcome) -> String {
     let why = outcome.message().unwrap_or_default();
     match outcome {
         Outcome::Bind(node) => format!("goes to {node}"),
@@ -62,7 +62,7 @@ pub(crate) mod tests {
     /// Returns the outcomes for several seeds, and checks that replaying each record gives the same.
     pub fn replayed(snapshot: &Snapshot, pod: &PodInfo) -> BTreeSet<String> {
         let one = |seed| {
-            let outcome = words(&schedule(&Profile::default(), snapshot, pod, seed).outcome);
+            let outcome = describe(&schedule(&Profile::default(), snapshot, pod, seed).outcome);
             let record = Record { outcome, seed, is_shared: false, pod: pod.clone(), snapshot: snapshot.clone() };
             let read = Record::read(&serde_json::to_vec(&record).expect("JSON")).expect("a record");
             assert_eq!(read.replay(&Profile::default()), record.outcome);

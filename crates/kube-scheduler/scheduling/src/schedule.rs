@@ -9,12 +9,12 @@ use features::Version;
 use crate::diagnosis::Diagnosis;
 use crate::framework::attempt::Attempt;
 use crate::framework::{Cycle, PreFilter};
-use crate::memory::{Class, Group, Memory};
 use crate::node::NodeInfo;
 use crate::pod::PodInfo;
 use crate::post_filter::{Nomination, PostFilter};
 use crate::profile::Profile;
 use crate::rejection::Rejection;
+use crate::result_cache::{LocalResults, PodCounts, ResultCache};
 use crate::seed::mix;
 use crate::snapshot::Snapshot;
 
@@ -77,13 +77,13 @@ impl Outcome {
 /// One plugin's run at an extension point, or the whole point, that has just finished. The names are upstream's metric
 /// labels.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Lap {
+pub struct Stage {
     pub point: &'static str,
     pub plugin: Option<&'static str>,
     pub status: &'static str,
 }
 
-impl Lap {
+impl Stage {
     fn of(point: &'static str, plugin: &'static str, status: &'static str) -> Self {
         Self { point, plugin: Some(plugin), status }
     }
@@ -99,19 +99,25 @@ pub fn schedule(profile: &Profile, snapshot: &Snapshot, pod: &PodInfo, seed: u64
 }
 
 /// Like [`schedule`], but faster, because it reuses the cached results for equivalent pods.
-pub fn schedule_remembering(
+pub fn schedule_cached(
     profile: &Profile,
     snapshot: &Snapshot,
     pod: &PodInfo,
     seed: u64,
-    memory: &mut Memory,
+    cache: &mut ResultCache,
 ) -> Decision {
-    decide(profile, snapshot, pod, seed, Some(memory), false, &mut |_| {})
+    decide(profile, snapshot, pod, seed, Some(cache), false, &mut |_| {})
 }
 
 /// Decides which nodes fit, and leaves the choice to the caller.
-pub fn candidates(profile: &Profile, snapshot: &Snapshot, pod: &PodInfo, seed: u64, memory: &mut Memory) -> Decision {
-    decide(profile, snapshot, pod, seed, Some(memory), true, &mut |_| {})
+pub fn candidates(
+    profile: &Profile,
+    snapshot: &Snapshot,
+    pod: &PodInfo,
+    seed: u64,
+    cache: &mut ResultCache,
+) -> Decision {
+    decide(profile, snapshot, pod, seed, Some(cache), true, &mut |_| {})
 }
 
 /// Runs [`candidates`] if `all`, else [`schedule`]. `passed` is called after each stage, for metrics.
@@ -120,16 +126,16 @@ pub fn decide(
     snapshot: &Snapshot,
     pod: &PodInfo,
     seed: u64,
-    memory: Option<&mut Memory>,
+    cache: Option<&mut ResultCache>,
     all: bool,
-    passed: &mut dyn FnMut(Lap),
+    passed: &mut dyn FnMut(Stage),
 ) -> Decision {
     if snapshot.nodes().is_empty() {
         return Decision { outcome: Outcome::NoNodes, evaluated: 0, feasible: 0 };
     }
     let cycle = Cycle { snapshot, pod };
     let mut attempt = Attempt::new(cycle, seed);
-    let (class, mut group) = memory.map(|memory| memory.of(pod)).unzip();
+    let (class, mut group) = cache.map(|cache| cache.of(pod)).unzip();
     let feasible = filter(profile, &mut attempt, class, group.as_deref_mut(), passed);
     let evaluated = feasible.len() + attempt.diagnosis.count();
     let mut post_filter = None;
@@ -137,7 +143,7 @@ pub fn decide(
         post_filter = Some(PostFilter { nomination: Nomination::Clear, ..PostFilter::default() });
     } else if feasible.is_empty() {
         post_filter = profile.post_filters().find_map(|plugin| plugin.post_filter(&mut attempt));
-        passed(Lap::whole(
+        passed(Stage::whole(
             "PostFilter",
             post_filter.as_ref().is_some_and(|post| matches!(post.nomination, Nomination::Set(_))),
         ));
@@ -161,7 +167,7 @@ pub fn decide(
         }
     };
     if feasible.len() > 1 {
-        passed(Lap::whole("Score", true));
+        passed(Stage::whole("Score", true));
     }
     Decision { outcome, evaluated, feasible: feasible.len() }
 }
@@ -173,7 +179,7 @@ pub(crate) fn search<'a>(profile: &'a Profile, cycle: Cycle<'a>, seed: u64) -> (
 }
 
 /// Finishes a cycle in which extenders rejected all [`candidates`]. Preemption may still help on other nodes.
-pub fn overruled(
+pub fn rejected_by_extenders(
     profile: &Profile,
     cycle: Cycle<'_>,
     seed: u64,
@@ -196,7 +202,7 @@ pub fn overruled(
 
 /// Whether a pod that has waited for its claims on a reserved node can still run there. Filters about other pods are
 /// not repeated, because its volumes could not move to another node.
-pub fn keeps(profile: &Profile, snapshot: &Snapshot, pod: &PodInfo, node: &str) -> bool {
+pub fn still_fits(profile: &Profile, snapshot: &Snapshot, pod: &PodInfo, node: &str) -> bool {
     const ASKED: [&str; 4] = ["NodeUnschedulable", "TaintToleration", "VolumeBinding", "DynamicResources"];
     let Some(node) = snapshot.node(node) else { return false };
     let mut asked = profile.filters().filter(|plugin| ASKED.contains(&plugin.name()));
@@ -212,12 +218,12 @@ pub fn keeps(profile: &Profile, snapshot: &Snapshot, pod: &PodInfo, node: &str) 
 fn filter<'a>(
     profile: &'a Profile,
     attempt: &mut Attempt<'a>,
-    class: Option<&'a mut Class>,
-    group: Option<&mut Group>,
-    passed: &mut dyn FnMut(Lap),
+    class: Option<&'a mut LocalResults>,
+    group: Option<&mut PodCounts>,
+    passed: &mut dyn FnMut(Stage),
 ) -> Vec<usize> {
     let candidates = pre_filter(profile, attempt, group, passed);
-    passed(Lap::whole("PreFilter", candidates.is_ok()));
+    passed(Stage::whole("PreFilter", candidates.is_ok()));
     match candidates {
         Ok(candidates) => {
             attempt.filters.sort_by_key(|(_, filter)| !filter.is_local());
@@ -227,10 +233,10 @@ fn filter<'a>(
             let error = attempt.filters.iter().find_map(|(plugin, filter)| Some((*plugin, filter.error()?.to_owned())));
             if error.is_some() {
                 attempt.diagnosis.error = error;
-                passed(Lap { point: "Filter", plugin: None, status: "Error" });
+                passed(Stage { point: "Filter", plugin: None, status: "Error" });
                 return Vec::new();
             }
-            passed(Lap::whole("Filter", true));
+            passed(Stage::whole("Filter", true));
             feasible
         }
         Err((plugin, rejection)) => {
@@ -246,8 +252,8 @@ fn filter<'a>(
 fn pre_filter<'a>(
     profile: &'a Profile,
     attempt: &mut Attempt<'a>,
-    mut group: Option<&mut Group>,
-    passed: &mut dyn FnMut(Lap),
+    mut group: Option<&mut PodCounts>,
+    passed: &mut dyn FnMut(Stage),
 ) -> Result<Cow<'a, [u32]>, (&'static str, Rejection)> {
     let Cycle { snapshot, .. } = attempt.cycle;
     let mut only: Option<(BTreeSet<&str>, Vec<&'static str>)> = None;
@@ -262,7 +268,7 @@ fn pre_filter<'a>(
             PreFilter::Reject(_) => "UnschedulableAndUnresolvable",
             _ => "Success",
         };
-        passed(Lap::of("PreFilter", plugin.name(), status));
+        passed(Stage::of("PreFilter", plugin.name(), status));
         match first {
             PreFilter::Skip => {}
             PreFilter::Check(filter) => attempt.filters.push((plugin.name(), filter)),
@@ -283,13 +289,13 @@ fn pre_filter<'a>(
     let reason = format!("node(s) didn't satisfy plugin(s) [{}]", by.join(" "));
     attempt.diagnosis.absent = Some(Rejection::unresolvable(reason));
     attempt.diagnosis.plugins.extend(by);
-    Ok(names.iter().filter_map(|name| snapshot.place(name)).map(|at| at as u32).collect())
+    Ok(names.iter().filter_map(|name| snapshot.node_index(name)).map(|at| at as u32).collect())
 }
 
 fn find_feasible(profile: &Profile, attempt: &mut Attempt<'_>, candidates: &[u32]) -> Vec<usize> {
     let snapshot = attempt.cycle.snapshot;
     // Try the nominated node first. The snapshot has a nomination before the pod's status does.
-    if let Some(nominated) = snapshot.place(&attempt.cycle.pod.nominated_node).or(attempt.nominated_node)
+    if let Some(nominated) = snapshot.node_index(&attempt.cycle.pod.nominated_node).or(attempt.nominated_node)
         && candidates.contains(&(nominated as u32))
         && attempt.fits(&snapshot.nodes()[nominated]).is_ok()
     {
@@ -329,9 +335,9 @@ fn total_scores(
     profile: &Profile,
     cycle: Cycle<'_>,
     places: &[usize],
-    mut class: Option<&mut Class>,
-    mut group: Option<&mut Group>,
-    passed: &mut dyn FnMut(Lap),
+    mut class: Option<&mut LocalResults>,
+    mut group: Option<&mut PodCounts>,
+    passed: &mut dyn FnMut(Stage),
 ) -> Vec<i64> {
     let nodes: &[&NodeInfo] = &Vec::from_iter(places.iter().map(|at| &*cycle.snapshot.nodes()[*at]));
     let (mut totals, mut scorers) = (vec![0; nodes.len()], Vec::new());
@@ -341,10 +347,10 @@ fn total_scores(
             Some(kept) => plugin.pre_score_again(cycle, nodes, kept),
             None => plugin.pre_score(cycle, nodes),
         };
-        passed(Lap::of("PreScore", plugin.name(), if scorer.is_some() { "Success" } else { "Skip" }));
+        passed(Stage::of("PreScore", plugin.name(), if scorer.is_some() { "Success" } else { "Skip" }));
         scorers.extend(scorer.map(|scorer| (plugin, weight, scorer)));
     }
-    passed(Lap::whole("PreScore", true));
+    passed(Stage::whole("PreScore", true));
     for (plugin, weight, scorer) in scorers {
         let mut scores: Vec<i64> = match class.as_mut().filter(|_| scorer.is_local()) {
             Some(class) => {
@@ -358,7 +364,7 @@ fn total_scores(
         };
         scorer.normalize(nodes, &mut scores);
         totals.iter_mut().zip(scores).for_each(|(total, score)| *total += score * weight);
-        passed(Lap::of("Score", plugin.name(), "Success"));
+        passed(Stage::of("Score", plugin.name(), "Success"));
         if let (Some(group), Some(sums)) = (&mut group, scorer.into_sums()) {
             group.scores.put(plugin.name(), cycle.snapshot, sums);
         }

@@ -2,7 +2,7 @@
 //!
 //! Every change of a node, its pods or its nominated pods gives the node a new, unique version.
 //!
-//! Invariants: a pod on an unknown node stays in `homeless` until the node appears. `images` counts the nodes that have
+//! Invariants: a pod on an unknown node stays in `on_unknown_nodes` until the node appears. `images` counts the nodes that have
 //! each image. `order` is recomputed only after the set of nodes or their zones changed. Cloning is cheap because nodes
 //! are shared, so a decision's input can be kept for replay.
 
@@ -12,28 +12,28 @@ use std::sync::{Arc, OnceLock};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use serde::{Deserialize, Serialize};
 
-use crate::census::{Census, Hosts};
 use crate::devices::Devices;
 use crate::key::Key;
 use crate::labels::Labels;
 use crate::node::NodeInfo;
 use crate::pod::{Owner, PodInfo};
+use crate::pod_index::{NodeCounts, PodIndex};
 use crate::selector::Selector;
 use crate::storage::{Csi, Storage};
 
 /// How many pod changes are kept. That is more than usually happen between two decisions for equivalent pods.
-const MOVES: usize = 4096;
+const MAX_POD_CHANGES: usize = 4096;
 
 /// The addition of a pod to a node, or its removal.
 #[derive(Clone, Debug)]
-pub struct Move {
+pub struct PodChange {
     /// The node's index.
     pub at: usize,
     pub pod: Arc<PodInfo>,
     pub came: bool,
 }
 
-impl Move {
+impl PodChange {
     /// Returns 1 for an addition and -1 for a removal.
     pub fn delta(&self) -> i64 {
         if self.came { 1 } else { -1 }
@@ -50,11 +50,12 @@ pub struct Snapshot {
     index: HashMap<Arc<str>, usize>,
     #[serde(skip)]
     order: OnceLock<Arc<[u32]>>,
-    homeless: HashMap<Box<str>, Vec<Arc<PodInfo>>>,
+    #[serde(rename = "homeless")]
+    on_unknown_nodes: HashMap<Box<str>, Vec<Arc<PodInfo>>>,
     images: HashMap<Box<str>, usize>,
     /// Covers all pods, including those on unknown nodes.
     #[serde(skip)]
-    census: Census,
+    pod_index: PodIndex,
     /// Nominated pods by node name.
     nominated: HashMap<Box<str>, Vec<Arc<PodInfo>>>,
     /// Nominated node names by pod UID.
@@ -62,7 +63,7 @@ pub struct Snapshot {
     namespaces: HashMap<Box<str>, Labels>,
     /// The latest pod changes. `moved` counts all of them. Cleared on any other change that affects pod counts.
     #[serde(skip)]
-    moves: VecDeque<Move>,
+    moves: VecDeque<PodChange>,
     moved: u64,
     #[serde(with = "crate::serde_pairs")]
     pub services: BTreeMap<Key, Labels>,
@@ -113,7 +114,7 @@ impl Snapshot {
     }
 
     /// Returns the node's index in [`Snapshot::nodes`].
-    pub fn place(&self, name: &str) -> Option<usize> {
+    pub fn node_index(&self, name: &str) -> Option<usize> {
         self.index.get(name).copied()
     }
 
@@ -125,18 +126,18 @@ impl Snapshot {
     /// Rebuilds the pod index. Records omit it, because its hashes differ between builds.
     pub(crate) fn recount(&mut self) {
         let placed = self.nodes.iter().map(|node| (&*node.name, &node.pods));
-        for (node, pods) in placed.chain(self.homeless.iter().map(|(node, pods)| (&**node, pods))) {
-            pods.iter().for_each(|pod| self.census.add(node, pod));
+        for (node, pods) in placed.chain(self.on_unknown_nodes.iter().map(|(node, pods)| (&**node, pods))) {
+            pods.iter().for_each(|pod| self.pod_index.add(node, pod));
         }
     }
 
-    pub(crate) fn census(&self) -> &Census {
-        &self.census
+    pub(crate) fn pod_index(&self) -> &PodIndex {
+        &self.pod_index
     }
 
     /// Returns these nodes, or all for `None`, in unspecified order.
-    pub(crate) fn among<'a>(&'a self, hosts: Option<&'a Hosts>) -> impl Iterator<Item = &'a Arc<NodeInfo>> {
-        let some = hosts.into_iter().flat_map(Hosts::keys).filter_map(|name| self.node(name));
+    pub(crate) fn among<'a>(&'a self, hosts: Option<&'a NodeCounts>) -> impl Iterator<Item = &'a Arc<NodeInfo>> {
+        let some = hosts.into_iter().flat_map(NodeCounts::keys).filter_map(|name| self.node(name));
         some.chain(if hosts.is_some() { &[] } else { self.nodes() })
     }
 
@@ -149,22 +150,22 @@ impl Snapshot {
         self.clock
     }
 
-    pub fn moved(&self) -> u64 {
+    pub fn pod_change_count(&self) -> u64 {
         self.moved
     }
 
     /// Returns the pod changes after the first `moved`, or `None` if they are no longer kept.
-    pub fn moves_since(&self, moved: u64) -> Option<vec_deque::Iter<'_, Move>> {
+    pub fn pod_changes_since(&self, moved: u64) -> Option<vec_deque::Iter<'_, PodChange>> {
         let missed = usize::try_from(self.moved.checked_sub(moved)?).ok()?;
         let known = self.moves.len().checked_sub(missed)?;
         Some(self.moves.range(known..))
     }
 
     fn log(&mut self, at: usize, pod: Arc<PodInfo>, came: bool) {
-        if self.moves.len() == MOVES {
+        if self.moves.len() == MAX_POD_CHANGES {
             self.moves.pop_front();
         }
-        self.moves.push_back(Move { at, pod, came });
+        self.moves.push_back(PodChange { at, pod, came });
         self.moved += 1;
     }
 
@@ -215,19 +216,19 @@ impl Snapshot {
         let name = node.name.clone();
         self.forget_moves();
         self.count_images(&node, true);
-        match self.place(&name) {
+        match self.node_index(&name) {
             Some(at) => {
                 let before = self.nodes[at].clone();
                 if before.zone() != node.zone() {
                     self.order.take();
                 }
-                self.nodes[at] = Arc::new(before.redescribed(node));
+                self.nodes[at] = Arc::new(before.with_node(node));
                 self.touch(at);
                 self.count_images(&before, false);
             }
             None => {
                 let mut node = node;
-                for pod in self.homeless.remove(&*name).unwrap_or_default() {
+                for pod in self.on_unknown_nodes.remove(&*name).unwrap_or_default() {
                     node.add_pod(pod);
                 }
                 self.index.insert(name, self.nodes.len());
@@ -251,34 +252,34 @@ impl Snapshot {
         self.order.take();
         self.count_images(&node, false);
         if !node.pods.is_empty() {
-            self.homeless.insert(name.into(), node.pods.clone());
+            self.on_unknown_nodes.insert(name.into(), node.pods.clone());
         }
     }
 
     /// Puts a pod on the node it names.
     pub fn add_pod(&mut self, node: &str, pod: Arc<PodInfo>) {
-        self.census.add(node, &pod);
-        match self.place(node) {
+        self.pod_index.add(node, &pod);
+        match self.node_index(node) {
             Some(at) => {
                 Arc::make_mut(&mut self.nodes[at]).add_pod(pod.clone());
                 self.touch(at);
                 self.log(at, pod, true);
             }
-            None => self.homeless.entry(node.into()).or_default().push(pod),
+            None => self.on_unknown_nodes.entry(node.into()).or_default().push(pod),
         }
     }
 
     pub fn remove_pod(&mut self, node: &str, uid: &str) -> Option<Arc<PodInfo>> {
-        let gone = match self.place(node) {
+        let gone = match self.node_index(node) {
             Some(at) => {
                 self.touch(at);
                 let gone = Arc::make_mut(&mut self.nodes[at]).remove_pod(uid)?;
                 self.log(at, gone.clone(), false);
                 gone
             }
-            None => remove_from(&mut self.homeless, node, uid)?,
+            None => remove_from(&mut self.on_unknown_nodes, node, uid)?,
         };
-        self.census.remove(node, &gone);
+        self.pod_index.remove(node, &gone);
         Some(gone)
     }
 
@@ -287,7 +288,7 @@ impl Snapshot {
         self.remove_nomination(&pod.uid);
         self.nominations.insert(pod.uid.clone(), node.into());
         self.nominated.entry(node.into()).or_default().push(pod);
-        if let Some(at) = self.place(node) {
+        if let Some(at) = self.node_index(node) {
             self.touch(at);
         }
     }
@@ -295,7 +296,7 @@ impl Snapshot {
     pub fn remove_nomination(&mut self, uid: &str) {
         let Some(node) = self.nominations.remove(uid) else { return };
         remove_from(&mut self.nominated, &node, uid);
-        if let Some(at) = self.place(&node) {
+        if let Some(at) = self.node_index(&node) {
             self.touch(at);
         }
     }

@@ -45,7 +45,7 @@ pub struct Csi {
     pub available: HashMap<Key, i64>,
     /// Each node's room for limited volumes.
     #[serde(default)]
-    pub local_room: HashMap<Box<str>, local_volumes::limited::Report>,
+    pub local_capacity: HashMap<Box<str>, local_volumes::limited::Report>,
 }
 
 impl Csi {
@@ -87,7 +87,7 @@ impl Capacity {
 pub enum Claims {
     Bound,
     /// Some PVCs are unbound. Lists those of them that have no selected node yet.
-    Tell(Vec<Box<str>>),
+    Unbound(Vec<Box<str>>),
 }
 
 impl Storage {
@@ -102,6 +102,6 @@ impl Storage {
             return Claims::Bound;
         }
         let untold = |name: &str| self.claim(pod, name).is_some_and(|claim| selected_node(claim).is_none());
-        Claims::Tell(unbound.into_iter().filter(|name| untold(name)).collect())
+        Claims::Unbound(unbound.into_iter().filter(|name| untold(name)).collect())
     }
 }

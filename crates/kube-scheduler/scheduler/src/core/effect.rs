@@ -8,7 +8,7 @@ use k8s_openapi::api::scheduling::v1alpha2::PodGroup;
 use scheduling::PodInfo;
 
 use super::binder::Binders;
-use crate::devices::Claiming;
+use crate::devices::ClaimWrites;
 use crate::extender::nodes::FilterRequest;
 use crate::extender::victims::PreemptRequest;
 use crate::pod_groups::extender_rounds::ExtenderRounds;
@@ -24,19 +24,19 @@ pub enum Effect {
     /// Report a failed attempt and evict its victims. Call `back_off` if an eviction fails.
     Report(Report),
     /// Write PV bindings, selected nodes and the pod's nominated node. Call `volume_binding_failed` if that fails.
-    Tell(Selection),
+    BindVolumes(Selection),
     /// Write ResourceClaims, then call `claimed`.
-    Claim(Claiming),
+    Claim(ClaimWrites),
     /// Send the extenders' `filter` and `prioritize` requests, then call `chosen`.
-    Consult(FilterRequest),
+    FilterNodes(FilterRequest),
     /// Send the extenders' `preempt` requests, then call `handle_preempt_response`.
-    Plead(PreemptRequest),
+    ProcessPreemption(PreemptRequest),
     /// Carry out the effects for the members of a pod group.
-    Group(Grouping),
+    Group(GroupResult),
     /// Set the PodGroupScheduled condition to true. Call `group_status_failed` if that fails.
     Scheduled(Arc<PodGroup>),
     /// Send the extender requests of a pod group, then call `handle_group_responses`.
-    Hear(ExtenderRounds),
+    CallGroupExtenders(ExtenderRounds),
 }
 
 /// An assumed pod, with everything that its binding cycle needs.
@@ -55,7 +55,7 @@ pub struct Binding {
 
 /// The result of a pod group's scheduling cycle.
 #[derive(Debug)]
-pub struct Grouping {
+pub struct GroupResult {
     pub group: Arc<PodGroup>,
     /// The effects for the members.
     pub effects: Vec<Effect>,

@@ -54,7 +54,7 @@ impl Core {
         if self.queue.get(&pod.uid).is_some_and(|old| old.annotations != pod.annotations)
             && extender::any_interested(&self.extenders, &pod)
         {
-            self.queue.nudge(&pod.uid, now);
+            self.queue.force_retry(&pod.uid, now);
         }
         let event = if was_nominated.is_some() { "UnschedulablePodUpdate" } else { "UnschedulablePodAdd" };
         if let Some(place) = self.queue.put(pod, gated, now) {
@@ -101,7 +101,7 @@ impl Core {
     /// Handles an added or updated node.
     pub fn node_changed(&mut self, node: &NodeInfo, now: Instant) {
         let old = self.snapshot.node(&node.name).cloned();
-        if old.as_ref().is_some_and(|old| old.same_description(node)) {
+        if old.as_ref().is_some_and(|old| old.has_same_node_fields(node)) {
             return;
         }
         self.snapshot.set_node(node.clone());
@@ -118,7 +118,7 @@ impl Core {
             if let Some(pod) = self.queue.get(&uid) {
                 self.binders.unreserve(pod, name, &self.metrics);
             }
-            self.queue.nudge(&uid, now);
+            self.queue.force_retry(&uid, now);
         }
         self.snapshot.remove_node(name);
         self.requeue(Event::NodeDeleted, now);
@@ -184,7 +184,7 @@ impl Core {
         if !is_member
             && let Some(uid) = groups.members(pod).find(|uid| self.queue.place(uid) == Some(Place::Unschedulable))
         {
-            self.queue.nudge(uid, now);
+            self.queue.force_retry(uid, now);
         }
     }
 
@@ -216,7 +216,7 @@ impl Core {
     pub(super) fn requeue(&mut self, event: Event<'_>, now: Instant) {
         // Most events are about assigned pods, and matter only to pod affinity and topology spread. They skip the scan
         // unless one of those plugins has rejected a pod.
-        if !event.is_of_neighbours() || self.queue.awaits_neighbours() {
+        if !event.is_about_other_pods() || self.queue.has_pods_waiting_for_pods() {
             // Hints are timed for the first pod only.
             let mut timed = Some(&self.metrics);
             let is_victim = event.freed().is_some_and(|deleted| deleted.preempted);

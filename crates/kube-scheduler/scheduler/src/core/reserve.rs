@@ -8,12 +8,12 @@ use k8s_openapi::api::resource::v1::ResourceClaim;
 use scheduling::devices::{Step, extended_status};
 use scheduling::framework::Permit;
 use scheduling::plugins::dynamic_resources;
-use scheduling::schedule::keeps;
+use scheduling::schedule::still_fits;
 use scheduling::{Event, PodInfo};
 
 use super::binder::Binders;
 use super::{Binding, Core, Effect};
-use crate::devices::{Claimed, Claiming};
+use crate::devices::{ClaimWriteResult, ClaimWrites};
 use crate::queue::{Failure, Taken};
 use crate::report::Report;
 use crate::volumes::Selection;
@@ -74,7 +74,7 @@ impl Core {
             Some((plugin, Permit::Wait(timeout))) if waited < timeout => {
                 self.waiting_pods.add(&mut self.snapshot, pod, node, now).wait_for_permit(since.unwrap_or(now));
                 self.queue.wait(&pod.uid, plugin, timeout - waited, now);
-                return Some(Effect::Tell(Selection::of_node(pod.clone(), node.clone())));
+                return Some(Effect::BindVolumes(Selection::of_node(pod.clone(), node.clone())));
             }
             Some((plugin, Permit::Wait(timeout))) => {
                 (plugin, format!("rejected due to timeout after waiting {timeout:?} at plugin {plugin}"))
@@ -110,7 +110,7 @@ impl Core {
     /// Returns the reserved node of a waiting pod if the pod can still use it, and otherwise releases it.
     pub(super) fn revalidate_reservation(&mut self, pod: &PodInfo, now: Instant) -> Option<Arc<str>> {
         let node = self.waiting_pods.node(&pod.uid)?;
-        if keeps(self.profiles.get(pod)?, &self.snapshot, pod, node) {
+        if still_fits(self.profiles.get(pod)?, &self.snapshot, pod, node) {
             return Some(node.clone());
         }
         self.waiting_pods.record_wait(pod, "Error", &self.profiles, &self.metrics, now);
@@ -118,7 +118,7 @@ impl Core {
         None
     }
 
-    /// Handles a failed [`Effect::Tell`] by reverting the assumed PVs and PVCs.
+    /// Handles a failed [`Effect::BindVolumes`] by reverting the assumed PVs and PVCs.
     ///
     /// Returns `None` if the pod was deleted or is already in another scheduling cycle.
     pub fn volume_binding_failed(&mut self, selection: &Selection, why: &str, now: Instant) -> Option<Report> {
@@ -146,7 +146,7 @@ impl Core {
     }
 
     /// Handles the results of [`Effect::Claim`], one for each step. If all succeeded, the pod is retried at once.
-    pub fn claimed(&mut self, claiming: &Claiming, outcomes: Vec<Claimed>, now: Instant) {
+    pub fn claimed(&mut self, claiming: &ClaimWrites, outcomes: Vec<ClaimWriteResult>, now: Instant) {
         let uid = &claiming.pod.uid;
         let is_cached = |claim: &Arc<ResourceClaim>| self.snapshot.devices.is_current(&devices::key(claim), claim);
         if claiming.waits_on.is_some() {
@@ -160,7 +160,7 @@ impl Core {
         } else {
             self.queue.resume(uid, now);
         }
-        for (step, Claimed { claim, error }) in claiming.steps.iter().zip(outcomes) {
+        for (step, ClaimWriteResult { claim, error }) in claiming.steps.iter().zip(outcomes) {
             if step.claim().metadata.uid.is_none() {
                 self.metrics.claim_made(error.is_none());
             }

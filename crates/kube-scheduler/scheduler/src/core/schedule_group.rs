@@ -12,7 +12,7 @@ use scheduling::post_filter::{Nomination, PostFilter};
 use scheduling::storage::Claims;
 use scheduling::{Outcome, PodInfo};
 
-use super::{Core, Effect, Grouping};
+use super::{Core, Effect, GroupResult};
 use crate::extender::nodes::Choice;
 use crate::extender::victims::Victims;
 use crate::pod_groups::PendingGroup;
@@ -36,7 +36,8 @@ impl Core {
         let (pod, started) = (first.pod.clone(), Instant::now());
         let group = self.groups.as_ref().and_then(|groups| groups.pending(&pod, &self.cache));
         let group = group.expect("the pod needs a group cycle");
-        let is_busy = |uid: &str| self.queue.is_detained(uid) || self.waiting_pods.provisioning_failed(uid);
+        let is_busy =
+            |uid: &str| self.queue.is_in_flight_or_after_error(uid) || self.waiting_pods.provisioning_failed(uid);
         if group.has_mixed_schedulers || group.unplaced.iter().any(|uid| *uid != pod.uid && is_busy(uid)) {
             return self.postpone_group(group, pod, now);
         }
@@ -55,7 +56,7 @@ impl Core {
         self.metrics.group_algorithm(started.elapsed());
         if rounds.has_requests() {
             rounds.members = members;
-            return Effect::Hear(rounds);
+            return Effect::CallGroupExtenders(rounds);
         }
 
         let placed = Placed::from_iter(members.into_iter().zip(placements));
@@ -75,7 +76,7 @@ impl Core {
         let result = if refusal.is_none() { "scheduled" } else { "unschedulable" };
         self.metrics.group_attempt(result, &pod.scheduler_name, started.elapsed());
         self.metrics.queue(&mut self.queue);
-        Effect::Group(Grouping { group: group.object, effects, refusal: refusal.map(str::to_owned) })
+        Effect::Group(GroupResult { group: group.object, effects, refusal: refusal.map(str::to_owned) })
     }
 
     /// Skips the cycle because a member names another scheduler, is in flight, or has failed with an error. The group
@@ -87,7 +88,7 @@ impl Core {
             self.release_node(&pod, now);
             effects.push(Effect::Report(Report::clearing_nomination(pod, "Unschedulable", reason.to_owned())));
         }
-        Effect::Group(Grouping { group: group.object, effects, refusal: Some(reason.to_owned()) })
+        Effect::Group(GroupResult { group: group.object, effects, refusal: Some(reason.to_owned()) })
     }
 
     /// Whether the pod's volumes and devices are ready on `node`, and the `permit` plugins allow the binding.
@@ -176,7 +177,7 @@ impl Core {
         Report { pod, reason, message, nomination, victims, demoted, release }
     }
 
-    /// Stores the extenders' responses to [`Effect::Hear`], and returns the members to the active queue.
+    /// Stores the extenders' responses to [`Effect::CallGroupExtenders`], and returns the members to the active queue.
     pub fn handle_group_responses(
         &mut self,
         mut exchange: ExtenderRounds,

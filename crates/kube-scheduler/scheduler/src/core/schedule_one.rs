@@ -38,7 +38,7 @@ impl Core {
             Outcome::Bind(node) => self.reserve_and_permit(node, taken, started, now),
             Outcome::Candidates(nodes) => {
                 let (candidates, clock) = (nodes.into_iter().map(|(node, _)| node).collect(), self.snapshot.clock());
-                Effect::Consult(FilterRequest { pod, candidates, taken, started, seed, clock })
+                Effect::FilterNodes(FilterRequest { pod, candidates, taken, started, seed, clock })
             }
             outcome => {
                 let result = if outcome.is_error() { "error" } else { "unschedulable" };
@@ -48,7 +48,7 @@ impl Core {
         }
     }
 
-    /// Continues a scheduling cycle with the extenders' response to [`Effect::Consult`].
+    /// Continues a scheduling cycle with the extenders' response to [`Effect::FilterNodes`].
     ///
     /// Returns `None` if the pod was deleted, or if the accepted nodes no longer fit and the pod will be retried.
     pub fn chosen(&mut self, asked: FilterRequest, choice: Choice, now: Instant) -> Option<Effect> {
@@ -90,7 +90,7 @@ impl Core {
         let outcome = choice.unschedulable(request, self.profiles.of_queued(&pod), cycle);
         // The pod was in flight, so it missed the queueing hints for any change during the extender calls.
         if request.clock != self.snapshot.clock() {
-            self.queue.nudge(&pod.uid, now);
+            self.queue.force_retry(&pod.uid, now);
         }
         self.handle_no_feasible_node(pod, outcome, now)
     }
@@ -98,10 +98,10 @@ impl Core {
     /// Sends the preemption candidates to the extenders if one of them has a `preemptVerb`. Otherwise ends the cycle.
     fn handle_no_feasible_node(&mut self, pod: Arc<PodInfo>, outcome: Outcome, now: Instant) -> Effect {
         match outcome {
-            Outcome::Unfit(diagnosis, PostFilter { rooms, .. })
-                if !rooms.is_empty() && extender::any_preempts_for(&self.extenders, &pod) =>
+            Outcome::Unfit(diagnosis, PostFilter { candidates, .. })
+                if !candidates.is_empty() && extender::any_preempts_for(&self.extenders, &pod) =>
             {
-                Effect::Plead(PreemptRequest { pod, rooms, diagnosis, clock: self.snapshot.clock() })
+                Effect::ProcessPreemption(PreemptRequest { pod, candidates, diagnosis, clock: self.snapshot.clock() })
             }
             outcome => Effect::Report(self.handle_scheduling_failure(pod, outcome, now)),
         }

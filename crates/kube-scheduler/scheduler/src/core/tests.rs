@@ -9,9 +9,9 @@ use serde_json::{Value, json};
 use super::*;
 use crate::testing::{on, pod};
 
+mod extension_points;
 mod groups;
-mod holds;
-mod points;
+mod volume_binding;
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -70,7 +70,7 @@ fn what_extenders_choose_must_still_fit() {
     let consult = |rig: &mut Rig, name: &str| {
         rig.pod(&pod(name, 600, 0));
         match rig.step() {
-            Some(Effect::Consult(asked)) => asked,
+            Some(Effect::FilterNodes(asked)) => asked,
             other => panic!("expected a consultation: {other:?}"),
         }
     };
@@ -90,7 +90,7 @@ fn extenders_are_asked_again_when_annotations_change() {
     let mut rig = Rig::new(&["n"]);
     rig.core.extenders = vec![crate::extender::ExtenderConfig::default()];
     let refuse = |rig: &mut Rig| {
-        let Some(Effect::Consult(asked)) = rig.step() else { panic!("expected a consultation") };
+        let Some(Effect::FilterNodes(asked)) = rig.step() else { panic!("expected a consultation") };
         rig.core.chosen(asked, Choice::Unfit(Default::default()), rig.now);
         assert!(rig.step().is_none());
     };
@@ -305,7 +305,7 @@ fn pods_that_are_with_extenders_together_still_spread() {
     rig.core.extenders = vec![crate::extender::ExtenderConfig::default()];
     ["1", "2", "3", "4"].iter().for_each(|name| rig.pod(&pod(name, 300, 0)));
     let asked = [(); 4].map(|()| match rig.step() {
-        Some(Effect::Consult(asked)) => asked,
+        Some(Effect::FilterNodes(asked)) => asked,
         other => panic!("expected a consultation: {other:?}"),
     });
     let [taken @ .., refused] = asked;
@@ -336,7 +336,7 @@ fn a_pod_whose_devices_cannot_be_written_gives_its_room_back() {
     claiming(&mut rig, "p", json!({"allocation": {}}));
     let Some(Effect::Claim(claiming)) = rig.step() else { panic!("expected steps") };
     assert_eq!(rig.milli_cpu("a"), 400);
-    rig.core.claimed(&claiming, vec![Claimed { claim: None, error: Some("denied".into()) }], rig.now);
+    rig.core.claimed(&claiming, vec![ClaimWriteResult { claim: None, error: Some("denied".into()) }], rig.now);
     assert_eq!(rig.milli_cpu("a"), 0);
 }
 
@@ -357,7 +357,7 @@ fn room_is_made_elsewhere_when_extenders_refuse_the_free_nodes() {
     rig.pod(&on(&pod("small", 100, 0), "free"));
     rig.pod(&on(&pod("low", 800, 1), "full"));
     rig.pod(&pod("high", 800, 9));
-    let Some(Effect::Consult(asked)) = rig.step() else { panic!("extenders are asked") };
+    let Some(Effect::FilterNodes(asked)) = rig.step() else { panic!("extenders are asked") };
     let no = Choice::Unfit([("free".into(), scheduling::Rejection::unschedulable("no"))].into());
     let Some(Effect::Report(report)) = rig.core.chosen(asked, no, rig.now) else { panic!("it has no node yet") };
     assert_eq!(Vec::from_iter(report.victims.iter().map(|victim| &*victim.name)), ["low"]);

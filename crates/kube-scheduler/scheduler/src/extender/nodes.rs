@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use scheduling::framework::Cycle;
-use scheduling::schedule::{overruled, select};
+use scheduling::schedule::{rejected_by_extenders, select};
 use scheduling::{Outcome, PodInfo, Profile, Rejection};
 
 use crate::queue::Taken;
@@ -54,7 +54,7 @@ impl Choice {
                 request.candidates.contains(&node.into()).then(|| Rejection { reasons: Vec::new(), resolvable: false })
             }
         };
-        let mut outcome = overruled(profile, cycle, request.seed, rejection);
+        let mut outcome = rejected_by_extenders(profile, cycle, request.seed, rejection);
         if let (Self::Failed(error), Outcome::Unfit(_, post)) = (self, &mut outcome) {
             post.message.clone_from(error);
         }

@@ -8,7 +8,7 @@ use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
 use super::victims::{PreemptRequest, Victims};
-use super::{ExtenderConfig, Extenders, folded, post};
+use super::{ExtenderConfig, Extenders, lowercase_keys, post};
 
 #[derive(Deserialize)]
 struct Answer {
@@ -29,7 +29,7 @@ impl Extenders {
         let pods = Api::<Pod>::namespaced(self.client.clone(), &request.pod.namespace);
         let pod = pods.get(&request.pod.name).await.context("failed to get the pod for the extender request")?;
         let mut victims = Victims::new();
-        for candidate in &request.rooms {
+        for candidate in &request.candidates {
             let uids = candidate.victims.iter().map(|victim| victim.uid.to_string()).collect();
             victims.insert(candidate.node.to_string(), (uids, candidate.violations()));
         }
@@ -77,11 +77,12 @@ impl Extenders {
 }
 
 fn granted(answer: Value) -> anyhow::Result<Victims> {
-    let uid =
-        |victim| folded(victim)["uid"].as_str().map(str::to_owned).context("extender returned a victim without a UID");
+    let uid = |victim| {
+        lowercase_keys(victim)["uid"].as_str().map(str::to_owned).context("extender returned a victim without a UID")
+    };
     let read = |(node, on)| {
-        let OnNode { pods, violations } = serde_json::from_value(folded(on))?;
+        let OnNode { pods, violations } = serde_json::from_value(lowercase_keys(on))?;
         Ok((node, (pods.into_iter().flatten().map(uid).collect::<anyhow::Result<_>>()?, violations)))
     };
-    serde_json::from_value::<Answer>(folded(answer))?.nodes.into_iter().flatten().map(read).collect()
+    serde_json::from_value::<Answer>(lowercase_keys(answer))?.nodes.into_iter().flatten().map(read).collect()
 }

@@ -14,7 +14,7 @@ pub struct PreemptRequest {
     /// The preemptor.
     pub pod: Arc<PodInfo>,
     /// The candidate nodes, each with its victims.
-    pub rooms: Vec<Arc<Candidate>>,
+    pub candidates: Vec<Arc<Candidate>>,
     pub(crate) diagnosis: Box<Diagnosis>,
     /// The snapshot's clock when the candidates were found.
     pub(crate) clock: u64,

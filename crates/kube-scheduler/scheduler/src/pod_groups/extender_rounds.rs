@@ -23,9 +23,9 @@ const SPARE_ROUNDS: usize = 8;
 #[derive(Debug, Default)]
 pub struct ExtenderRounds {
     /// The `filter` and `prioritize` requests to send.
-    pub questions: Vec<FilterRequest>,
+    pub filter_requests: Vec<FilterRequest>,
     /// The `preempt` requests to send.
-    pub pleas: Vec<PreemptRequest>,
+    pub preempt_requests: Vec<PreemptRequest>,
     /// The members of the group. They stay in flight until the responses arrive.
     pub members: Vec<Taken>,
     /// The last request and response of each pod, by UID.
@@ -39,7 +39,7 @@ pub struct ExtenderRounds {
 
 impl ExtenderRounds {
     pub(crate) fn has_requests(&self) -> bool {
-        !self.questions.is_empty() || !self.pleas.is_empty()
+        !self.filter_requests.is_empty() || !self.preempt_requests.is_empty()
     }
 
     /// Whether an extender failed or the rounds ran out. A rejected group must then be retried after a back-off.
@@ -47,11 +47,11 @@ impl ExtenderRounds {
         self.inconclusive
     }
 
-    /// Ends a round. The responses are in the order of `questions` and `pleas`.
+    /// Ends a round. The responses are in the order of `filter_requests` and `preempt_requests`.
     pub(crate) fn record_responses(&mut self, choices: Vec<Choice>, victims: Vec<Result<Victims, String>>) {
-        let nodes = self.questions.drain(..).zip(choices);
+        let nodes = self.filter_requests.drain(..).zip(choices);
         self.node_responses.extend(nodes.map(|exchange| (exchange.0.pod.uid.clone(), exchange)));
-        let preemptions = self.pleas.drain(..).zip(victims);
+        let preemptions = self.preempt_requests.drain(..).zip(victims);
         self.preempt_responses.extend(preemptions.map(|exchange| (exchange.0.pod.uid.clone(), exchange)));
         self.rounds += 1;
     }
@@ -87,7 +87,7 @@ impl ExtenderRounds {
         let (candidates, scores): (Vec<_>, Vec<_>) = feasible.into_iter().unzip();
         let best = select(&candidates, &scores, seed).clone();
         let (pod, taken, started, clock) = (pod.clone(), taken.clone(), Instant::now(), snapshot.clock());
-        self.questions.push(FilterRequest { pod, candidates, taken, started, seed, clock });
+        self.filter_requests.push(FilterRequest { pod, candidates, taken, started, seed, clock });
         Outcome::Bind(best)
     }
 
@@ -102,19 +102,20 @@ impl ExtenderRounds {
     ) {
         if let Some((request, response)) = self.preempt_responses.get(&pod.uid) {
             // A response applies only to the candidates whose victims have not changed since the request.
-            let unchanged =
-                Vec::from_iter(post.rooms.iter().filter(|new| request.rooms.iter().any(|old| is_same(old, new))));
+            let unchanged = Vec::from_iter(
+                post.candidates.iter().filter(|new| request.candidates.iter().any(|old| is_same(old, new))),
+            );
             let mut allowed = response.clone().unwrap_or_default();
             allowed.retain(|node, _| unchanged.iter().any(|candidate| *candidate.node == **node));
             let inconclusive = response.is_err() || self.is_out_of_rounds();
-            if inconclusive || !allowed.is_empty() || unchanged.len() == post.rooms.len() {
+            if inconclusive || !allowed.is_empty() || unchanged.len() == post.candidates.len() {
                 self.inconclusive |= inconclusive;
                 *post = select_candidate(snapshot, &allowed);
                 return;
             }
         }
-        let (rooms, diagnosis) = (post.rooms.clone(), Box::new(diagnosis.clone()));
-        self.pleas.push(PreemptRequest { pod: pod.clone(), rooms, diagnosis, clock: snapshot.clock() });
+        let (candidates, diagnosis) = (post.candidates.clone(), Box::new(diagnosis.clone()));
+        self.preempt_requests.push(PreemptRequest { pod: pod.clone(), candidates, diagnosis, clock: snapshot.clock() });
     }
 
     fn is_out_of_rounds(&self) -> bool {

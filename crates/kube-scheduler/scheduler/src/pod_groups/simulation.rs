@@ -132,7 +132,7 @@ impl<'a> Simulation<'a> {
     fn place_with_preemption(&mut self, member: &Taken) -> Placement {
         let (pod, mut outcome) = (&member.pod, self.schedule(member));
         if let Outcome::Unfit(diagnosis, post) = &mut outcome
-            && !post.rooms.is_empty()
+            && !post.candidates.is_empty()
             && extender::any_preempts_for(self.extenders, pod)
         {
             self.extender_rounds.select_victims(pod, diagnosis, post, self.snapshot);

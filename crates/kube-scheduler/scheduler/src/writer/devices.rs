@@ -17,7 +17,7 @@ use scheduling::post_filter::Nomination;
 use serde_json::json;
 
 use super::{Writer, error_message};
-use crate::devices::{Claimed, Claiming};
+use crate::devices::{ClaimWriteResult, ClaimWrites};
 use crate::report::Report;
 
 /// Enough attempts to outlast a restart of the API server.
@@ -26,7 +26,7 @@ const READ_AGAIN: Duration = Duration::from_secs(1);
 
 impl Writer {
     /// Executes the steps, and returns one result for each. Steps after a failure are skipped.
-    pub async fn claim(&self, Claiming { pod, steps, waits_on }: &Claiming) -> Vec<Claimed> {
+    pub async fn claim(&self, ClaimWrites { pod, steps, waits_on }: &ClaimWrites) -> Vec<ClaimWriteResult> {
         let mut devices =
             steps.iter().filter_map(|step| api::devices::allocation(step.claim())).flat_map(api::devices::results);
         let has_conditions = devices.any(|device| device.binding_conditions.is_some());
@@ -35,10 +35,10 @@ impl Writer {
             self.event(pod, pod, Type::Normal, "BindingConditionsPending", note);
             self.set_nominated_node(pod, node).await;
         }
-        let mut outcomes: Vec<Claimed> = Vec::new();
+        let mut outcomes: Vec<ClaimWriteResult> = Vec::new();
         for step in steps {
             let is_over = outcomes.iter().any(|outcome| outcome.error.is_some());
-            outcomes.push(if is_over { Claimed::default() } else { self.take_step(pod, step).await });
+            outcomes.push(if is_over { ClaimWriteResult::default() } else { self.take_step(pod, step).await });
         }
         if let Some(error) = outcomes.iter().find_map(|outcome| outcome.error.as_ref()) {
             let message = format!("running PreBind plugin \"DynamicResources\": {error}");
@@ -48,17 +48,17 @@ impl Writer {
         outcomes
     }
 
-    async fn take_step(&self, pod: &PodInfo, step: &Step) -> Claimed {
+    async fn take_step(&self, pod: &PodInfo, step: &Step) -> ClaimWriteResult {
         let claims = Api::<ResourceClaim>::namespaced(self.client.clone(), &pod.namespace);
         let (claim, name) = (ResourceClaim::clone(step.claim()), name(step.claim()));
         let written = match step {
             Step::Allocate(_, allocation) => self.allocate(&claims, claim, allocation, pod).await,
             Step::Reserve(_) => self.put_status(&claims, reserved(claim, pod)).await,
-            Step::Await(_) => return Claimed::default(),
+            Step::Await(_) => return ClaimWriteResult::default(),
             Step::Discard(_) => return self.discard(&claims, &claim).await,
             Step::Release(_) => self.put_status(&claims, released(claim, pod)).await,
         };
-        let Err(error) = written else { return Claimed { claim: written.ok().map(Arc::new), error: None } };
+        let Err(error) = written else { return ClaimWriteResult { claim: written.ok().map(Arc::new), error: None } };
         tracing::debug!(pod = pod.key(), claim = name, %error, "failed to write ResourceClaim");
         let claim = read_back(&claims, name).await.map(Arc::new);
         let has_changed =
@@ -66,7 +66,7 @@ impl Writer {
         let is_stale = has_changed
             && step.claim().metadata.uid.is_some()
             && matches!(&error, kube::Error::Api(status) if status.code == 409);
-        Claimed { claim, error: (!is_stale).then(|| error_message(&error)) }
+        ClaimWriteResult { claim, error: (!is_stale).then(|| error_message(&error)) }
     }
 
     async fn allocate(
@@ -94,14 +94,14 @@ impl Writer {
     }
 
     /// Deletes a generated ResourceClaim. A conflict or 404 is not an error, because the watch delivers the change.
-    async fn discard(&self, claims: &Api<ResourceClaim>, claim: &ResourceClaim) -> Claimed {
+    async fn discard(&self, claims: &Api<ResourceClaim>, claim: &ResourceClaim) -> ClaimWriteResult {
         let (uid, resource_version) = (claim.metadata.uid.clone(), claim.metadata.resource_version.clone());
         let params = DeleteParams::default().preconditions(Preconditions { uid, resource_version });
         self.throttle().await;
         let error = claims.delete(name(claim), &params).await.err();
         let error =
             error.filter(|error| !matches!(error, kube::Error::Api(status) if matches!(status.code, 404 | 409)));
-        Claimed { claim: None, error: error.as_ref().map(error_message) }
+        ClaimWriteResult { claim: None, error: error.as_ref().map(error_message) }
     }
 
     async fn put_status(&self, claims: &Api<ResourceClaim>, claim: ResourceClaim) -> kube::Result<ResourceClaim> {

@@ -13,7 +13,7 @@ use crate::pod_groups::SCHEDULED;
 impl Writer {
     /// Sets the condition, to false if there is a `refusal`. Once true, it stays true. Returns false if the write must
     /// be retried.
-    pub async fn tell_group(&self, group: &PodGroup, refusal: Option<&str>) -> bool {
+    pub async fn write_group_condition(&self, group: &PodGroup, refusal: Option<&str>) -> bool {
         let (status, reason) = if refusal.is_none() { ("True", "Scheduled") } else { ("False", "Unschedulable") };
         let message = refusal.unwrap_or_default();
         let mut conditions = group.status.iter().flat_map(|status| status.conditions.iter().flatten());
@@ -64,7 +64,7 @@ mod tests {
         for (status, writes) in [("False", 1), ("True", 0)] {
             let said = json!({"type": SCHEDULED, "status": status, "lastTransitionTime": "2026-01-01T00:00:00Z"});
             let group = json!({"metadata": {"name": "g"}, "spec": {}, "status": {"conditions": [said]}});
-            writer.tell_group(&serde_json::from_value(group).expect("a group"), Some("no room")).await;
+            writer.write_group_condition(&serde_json::from_value(group).expect("a group"), Some("no room")).await;
             assert_eq!(asked.try_iter().count(), writes);
         }
     }

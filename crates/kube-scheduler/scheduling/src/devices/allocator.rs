@@ -13,10 +13,10 @@ use k8s_openapi::api::resource::v1::{
 };
 
 use super::Devices;
-use super::ask::{Ask, Class, Wanted};
 use super::capacity::{self, Amounts};
-use super::pool::{Current, Offer, PoolId};
-use super::steps::Needs;
+use super::pool::{Generation, PoolDevice, PoolId};
+use super::steps::PodClaims;
+use super::subrequest::{Class, PendingClaim, Subrequest};
 use crate::node::NodeInfo;
 use crate::seed::mix;
 
@@ -29,9 +29,9 @@ pub(crate) const GIVEN_UP: &str = "timed out trying to allocate devices";
 /// The search steps and CEL cost that one pod has used on all nodes together. It is limited because other pods wait
 /// meanwhile.
 #[derive(Clone, Default)]
-pub(crate) struct Effort(Arc<AtomicUsize>);
+pub(crate) struct CostBudget(Arc<AtomicUsize>);
 
-impl Effort {
+impl CostBudget {
     /// Enough to evaluate simple selectors on a million devices.
     const MOST: usize = 20_000_000;
 
@@ -41,8 +41,8 @@ impl Effort {
 }
 
 /// The devices that were chosen for a pod's unallocated ResourceClaims.
-pub(crate) struct Found<'a> {
-    wanted: &'a [Wanted<'a>],
+pub(crate) struct Allocation<'a> {
+    wanted: &'a [PendingClaim<'a>],
     picks: Vec<Pick<'a>>,
     /// The score: higher if earlier `firstAvailable` alternatives were satisfied.
     pub preference: i64,
@@ -51,8 +51,8 @@ pub(crate) struct Found<'a> {
 #[derive(Clone, Copy)]
 struct Candidate<'a> {
     id: &'a PoolId,
-    pool: &'a Current,
-    offer: &'a Offer,
+    pool: &'a Generation,
+    offer: &'a PoolDevice,
 }
 
 /// A device, and the capacity that a request would consume.
@@ -60,14 +60,14 @@ type Choice<'a> = (Candidate<'a>, Amounts);
 
 /// The alternative of a request that is being tried, and the index of its ResourceClaim.
 #[derive(Clone, Copy)]
-struct Try<'a> {
+struct Alternative<'a> {
     claim: usize,
-    ask: &'a Ask,
+    subrequest: &'a Subrequest,
     class: &'a Class,
 }
 
 struct Pick<'a> {
-    of: Try<'a>,
+    of: Alternative<'a>,
     device: Candidate<'a>,
     amounts: Amounts,
 }
@@ -75,19 +75,19 @@ struct Pick<'a> {
 struct Search<'a> {
     devices: &'a Devices,
     /// The alternatives of each request, with the index of its ResourceClaim.
-    requests: Vec<(usize, &'a [(&'a Ask, &'a Class)])>,
+    requests: Vec<(usize, &'a [(&'a Subrequest, &'a Class)])>,
     candidates: Vec<Candidate<'a>>,
-    found: Found<'a>,
+    found: Allocation<'a>,
     steps: usize,
-    effort: &'a Effort,
+    budget: &'a CostBudget,
 }
 
 /// Returns `Ok(None)` if the node has no suitable devices. An error is [`GIVEN_UP`], or an invalid claim, class or
 /// pool.
 pub(crate) fn allocate<'a>(
-    Needs { devices, wanted, effort, .. }: &'a Needs<'a>,
+    PodClaims { devices, wanted, budget, .. }: &'a PodClaims<'a>,
     node: &NodeInfo,
-) -> Result<Option<Found<'a>>, String> {
+) -> Result<Option<Allocation<'a>>, String> {
     let (mut candidates, mut unusable) = (Vec::new(), None);
     for (id, pool) in devices.pools_near(node) {
         let pool = pool.current();
@@ -100,28 +100,35 @@ pub(crate) fn allocate<'a>(
     wanted.iter().try_for_each(|claim| check_requests(claim, unusable))?;
     // Devices with binding conditions, which delay the pod, come last.
     candidates.sort_by_key(|candidate| candidate.offer.device().binding_conditions.is_some());
-    let requests = wanted.iter().enumerate().flat_map(|(at, of)| of.requests.iter().map(move |asks| (at, &asks[..])));
-    let found = Found { wanted, picks: Vec::new(), preference: 0 };
-    let mut search = Search { devices, requests: requests.collect(), candidates, found, steps: 0, effort };
-    Ok(search.meet(0)?.then_some(search.found))
+    let requests = wanted
+        .iter()
+        .enumerate()
+        .flat_map(|(at, of)| of.requests.iter().map(move |subrequests| (at, &subrequests[..])));
+    let found = Allocation { wanted, picks: Vec::new(), preference: 0 };
+    let mut search = Search { devices, requests: requests.collect(), candidates, found, steps: 0, budget };
+    Ok(search.satisfy(0)?.then_some(search.found))
 }
 
 /// Rejects a claim that is too large, or that requests all devices of a node that has an `unusable` pool.
-fn check_requests(wanted: &Wanted<'_>, unusable: Option<(&PoolId, &Current)>) -> Result<(), String> {
+fn check_requests(wanted: &PendingClaim<'_>, unusable: Option<(&PoolId, &Generation)>) -> Result<(), String> {
     if let Some((PoolId { driver, name }, pool)) = unusable
-        && let Some((ask, _)) = wanted.requests.iter().flatten().find(|(ask, _)| ask.count.is_none())
+        && let Some((subrequest, _)) =
+            wanted.requests.iter().flatten().find(|(subrequest, _)| subrequest.count.is_none())
     {
         let is_complete =
             pool.slices.iter().all(|slice| slice.spec.pool.resource_slice_count == pool.slices.len() as i64);
         let state = if is_complete { "invalid" } else { "being updated" };
         let why = format!("asks for all devices, but resource pool {driver}/{name} is currently {state}");
-        return Err(format!("claim {}, request {}: {why}", wanted.key(), ask.name));
+        return Err(format!("claim {}, request {}: {why}", wanted.key(), subrequest.name));
     }
-    let fewest = wanted.requests.iter().filter_map(|asks| asks.iter().map(|(ask, _)| ask.count.unwrap_or(0)).min());
+    let fewest = wanted
+        .requests
+        .iter()
+        .filter_map(|subrequests| subrequests.iter().map(|(subrequest, _)| subrequest.count.unwrap_or(0)).min());
     check_count(wanted, fewest.fold(0, usize::saturating_add))
 }
 
-fn check_count(wanted: &Wanted<'_>, count: usize) -> Result<(), String> {
+fn check_count(wanted: &PendingClaim<'_>, count: usize) -> Result<(), String> {
     if count > MAX_DEVICES {
         let why = format!("number of requested devices {count} exceeds the claim limit of {MAX_DEVICES}");
         return Err(format!("claim {}: {why}", wanted.key()));
@@ -131,23 +138,23 @@ fn check_count(wanted: &Wanted<'_>, count: usize) -> Result<(), String> {
 
 impl<'a> Search<'a> {
     /// Satisfies this request and all later ones. If that is impossible, returns false and leaves the picks unchanged.
-    fn meet(&mut self, request: usize) -> Result<bool, String> {
-        let Some(&(claim, asks)) = self.requests.get(request) else { return Ok(true) };
-        for (&(ask, class), preference) in asks.iter().zip((0..=MAX_ALTERNATIVES).rev()) {
-            let of = Try { claim, ask, class };
+    fn satisfy(&mut self, request: usize) -> Result<bool, String> {
+        let Some(&(claim, subrequests)) = self.requests.get(request) else { return Ok(true) };
+        for (&(subrequest, class), preference) in subrequests.iter().zip((0..=MAX_ALTERNATIVES).rev()) {
+            let of = Alternative { claim, subrequest, class };
             let mut selected = Vec::new();
             // As upstream, a selector error counts only if the devices before it do not satisfy the request.
             let selection = self.select(of, &mut selected);
-            let count = match ask.count {
+            let count = match subrequest.count {
                 Some(count) => count,
                 None => selection.clone().map(|()| selected.len())?,
             };
-            if asks.len() == 1 {
+            if subrequests.len() == 1 {
                 check_count(&self.found.wanted[claim], count)?;
             }
             let has = self.found.picks.iter().filter(|pick| pick.of.claim == claim).count();
             if (1..=MAX_DEVICES - has).contains(&count) && self.pick(request, of, &Vec::from_iter(&selected), count)? {
-                self.found.preference += if asks.len() > 1 { preference } else { 0 };
+                self.found.preference += if subrequests.len() > 1 { preference } else { 0 };
                 return Ok(true);
             }
             selection?;
@@ -156,43 +163,47 @@ impl<'a> Search<'a> {
     }
 
     /// Collects the matching devices up to the first error. Requests for a count skip devices that are in use.
-    fn select(&mut self, of: Try<'a>, selected: &mut Vec<Choice<'a>>) -> Result<(), String> {
+    fn select(&mut self, of: Alternative<'a>, selected: &mut Vec<Choice<'a>>) -> Result<(), String> {
         self.spend(self.candidates.len())?;
         for &candidate in &self.candidates {
-            let is_gone = !of.ask.is_admin
+            let is_gone = !of.subrequest.is_admin
                 && !candidate.offer.is_shared()
                 && self.is_used(candidate.id, candidate.offer.device());
-            if !(is_gone && of.ask.count.is_some()) && of.ask.selects(of.class, candidate.offer, self.effort)? {
-                let amounts = capacity::consumed(&of.ask.capacity, candidate.offer.device());
+            if !(is_gone && of.subrequest.count.is_some())
+                && of.subrequest.selects(of.class, candidate.offer, self.budget)?
+            {
+                let amounts = capacity::consumed(&of.subrequest.capacity, candidate.offer.device());
                 selected.extend(amounts.map(|amounts| (candidate, amounts)));
             }
         }
         Ok(())
     }
 
-    fn tolerates(&self, of: Try<'_>, Candidate { id, offer, .. }: Candidate<'_>) -> bool {
+    fn tolerates(&self, of: Alternative<'_>, Candidate { id, offer, .. }: Candidate<'_>) -> bool {
         let device = offer.device();
-        of.ask.tolerates(device.taints.iter().flatten().chain(self.devices.rule_taints(id, &device.name)))
+        of.subrequest.tolerates(device.taints.iter().flatten().chain(self.devices.rule_taints(id, &device.name)))
     }
 
     /// Picks `left` of these devices, trying each combination once, and continues with the next request.
-    fn pick(&mut self, request: usize, of: Try<'a>, from: &[&Choice<'a>], left: usize) -> Result<bool, String> {
+    fn pick(&mut self, request: usize, of: Alternative<'a>, from: &[&Choice<'a>], left: usize) -> Result<bool, String> {
         if left == 0 {
-            return self.meet(request + 1);
+            return self.satisfy(request + 1);
         }
         self.spend(from.len())?;
         // Filter out unavailable devices first, to prune combinations that cannot be completed.
         let is_open = |(device, amounts): &&&Choice<'a>| {
-            self.tolerates(of, *device) && self.is_free(of, *device, amounts) && self.agrees(of, device.offer)
+            self.tolerates(of, *device)
+                && self.is_free(of, *device, amounts)
+                && self.meets_constraints(of, device.offer)
         };
-        if of.ask.count.is_none()
+        if of.subrequest.count.is_none()
             && let Some((device, amounts)) = from.iter().find(|choice| !is_open(choice))
             && self.tolerates(of, *device)
             && self.is_free(of, *device, amounts)
         {
             let device = format!("{}/{}/{}", device.id.driver, device.id.name, device.offer.device().name);
             let why = format!("cannot add device {device} because a claim constraint would not be satisfied");
-            return Err(format!("claim {}, request {}: {why}", self.found.wanted[of.claim].key(), of.ask.name));
+            return Err(format!("claim {}, request {}: {why}", self.found.wanted[of.claim].key(), of.subrequest.name));
         }
         let open: Vec<&Choice<'a>> = from.iter().filter(is_open).copied().collect();
         for (at, (device, amounts)) in open.iter().enumerate().take((open.len() + 1).saturating_sub(left)) {
@@ -208,7 +219,7 @@ impl<'a> Search<'a> {
     fn spend(&mut self, steps: usize) -> Result<(), String> {
         self.steps += steps;
         let most = MAX_STEPS + self.candidates.len() * self.requests.len();
-        if self.steps > most { Err(GIVEN_UP.to_owned()) } else { self.effort.spend(steps) }
+        if self.steps > most { Err(GIVEN_UP.to_owned()) } else { self.budget.spend(steps) }
     }
 
     fn picks_of(&self, pool: &PoolId, device: &Device) -> impl Iterator<Item = &Pick<'a>> + Clone {
@@ -218,59 +229,60 @@ impl<'a> Search<'a> {
 
     fn is_used(&self, pool: &PoolId, device: &Device) -> bool {
         !self.devices.shares(pool, &device.name).is_empty()
-            || self.picks_of(pool, device).any(|pick| !pick.of.ask.is_admin)
+            || self.picks_of(pool, device).any(|pick| !pick.of.subrequest.is_admin)
     }
 
-    fn is_free(&self, of: Try<'_>, Candidate { id, pool, offer }: Candidate<'_>, amounts: &Amounts) -> bool {
+    fn is_free(&self, of: Alternative<'_>, Candidate { id, pool, offer }: Candidate<'_>, amounts: &Amounts) -> bool {
         let device = offer.device();
         let picks = self.picks_of(id, device);
         if !offer.is_shared() && picks.clone().any(|pick| pick.of.claim == of.claim) {
             return false;
         }
-        if of.ask.is_admin {
+        if of.subrequest.is_admin {
             return true;
         }
         if !self.is_used(id, device) {
             return capacity::counters_allow(pool, device, |other| self.is_used(id, other));
         }
         let shares = self.devices.shares(id, &device.name);
-        let picked = picks.filter(|pick| !pick.of.ask.is_admin).map(|pick| &pick.amounts);
+        let picked = picks.filter(|pick| !pick.of.subrequest.is_admin).map(|pick| &pick.amounts);
         let all = shares.iter().flat_map(|share| &share.amounts).chain(picked).chain([amounts]);
         offer.is_shared() && shares.iter().all(|share| share.amounts.is_some()) && capacity::holds(device, all)
     }
 
     /// Whether the device satisfies its ResourceClaim's constraints, given the devices picked so far.
-    fn agrees(&self, of: Try<'_>, offer: &Offer) -> bool {
+    fn meets_constraints(&self, of: Alternative<'_>, offer: &PoolDevice) -> bool {
         let constraints =
             self.found.wanted[of.claim].claim.spec.devices.iter().flat_map(|of| of.constraints.iter().flatten());
-        constraints.filter(|constraint| of.ask.is_among(&constraint.requests)).all(|constraint| {
+        constraints.filter(|constraint| of.subrequest.is_among(&constraint.requests)).all(|constraint| {
             let name = constraint.match_attribute.as_ref().or(constraint.distinct_attribute.as_ref());
             let Some((name, own)) = name.and_then(|name| Some((name, offer.attribute(name)?))) else { return false };
             let picks = self.found.picks.iter();
             let mut others =
-                picks.filter(|pick| pick.of.claim == of.claim && pick.of.ask.is_among(&constraint.requests));
+                picks.filter(|pick| pick.of.claim == of.claim && pick.of.subrequest.is_among(&constraint.requests));
             others.all(|pick| (pick.device.offer.attribute(name) == Some(own)) == constraint.match_attribute.is_some())
         })
     }
 }
 
-impl Found<'_> {
+impl Allocation<'_> {
     /// Returns `status.allocation` for the ResourceClaim at this index.
     pub fn allocation(&self, claim: usize, node: &str, seed: u64) -> AllocationResult {
         let picks: Vec<&Pick<'_>> = self.picks.iter().filter(|pick| pick.of.claim == claim).collect();
         let results = picks.iter().zip(1..).map(|(pick, nth)| pick.result(mix(seed) ^ mix((claim as u64) << 8 | nth)));
         let mut config = Vec::new();
-        for alike in picks.chunk_by(|a, b| a.of.ask.name == b.of.ask.name) {
-            let Try { ask, class, .. } = alike[0].of;
+        for alike in picks.chunk_by(|a, b| a.of.subrequest.name == b.of.subrequest.name) {
+            let Alternative { subrequest, class, .. } = alike[0].of;
             config.extend(class.config.iter().map(|given| DeviceAllocationConfiguration {
                 source: "FromClass".into(),
-                requests: Some(vec![ask.name.clone()]),
+                requests: Some(vec![subrequest.name.clone()]),
                 opaque: given.opaque.clone(),
             }));
         }
         let own = self.wanted[claim].claim.spec.devices.iter().flat_map(|devices| devices.config.iter().flatten());
-        let own = own
-            .filter(|given| given.requests.is_none() || picks.iter().any(|pick| pick.of.ask.is_among(&given.requests)));
+        let own = own.filter(|given| {
+            given.requests.is_none() || picks.iter().any(|pick| pick.of.subrequest.is_among(&given.requests))
+        });
         config.extend(own.map(|given| DeviceAllocationConfiguration {
             source: "FromClaim".into(),
             requests: given.requests.clone(),
@@ -283,15 +295,16 @@ impl Found<'_> {
 
 impl Pick<'_> {
     fn result(&self, seed: u64) -> DeviceRequestAllocationResult {
-        let (ask, device, is_shared) = (self.of.ask, self.device.offer.device(), self.device.offer.is_shared());
+        let (subrequest, device, is_shared) =
+            (self.of.subrequest, self.device.offer.device(), self.device.offer.is_shared());
         let amounts = self.amounts.iter().map(|(name, amount)| (name.clone(), (*amount).into()));
         DeviceRequestAllocationResult {
-            request: ask.name.clone(),
+            request: subrequest.name.clone(),
             driver: self.device.id.driver.to_string(),
             pool: self.device.id.name.to_string(),
             device: device.name.clone(),
-            admin_access: ask.is_admin.then_some(true),
-            tolerations: ask.tolerations.clone(),
+            admin_access: subrequest.is_admin.then_some(true),
+            tolerations: subrequest.tolerations.clone(),
             binding_conditions: device.binding_conditions.clone(),
             binding_failure_conditions: device.binding_failure_conditions.clone(),
             share_id: is_shared.then(|| uuid(seed)),
@@ -317,7 +330,7 @@ fn reach(picks: &[&Pick<'_>], node: &str) -> Option<NodeSelector> {
             Some(vec![NodeSelectorRequirement { key: "metadata.name".into(), operator: "In".into(), values }]);
         return Some(NodeSelector { node_selector_terms: vec![all] });
     }
-    for term in offers().filter_map(Offer::node_selector).flat_map(|selector| &selector.node_selector_terms) {
+    for term in offers().filter_map(PoolDevice::node_selector).flat_map(|selector| &selector.node_selector_terms) {
         for (into, from) in
             [(&mut all.match_expressions, &term.match_expressions), (&mut all.match_fields, &term.match_fields)]
         {

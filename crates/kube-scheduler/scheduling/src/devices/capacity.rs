@@ -6,7 +6,7 @@ use api::quantity::Quantity;
 use k8s_openapi::api::resource::v1::{CapacityRequestPolicyRange, Device, DeviceCapacity};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as Text;
 
-use super::pool::Current;
+use super::pool::Generation;
 
 pub(super) type Amounts = BTreeMap<String, Quantity>;
 
@@ -64,7 +64,7 @@ pub(super) fn holds<'a>(device: &Device, shares: impl Iterator<Item = &'a Amount
 }
 
 /// Whether the pool's counters have room for `device` beside those that are in use.
-pub(super) fn counters_allow(pool: &Current, device: &Device, is_used: impl Fn(&Device) -> bool) -> bool {
+pub(super) fn counters_allow(pool: &Generation, device: &Device, is_used: impl Fn(&Device) -> bool) -> bool {
     let sets = || pool.slices.iter().flat_map(|slice| slice.spec.shared_counters.iter().flatten());
     counts(device).all(|(set, counter, needed)| {
         let there = sets().find(|declared| declared.name == set).and_then(|declared| declared.counters.get(counter));

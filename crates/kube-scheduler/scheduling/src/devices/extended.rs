@@ -13,7 +13,7 @@ use k8s_openapi::api::resource::v1::{
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 
 use super::{Claim, Devices};
-use crate::extended_resources::Counted;
+use crate::extended_resources::ExtendedRequest;
 use crate::node::NodeInfo;
 use crate::pod::PodInfo;
 
@@ -35,7 +35,7 @@ pub(super) struct Extended<'a> {
 
 /// The device requests for one node, and their mapping to containers.
 #[derive(Default)]
-struct Asked {
+struct NodeRequests {
     requests: Vec<DeviceRequest>,
     mappings: Vec<ContainerExtendedResourceRequest>,
 }
@@ -86,8 +86,8 @@ impl<'a> Extended<'a> {
         }
     }
 
-    fn asked(&self, node: &NodeInfo) -> Asked {
-        let mut asked = Asked::default();
+    fn asked(&self, node: &NodeInfo) -> NodeRequests {
+        let mut asked = NodeRequests::default();
         for (resource, class) in self.served.iter().filter(|(resource, _)| node.allocatable.get(resource) == 0) {
             asked.add(class, &Vec::from_iter(self.pod.extended.iter().filter(|of| of.resource == *resource)));
         }
@@ -95,10 +95,10 @@ impl<'a> Extended<'a> {
     }
 }
 
-impl Asked {
+impl NodeRequests {
     /// Adds the requests for one resource. An init container reuses the devices of later containers. All that still
     /// need more share one extra request.
-    fn add(&mut self, class: &str, all: &[&Counted]) {
+    fn add(&mut self, class: &str, all: &[&ExtendedRequest]) {
         let mut lacking = Vec::new();
         for (at, &own) in all.iter().enumerate() {
             let mut lacks = own.count;
@@ -117,7 +117,7 @@ impl Asked {
         }
     }
 
-    fn give(&mut self, to: &Counted, of: &Counted) {
+    fn give(&mut self, to: &ExtendedRequest, of: &ExtendedRequest) {
         self.mappings.push(ContainerExtendedResourceRequest {
             container_name: to.container.clone(),
             resource_name: to.resource.clone(),
@@ -126,7 +126,7 @@ impl Asked {
     }
 }
 
-fn request(of: &Counted, class: &str, count: i64) -> DeviceRequest {
+fn request(of: &ExtendedRequest, class: &str, count: i64) -> DeviceRequest {
     let exactly = ExactDeviceRequest {
         device_class_name: class.to_owned(),
         allocation_mode: Some("ExactCount".into()),

@@ -6,12 +6,12 @@
 //! object arrives.
 
 mod allocator;
-mod ask;
 mod capacity;
 mod extended;
 mod pool;
 mod recorded;
 mod steps;
+mod subrequest;
 mod taint_rules;
 
 use std::collections::{BTreeMap, HashMap};
@@ -24,14 +24,14 @@ use crate::key::Key;
 use crate::node::NodeInfo;
 use crate::pod::PodInfo;
 pub(crate) use allocator::{GIVEN_UP, allocate};
-pub(crate) use ask::Wanted;
-use ask::{Ask, Class};
 use capacity::Amounts;
 pub use extended::extended_status;
 use pool::{Pool, PoolId};
 pub use schema::cel::STACK_BYTES;
 pub use steps::{BINDING_TIMEOUT, Step, steps};
-pub(crate) use steps::{Needs, release_deleted};
+pub(crate) use steps::{PodClaims, release_deleted};
+pub(crate) use subrequest::PendingClaim;
+use subrequest::{Class, Subrequest};
 
 /// The node name under which pools that are not local to one node are indexed.
 const ANYWHERE: &str = "";
@@ -53,7 +53,7 @@ pub(crate) struct Claim {
     pub object: Arc<ResourceClaim>,
     assumed: Option<Arc<AllocationResult>>,
     /// The alternatives of each request, compiled when a pod first needs them.
-    asks: Arc<OnceLock<Result<Vec<Vec<Ask>>, String>>>,
+    subrequests: Arc<OnceLock<Result<Vec<Vec<Subrequest>>, String>>>,
 }
 
 /// One ResourceClaim's allocation of a device.
@@ -66,7 +66,7 @@ struct Share {
 
 impl Claim {
     fn new(object: Arc<ResourceClaim>) -> Self {
-        Self { object, assumed: None, asks: Arc::default() }
+        Self { object, assumed: None, subrequests: Arc::default() }
     }
 
     fn is_owned_by(&self, pod: &PodInfo) -> bool {
@@ -126,7 +126,7 @@ impl Devices {
 
     /// Like [`Devices::set_claim`], for the response to a write. It does not bring back a ResourceClaim that was
     /// deleted meanwhile.
-    pub fn hear(&mut self, key: &Key, answer: Option<Arc<ResourceClaim>>) -> bool {
+    pub fn set_written_claim(&mut self, key: &Key, answer: Option<Arc<ResourceClaim>>) -> bool {
         let is_known = |answer: &Arc<ResourceClaim>| self.claims.get(key).is_some_and(|known| known.is(answer));
         answer.filter(is_known).is_some_and(|answer| self.set_claim(key, Some(answer)))
     }

@@ -30,20 +30,20 @@ impl PoolId {
 pub(super) struct Pool {
     slices: BTreeMap<String, Arc<ResourceSlice>>,
     /// Computed from `slices` on first use.
-    current: OnceLock<Arc<Current>>,
+    current: OnceLock<Arc<Generation>>,
 }
 
 #[derive(Debug)]
-pub(super) struct Current {
+pub(super) struct Generation {
     pub slices: Vec<Arc<ResourceSlice>>,
-    pub offers: Vec<Offer>,
+    pub offers: Vec<PoolDevice>,
     /// Whether all slices are present and device names are unique. Otherwise, nothing is allocated from the pool.
     pub is_whole: bool,
 }
 
 /// A device, and where it can be used.
 #[derive(Debug)]
-pub(super) struct Offer {
+pub(super) struct PoolDevice {
     slice: Arc<ResourceSlice>,
     at: usize,
     terms: Option<Box<[NodeTerm]>>,
@@ -70,24 +70,24 @@ impl Pool {
         self.slices.is_empty()
     }
 
-    pub fn current(&self) -> &Current {
+    pub fn current(&self) -> &Generation {
         self.current.get_or_init(|| {
             let newest = self.slices.values().map(|slice| slice.spec.pool.generation).max();
             let slices = self.slices.values().filter(|slice| Some(slice.spec.pool.generation) == newest);
             let slices: Vec<_> = slices.cloned().collect();
-            let offers: Vec<Offer> = slices.iter().flat_map(Offer::all).collect();
+            let offers: Vec<PoolDevice> = slices.iter().flat_map(PoolDevice::all).collect();
             let mut names = HashSet::new();
             let is_whole = slices.iter().all(|slice| slice.spec.pool.resource_slice_count == slices.len() as i64)
                 && offers.iter().all(|offer| names.insert(&offer.device().name));
-            Arc::new(Current { slices, offers, is_whole })
+            Arc::new(Generation { slices, offers, is_whole })
         })
     }
 }
 
-impl Offer {
-    fn all(slice: &Arc<ResourceSlice>) -> impl Iterator<Item = Offer> {
+impl PoolDevice {
+    fn all(slice: &Arc<ResourceSlice>) -> impl Iterator<Item = PoolDevice> {
         (0..slice.spec.devices.as_ref().map_or(0, Vec::len)).map(|at| {
-            let mut offer = Offer { slice: slice.clone(), at, terms: None, subject: OnceLock::new() };
+            let mut offer = PoolDevice { slice: slice.clone(), at, terms: None, subject: OnceLock::new() };
             offer.terms = offer.node_selector().map(|of| of.node_selector_terms.iter().map(NodeTerm::new).collect());
             offer
         })

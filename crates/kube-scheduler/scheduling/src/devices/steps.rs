@@ -11,9 +11,9 @@ use api::devices::{MAX_CONSUMERS, consumers, is_reserved_for, results, tolerates
 use jiff::Timestamp;
 use k8s_openapi::api::resource::v1::{AllocationResult, DeviceRequestAllocationResult, ResourceClaim};
 
-use super::allocator::Effort;
+use super::allocator::CostBudget;
 use super::extended::Extended;
-use super::{Claim, Devices, PoolId, Wanted, allocate};
+use super::{Claim, Devices, PendingClaim, PoolId, allocate};
 use crate::node::NodeInfo;
 use crate::pod::{DeviceClaim, PodInfo};
 use crate::selector::NodeTerm;
@@ -51,13 +51,13 @@ impl Step {
 }
 
 /// The ResourceClaims of a pod.
-pub(crate) struct Needs<'a> {
+pub(crate) struct PodClaims<'a> {
     pub devices: &'a Devices,
     pod: &'a PodInfo,
     extended: Option<Extended<'a>>,
     pub allocated: Vec<Allocated<'a>>,
-    pub wanted: Vec<Wanted<'a>>,
-    pub effort: Effort,
+    pub wanted: Vec<PendingClaim<'a>>,
+    pub budget: CostBudget,
     /// The first allocation error on any node.
     pub error: OnceLock<String>,
     /// One for each of `wanted`.
@@ -70,7 +70,7 @@ pub(crate) struct Allocated<'a> {
     terms: Option<Vec<NodeTerm>>,
 }
 
-impl<'a> Needs<'a> {
+impl<'a> PodClaims<'a> {
     /// An error is the reason why the pod is currently unschedulable on every node.
     pub fn new(devices: &'a Devices, pod: &'a PodInfo) -> Result<Self, String> {
         let extended = Extended::new(devices, pod);
@@ -81,8 +81,8 @@ impl<'a> Needs<'a> {
     }
 
     fn named(devices: &'a Devices, pod: &'a PodInfo) -> Result<Self, String> {
-        let (allocated, wanted, unallocated, effort, error) = Default::default();
-        let mut needs = Needs { devices, pod, extended: None, allocated, wanted, unallocated, effort, error };
+        let (allocated, wanted, unallocated, budget, error) = Default::default();
+        let mut needs = PodClaims { devices, pod, extended: None, allocated, wanted, unallocated, budget, error };
         for (at, named) in pod.device_claims.iter().enumerate() {
             let claim = find(devices, pod, named)?;
             if pod.device_claims[..at].iter().all(|earlier| earlier.name != named.name) {
@@ -98,7 +98,7 @@ impl<'a> Needs<'a> {
                 self.allocated.push(Allocated { claim, terms: terms(self.devices, self.pod, claim, allocation) });
             }
             None => {
-                self.wanted.push(Wanted::new(claim, self.devices)?);
+                self.wanted.push(PendingClaim::new(claim, self.devices)?);
                 self.unallocated.push(claim);
             }
         }
@@ -110,11 +110,11 @@ impl<'a> Needs<'a> {
     }
 
     /// Calls `look` with these claims plus the one for extended resources that the pod would need on the node.
-    pub fn on<T>(&self, node: &NodeInfo, look: impl FnOnce(&Needs<'_>) -> T) -> Result<T, String> {
+    pub fn on<T>(&self, node: &NodeInfo, look: impl FnOnce(&PodClaims<'_>) -> T) -> Result<T, String> {
         let Some(claim) = self.extended.as_ref().and_then(|extended| extended.claim(node)) else {
             return Ok(look(self));
         };
-        let mut all = Needs { effort: self.effort.clone(), ..Needs::named(self.devices, self.pod)? };
+        let mut all = PodClaims { budget: self.budget.clone(), ..PodClaims::named(self.devices, self.pod)? };
         all.add(&claim)?;
         Ok(look(&all))
     }
@@ -242,7 +242,7 @@ pub fn steps(
     timeout: Duration,
     now: Timestamp,
 ) -> Result<Vec<Step>, String> {
-    let needs = Needs::new(devices, pod)?;
+    let needs = PodClaims::new(devices, pod)?;
     match needs.undo_extended(node) {
         _ if needs.is_empty() => Ok(Vec::new()),
         Some(step) => Ok(vec![step]),

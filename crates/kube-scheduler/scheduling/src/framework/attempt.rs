@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use super::{Cycle, Filter};
 use crate::diagnosis::Diagnosis;
-use crate::memory::Class;
 use crate::node::NodeInfo;
 use crate::pod::PodInfo;
 use crate::post_filter::Candidate;
 use crate::rejection::Rejection;
+use crate::result_cache::LocalResults;
 
 /// A scheduling cycle in progress. `diagnosis` collects the reason for every rejected node.
 pub struct Attempt<'a> {
@@ -20,7 +20,7 @@ pub struct Attempt<'a> {
     /// How many of the leading filters are [local](Filter::is_local). Only their results can be cached.
     pub(crate) local: usize,
     /// Cached results for equivalent pods.
-    pub(crate) class: Option<&'a mut Class>,
+    pub(crate) class: Option<&'a mut LocalResults>,
     /// The index of this pod's nominated node. Cached results do not apply to it, because they count the nomination.
     pub(crate) nominated_node: Option<usize>,
 }
@@ -30,7 +30,7 @@ type Verdict = Result<(), (&'static str, Rejection)>;
 impl<'a> Attempt<'a> {
     pub(crate) fn new(cycle @ Cycle { snapshot, pod }: Cycle<'a>, seed: u64) -> Self {
         let diagnosis = Diagnosis::new(snapshot.nodes().len());
-        let nominated_node = snapshot.nomination(&pod.uid).and_then(|node| snapshot.place(node));
+        let nominated_node = snapshot.nomination(&pod.uid).and_then(|node| snapshot.node_index(node));
         Attempt { cycle, seed, diagnosis, filters: Vec::new(), local: 0, class: None, nominated_node }
     }
 
@@ -126,7 +126,7 @@ impl<'a> Attempt<'a> {
         })
     }
 
-    fn class_for(&mut self, at: usize) -> Option<&mut Class> {
+    fn class_for(&mut self, at: usize) -> Option<&mut LocalResults> {
         if self.nominated_node == Some(at) { None } else { self.class.as_deref_mut() }
     }
 

@@ -83,7 +83,7 @@ impl DefaultPreemption {
             Some(candidate) => PostFilter {
                 nomination: Nomination::Set(candidate.node.clone()),
                 victims: candidate.victims.clone(),
-                rooms: candidates,
+                candidates,
                 ..PostFilter::default()
             },
             None => PostFilter { message: diagnosis.message(), nomination: Nomination::Clear, ..PostFilter::default() },
@@ -126,7 +126,7 @@ fn ineligible(attempt: &Attempt<'_>) -> Option<&'static str> {
     }
     // The snapshot has the nomination first: the pod's status is written only after the last eviction.
     let snapshot = attempt.cycle.snapshot;
-    let at = snapshot.place(snapshot.nomination(&pod.uid).unwrap_or(&pod.nominated_node))?;
+    let at = snapshot.node_index(snapshot.nomination(&pod.uid).unwrap_or(&pod.nominated_node))?;
     if attempt.diagnosis.of(at).is_some_and(|d| !d.rejection.resolvable) {
         return None;
     }
@@ -221,22 +221,22 @@ fn split_by_budget(pods: &[Arc<PodInfo>], snapshot: &Snapshot) -> (Vec<Arc<PodIn
 
 /// Describes the result for each node, in the snapshot's order, for `kubeadm explain`. Empty if the pod may not
 /// preempt.
-pub(crate) fn account(attempt: &mut Attempt<'_>, post: &PostFilter) -> Vec<String> {
+pub(crate) fn explain_nodes(attempt: &mut Attempt<'_>, post: &PostFilter) -> Vec<String> {
     if ineligible(attempt).is_some() {
         return Vec::new();
     }
-    let (nodes, chosen) = (attempt.cycle.snapshot.nodes(), best(&post.rooms));
+    let (nodes, chosen) = (attempt.cycle.snapshot.nodes(), best(&post.candidates));
     let mut said = vec!["preemption would not help".to_owned(); nodes.len()];
     for at in helpful_nodes(attempt).into_iter().map(|at| at as usize) {
         said[at] = match select_victims(attempt, &nodes[at]) {
             Ok(candidate) => {
-                let is_weighed = post.rooms.iter().any(|weighed| weighed.node == candidate.node);
+                let is_weighed = post.candidates.iter().any(|weighed| weighed.node == candidate.node);
                 let victims = Vec::from_iter(candidate.victims.iter().map(|victim| victim.key())).join(", ");
                 match chosen.as_ref().filter(|_| is_weighed) {
                     Some(chosen) if chosen.node == candidate.node => {
                         format!("would evict {victims}, which is the least disruptive option")
                     }
-                    Some(chosen) => format!("would evict {victims}, {}", candidate.drawback(chosen)),
+                    Some(chosen) => format!("would evict {victims}, {}", candidate.losing_criterion(chosen)),
                     None => format!("would evict {victims}, but enough candidate nodes were already found"),
                 }
             }

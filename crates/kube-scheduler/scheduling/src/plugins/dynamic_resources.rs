@@ -9,7 +9,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::{ArgsError, parse};
-use crate::devices::{BINDING_TIMEOUT, GIVEN_UP, Needs, Wanted, allocate, release_deleted};
+use crate::devices::{BINDING_TIMEOUT, GIVEN_UP, PendingClaim, PodClaims, allocate, release_deleted};
 use crate::event::Event;
 use crate::framework::attempt::Attempt;
 use crate::framework::{Cycle, Filter, Plugin, PreFilter, Score, normalize_to_max};
@@ -67,7 +67,7 @@ impl Plugin for DynamicResources {
         if !pod.may_claim_devices() {
             return PreFilter::Skip;
         }
-        match Needs::new(&snapshot.devices, pod) {
+        match PodClaims::new(&snapshot.devices, pod) {
             Ok(needs) if needs.is_empty() => PreFilter::Skip,
             Ok(needs) => PreFilter::Check(Box::new(needs)),
             Err(why) => PreFilter::Reject(Rejection::unresolvable(why)),
@@ -75,15 +75,15 @@ impl Plugin for DynamicResources {
     }
 
     fn pre_score<'a>(&'a self, Cycle { snapshot, pod }: Cycle<'a>, _: &[&NodeInfo]) -> Option<Box<dyn Score + 'a>> {
-        let needs = Needs::new(&snapshot.devices, pod).ok()?;
-        needs.wanted.iter().any(Wanted::has_alternatives).then(|| Box::new(needs) as Box<dyn Score>)
+        let needs = PodClaims::new(&snapshot.devices, pod).ok()?;
+        needs.wanted.iter().any(PendingClaim::has_alternatives).then(|| Box::new(needs) as Box<dyn Score>)
     }
 
     /// Releases a ResourceClaim whose allocation ties the pod to nodes on which it does not fit.
     fn post_filter(&self, attempt: &mut Attempt<'_>) -> Option<PostFilter> {
         let Cycle { snapshot, pod } = attempt.cycle;
         let lost = || attempt.diagnosis.rejected().filter(|of| of.plugin == NAME).map(|of| &snapshot.nodes()[of.at]);
-        let release = match Needs::new(&snapshot.devices, pod) {
+        let release = match PodClaims::new(&snapshot.devices, pod) {
             Ok(needs) => {
                 let mut ties = needs.allocated.iter().filter(|claim| lost().any(|node| !claim.reaches(node)));
                 ties.find_map(|claim| claim.release(pod)).or_else(|| lost().next().and(needs.release_extended()))
@@ -111,7 +111,7 @@ impl Plugin for DynamicResources {
     }
 }
 
-impl Filter for Needs<'_> {
+impl Filter for PodClaims<'_> {
     fn filter(&self, node: &NodeInfo) -> Result<(), Rejection> {
         self.on(node, |all| are_met(all, node, &self.error)).flatten().map_err(Rejection::unresolvable)
     }
@@ -121,7 +121,7 @@ impl Filter for Needs<'_> {
     }
 }
 
-fn are_met(needs: &Needs<'_>, node: &NodeInfo, first_error: &OnceLock<String>) -> Result<(), String> {
+fn are_met(needs: &PodClaims<'_>, node: &NodeInfo, first_error: &OnceLock<String>) -> Result<(), String> {
     if !needs.allocated.iter().all(|claim| claim.reaches(node)) {
         return Err("resourceclaim not available on the node".into());
     }
@@ -135,7 +135,7 @@ fn are_met(needs: &Needs<'_>, node: &NodeInfo, first_error: &OnceLock<String>) -
     found?.map(drop).ok_or_else(|| "cannot allocate all claims".into())
 }
 
-impl Score for Needs<'_> {
+impl Score for PodClaims<'_> {
     fn score(&self, node: &NodeInfo) -> i64 {
         allocate(self, node).ok().flatten().map_or(0, |found| found.preference)
     }

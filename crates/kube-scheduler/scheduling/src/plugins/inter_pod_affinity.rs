@@ -9,10 +9,10 @@ use super::{ArgsError, parse};
 use crate::event::Event;
 use crate::framework::{Cycle, Filter, MAX_NODE_SCORE, Plugin, PreFilter, Score};
 use crate::labels::Labels;
-use crate::memory::Kept;
 use crate::node::NodeInfo;
 use crate::pod::{AffinityTerm, PodInfo};
 use crate::rejection::Rejection;
+use crate::result_cache::CachedCounts;
 use crate::snapshot::Snapshot;
 use crate::topology::TopologySums;
 
@@ -55,7 +55,7 @@ impl AffinityTerm {
 }
 
 /// The filter's counts of matching pods. They stay exact while pods are added and removed in a simulation.
-struct Neighbours<'a> {
+struct AffinityCounts<'a> {
     cycle: Cycle<'a>,
     near: &'a [AffinityTerm],
     far: &'a [AffinityTerm],
@@ -70,18 +70,18 @@ struct Neighbours<'a> {
 /// The `wanted`, `unwanted` and `hostile` counts.
 type Counts = [TopologySums; 3];
 
-impl<'a> Neighbours<'a> {
+impl<'a> AffinityCounts<'a> {
     fn with(cycle: Cycle<'a>, [wanted, unwanted, hostile]: Counts) -> Self {
         let own = cycle.pod.pod_affinity.as_deref();
         let near = own.map(|a| &*a.required).unwrap_or_default();
         let far = own.map(|a| &*a.anti_required).unwrap_or_default();
-        Neighbours { cycle, near, far, wanted, unwanted, hostile }
+        AffinityCounts { cycle, near, far, wanted, unwanted, hostile }
     }
 
     fn new(cycle: Cycle<'a>) -> Self {
         let mut counts = Self::with(cycle, Counts::default());
         let asks_nothing = counts.near.is_empty() && counts.far.is_empty();
-        for node in cycle.snapshot.among(asks_nothing.then(|| cycle.snapshot.census().with_affinity())) {
+        for node in cycle.snapshot.among(asks_nothing.then(|| cycle.snapshot.pod_index().with_affinity())) {
             if asks_nothing {
                 node.anti_affinity_pods.iter().for_each(|p| counts.count_hostile(p, node, 1));
             } else {
@@ -125,7 +125,7 @@ impl<'a> Neighbours<'a> {
     }
 }
 
-impl Filter for Neighbours<'_> {
+impl Filter for AffinityCounts<'_> {
     fn filter(&self, node: &NodeInfo) -> Result<(), Rejection> {
         if !self.affinity_holds(node) {
             return Err(Rejection::unresolvable("node(s) didn't match pod affinity rules"));
@@ -152,7 +152,7 @@ impl Filter for Neighbours<'_> {
     }
 }
 
-struct Attraction(TopologySums);
+struct AffinityScores(TopologySums);
 
 impl Plugin for InterPodAffinity {
     fn name(&self) -> &'static str {
@@ -160,13 +160,13 @@ impl Plugin for InterPodAffinity {
     }
 
     fn pre_filter<'a>(&'a self, cycle: Cycle<'a>) -> PreFilter<'a> {
-        let neighbours = Neighbours::new(cycle);
+        let neighbours = AffinityCounts::new(cycle);
         if neighbours.is_needless() { PreFilter::Skip } else { PreFilter::Check(Box::new(neighbours)) }
     }
 
-    fn pre_filter_again<'a>(&'a self, cycle: Cycle<'a>, kept: Kept<'a>) -> PreFilter<'a> {
+    fn pre_filter_again<'a>(&'a self, cycle: Cycle<'a>, kept: CachedCounts<'a>) -> PreFilter<'a> {
         let Ok(counts) = kept.sums.downcast::<Counts>() else { return self.pre_filter(cycle) };
-        let mut neighbours = Neighbours::with(cycle, *counts);
+        let mut neighbours = AffinityCounts::with(cycle, *counts);
         for moved in kept.moves {
             neighbours.count(&moved.pod, &cycle.snapshot.nodes()[moved.at], moved.delta());
         }
@@ -180,24 +180,24 @@ impl Plugin for InterPodAffinity {
             return None;
         }
         let mut sums = TopologySums::default();
-        for node in cycle.snapshot.among((!prefers).then(|| cycle.snapshot.census().with_affinity())) {
+        for node in cycle.snapshot.among((!prefers).then(|| cycle.snapshot.pod_index().with_affinity())) {
             let others = if prefers { &node.pods } else { &node.affinity_pods };
             others.iter().for_each(|other| self.weigh(cycle, other, node, 1, &mut sums));
         }
-        if sums.is_empty() { None } else { Some(Box::new(Attraction(sums))) }
+        if sums.is_empty() { None } else { Some(Box::new(AffinityScores(sums))) }
     }
 
     fn pre_score_again<'a>(
         &'a self,
         cycle: Cycle<'a>,
         feasible: &[&NodeInfo],
-        kept: Kept<'a>,
+        kept: CachedCounts<'a>,
     ) -> Option<Box<dyn Score + 'a>> {
         let Ok(mut sums) = kept.sums.downcast::<TopologySums>() else { return self.pre_score(cycle, feasible) };
         for moved in kept.moves {
             self.weigh(cycle, &moved.pod, &cycle.snapshot.nodes()[moved.at], moved.delta(), &mut sums);
         }
-        if sums.is_empty() { None } else { Some(Box::new(Attraction(*sums))) }
+        if sums.is_empty() { None } else { Some(Box::new(AffinityScores(*sums))) }
     }
 
     fn hint(&self, pod: &PodInfo, event: Event<'_>) -> bool {
@@ -240,7 +240,7 @@ impl InterPodAffinity {
     }
 }
 
-impl Score for Attraction {
+impl Score for AffinityScores {
     fn score(&self, node: &NodeInfo) -> i64 {
         self.0.total(&node.labels)
     }
@@ -354,7 +354,7 @@ mod tests {
                 "podAntiAffinity": far(json!([term("cache")]))["podAntiAffinity"],
             }),
         );
-        let mut neighbours = Neighbours::new(Cycle { snapshot: &snapshot, pod: &pod });
+        let mut neighbours = AffinityCounts::new(Cycle { snapshot: &snapshot, pod: &pod });
         let before = (neighbours.wanted.clone(), neighbours.unwanted.clone(), neighbours.hostile.clone());
         let node = snapshot.nodes()[0].clone();
         neighbours.remove_pod(&db, &node);

@@ -75,7 +75,7 @@ pub const TABLE: &[Row] = &[
 ];
 
 /// Whether this plugin's rejection can be resolved by a pod that is added, or that changes without freeing resources.
-pub fn heeds_neighbours(name: &str) -> bool {
+pub fn depends_on_other_pods(name: &str) -> bool {
     matches!(name, "InterPodAffinity" | "PodTopologySpread")
 }
 

@@ -102,7 +102,7 @@ struct Fit<'a> {
     served: Vec<&'a str>,
 }
 
-struct Fullness<'a> {
+struct FitScore<'a> {
     pod: &'a PodInfo,
     plugin: &'a NodeResourcesFit,
 }
@@ -118,7 +118,7 @@ impl Plugin for NodeResourcesFit {
     }
 
     fn pre_score<'a>(&'a self, cycle: Cycle<'a>, _feasible: &[&NodeInfo]) -> Option<Box<dyn Score + 'a>> {
-        Some(Box::new(Fullness { pod: cycle.pod, plugin: self }))
+        Some(Box::new(FitScore { pod: cycle.pod, plugin: self }))
     }
 
     fn hint(&self, pod: &PodInfo, event: Event<'_>) -> bool {
@@ -178,7 +178,7 @@ fn ignored(args: &Args, name: &str) -> bool {
         || args.ignored_resource_groups.iter().any(|g| Some(g.as_str()) == group)
 }
 
-impl Score for Fullness<'_> {
+impl Score for FitScore<'_> {
     fn is_local(&self) -> bool {
         true
     }

@@ -13,9 +13,9 @@ use super::{ArgsError, parse};
 use crate::event::Event;
 use crate::framework::{Cycle, Plugin, PreFilter, Score};
 use crate::labels::Labels;
-use crate::memory::Kept;
 use crate::node::{HOSTNAME_LABEL, NodeInfo, ZONE_LABEL};
 use crate::pod::{PodInfo, SpreadConstraint, spread};
+use crate::result_cache::CachedCounts;
 use crate::selector::Selector;
 use crate::snapshot::Snapshot;
 use crate::taints::untolerated;
@@ -103,14 +103,14 @@ impl PodTopologySpread {
         &'a self,
         cycle: Cycle<'a>,
         feasible: &[&NodeInfo],
-        kept: Option<Kept<'a>>,
+        kept: Option<CachedCounts<'a>>,
     ) -> Option<Box<dyn Score + 'a>> {
         let constraints = self.constraints(cycle, false);
         if constraints.is_empty() {
             return None;
         }
         let strict = !cycle.pod.spread.is_empty() || !self.system_defaulted;
-        let members = kept.and_then(|kept| score::Members::again(cycle, &constraints, kept));
+        let members = kept.and_then(|kept| score::Members::from_cache(cycle, &constraints, kept));
         let members = members.unwrap_or_else(|| score::Members::new(cycle, constraints, strict));
         Some(Box::new(score::Spread::new(cycle, members, feasible)))
     }
@@ -171,9 +171,9 @@ impl Plugin for PodTopologySpread {
         PreFilter::Check(Box::new(filter::Domains::new(cycle, constraints)))
     }
 
-    fn pre_filter_again<'a>(&'a self, cycle: Cycle<'a>, kept: Kept<'a>) -> PreFilter<'a> {
+    fn pre_filter_again<'a>(&'a self, cycle: Cycle<'a>, kept: CachedCounts<'a>) -> PreFilter<'a> {
         let constraints = self.constraints(cycle, true);
-        match filter::Domains::again(cycle, &constraints, kept) {
+        match filter::Domains::from_cache(cycle, &constraints, kept) {
             Some(domains) => PreFilter::Check(Box::new(domains)),
             None => self.pre_filter(cycle),
         }
@@ -187,7 +187,7 @@ impl Plugin for PodTopologySpread {
         &'a self,
         cycle: Cycle<'a>,
         feasible: &[&NodeInfo],
-        kept: Kept<'a>,
+        kept: CachedCounts<'a>,
     ) -> Option<Box<dyn Score + 'a>> {
         self.spread(cycle, feasible, Some(kept))
     }

@@ -1,7 +1,7 @@
 //! VolumeBinding: filters for nodes that can reach a pod's bound PVs, and on which its WaitForFirstConsumer PVCs can be
 //! bound or provisioned.
 
-mod local_room;
+mod local_capacity;
 pub(crate) mod scoring;
 
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use local_volumes::{is_built_in, moves};
 use serde::Deserialize;
 use serde_json::Value;
 
-use self::local_room::LocalRoom;
+use self::local_capacity::LocalCapacity;
 use super::node_resources_fit::ShapePoint;
 use super::{ArgsError, parse};
 use crate::event::Event;
@@ -48,23 +48,23 @@ pub(crate) fn bind_timeout(features: Features, args: &Value) -> Result<Duration,
 }
 
 /// A PV's node affinity, or `None` if every node can reach it.
-type Places = Option<Vec<NodeTerm>>;
+type PvAffinity = Option<Vec<NodeTerm>>;
 
-struct Needs<'a> {
-    bound: Vec<Places>,
-    waiting: Vec<Waiting<'a>>,
+struct PodVolumes<'a> {
+    bound: Vec<PvAffinity>,
+    waiting: Vec<UnboundClaim<'a>>,
     /// Set only for filtering, if the pod needs a new limited volume.
-    local_room: Option<LocalRoom<'a>>,
+    local_capacity: Option<LocalCapacity<'a>>,
 }
 
 /// An unbound PVC with WaitForFirstConsumer.
-struct Waiting<'a> {
+struct UnboundClaim<'a> {
     claim: &'a Arc<PersistentVolumeClaim>,
     selected: Option<&'a str>,
     /// Whether the pod may run on another node than the PVC's selected one.
     is_shared: bool,
     /// The existing PVs that it could bind to, the best first.
-    free: Vec<(&'a Arc<PersistentVolume>, Places)>,
+    free: Vec<(&'a Arc<PersistentVolume>, PvAffinity)>,
     /// The StorageClass, if a new PV can be provisioned.
     made_by: Option<&'a StorageClass>,
     /// The nodes with enough capacity for a new PV, or `None` if the driver reports no capacity.
@@ -76,9 +76,9 @@ pub type Match = (Arc<PersistentVolumeClaim>, Arc<PersistentVolume>);
 
 const NONE: &str = "node(s) didn't find available persistent volumes to bind";
 
-impl<'a> Needs<'a> {
+impl<'a> PodVolumes<'a> {
     fn new(storage: &'a Storage, pod: &PodInfo) -> Result<Self, String> {
-        let mut needs = Needs { bound: Vec::new(), waiting: Vec::new(), local_room: None };
+        let mut needs = PodVolumes { bound: Vec::new(), waiting: Vec::new(), local_capacity: None };
         // Report a missing PVC before the problems of other PVCs.
         pod.claims.iter().try_for_each(|name| usable(storage, pod, name).map(drop))?;
         for (_, name) in pod.claims.iter().enumerate().filter(|(at, name)| !pod.claims[..*at].contains(name)) {
@@ -109,10 +109,10 @@ impl<'a> Needs<'a> {
 
 /// Returns the existing PVs that a pod's PVCs get on a node that passed the filter.
 pub fn matches(storage: &Storage, pod: &PodInfo, node: &NodeInfo) -> Vec<Match> {
-    Needs::new(storage, pod).ok().and_then(|needs| needs.matches(node).ok()).unwrap_or_default()
+    PodVolumes::new(storage, pod).ok().and_then(|needs| needs.matches(node).ok()).unwrap_or_default()
 }
 
-impl Waiting<'_> {
+impl UnboundClaim<'_> {
     fn can_be_made(&self, node: &NodeInfo) -> Result<(), &'static str> {
         if !self.made_by.is_some_and(|class| allows(class, node)) {
             return Err(NONE);
@@ -152,14 +152,14 @@ fn room<'a>(storage: &'a Storage, class: &StorageClass, claim: &PersistentVolume
 
 /// Only labels count, as upstream. `matchFields` also applies to hostPath and built-in PVs, because several nodes
 /// can have the same hostname label.
-fn places(volume: &PersistentVolume) -> Places {
+fn places(volume: &PersistentVolume) -> PvAffinity {
     let affinity = volume.spec.as_ref()?.node_affinity.as_ref()?.required.as_ref()?;
     let is_of_a_host = volume.spec.as_ref()?.host_path.is_some() || local_volumes::is_provisioned(volume);
     let terms = affinity.node_selector_terms.iter().map(NodeTerm::new);
     terms.map(|term| if is_of_a_host { Some(term) } else { term.without_fields() }).collect()
 }
 
-fn reaches(places: &Places, node: &NodeInfo) -> bool {
+fn reaches(places: &PvAffinity, node: &NodeInfo) -> bool {
     places.as_ref().is_none_or(|terms| terms.iter().any(|term| term.matches(&node.name, &node.labels)))
 }
 
@@ -173,10 +173,10 @@ impl Plugin for VolumeBinding {
         if pod.claims.is_empty() {
             return PreFilter::Skip;
         }
-        match Needs::new(&snapshot.storage, pod) {
+        match PodVolumes::new(&snapshot.storage, pod) {
             Ok(needs) => {
                 let new = needs.waiting.iter().filter_map(|it| Some((&**it.claim, it.made_by?)));
-                PreFilter::Check(Box::new(Needs { local_room: LocalRoom::new(snapshot, new), ..needs }))
+                PreFilter::Check(Box::new(PodVolumes { local_capacity: LocalCapacity::new(snapshot, new), ..needs }))
             }
             Err(reason) => PreFilter::Reject(Rejection::unresolvable(reason)),
         }
@@ -217,7 +217,7 @@ fn need<'a>(
     storage: &'a Storage,
     pod: &PodInfo,
     claim: &'a Arc<PersistentVolumeClaim>,
-    needs: &mut Needs<'a>,
+    needs: &mut PodVolumes<'a>,
 ) -> Result<(), String> {
     let check_hold = |volume: &PersistentVolume| {
         let name = claim.metadata.name.as_deref().unwrap_or_default();
@@ -258,16 +258,16 @@ fn need<'a>(
     let is_shared = pod.group.is_some() && !is_built_in(&class.provisioner) && modes.any(|mode| mode.ends_with("Many"));
     let room = room(storage, class, claim);
     let free = free.into_iter().map(|volume| (volume, places(volume))).collect();
-    needs.waiting.push(Waiting { claim, selected, is_shared, free, made_by, room });
+    needs.waiting.push(UnboundClaim { claim, selected, is_shared, free, made_by, room });
     Ok(())
 }
 
-impl Filter for Needs<'_> {
+impl Filter for PodVolumes<'_> {
     fn filter(&self, node: &NodeInfo) -> Result<(), Rejection> {
         let is_far = !self.bound.iter().all(|places| reaches(places, node));
         let unbound = self.matches(node).and_then(|matches| {
             let is_new = |claim: &PersistentVolumeClaim| matches.iter().all(|(it, _)| !std::ptr::eq(&**it, claim));
-            self.local_room.as_ref().map_or(Ok(()), |room| room.check(&node.name, is_new))
+            self.local_capacity.as_ref().map_or(Ok(()), |room| room.check(&node.name, is_new))
         });
         let both = [is_far.then_some("node(s) didn't match PersistentVolume's node affinity"), unbound.err()];
         let reasons = Vec::from_iter(both.into_iter().flatten().map(Into::into));

@@ -24,7 +24,7 @@ pub struct VolumeZone;
 
 /// The label values that the pod's PVs require of a node. Each has the label's name on the PV, and its current name as
 /// a fallback.
-struct Places<'a>(Vec<((&'static str, &'static str), &'a str)>);
+struct Topologies<'a>(Vec<((&'static str, &'static str), &'a str)>);
 
 fn places(volume: &PersistentVolume) -> impl Iterator<Item = ((&'static str, &'static str), &str)> {
     let labels = volume.metadata.labels.as_ref();
@@ -45,7 +45,7 @@ impl Plugin for VolumeZone {
         let bound = pod.claims.iter().filter_map(|name| storage.claim(pod, name).filter(|claim| is_bound(claim)));
         let volumes = bound.filter_map(|claim| storage.volumes.get(volume_name(claim)));
         let found: Vec<_> = volumes.flat_map(|volume: &Arc<PersistentVolume>| places(volume)).collect();
-        if found.is_empty() { PreFilter::Skip } else { PreFilter::Check(Box::new(Places(found))) }
+        if found.is_empty() { PreFilter::Skip } else { PreFilter::Check(Box::new(Topologies(found))) }
     }
 
     fn hint(&self, _pod: &PodInfo, event: Event<'_>) -> bool {
@@ -53,7 +53,7 @@ impl Plugin for VolumeZone {
     }
 }
 
-impl Filter for Places<'_> {
+impl Filter for Topologies<'_> {
     fn filter(&self, node: &NodeInfo) -> Result<(), Rejection> {
         let label = |name: &str| node.labels.get(name);
         let has_any = LABELS.iter().any(|names| label(names.0).or_else(|| label(names.1)).is_some());

@@ -291,7 +291,7 @@ fn a_watch_that_lags_does_not_undo_an_answer() {
             json!({"metadata": {"uid": "claim-0", "resourceVersion": version}, "spec": {}, "status": status}),
         )))
     };
-    rig.0.devices.hear(&key("claim-0"), at("9", json!({"allocation": allocation})));
+    rig.0.devices.set_written_claim(&key("claim-0"), at("9", json!({"allocation": allocation})));
     rig.assume_nothing("claim-0");
     assert!(!rig.0.devices.set_claim(&key("claim-0"), at("8", Value::Null)));
     rig.check(only(json!({})), NONE);

@@ -2,5 +2,5 @@
 
 mod capacity_scoring;
 mod devices;
-mod memory;
 mod preemption;
+mod result_cache;

@@ -1,7 +1,7 @@
 //! Runs the scheduler's filters on every node, and finds the smallest change that lets the pod fit.
 
 use api::quantity::{Format, Quantity};
-use scheduling::explain::{Objection, explain};
+use scheduling::explain::{Reason, explain};
 use scheduling::profile::ProfileConfig;
 use scheduling::resources::{CPU, EPHEMERAL_STORAGE, MEMORY};
 use scheduling::taints::{Taint, UNSCHEDULABLE};
@@ -92,7 +92,7 @@ fn group(nodes: &[(&NodeInfo, Vec<Obstacle>)]) -> Vec<String> {
     lines.chain((omitted > 0).then(|| format!("Nodes not shown: {omitted}"))).collect()
 }
 
-fn obstacles((plugin, message): &Objection, pod: &PodInfo, node: &NodeInfo) -> Vec<Obstacle> {
+fn obstacles((plugin, message): &Reason, pod: &PodInfo, node: &NodeInfo) -> Vec<Obstacle> {
     let reason = message.trim_start_matches("node(s) ");
     vec![match *plugin {
         "NodeResourcesFit" => return resources(pod, node),

@@ -11,7 +11,7 @@ use serde_json::json;
 
 use super::{Binder, Requests};
 use crate::core::{Binding, Core, Effect};
-use crate::devices::{self, Claiming};
+use crate::devices::{self, ClaimWrites};
 use crate::writer::{Writer, error_message};
 
 #[derive(Debug)]
@@ -43,7 +43,7 @@ impl Binder for DynamicResources {
             let left = timeout.checked_sub(core.waiting_pods.waited(&pod.uid, now)).unwrap_or(timeout);
             core.queue.wait(&pod.uid, NAME, left + Duration::from_secs(1), now);
         }
-        Ok(Some(Effect::Claim(Claiming { pod: pod.clone(), steps, waits_on })))
+        Ok(Some(Effect::Claim(ClaimWrites { pod: pod.clone(), steps, waits_on })))
     }
 
     /// The kubelet learns from the pod's status which claim serves its extended resources.

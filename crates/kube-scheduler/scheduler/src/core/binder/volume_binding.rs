@@ -30,7 +30,7 @@ impl Binder for VolumeBinding {
         node: &Arc<str>,
         now: Instant,
     ) -> Result<Option<Effect>, String> {
-        let Claims::Tell(unbound) = volumes::pvc_status(&core.profiles, &core.snapshot.storage, pod) else {
+        let Claims::Unbound(unbound) = volumes::pvc_status(&core.profiles, &core.snapshot.storage, pod) else {
             return Ok(None);
         };
         // A change to one of the PVCs requeues the pod before the timeout.
@@ -39,7 +39,7 @@ impl Binder for VolumeBinding {
         let found = volumes::find_matching_pvs(&core.snapshot, pod, node);
         core.waiting_pods.add(&mut core.snapshot, pod, node, now);
         let selection = core.assumed_pvcs.assume(&mut core.snapshot.storage, pod.clone(), node.clone(), unbound, found);
-        Ok(Some(Effect::Tell(selection)))
+        Ok(Some(Effect::BindVolumes(selection)))
     }
 
     fn pre_bind<'a>(&self, writer: &'a Writer, binding: &'a Binding) -> Requests<'a> {

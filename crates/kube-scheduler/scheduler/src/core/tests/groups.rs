@@ -121,7 +121,10 @@ fn nobody_is_bound_before_the_others_have_their_volumes() {
     rig.pod(&member("x", 600));
     rig.pod(&Arc::new(PodInfo { claims: ["data".into()].into(), ..(*member("y", 600)).clone() }));
     let first = rig.step();
-    assert!(matches!(&first, Some(Effect::Group(of)) if matches!(of.effects[..], [Effect::Tell(_)])), "{first:?}");
+    assert!(
+        matches!(&first, Some(Effect::Group(of)) if matches!(of.effects[..], [Effect::BindVolumes(_)])),
+        "{first:?}"
+    );
     assert!(rig.step().is_none() && rig.milli_cpu("a") + rig.milli_cpu("b") == 1200);
     claim(&mut rig, json!({"metadata": {"annotations": {api::volumes::BOUND: "yes"}}, "spec": {"volumeName": "v"}}));
     assert_eq!(grouping(&mut rig).0.len(), 2);
@@ -150,7 +153,7 @@ fn two_members_do_not_count_on_one_volume() {
     assert!(api::volumes::claim_ref(&rig.core.snapshot.storage.volumes["v"]).is_none());
     offer(&mut rig, "w");
     let Some(Effect::Group(turn)) = rig.step() else { panic!("expected a group's turn") };
-    assert!(matches!(turn.effects[..], [Effect::Tell(_), Effect::Tell(_)]), "{turn:?}");
+    assert!(matches!(turn.effects[..], [Effect::BindVolumes(_), Effect::BindVolumes(_)]), "{turn:?}");
 }
 
 #[test]
@@ -187,7 +190,7 @@ fn nobody_is_bound_unless_extenders_take_enough() {
         let mut rig = rig(&["a", "b", "c"], 2);
         rig.core.extenders = vec![crate::extender::ExtenderConfig::default()];
         ["x", "y"].iter().for_each(|name| rig.pod(&member(name, 100)));
-        let Some(Effect::Hear(exchange)) = rig.step() else { panic!("extenders are asked") };
+        let Some(Effect::CallGroupExtenders(exchange)) = rig.step() else { panic!("extenders are asked") };
         rig.core.handle_group_responses(exchange, vec![only("c"), second], Vec::new(), rig.now);
         (String::from_iter(grouping(&mut rig).0.iter().map(|binding| &*binding.node)), rig.core.waiting(Place::Backoff))
     };
@@ -215,8 +218,8 @@ fn extenders_are_shown_the_node_that_another_member_has_left_free() {
             let own = asked.candidates.iter().filter(|node| ***node == *wanted[usize::from(&*asked.pod.name == "y")]);
             Choice::Nodes(own.map(|node| (node.clone(), 0)).collect())
         };
-        while let Some(Effect::Hear(exchange)) = rig.step() {
-            let choices = exchange.questions.iter().map(pin).collect();
+        while let Some(Effect::CallGroupExtenders(exchange)) = rig.step() {
+            let choices = exchange.filter_requests.iter().map(pin).collect();
             rig.core.handle_group_responses(exchange, choices, Vec::new(), rig.now);
         }
         assert_eq!(wanted.map(|node| rig.milli_cpu(node)), [600; 2]);
@@ -229,7 +232,7 @@ fn an_extender_may_spare_the_victims_of_a_gang() {
         let mut rig = rig(&["a"], 1);
         rig.core.extenders = vec![serde_json::from_value(json!({"preemptVerb": "preempt"})).expect("an extender")];
         [on(&pod("low", 900, 0), "a"), member("x", 600)].iter().for_each(|pod| rig.pod(pod));
-        let Some(Effect::Hear(exchange)) = rig.step() else { panic!("extenders are asked") };
+        let Some(Effect::CallGroupExtenders(exchange)) = rig.step() else { panic!("extenders are asked") };
         rig.core.handle_group_responses(exchange, Vec::new(), vec![Ok(granted.clone())], rig.now);
         assert_eq!(grouping(&mut rig).1[0].victims.len(), granted.len());
     }

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 
 use super::has_all_keys;
 use crate::framework::{Cycle, Filter};
-use crate::memory::Kept;
 use crate::node::NodeInfo;
 use crate::pod::{PodInfo, SpreadConstraint};
 use crate::rejection::Rejection;
+use crate::result_cache::CachedCounts;
 
 /// The number of matching pods in each domain, per constraint.
 ///
@@ -62,7 +62,7 @@ impl<'a> Domains<'a> {
 
     /// Updates the cached counts of an equivalent pod. Returns `None` if the constraints have changed, as default ones
     /// do with the pod's Services or owner.
-    pub fn again(cycle: Cycle<'a>, constraints: &[SpreadConstraint], kept: Kept<'a>) -> Option<Self> {
+    pub fn from_cache(cycle: Cycle<'a>, constraints: &[SpreadConstraint], kept: CachedCounts<'a>) -> Option<Self> {
         let (counted, domains) = *kept.sums.downcast::<(Vec<SpreadConstraint>, Vec<Counts>)>().ok()?;
         if counted != constraints {
             return None;

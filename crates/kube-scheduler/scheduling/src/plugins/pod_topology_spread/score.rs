@@ -5,11 +5,11 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use super::has_all_keys;
-use crate::census::Hosts;
 use crate::framework::{Cycle, MAX_NODE_SCORE, Score};
-use crate::memory::Kept;
 use crate::node::{HOSTNAME_LABEL, NodeInfo};
 use crate::pod::{PodInfo, SpreadConstraint};
+use crate::pod_index::NodeCounts;
+use crate::result_cache::CachedCounts;
 
 /// The number of matching pods in each domain, per constraint, across all nodes.
 pub struct Members {
@@ -32,7 +32,7 @@ impl Members {
 
     /// Updates the cached counts of an equivalent pod. Returns `None` if the constraints have changed, as default ones
     /// do with the pod's Services or owner.
-    pub fn again(cycle: Cycle<'_>, constraints: &[SpreadConstraint], kept: Kept<'_>) -> Option<Self> {
+    pub fn from_cache(cycle: Cycle<'_>, constraints: &[SpreadConstraint], kept: CachedCounts<'_>) -> Option<Self> {
         let mut members = *kept.sums.downcast::<Members>().ok()?;
         if members.constraints != constraints {
             return None;
@@ -48,10 +48,10 @@ impl Members {
 
     /// Returns the nodes that may have matching pods, if all constraints have the same selector, as the default ones
     /// do.
-    fn hosts<'a>(&self, cycle: Cycle<'a>) -> Option<&'a Hosts> {
+    fn hosts<'a>(&self, cycle: Cycle<'a>) -> Option<&'a NodeCounts> {
         let selector = &self.constraints.first()?.selector;
         let agree = self.constraints.iter().all(|constraint| constraint.selector == *selector);
-        cycle.snapshot.census().selected(&cycle.pod.namespace, selector).filter(|_| agree)
+        cycle.snapshot.pod_index().selected(&cycle.pod.namespace, selector).filter(|_| agree)
     }
 
     fn qualifies(&self, node: &NodeInfo) -> bool {
@@ -79,7 +79,7 @@ impl Members {
 pub struct Spread<'a> {
     cycle: Cycle<'a>,
     members: Members,
-    hosts: Option<&'a Hosts>,
+    hosts: Option<&'a NodeCounts>,
     /// One weight per constraint. It grows with the number of domains, so that a few large domains do not outweigh many
     /// small ones.
     weights: Vec<f64>,

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use api::volumes::class_of;
 use serde_json::Value;
 
-use super::{Args, NAME, Needs, VolumeBinding, Waiting, bytes};
+use super::{Args, NAME, PodVolumes, UnboundClaim, VolumeBinding, bytes};
 use crate::event::Event;
 use crate::extension_point::Point;
 use crate::framework::{Cycle, Plugin, PreFilter, Score};
@@ -47,7 +47,8 @@ impl Plugin for ScoringVolumeBinding {
     }
 
     fn pre_score<'a>(&'a self, cycle: Cycle<'a>, _feasible: &[&NodeInfo]) -> Option<Box<dyn Score + 'a>> {
-        let needs = Needs::new(&cycle.snapshot.storage, cycle.pod).ok().filter(|needs| !needs.waiting.is_empty())?;
+        let needs =
+            PodVolumes::new(&cycle.snapshot.storage, cycle.pod).ok().filter(|needs| !needs.waiting.is_empty())?;
         let pools = needs.waiting.iter().map(|waiting| pools(cycle.snapshot, waiting)).collect();
         Some(Box::new(Utilization { shape: &self.shape, needs, pools }))
     }
@@ -61,7 +62,7 @@ impl Plugin for ScoringVolumeBinding {
 type Pool<'a> = (&'a Selector, i64);
 
 /// Returns the pools in which a PVC can be provisioned.
-fn pools<'a>(snapshot: &'a Snapshot, waiting: &Waiting<'_>) -> Vec<Pool<'a>> {
+fn pools<'a>(snapshot: &'a Snapshot, waiting: &UnboundClaim<'_>) -> Vec<Pool<'a>> {
     let requested = bytes(waiting.claim);
     let reported = snapshot.storage.capacities.iter().filter(|_| waiting.room.is_some());
     let fitting = reported.filter(|(_, it)| *it.class == *class_of(waiting.claim) && it.largest >= requested);
@@ -72,7 +73,7 @@ fn pools<'a>(snapshot: &'a Snapshot, waiting: &Waiting<'_>) -> Vec<Pool<'a>> {
 
 struct Utilization<'a> {
     shape: &'a [ShapePoint],
-    needs: Needs<'a>,
+    needs: PodVolumes<'a>,
     /// One list for each PVC in `needs.waiting`.
     pools: Vec<Vec<Pool<'a>>>,
 }

@@ -10,7 +10,7 @@ use local_volumes::parent_directory;
 
 use crate::snapshot::Snapshot;
 
-pub(super) struct LocalRoom<'a> {
+pub(super) struct LocalCapacity<'a> {
     reports: &'a HashMap<Box<str>, Report>,
     /// The pod's PVCs that may need a new volume, each with its directory and size.
     wanted: Vec<(&'a PersistentVolumeClaim, &'a str, u64)>,
@@ -24,7 +24,7 @@ fn image<'a>(claim: &PersistentVolumeClaim, class: &'a StorageClass) -> Option<(
     Some((parent_directory(class), limited::image_bytes(local_volumes::request(claim)?)))
 }
 
-impl<'a> LocalRoom<'a> {
+impl<'a> LocalCapacity<'a> {
     /// Returns `None` if none of the pod's unbound PVCs needs room. One with a selected node is already counted there.
     pub fn new(
         snapshot: &'a Snapshot,
@@ -48,7 +48,7 @@ impl<'a> LocalRoom<'a> {
             let sum: &mut u64 = promised.entry((node, dir)).or_default();
             *sum = sum.saturating_add(bytes);
         }
-        Some(Self { reports: &snapshot.csi.local_room, wanted, promised })
+        Some(Self { reports: &snapshot.csi.local_capacity, wanted, promised })
     }
 
     /// `is_new` is false for a PVC that gets an existing PV on this node.
@@ -86,7 +86,7 @@ mod tests {
         let mut snapshot = cluster(["a", "b", "c"].map(|name| node(name, json!({}))), []);
         for (node, gib) in [("a", 3u64), ("b", 5)] {
             let report = from_value(json!({"directories": {"/v": gib << 30}})).expect("a report");
-            snapshot.csi.local_room.insert(node.into(), report);
+            snapshot.csi.local_capacity.insert(node.into(), report);
         }
         let class = json!({"provisioner": limited::PROVISIONER, "volumeBindingMode": "WaitForFirstConsumer",
             "parameters": {"path": "/v"}});

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use crate::pod::PodInfo;
 use crate::post_filter::Candidate;
 use crate::rejection::Rejection;
-use crate::snapshot::{Move, Snapshot};
+use crate::snapshot::{PodChange, Snapshot};
 
 /// How many sets of equivalent pods are cached. The least recently used is dropped.
 const REMEMBERED: usize = 16;
@@ -18,37 +18,37 @@ const REMEMBERED: usize = 16;
 const SHARED: usize = 64;
 
 /// The plugin that rejected a node, and its reason.
-pub(crate) type Objection = (&'static str, Arc<Rejection>);
+pub(crate) type PluginRejection = (&'static str, Arc<Rejection>);
 
 /// The pod counts that a plugin computed for an equivalent pod, and the pods that were added or removed since.
-pub struct Kept<'a> {
+pub struct CachedCounts<'a> {
     pub sums: Box<dyn Any + Send>,
-    pub moves: vec_deque::Iter<'a, Move>,
+    pub moves: vec_deque::Iter<'a, PodChange>,
 }
 
 #[derive(Default)]
-pub struct Memory {
-    classes: Recent<Class>,
-    groups: Recent<Group>,
+pub struct ResultCache {
+    classes: Lru<LocalResults>,
+    groups: Lru<PodCounts>,
 }
 
-impl std::fmt::Debug for Memory {
+impl std::fmt::Debug for ResultCache {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Memory").field("classes", &self.classes.0.len()).finish_non_exhaustive()
     }
 }
 
-impl Memory {
-    pub(crate) fn of(&mut self, pod: &PodInfo) -> (&mut Class, &mut Group) {
-        (self.classes.of(pod, PodInfo::asks_as), self.groups.of(pod, PodInfo::is_like))
+impl ResultCache {
+    pub(crate) fn of(&mut self, pod: &PodInfo) -> (&mut LocalResults, &mut PodCounts) {
+        (self.classes.of(pod, PodInfo::has_same_requirements), self.groups.of(pod, PodInfo::is_equivalent))
     }
 }
 
 /// An LRU cache with one `T` per set of equivalent pods, the most recently used first.
 #[derive(Default)]
-struct Recent<T>(Vec<(PodInfo, T)>);
+struct Lru<T>(Vec<(PodInfo, T)>);
 
-impl<T: Default> Recent<T> {
+impl<T: Default> Lru<T> {
     fn of(&mut self, pod: &PodInfo, alike: fn(&PodInfo, &PodInfo) -> bool) -> &mut T {
         let at = self.0.iter().position(|(known, _)| alike(known, pod)).unwrap_or_else(|| {
             self.0.truncate(REMEMBERED - 1);
@@ -62,7 +62,7 @@ impl<T: Default> Recent<T> {
 
 /// The cached pod counts for pods that are equivalent to every plugin.
 #[derive(Default)]
-pub(crate) struct Group {
+pub(crate) struct PodCounts {
     pub filters: Sums,
     pub scores: Sums,
 }
@@ -73,22 +73,22 @@ pub(crate) struct Sums(Vec<(&'static str, u64, Box<dyn Any + Send>)>);
 
 impl Sums {
     /// Removes and returns a plugin's counts, if the snapshot still has all pod changes since.
-    pub fn take<'a>(&mut self, plugin: &'static str, snapshot: &'a Snapshot) -> Option<Kept<'a>> {
+    pub fn take<'a>(&mut self, plugin: &'static str, snapshot: &'a Snapshot) -> Option<CachedCounts<'a>> {
         let at = self.0.iter().position(|(of, ..)| *of == plugin)?;
         let (_, moves, sums) = self.0.swap_remove(at);
-        Some(Kept { sums, moves: snapshot.moves_since(moves)? })
+        Some(CachedCounts { sums, moves: snapshot.pod_changes_since(moves)? })
     }
 
     pub fn put(&mut self, plugin: &'static str, snapshot: &Snapshot, sums: Box<dyn Any + Send>) {
-        self.0.push((plugin, snapshot.moved(), sums));
+        self.0.push((plugin, snapshot.pod_change_count(), sums));
     }
 }
 
 /// The cached results for pods that are equivalent to the plugins that look at one node.
 #[derive(Default)]
-pub(crate) struct Class {
+pub(crate) struct LocalResults {
     /// Results of the filter plugins that look at one node.
-    pub verdicts: ByNode<u64, Result<(), Objection>>,
+    pub verdicts: ByNode<u64, Result<(), PluginRejection>>,
     /// Scores of the plugins that look at one node, before normalization.
     pub scores: BTreeMap<&'static str, ByNode<u64, i64>>,
     /// Preemption candidates by node, used only if every filter looks at one node.
@@ -96,7 +96,7 @@ pub(crate) struct Class {
     rejections: Vec<Arc<Rejection>>,
 }
 
-impl Class {
+impl LocalResults {
     /// Interns a rejection, so that equal ones share an allocation.
     pub fn share(&mut self, rejection: Rejection) -> Arc<Rejection> {
         if let Some(known) = self.rejections.iter().find(|known| ***known == rejection) {

@@ -4,29 +4,29 @@ use std::sync::Arc;
 
 use serde_json::json;
 
-use crate::memory::Memory;
 use crate::node::NodeInfo;
 use crate::pod::PodInfo;
 use crate::profile::Profile;
-use crate::schedule::{Decision, Outcome, schedule, schedule_remembering};
+use crate::result_cache::ResultCache;
+use crate::schedule::{Decision, Outcome, schedule, schedule_cached};
 use crate::seed::mix;
 use crate::selector::Selector;
 use crate::snapshot::{Budget, Snapshot};
 use crate::testing::{node, pod, sized};
 
 /// Numbers that look random.
-struct Dice(u64);
+struct Rng(u64);
 
-impl Dice {
+impl Rng {
     fn roll(&mut self, below: u64) -> u64 {
         self.0 += 1;
         mix(self.0) % below
     }
 }
 
-fn described(name: &str, dice: &mut Dice) -> NodeInfo {
-    let cordoned = dice.roll(8) == 0;
-    let zone = ["x", "y"][dice.roll(2) as usize];
+fn described(name: &str, rng: &mut Rng) -> NodeInfo {
+    let cordoned = rng.roll(8) == 0;
+    let zone = ["x", "y"][rng.roll(2) as usize];
     node(
         name,
         json!({"metadata": {"labels": {"zone": zone}}, "spec": {"unschedulable": cordoned},
@@ -34,9 +34,9 @@ fn described(name: &str, dice: &mut Dice) -> NodeInfo {
     )
 }
 
-fn asking(name: &str, dice: &mut Dice) -> PodInfo {
+fn asking(name: &str, rng: &mut Rng) -> PodInfo {
     let term = |key: &str| json!({"topologyKey": key, "labelSelector": {"matchLabels": {"app": "db"}}});
-    match dice.roll(9) {
+    match rng.roll(9) {
         5 => pod(
             name,
             json!({"metadata": {"labels": {"app": "db"}}, "spec": {"affinity": {"podAffinity":
@@ -74,28 +74,28 @@ fn asking(name: &str, dice: &mut Dice) -> PodInfo {
 
 /// Whatever happens to the cluster, who remembers decides as who does not.
 #[test]
-fn memory_changes_no_decision() {
-    (0..8).for_each(|seed| compare(Dice(seed << 32)));
+fn the_cache_changes_no_decision() {
+    (0..8).for_each(|seed| compare(Rng(seed << 32)));
 }
 
-fn compare(mut dice: Dice) {
-    let (profile, mut snapshot, mut memory) = (Profile::default(), Snapshot::default(), Memory::default());
+fn compare(mut rng: Rng) {
+    let (profile, mut snapshot, mut cache) = (Profile::default(), Snapshot::default(), ResultCache::default());
     let names = ["a", "b", "c", "d", "e", "f"];
     let mut placed: Vec<(&str, Arc<PodInfo>)> = Vec::new();
     for turn in 0..1500 {
-        let name = names[dice.roll(names.len() as u64) as usize];
-        let new = Arc::new(asking(&format!("p{turn}"), &mut dice));
-        match dice.roll(12) {
+        let name = names[rng.roll(names.len() as u64) as usize];
+        let new = Arc::new(asking(&format!("p{turn}"), &mut rng));
+        match rng.roll(12) {
             0 => snapshot.remove_node(name),
-            1 | 2 => snapshot.set_node(described(name, &mut dice)),
+            1 | 2 => snapshot.set_node(described(name, &mut rng)),
             3 => snapshot.nominate(name, new.clone()),
             4 => {
-                let allowed = dice.roll(2) as i32;
+                let allowed = rng.roll(2) as i32;
                 let budget = Budget { selector: Selector::equal_to([("app", "db")]), allowed, disrupted: Box::new([]) };
                 snapshot.budgets_mut().insert(("default".into(), "db".into()), budget);
             }
             5..=8 if !placed.is_empty() => {
-                let (node, gone) = placed.swap_remove(dice.roll(placed.len() as u64) as usize);
+                let (node, gone) = placed.swap_remove(rng.roll(placed.len() as u64) as usize);
                 snapshot.remove_pod(node, &gone.uid);
                 snapshot.remove_nomination(&gone.uid);
             }
@@ -105,15 +105,15 @@ fn compare(mut dice: Dice) {
             }
         }
         // One that is promised a node already among them.
-        let asked = if dice.roll(2) == 0 { new } else { Arc::new(asking("other", &mut dice)) };
+        let asked = if rng.roll(2) == 0 { new } else { Arc::new(asking("other", &mut rng)) };
         let expected = schedule(&profile, &snapshot, &asked, turn);
-        let decided = schedule_remembering(&profile, &snapshot, &asked, turn, &mut memory);
-        assert_eq!(told(&decided), told(&expected), "turn {turn}");
+        let decided = schedule_cached(&profile, &snapshot, &asked, turn, &mut cache);
+        assert_eq!(describe(&decided), describe(&expected), "turn {turn}");
     }
 }
 
 /// All of it but which rejections are shared.
-fn told(decision: &Decision) -> String {
+fn describe(decision: &Decision) -> String {
     let Decision { outcome: Outcome::Unfit(diagnosis, post), evaluated, .. } = decision else {
         return format!("{decision:?}");
     };

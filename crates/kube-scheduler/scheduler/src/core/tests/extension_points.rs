@@ -20,9 +20,9 @@ fn note(point: &str, pod: &str) {
 
 /// Small pods go first. What else becomes of a pod is in its name.
 #[derive(Debug)]
-struct Own;
+struct TestPlugin;
 
-impl Plugin for Own {
+impl Plugin for TestPlugin {
     fn name(&self) -> &'static str {
         "Own"
     }
@@ -40,7 +40,7 @@ impl Plugin for Own {
     }
 }
 
-impl Binder for Own {
+impl Binder for TestPlugin {
     fn name(&self) -> &'static str {
         "Own"
     }
@@ -76,13 +76,14 @@ fn noted<'a, T: Send + 'a>(point: &'a str, binding: &'a Binding, outcome: T) -> 
 
 fn rig() -> Rig {
     let points = &[Point::QueueSort, Point::Reserve, Point::Permit, Point::PreBind, Point::Bind, Point::PostBind];
-    let table = [plugins::TABLE, &[Row { name: "Own", points, weight: 0, build: |_| Ok(Box::new(Own)) }]].concat();
+    let table =
+        [plugins::TABLE, &[Row { name: "Own", points, weight: 0, build: |_| Ok(Box::new(TestPlugin)) }]].concat();
     let mut config = ProfileConfig::default();
     assert!(Profile::from_table(&config, &table).is_err(), "two would sort");
     config.points.entry(Point::QueueSort).or_default().disabled.push("PrioritySort".into());
     let profile = Profile::from_table(&config, &table).expect("a valid profile");
     let core = Core::new(vec![profile], Backoff::default(), 1, Metrics::new(&daemon::metrics::Metrics::default()));
-    let binders = [&[&Own as &dyn Binder], binder::TABLE].concat();
+    let binders = [&[&TestPlugin as &dyn Binder], binder::TABLE].concat();
     let mut rig = Rig { core: core.with_binders(&binders), now: Instant::now() };
     rig.node("n", json!({}));
     CALLS.take();
@@ -140,7 +141,7 @@ fn what_is_reserved_in_vain_is_given_back() {
 fn waiting() -> Rig {
     let mut rig = rig();
     rig.pod(&pod("waits", 600, 0));
-    assert!(matches!(rig.step(), Some(Effect::Tell(_))));
+    assert!(matches!(rig.step(), Some(Effect::BindVolumes(_))));
     assert!(rig.step().is_none() && rig.milli_cpu("n") == 600);
     rig
 }
@@ -158,7 +159,7 @@ fn being_woken_does_not_prolong_the_wait_for_a_permit() {
     let mut rig = waiting();
     rig.now += 20 * SECOND;
     rig.node("other", json!({}));
-    assert!(matches!(rig.step(), Some(Effect::Tell(_))));
+    assert!(matches!(rig.step(), Some(Effect::BindVolumes(_))));
     rig.now += 10 * SECOND;
     assert_eq!(rig.core.deadline(), Some(rig.now));
     assert!(rig.report().message.ends_with("rejected due to timeout after waiting 30s at plugin Own."));

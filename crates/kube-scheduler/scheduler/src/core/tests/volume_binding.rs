@@ -33,9 +33,9 @@ fn replica(rig: &mut Rig, name: &str) -> Arc<PodInfo> {
     pod
 }
 
-fn told(rig: &mut Rig) -> Arc<str> {
+fn selected_node(rig: &mut Rig) -> Arc<str> {
     match rig.step() {
-        Some(Effect::Tell(selection)) => selection.node,
+        Some(Effect::BindVolumes(selection)) => selection.node,
         other => panic!("expected a selection: {other:?}"),
     }
 }
@@ -44,10 +44,10 @@ fn told(rig: &mut Rig) -> Arc<str> {
 fn pods_that_wait_for_their_volumes_count_in_their_zones() {
     let mut rig = rig();
     let pods = ["x", "y"].map(|name| replica(&mut rig, name));
-    let (first, second) = (told(&mut rig), told(&mut rig));
+    let (first, second) = (selected_node(&mut rig), selected_node(&mut rig));
     assert_eq!((&first[..1], &*second), ("a", "b1"));
     claim(&mut rig, "x", Some(&first));
-    assert_eq!((told(&mut rig), rig.milli_cpu(&first)), (first.clone(), 500), "it counts once");
+    assert_eq!((selected_node(&mut rig), rig.milli_cpu(&first)), (first.clone(), 500), "it counts once");
     pods.iter().for_each(|pod| rig.core.pod_deleted(pod, rig.now));
     assert_eq!((rig.milli_cpu(&first), rig.milli_cpu("b1"), rig.core.snapshot.nomination("x")), (0, 0, None));
 }
@@ -56,23 +56,23 @@ fn pods_that_wait_for_their_volumes_count_in_their_zones() {
 fn a_node_that_the_provisioner_gives_back_is_chosen_anew() {
     let mut rig = rig();
     replica(&mut rig, "x");
-    let first = told(&mut rig);
+    let first = selected_node(&mut rig);
     claim(&mut rig, "x", Some(&first));
-    told(&mut rig);
+    selected_node(&mut rig);
     rig.pod(&on(&pod("other", 8000, 0), &first));
     claim(&mut rig, "x", None);
     assert!(rig.report().message.ends_with("provisioning failed for PVC \"x\""));
     rig.now += 10 * SECOND;
-    assert_ne!(told(&mut rig), first);
+    assert_ne!(selected_node(&mut rig), first);
 }
 
 #[test]
 fn a_volume_that_does_not_come_is_told_of() {
     let mut rig = rig();
     replica(&mut rig, "x");
-    let node = told(&mut rig);
+    let node = selected_node(&mut rig);
     rig.now += 300 * SECOND;
-    told(&mut rig);
+    selected_node(&mut rig);
     rig.now += 300 * SECOND;
     assert!(rig.report().message.ends_with("context deadline exceeded"));
     assert_eq!(rig.milli_cpu(&node), 0);
@@ -85,7 +85,7 @@ fn a_short_bind_timeout_is_kept_to() {
     profile.bind_timeout = 30 * SECOND;
     rig.core.profiles = Profiles::new(vec![profile]);
     replica(&mut rig, "x");
-    told(&mut rig);
+    selected_node(&mut rig);
     rig.now = rig.core.deadline().filter(|at| *at == rig.now + 30 * SECOND).expect("it is due then");
     assert!(rig.report().message.ends_with("context deadline exceeded"));
 }
@@ -95,28 +95,32 @@ fn a_zone_that_loses_its_last_node_holds_nobody_back() {
     let mut rig = rig();
     rig.pod(&on(&pod("filler", 1000, 0), "b1"));
     let _ = ["x", "y"].map(|name| replica(&mut rig, name));
-    told(&mut rig);
+    selected_node(&mut rig);
     rig.report();
     rig.core.node_deleted("b1", rig.now);
-    told(&mut rig);
+    selected_node(&mut rig);
 }
 
 #[test]
 fn a_pod_whose_volume_is_being_made_is_not_decided_on_again() {
     let mut rig = rig();
     let pods = ["x", "y", "z"].map(|name| replica(&mut rig, name));
-    let nodes = [(); 3].map(|()| told(&mut rig));
+    let nodes = [(); 3].map(|()| selected_node(&mut rig));
     rig.core.pod_deleted(&pods[1], rig.now);
     rig.core.extenders = vec![crate::extender::ExtenderConfig::default()];
     claim(&mut rig, "x", Some(&nodes[0]));
-    assert_eq!((&nodes[2][..1], told(&mut rig)), ("a", nodes[0].clone()), "though its zone has two, the other none");
+    assert_eq!(
+        (&nodes[2][..1], selected_node(&mut rig)),
+        ("a", nodes[0].clone()),
+        "though its zone has two, the other none"
+    );
 }
 
 #[test]
 fn a_pod_whose_claim_is_gone_or_cannot_be_written_lets_go() {
     let mut rig = rig();
     replica(&mut rig, "x");
-    let Some(Effect::Tell(selection)) = rig.step() else { panic!("expected a selection") };
+    let Some(Effect::BindVolumes(selection)) = rig.step() else { panic!("expected a selection") };
     assert!(
         rig.core
             .volume_binding_failed(&selection, "denied", rig.now)
@@ -124,7 +128,7 @@ fn a_pod_whose_claim_is_gone_or_cannot_be_written_lets_go() {
     );
     assert!(rig.step().is_none() && rig.milli_cpu(&selection.node) == 0);
     rig.now += 10 * SECOND;
-    let node = told(&mut rig);
+    let node = selected_node(&mut rig);
     rig.core.claim_changed(("default".into(), "x".into()), None, rig.now);
     rig.report();
     assert_eq!((rig.milli_cpu(&node), rig.core.snapshot.nomination("x")), (0, None));
@@ -134,7 +138,7 @@ fn a_pod_whose_claim_is_gone_or_cannot_be_written_lets_go() {
 fn a_hold_ends_with_its_node() {
     let mut rig = rig();
     replica(&mut rig, "x");
-    let node = told(&mut rig);
+    let node = selected_node(&mut rig);
     rig.core.node_deleted(&node, rig.now);
     rig.node(&node, json!({}));
     assert_eq!(rig.milli_cpu(&node), 0);
@@ -148,7 +152,7 @@ fn pods_that_share_a_claim_follow_the_first() {
     for name in ["x", "y"] {
         rig.pod(&Arc::new(PodInfo { claims: ["data".into()].into(), ..(*pod(name, 500, 0)).clone() }));
     }
-    assert_eq!(told(&mut rig), told(&mut rig));
+    assert_eq!(selected_node(&mut rig), selected_node(&mut rig));
 }
 
 #[test]

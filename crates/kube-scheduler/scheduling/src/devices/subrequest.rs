@@ -7,9 +7,9 @@ use k8s_openapi::api::resource::v1::{
 };
 use schema::cel::{Expression, device};
 
-use super::allocator::Effort;
+use super::allocator::CostBudget;
 use super::capacity::{self, Amounts};
-use super::pool::Offer;
+use super::pool::PoolDevice;
 use super::{Claim, Devices};
 
 #[derive(Debug)]
@@ -31,7 +31,7 @@ impl Class {
 
 /// A request, or one of its alternatives.
 #[derive(Debug)]
-pub(super) struct Ask {
+pub(super) struct Subrequest {
     /// `request`, or `request/alternative`.
     pub name: String,
     class: String,
@@ -44,20 +44,20 @@ pub(super) struct Ask {
 }
 
 /// An unallocated ResourceClaim, with the alternatives of each request in order of preference.
-pub(crate) struct Wanted<'a> {
+pub(crate) struct PendingClaim<'a> {
     pub claim: &'a ResourceClaim,
-    pub(super) requests: Vec<Vec<(&'a Ask, &'a Class)>>,
+    pub(super) requests: Vec<Vec<(&'a Subrequest, &'a Class)>>,
 }
 
-impl<'a> Wanted<'a> {
+impl<'a> PendingClaim<'a> {
     pub fn new(claim: &'a Claim, devices: &'a Devices) -> Result<Self, String> {
         let requests = || claim.object.spec.devices.iter().flat_map(|devices| devices.requests.iter().flatten());
-        let asks = claim.asks.get_or_init(|| requests().map(alternatives).collect());
-        let with_class = |ask: &'a Ask| match devices.classes.get(&*ask.class) {
-            Some(class) => Ok((ask, &**class)),
-            None => Err(format!("request {}: device class {} does not exist", ask.name, ask.class)),
+        let subrequests = claim.subrequests.get_or_init(|| requests().map(alternatives).collect());
+        let with_class = |subrequest: &'a Subrequest| match devices.classes.get(&*subrequest.class) {
+            Some(class) => Ok((subrequest, &**class)),
+            None => Err(format!("request {}: device class {} does not exist", subrequest.name, subrequest.class)),
         };
-        let requests = asks.as_ref()?.iter().map(|asks| asks.iter().map(with_class).collect());
+        let requests = subrequests.as_ref()?.iter().map(|subrequests| subrequests.iter().map(with_class).collect());
         Ok(Self { claim: &claim.object, requests: requests.collect::<Result<_, _>>()? })
     }
 
@@ -68,13 +68,14 @@ impl<'a> Wanted<'a> {
     }
 
     pub fn has_alternatives(&self) -> bool {
-        self.requests.iter().any(|asks| asks.len() > 1)
+        self.requests.iter().any(|subrequests| subrequests.len() > 1)
     }
 }
 
-fn alternatives(request: &DeviceRequest) -> Result<Vec<Ask>, String> {
+fn alternatives(request: &DeviceRequest) -> Result<Vec<Subrequest>, String> {
     let Some(exact) = request.exactly.clone() else {
-        let one = |one: &DeviceSubRequest| Ask::new(format!("{}/{}", request.name, one.name), one.clone(), false);
+        let one =
+            |one: &DeviceSubRequest| Subrequest::new(format!("{}/{}", request.name, one.name), one.clone(), false);
         return request.first_available.iter().flatten().map(one).collect();
     };
     let only = DeviceSubRequest {
@@ -86,7 +87,7 @@ fn alternatives(request: &DeviceRequest) -> Result<Vec<Ask>, String> {
         selectors: exact.selectors,
         tolerations: exact.tolerations,
     };
-    Ok(vec![Ask::new(request.name.clone(), only, exact.admin_access == Some(true))?])
+    Ok(vec![Subrequest::new(request.name.clone(), only, exact.admin_access == Some(true))?])
 }
 
 fn compiled(selectors: &Option<Vec<DeviceSelector>>) -> Result<Vec<Expression>, String> {
@@ -97,7 +98,7 @@ fn compiled(selectors: &Option<Vec<DeviceSelector>>) -> Result<Vec<Expression>, 
     selectors.iter().flatten().map(compile).collect()
 }
 
-impl Ask {
+impl Subrequest {
     fn new(name: String, request: DeviceSubRequest, is_admin: bool) -> Result<Self, String> {
         let count = match request.allocation_mode.as_deref() {
             Some("All") => None,
@@ -117,14 +118,14 @@ impl Ask {
 
     /// Evaluates the class's selectors first, because a request's selector may rely on attributes that only that
     /// class's devices have.
-    pub fn selects(&self, class: &Class, offer: &Offer, effort: &Effort) -> Result<bool, String> {
+    pub fn selects(&self, class: &Class, offer: &PoolDevice, budget: &CostBudget) -> Result<bool, String> {
         let of_class = class.selectors.as_ref().map_err(|why| format!("class {}: {why}", self.class))?;
         for (whose, name, selectors) in [("class", &self.class, of_class), ("request", &self.name, &self.selectors)] {
             for (at, selector) in selectors.iter().enumerate() {
                 let failed = |cause: &str| format!("{whose} {name}: selector #{at}: CEL runtime error: {cause}");
                 let mut cost = 0;
                 let is_selected = offer.subject().is_selected_by(selector, &mut cost);
-                effort.spend(cost)?;
+                budget.spend(cost)?;
                 if !is_selected.map_err(|error| failed(error.cause()))? {
                     return Ok(false);
                 }

@@ -11,15 +11,15 @@ use crate::pod::PodInfo;
 use crate::selector::Selector;
 
 /// Pod counts by node name.
-pub(crate) type Hosts = HashMap<Box<str>, u32>;
+pub(crate) type NodeCounts = HashMap<Box<str>, u32>;
 
-static NOWHERE: LazyLock<Hosts> = LazyLock::new(Hosts::new);
+static NO_NODES: LazyLock<NodeCounts> = LazyLock::new(NodeCounts::new);
 const WITH_AFFINITY: u64 = 0;
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Census(HashMap<u64, Hosts>);
+pub(crate) struct PodIndex(HashMap<u64, NodeCounts>);
 
-impl Census {
+impl PodIndex {
     pub fn add(&mut self, node: &str, pod: &PodInfo) {
         for mark in marks(pod) {
             *self.0.entry(mark).or_default().entry(node.into()).or_default() += 1;
@@ -40,13 +40,13 @@ impl Census {
         }
     }
 
-    pub fn with_affinity(&self) -> &Hosts {
-        self.0.get(&WITH_AFFINITY).unwrap_or(&NOWHERE)
+    pub fn with_affinity(&self) -> &NodeCounts {
+        self.0.get(&WITH_AFFINITY).unwrap_or(&NO_NODES)
     }
 
     /// Returns a superset of the nodes with matching pods, or `None` if the selector requires no specific label value.
-    pub fn selected(&self, namespace: &str, selector: &Selector) -> Option<&Hosts> {
-        let each = selector.equalities().map(|label| self.0.get(&mark(namespace, label)).unwrap_or(&NOWHERE));
+    pub fn selected(&self, namespace: &str, selector: &Selector) -> Option<&NodeCounts> {
+        let each = selector.equalities().map(|label| self.0.get(&mark(namespace, label)).unwrap_or(&NO_NODES));
         each.min_by_key(|hosts| hosts.len())
     }
 }
@@ -72,15 +72,16 @@ mod tests {
     #[test]
     fn a_node_is_known_for_as_long_as_it_has_such_a_pod() {
         let of = |app: &str| pod("p", json!({"metadata": {"labels": {"app": app, "tier": "web"}}}));
-        let mut census = Census::default();
-        [("a", "x"), ("a", "x"), ("b", "y")].iter().for_each(|(node, app)| census.add(node, &of(app)));
+        let mut pod_index = PodIndex::default();
+        [("a", "x"), ("a", "x"), ("b", "y")].iter().for_each(|(node, app)| pod_index.add(node, &of(app)));
         let selector = Selector::equal_to([("tier", "web"), ("app", "x")]);
-        let hosts = |census: &Census, namespace: &str| census.selected(namespace, &selector).map(Hosts::len);
-        assert_eq!((hosts(&census, "default"), hosts(&census, "other")), (Some(1), Some(0)));
-        assert_eq!(census.selected("default", &Selector::default().and("app", "x", false)), None);
-        census.remove("a", &of("x"));
-        assert_eq!(hosts(&census, "default"), Some(1));
-        [("a", "x"), ("b", "y")].iter().for_each(|(node, app)| census.remove(node, &of(app)));
-        assert!(census.0.is_empty());
+        let hosts =
+            |pod_index: &PodIndex, namespace: &str| pod_index.selected(namespace, &selector).map(NodeCounts::len);
+        assert_eq!((hosts(&pod_index, "default"), hosts(&pod_index, "other")), (Some(1), Some(0)));
+        assert_eq!(pod_index.selected("default", &Selector::default().and("app", "x", false)), None);
+        pod_index.remove("a", &of("x"));
+        assert_eq!(hosts(&pod_index, "default"), Some(1));
+        [("a", "x"), ("b", "y")].iter().for_each(|(node, app)| pod_index.remove(node, &of(app)));
+        assert!(pod_index.0.is_empty());
     }
 }
