@@ -1,7 +1,8 @@
-//! A pod's search path, so that the server can walk it: a name outside the cluster then takes one question, not four or more.
+//! Tracks the DNS search paths of pods, so that the server can follow them. An external name then takes one query
+//! instead of four or more.
 //!
-//! The path is what a kubelet writes for `ClusterFirst`. A question that was masqueraded on its way may be of any pod of a node, so
-//! it counts only if all pods that could have sent it have that path.
+//! The path is the one that a kubelet writes for `ClusterFirst`. A masqueraded query may come from any pod of a node,
+//! so the path is used only if all pods that could have sent it have that path.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -14,24 +15,24 @@ use parking_lot::RwLock;
 pub struct Autopath {
     /// `svc.<zone>`.
     services: Name,
-    /// What follows a pod's own namespace; the last is the root.
+    /// The search domains after a pod's own namespace. The last is the root.
     rest: Vec<Name>,
-    /// By address and namespace.
-    askers: RwLock<HashMap<(IpAddr, Vec<u8>), Askers>>,
+    /// The number of pods by address and namespace.
+    pod_counts: RwLock<HashMap<(IpAddr, Vec<u8>), PodCounts>>,
 }
 
 #[derive(Default, PartialEq)]
-struct Askers {
+struct PodCounts {
     all: isize,
     with_own_path: isize,
 }
 
 impl Autopath {
-    /// `of_hosts`: the search domains of the nodes.
+    /// `of_hosts` holds the search domains of the nodes.
     pub fn new(zone: &Name, of_hosts: Vec<Name>) -> anyhow::Result<Self> {
         let services = zone.prepend_label("svc")?;
         let rest = [services.clone(), zone.clone()].into_iter().chain(of_hosts).chain([Name::root()]).collect();
-        Ok(Self { services, rest, askers: RwLock::default() })
+        Ok(Self { services, rest, pod_counts: RwLock::default() })
     }
 
     pub fn apply(&self, change: &Change<Pod>) {
@@ -54,21 +55,22 @@ impl Autopath {
             || spec.dns_config.iter().any(|config| config.searches.as_ref().is_some_and(|own| !own.is_empty()));
         let own = status.pod_ips.iter().flatten().map(|one| &one.ip);
         let addresses = own.chain(status.host_ips.iter().flatten().map(|one| &one.ip));
-        let mut askers = self.askers.write();
+        let mut pod_counts = self.pod_counts.write();
         for ip in addresses.filter_map(|text| text.parse().ok()) {
             let key = (ip, pod.metadata.namespace.clone().unwrap_or_default().into_bytes());
-            let counted = askers.entry(key.clone()).or_default();
+            let counted = pod_counts.entry(key.clone()).or_default();
             counted.all += by;
             counted.with_own_path += by * isize::from(has_own_path);
-            if *counted == Askers::default() {
-                askers.remove(&key);
+            if *counted == PodCounts::default() {
+                pod_counts.remove(&key);
             }
         }
     }
 
-    /// The names that this client would try after `asked`, in order; none unless that is the first of a path.
+    /// Returns the names that this client would try after `asked`, in order. The list is empty unless `asked` is the
+    /// first name of its search path.
     ///
-    /// What may as well be the whole name of a Service, or of a host of one that `exists`, is taken at its word.
+    /// It is also empty if `asked` could be the full name of a Service, or of a host of a Service that `exists`.
     pub fn after(&self, client: IpAddr, asked: &Name, exists: impl Fn(&Name) -> bool) -> Vec<Name> {
         let labels = Vec::from_iter(asked.iter());
         let depth = self.services.iter().len();
@@ -76,7 +78,7 @@ impl Autopath {
             return Vec::new();
         };
         let key = (client.to_canonical(), namespace.to_ascii_lowercase());
-        let is_known = self.askers.read().get(&key).is_some_and(|askers| askers.with_own_path == 0);
+        let is_known = self.pod_counts.read().get(&key).is_some_and(|pod_counts| pod_counts.with_own_path == 0);
         if !is_known || !self.services.zone_of(asked) || exists(&asked.trim_to(depth + 2)) {
             return Vec::new();
         }
@@ -85,7 +87,7 @@ impl Autopath {
     }
 }
 
-/// Keeps of a pod what is read here.
+/// Removes the fields of a pod that kube-dns does not read.
 pub fn trim(pod: &mut Pod) {
     let Pod { mut metadata, spec, status } = std::mem::take(pod);
     (metadata.managed_fields, metadata.annotations, metadata.labels, metadata.owner_references) = Default::default();

@@ -1,4 +1,4 @@
-//! Answers of upstream servers, remembered for a short while, negative ones too.
+//! A short-lived cache of the responses of upstream servers, including negative ones.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -7,46 +7,46 @@ use hickory_proto::op::{Message, ResponseCode};
 use hickory_proto::rr::{LowerName, RData, RecordType};
 use parking_lot::Mutex;
 
-/// Answers kept at once.
+/// The most responses that are cached.
 const MAX_ENTRIES: usize = 10_000;
-/// Of one that is kept: any pod can ask for answers of thousands of records.
+/// Larger responses are not cached, because any pod can request responses with thousands of records.
 const MAX_ANSWER_BYTES: usize = 2048;
-/// Nothing is remembered for longer, whatever its own time to live.
+/// The longest time that a response is cached, in seconds, whatever its TTL.
 const MAX_TTL: u32 = 30;
 
 type Question = (LowerName, RecordType, Dnssec);
 
-/// The bits of a question that change its answer.
+/// The DNSSEC flags of a query, which change its response.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub struct Dnssec {
     /// DO: signatures are wanted.
     pub ok: bool,
-    /// CD: the client checks them itself.
+    /// CD: the client validates signatures itself.
     pub checking_disabled: bool,
 }
 
 #[derive(Default)]
 pub struct Cache {
-    entries: Mutex<HashMap<Question, Remembered, ahash::RandomState>>,
+    entries: Mutex<HashMap<Question, CacheEntry, ahash::RandomState>>,
 }
 
-struct Remembered {
+struct CacheEntry {
     message: Message,
     since: Instant,
     until: Instant,
 }
 
 impl Cache {
-    /// The answer, with what is left of its times to live.
+    /// Returns a cached response, with its TTLs reduced by its age.
     pub fn get(&self, question: &Question, now: Instant) -> Option<Message> {
         let mut entries = self.entries.lock();
-        let remembered = entries.get(question)?;
-        if remembered.until <= now {
+        let cached = entries.get(question)?;
+        if cached.until <= now {
             entries.remove(question);
             return None;
         }
-        let age = u32::try_from(now.duration_since(remembered.since).as_secs()).unwrap_or(u32::MAX);
-        let mut message = remembered.message.clone();
+        let age = u32::try_from(now.duration_since(cached.since).as_secs()).unwrap_or(u32::MAX);
+        let mut message = cached.message.clone();
         let sections = [&mut message.answers, &mut message.authorities, &mut message.additionals];
         for record in sections.into_iter().flatten() {
             record.ttl = record.ttl.saturating_sub(age);
@@ -62,20 +62,20 @@ impl Cache {
         let until = now + Duration::from_secs(u64::from(ttl));
         let mut entries = self.entries.lock();
         if entries.len() >= MAX_ENTRIES {
-            entries.retain(|_, remembered| remembered.until > now);
+            entries.retain(|_, cached| cached.until > now);
         }
         if entries.len() >= MAX_ENTRIES {
-            // Full of answers that still hold: any one makes room.
+            // The cache is full of valid entries, so evict an arbitrary one.
             let victim = entries.keys().next().cloned();
             victim.and_then(|victim| entries.remove(&victim));
         }
-        entries.insert(question, Remembered { message: message.clone(), since: now, until });
+        entries.insert(question, CacheEntry { message: message.clone(), since: now, until });
     }
 
     /// Counts the unexpired answers: those with records, and those for a missing name or type.
     pub(crate) fn count(&self, now: Instant) -> (i64, i64) {
         let (mut positive, mut negative) = (0, 0);
-        for Remembered { message, .. } in self.entries.lock().values().filter(|entry| entry.until > now) {
+        for CacheEntry { message, .. } in self.entries.lock().values().filter(|entry| entry.until > now) {
             if message.answers.is_empty() || message.metadata.response_code == ResponseCode::NXDomain {
                 negative += 1;
             } else {
@@ -94,14 +94,15 @@ impl Cache {
     }
 }
 
-/// Clients are not to remember an answer for longer than we do.
+/// Caps the TTLs, so that clients cache a response no longer than this server does.
 pub fn limit_ttls(message: &mut Message) {
     for record in [&mut message.answers, &mut message.authorities, &mut message.additionals].into_iter().flatten() {
         record.ttl = record.ttl.min(MAX_TTL);
     }
 }
 
-/// The shortest of an answer; of an absence what its SOA allows, and without one nothing.
+/// Returns how long to cache a response: its shortest TTL, or the SOA's for a negative response. A negative response
+/// without an SOA is not cached.
 fn time_to_live(message: &Message) -> Option<u32> {
     let soa = message.authorities.iter().find_map(|record| match &record.data {
         RData::SOA(soa) => Some(record.ttl.min(soa.minimum)),

@@ -1,4 +1,4 @@
-//! The objects behind the names: keeps them by Service, and brings the index up to date for the one that changed.
+//! Keeps Services with their EndpointSlices, and updates the index for the Service that changed.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -53,7 +53,7 @@ impl Cluster {
         self.update(&state, &key);
     }
 
-    /// A slice may be given to another Service. One that stays is never missing in between.
+    /// Updates a slice, which may have moved to another Service. If it has not, its records never disappear in between.
     pub fn replace_slice(&self, old: &EndpointSlice, new: Arc<EndpointSlice>) {
         let has_moved = service_of(old) != service_of(&new);
         self.set_slice(new);

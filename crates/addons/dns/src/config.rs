@@ -60,7 +60,7 @@ pub struct Config {
     pub cluster_domain: Name,
     pub upstreams: Vec<SocketAddr>,
     pub stubs: Vec<(Name, SocketAddr)>,
-    /// The hosts' search domains, if paths are walked.
+    /// The nodes' search domains, if `--autopath` is set.
     pub autopath: Option<Vec<Name>>,
     pub metrics_address: Option<SocketAddr>,
     pub lameduck: Duration,
@@ -126,13 +126,14 @@ fn read(path: &str) -> String {
     daemon::text::read_lossy(path).inspect_err(warn).unwrap_or_default()
 }
 
-/// Our own addresses are left out: a question must not come back to us forever.
+/// Returns the upstream servers, without this server's own addresses, which would cause a forwarding loop.
 fn upstreams(resolv_conf: &str, own: &[SocketAddr]) -> Vec<SocketAddr> {
     let servers = resolv_conf::name_servers(resolv_conf).into_iter().map(|ip| SocketAddr::new(ip, DNS_PORT));
     servers.filter(|server| !own.iter().any(|bound| receives(*bound, *server))).collect()
 }
 
-/// A socket on `::` takes both families, one on 0.0.0.0 only its own.
+/// Returns whether a socket that is `bound` receives packets for `to`. One on `::` receives both IP families, and one
+/// on 0.0.0.0 only IPv4.
 fn receives(bound: SocketAddr, to: SocketAddr) -> bool {
     let anywhere = bound.ip().is_unspecified() && (bound.is_ipv6() || to.is_ipv4());
     bound == to || (anywhere && bound.port() == to.port() && to.ip().is_loopback())

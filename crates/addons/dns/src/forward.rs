@@ -1,7 +1,7 @@
-//! Asks the upstream servers for names that are not the cluster's.
+//! Forwards queries for external names to the upstream servers.
 //!
-//! Every question goes out with a random id from a fresh socket, whose port the kernel picks at random; what comes back
-//! counts only if id and question match.
+//! Every query has a random ID and is sent from a new socket, whose port the kernel picks at random. A response is
+//! accepted only if its ID and question match.
 
 use std::collections::HashMap;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -19,19 +19,19 @@ use tokio::sync::Semaphore;
 
 use crate::cache::{Cache, Dnssec, limit_ttls};
 
-/// One server's time to answer, before the next is asked.
+/// How long to wait for one server before trying the next.
 const SERVER_TIMEOUT: Duration = Duration::from_secs(2);
-/// Within that time it is asked once more: a datagram may be lost.
+/// A UDP query is sent again after this time, because a datagram may be lost.
 const RESEND: Duration = Duration::from_secs(1);
-/// For how long one that did not is asked after the others.
-const DISTRUST: Duration = Duration::from_secs(60);
-/// Questions under way at once, for each stub domain and for all other names; more are refused.
+/// How long a server that failed is tried after the others.
+const FAILURE_PENALTY: Duration = Duration::from_secs(60);
+/// The most queries in flight, for each stub domain and for all other names. Further ones are refused.
 const MAX_CONCURRENT: usize = 1000;
-/// Fits into any path without fragments.
+/// The advertised EDNS payload size, which avoids fragmentation on any path.
 const UDP_PAYLOAD: u16 = 1232;
-/// Some servers send more than they were offered.
+/// Some servers send more than the advertised size.
 const MAX_DATAGRAM_BYTES: usize = 8192;
-/// Datagrams that do not match the question, until a server is given up: somebody may be guessing.
+/// A query fails after this many datagrams that do not match it, because someone may be guessing its ID.
 const MAX_STRAY: usize = 16;
 
 #[derive(Debug, thiserror::Error)]
@@ -66,7 +66,7 @@ pub struct Forwarder {
     stubs: Vec<(Name, SocketAddr)>,
     slots: Semaphore,
     stub_slots: HashMap<Name, Semaphore>,
-    /// When each last failed to answer.
+    /// When each server last failed to respond.
     failures: Mutex<HashMap<SocketAddr, Instant>>,
     cache: Cache,
     pub hits: Counter,
@@ -102,14 +102,15 @@ impl Forwarder {
         above.max_by_key(|(domain, _)| domain.num_labels()).map_or(&self.slots, |(_, slots)| slots)
     }
 
-    /// Those of the nearest domain that has any. A name of a stub domain is never shown to the others.
+    /// Returns the servers of the most specific stub domain, or else the default ones. A name in a stub domain is never
+    /// sent to other servers.
     fn servers_for(&self, name: &Name) -> Vec<SocketAddr> {
         let above = || self.stubs.iter().filter(|(domain, _)| domain.zone_of(name));
         let Some(nearest) = above().map(|(domain, _)| domain.num_labels()).max() else { return self.servers.clone() };
         above().filter(|(domain, _)| domain.num_labels() == nearest).map(|(_, server)| *server).collect()
     }
 
-    /// The answer of the first server that gives one, or of the cache.
+    /// Returns the cached response, or that of the first server that responds.
     pub async fn ask(&self, name: &Name, record_type: RecordType, dnssec: Dnssec) -> Result<Message, Error> {
         let key = (LowerName::new(name), record_type, dnssec);
         if let Some(message) = self.cache.get(&key, Instant::now()) {
@@ -121,7 +122,7 @@ impl Forwarder {
         let mut result = Err(Error::NoServer);
         let mut servers = self.servers_for(name);
         servers.sort_by_cached_key(|server| {
-            self.failures.lock().get(server).copied().filter(|at| at.elapsed() < DISTRUST)
+            self.failures.lock().get(server).copied().filter(|at| at.elapsed() < FAILURE_PENALTY)
         });
         for server in &servers {
             result = ask_server(*server, question(name, record_type, dnssec)).await;
@@ -162,7 +163,7 @@ fn question(name: &Name, record_type: RecordType, dnssec: Dnssec) -> Message {
     message
 }
 
-/// None if the answer is cut. Only its header is read then, for it may end within a record.
+/// Returns `None` if the response is truncated. Only its header is parsed then, because it may end within a record.
 async fn udp(server: SocketAddr, question: &Message, bytes: &[u8]) -> Result<Option<Message>, Error> {
     let failed = |source| Error::Io { server, source };
     let any: SocketAddr =
@@ -203,7 +204,7 @@ async fn tcp(server: SocketAddr, question: &Message, bytes: &[u8]) -> Result<Mes
     if answers(&answer, question) { Ok(answer) } else { Err(Error::Stray { server }) }
 }
 
-/// Some servers do not repeat a question that they turn down.
+/// Returns whether a response matches a query. Some servers omit the question from an error response.
 fn answers(answer: &Message, question: &Message) -> bool {
     let is_turned_down = !matches!(answer.metadata.response_code, ResponseCode::NoError | ResponseCode::NXDomain);
     answer.metadata.id == question.metadata.id

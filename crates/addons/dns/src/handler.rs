@@ -1,4 +1,4 @@
-//! One question in, one answer out.
+//! Answers one DNS query.
 
 use std::net::IpAddr;
 use std::net::SocketAddr;
@@ -26,15 +26,15 @@ use crate::metrics::{Metrics, Source};
 use crate::records::{Entry, TTL};
 use crate::zone::{Answer, answer};
 
-/// An alias may lead to an alias.
+/// The longest CNAME chain that is followed.
 const MAX_ALIASES: usize = 8;
-/// For all of a search path; then the pod walks it by itself, with its own patience.
+/// The timeout for following a whole search path. After it, the pod follows the path itself, with its own timeouts.
 const WALK_TIMEOUT: Duration = Duration::from_secs(1);
-/// What a client over UDP gets at most, however much it offers to take: more would travel in fragments.
+/// The largest UDP response, whatever size the client advertises. A larger one could be fragmented.
 const UDP_PAYLOAD: u16 = 1232;
 const UDP_PAYLOAD_MIN: u16 = 512;
 const EDNS_BYTES: usize = 11;
-/// With all of the question but the text of its name.
+/// The size of the header and the question, without the text of the name.
 const HEADER_BYTES: usize = 18;
 
 /// Cheap to clone.
@@ -43,13 +43,13 @@ pub struct Handler {
     index: Arc<RwLock<Index>>,
     forwarder: Arc<Forwarder>,
     pub(crate) clients: Arc<Clients>,
-    /// Before the first full list, a name that is not known may well exist.
+    /// Until the first full list, an unknown name may still exist.
     synced: Arc<AtomicBool>,
     autopath: Option<Arc<Autopath>>,
     metrics: Metrics,
 }
 
-/// What goes into the response.
+/// The content of a response.
 #[derive(Debug)]
 struct Reply {
     code: ResponseCode,
@@ -61,7 +61,7 @@ struct Reply {
 enum Body {
     Entry(Arc<Entry>),
     Records(Vec<Record>),
-    /// Nothing but how long that may be remembered.
+    /// A negative response, with the SOA that says how long it may be cached.
     Absent(Box<Record>),
     Forwarded(Box<Message>),
     None,
@@ -93,7 +93,8 @@ impl Handler {
         Self { autopath, ..self }
     }
 
-    /// From wire to wire. What is no question gets no answer, or two servers could be made to answer each other for ever.
+    /// Returns the encoded response to an encoded query. A message that is not a query gets none, or two servers could
+    /// be made to answer each other forever.
     pub async fn answer(&self, question: Vec<u8>, from: SocketAddr, protocol: Protocol) -> Option<Vec<u8>> {
         // A new pod can query before its status has its address. Resolvers retry after silence, but not after a refusal.
         if !self.clients.admit(from.ip()) {
@@ -135,9 +136,11 @@ impl Handler {
         (reply, record_type)
     }
 
-    /// What the first name of the rest of the client's search path that exists has, behind an alias.
+    /// Follows the rest of the client's search path, and returns the records of the first name that exists behind a
+    /// CNAME.
     ///
-    /// Where that has nothing of the type there is no alias: some resolvers search on after an empty answer, and none after an alias.
+    /// If that name has no records of the type, the CNAME is omitted, because some resolvers continue searching after
+    /// an empty response, but none after a CNAME.
     async fn walk(&self, client: IpAddr, asked: &Name, record_type: RecordType) -> Option<Reply> {
         let exists = |name: &Name| self.look_up(&LowerName::new(name), record_type).0 != Answer::NxDomain;
         for name in self.autopath.as_ref()?.after(client, asked, exists) {
@@ -176,7 +179,7 @@ impl Handler {
         (answer(&index, name, record_type), Box::new(index.soa().clone()))
     }
 
-    /// The alias goes out even if its target cannot be found: the client may know better.
+    /// Follows a CNAME. It is returned even if its target cannot be resolved, because the client may be able to.
     async fn follow(&self, (alias, target): (Record, Name), record_type: RecordType) -> Reply {
         let mut records = vec![alias];
         let mut next = Some(target);
@@ -188,7 +191,7 @@ impl Handler {
                 Answer::Records(more) => records.extend(more),
                 Answer::Alias(alias) => {
                     let (record, target) = *alias;
-                    // A ring is told once.
+                    // Stop at a CNAME loop.
                     if !records.iter().any(|known| known.name == record.name) {
                         records.push(record);
                         next = Some(target);
@@ -229,7 +232,7 @@ impl Handler {
             builder.edns(edns);
         }
         let mut sections = self.sections(reply, record_type);
-        // Most answers are one record of ours, which is not worth encoding twice.
+        // Most responses are a single cluster record, which is not worth encoding twice to check its size.
         let is_small = reply.source == Source::Kubernetes && sections.is_address_or_absence();
         if let Ok(info) = request.request_info()
             && !is_small
@@ -263,7 +266,8 @@ impl Handler {
             }
             Body::None => {}
         }
-        // So that clients that take the first spread. An alias stays before its target.
+        // Rotate each record set, to spread the load of clients that use the first record. A CNAME stays before its
+        // target.
         for set in sections.answers.chunk_by_mut(|a, b| a.record_type() == b.record_type() && a.name == b.name) {
             let turn = rand::random_range(..set.len());
             set.rotate_left(turn);
@@ -288,8 +292,8 @@ impl Sections<'_> {
         }
     }
 
-    /// Keeps what fits into so many bytes; true if that is not all that was asked for. The library would cut by itself, but sends
-    /// the beginning of the first record that does not fit along.
+    /// Drops the records that do not fit into `room` bytes, and returns whether the response must be marked as
+    /// truncated. hickory can truncate too, but includes the start of the first record that does not fit.
     fn cut(&mut self, asked: &Name, room: usize) -> bool {
         let needed = self.answers.len() + self.authorities.len();
         let (mut bytes, room) = (Vec::new(), room.saturating_sub(HEADER_BYTES + asked.len()));
@@ -321,7 +325,7 @@ fn wanted(record: &Record, record_type: RecordType) -> bool {
     record_type == RecordType::ANY || record.record_type() == record_type
 }
 
-/// The answer to what has a header and cannot be read.
+/// Returns the FORMERR response to a query that has a header but cannot be parsed.
 fn malformed(header: &Header) -> Option<Vec<u8>> {
     Message::error_msg(header.metadata.id, header.metadata.op_code, ResponseCode::FormErr).to_vec().ok()
 }

@@ -1,7 +1,7 @@
-//! All names of the cluster, found in one step.
+//! An index of all names in the cluster, with one lookup per query.
 //!
-//! Invariant: every ancestor of a name within the zone is in the map too, perhaps without records, counting its
-//! descendants: that is how "no such name" and "no such record" are told apart without a search.
+//! Invariant: every ancestor of a name within the zone is in the map too, possibly without records, with a count of its
+//! descendants. That distinguishes NXDOMAIN from NODATA without a search.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -12,7 +12,7 @@ use hickory_proto::rr::{LowerName, Name, RData, Record};
 
 use crate::records::{Entry, ServiceRecords, TTL, child};
 
-/// Version of the DNS specification for Kubernetes that is followed.
+/// The version of the Kubernetes DNS specification that is implemented.
 const SPEC_VERSION: &str = "1.1.0";
 const NEGATIVE_TTL: u32 = 5;
 
@@ -31,22 +31,22 @@ pub struct Index {
 #[derive(Debug, Default)]
 struct Node {
     entry: Option<Arc<Entry>>,
-    /// Names below this one, and holds by namespaces.
+    /// The reference count, from names below this one and from namespaces.
     held: usize,
 }
 
-/// What a Service has in the maps.
+/// The names and addresses that belong to one Service.
 #[derive(Debug, Default)]
 struct Owned {
     forward: Vec<LowerName>,
     reverse: Vec<IpAddr>,
 }
 
-/// What is known of a name.
+/// The result of a lookup.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Found {
     Entry(Arc<Entry>),
-    /// It exists, as something below it does.
+    /// The name has no records, but exists because a name below it does.
     Empty,
     Missing,
 }
@@ -84,7 +84,7 @@ impl Index {
         &self.lower_zone
     }
 
-    /// The record that tells how long an absence may be remembered.
+    /// Returns the SOA record, which says how long a negative response may be cached.
     pub fn soa(&self) -> &Record {
         &self.soa
     }
@@ -97,7 +97,8 @@ impl Index {
         }
     }
 
-    /// PTR records of an address. Anybody may list a cluster IP as an endpoint; it keeps its Service's name, the shorter one.
+    /// Returns the PTR records of an address. Any user can list a cluster IP as an endpoint, so only the shortest names
+    /// are returned, which keeps the Service's own.
     pub fn reverse(&self, ip: IpAddr) -> Vec<Record> {
         let all = || self.reverse.get(&ip).into_iter().flatten().map(|(_, record)| record);
         let labels = |record: &Record| if let RData::PTR(name) = &record.data { name.0.num_labels() } else { 0 };
@@ -211,7 +212,7 @@ impl Index {
         }
     }
 
-    /// From the parent up to the zone.
+    /// Returns the ancestors of a name, from its parent up to the zone.
     fn ancestors(&self, name: &LowerName) -> Vec<LowerName> {
         let mut ancestors = Vec::new();
         let mut name = name.clone();

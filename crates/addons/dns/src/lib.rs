@@ -1,8 +1,8 @@
 //! kube-dns: the cluster's DNS server.
 //!
-//! [`records`] derives the names of one Service, [`index`] holds all names, [`zone`] answers questions from them, all
-//! without IO; [`handler`] serves the answers over UDP and TCP and hands other names to [`forward`]. Names are answered
-//! from memory, so the API server may be away.
+//! [`records`] derives the names of one Service, [`index`] holds all names, and [`zone`] answers queries from them, all
+//! without IO. [`handler`] serves the responses over UDP and TCP, and passes external names to [`forward`]. Cluster
+//! names are answered from memory, so they resolve while the API server is down.
 
 pub mod autopath;
 pub mod cache;

@@ -16,7 +16,7 @@ use prometheus_client::registry::Registry;
 
 use crate::forward::Forwarder;
 
-/// CoreDNS tells apart its server blocks; there is one here.
+/// CoreDNS labels metrics with the server block. There is only one here.
 const SERVER: &str = "dns://:53";
 const SIZE_BUCKETS: [f64; 14] =
     [0.0, 100.0, 200.0, 300.0, 400.0, 511.0, 1023.0, 2047.0, 4095.0, 8291.0, 16e3, 32e3, 48e3, 64e3];
@@ -41,7 +41,7 @@ struct Response {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct Took {
+struct ServerLabels {
     server: &'static str,
     zone: &'static str,
     view: &'static str,
@@ -54,12 +54,12 @@ struct Sizes {
     responses: Histogram,
 }
 
-/// Who answered, as CoreDNS names its plugins.
+/// The source of a response, named like CoreDNS's plugins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Source {
     Kubernetes,
     Forward,
-    /// Nobody: the question itself was refused.
+    /// The server rejected the query before any lookup.
     Server,
 }
 
@@ -67,7 +67,7 @@ pub enum Source {
 pub struct Metrics {
     requests: Family<Request, Counter>,
     responses: Family<Response, Counter>,
-    durations: Family<Took, Histogram, fn() -> Histogram>,
+    durations: Family<ServerLabels, Histogram, fn() -> Histogram>,
     walks: Family<[(&'static str, &'static str); 1], Counter>,
     dnssec_requests: Counter,
     udp: Sizes,
@@ -87,7 +87,8 @@ impl Metrics {
             }
         });
         let dnssec_requests = Family::<_, Counter>::default();
-        let dnssec_counter = dnssec_requests.get_or_create(&Took { server: SERVER, zone: ".", view: "" }).clone();
+        let dnssec_counter =
+            dnssec_requests.get_or_create(&ServerLabels { server: SERVER, zone: ".", view: "" }).clone();
         let metrics = Self {
             requests: Family::default(),
             responses: Family::default(),
@@ -148,7 +149,7 @@ impl Metrics {
         };
         let labels = Response { server: SERVER, zone: ".", view: "", rcode: code_label(code), plugin };
         self.responses.get_or_create(&labels).inc();
-        let labels = Took { server: SERVER, zone: ".", view: "" };
+        let labels = ServerLabels { server: SERVER, zone: ".", view: "" };
         self.durations.get_or_create(&labels).observe(took.as_secs_f64());
     }
 }
@@ -175,7 +176,7 @@ impl Collector for CacheEntries {
     }
 }
 
-/// Types are the client's to choose; labels must not be.
+/// Maps a record type to one of a fixed set of labels, because clients can send any type.
 fn type_label(record_type: RecordType) -> &'static str {
     match record_type {
         RecordType::A => "A",

@@ -1,4 +1,4 @@
-//! The names of one Service, as the Kubernetes DNS specification (version 1.1.0) wants them.
+//! The DNS records of one Service, according to the Kubernetes DNS specification 1.1.0.
 //!
 //! For a Service `web` in `shop` with a port `http`:
 //! - with a cluster IP: A `web.shop.svc`, SRV `_http._tcp.web.shop.svc` to it, PTR of the cluster IP;
@@ -14,12 +14,12 @@ use hickory_proto::rr::{LowerName, Name, RData, Record, RecordType};
 use k8s_openapi::api::core::v1::{Service, ServiceSpec};
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
 
-/// Seconds that a client may remember an answer.
+/// The TTL of cluster records, in seconds.
 pub const TTL: u32 = 5;
 /// Weights of the SRV records of one name add up to this, but none is 0.
 const SRV_WEIGHT: usize = 100;
 
-/// Everything that is known of one name.
+/// All records of one name.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Entry {
     pub records: Vec<Record>,
@@ -33,7 +33,7 @@ impl Entry {
     }
 }
 
-/// Where SRV records lead: by their own name, then by the host's.
+/// The targets of SRV records, by the record's name and then by the target's name.
 type Targets = HashMap<Name, BTreeMap<Name, Target>>;
 
 #[derive(Default)]
@@ -111,7 +111,7 @@ pub(crate) fn address_data(ip: IpAddr) -> RData {
     }
 }
 
-/// Pairs of an address and a port of one Service that get SRV records: far more than an answer holds.
+/// The most address and port pairs of one Service that get SRV records. It is far more than fit in a response.
 const MAX_TARGETS: usize = 50_000;
 
 fn endpoints<'a>(slices: impl Iterator<Item = &'a EndpointSlice>) -> Endpoints {
@@ -134,7 +134,7 @@ fn endpoints<'a>(slices: impl Iterator<Item = &'a EndpointSlice>) -> Endpoints {
     endpoints
 }
 
-/// Unknown counts as ready; `publishNotReadyAddresses` is already in the condition.
+/// An unknown state counts as ready. The condition already reflects `publishNotReadyAddresses`.
 fn is_ready(endpoint: &Endpoint) -> bool {
     endpoint.conditions.as_ref().and_then(|conditions| conditions.ready).unwrap_or(true)
 }
@@ -175,7 +175,7 @@ impl Names {
             let Ok(number) = u16::try_from(port.port) else { continue };
             let protocol = port.protocol.as_deref().unwrap_or("TCP").to_ascii_lowercase();
             let named = port.name.as_deref().and_then(|port| port_name(base, port, &protocol));
-            // Asked of the Service itself, SRV tells all of its ports.
+            // An SRV query for the Service's own name returns all of its ports.
             for name in named.into_iter().chain([base.clone()]) {
                 targets.entry(name).or_default().entry(base.clone()).or_default().add(number, &ips);
             }

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use hickory_proto::rr::Name;
 
-/// As the C library: more are ignored.
+/// The C library also ignores further name servers.
 const MAX_NAME_SERVERS: usize = 3;
 
 pub fn name_servers(text: &str) -> Vec<IpAddr> {
@@ -15,7 +15,7 @@ pub fn name_servers(text: &str) -> Vec<IpAddr> {
     daemon::config::lines(text).filter_map(server).take(MAX_NAME_SERVERS).collect()
 }
 
-/// The last line of them counts.
+/// Returns the search domains. Only the last `search` line counts.
 pub fn searches(text: &str) -> Vec<Name> {
     let last =
         daemon::config::lines(text).map(str::split_whitespace).rfind(|words| words.clone().next() == Some("search"));

@@ -24,17 +24,17 @@ use crate::index::Index;
 use crate::metrics::{CacheEntries, Metrics};
 use crate::server::Sockets;
 
-/// For so long the first questions wait in their sockets for the names to be known, rather than fail.
+/// How long the first queries wait in their sockets for the initial sync, instead of failing.
 const STARTING: Duration = Duration::from_secs(1);
 
-/// Runs until the token is cancelled, and its time as a lame duck is over.
+/// Runs until the token is cancelled and the lame duck period is over.
 pub async fn run(config: Config, leaving: CancellationToken) -> anyhow::Result<()> {
     let token = daemon::shutdown::after(config.lameduck, &leaving);
     let client = client::connect::connect_at(&config.kubeconfig, "", "kube-dns")?;
     let sockets = Sockets::bind(&config.bind_addresses).await?;
     let forwarder = Arc::new(Forwarder::new(config.upstreams.clone()).with_stubs(config.stubs.clone()));
     let synced = Arc::new(AtomicBool::new(false));
-    let metrics = serve_side_port(&config, &forwarder, &synced, leaving, &token).await?;
+    let metrics = serve_metrics(&config, &forwarder, &synced, leaving, &token).await?;
     let index = Arc::new(RwLock::new(Index::new(config.cluster_domain.clone())));
     let own = config.bind_addresses.iter().map(|address| IpNet::from(address.ip()));
     let clients = Arc::new(Clients::new(&Vec::from_iter(own.chain(config.allow_from.iter().copied()))));
@@ -65,7 +65,7 @@ pub async fn run(config: Config, leaving: CancellationToken) -> anyhow::Result<(
     served
 }
 
-async fn serve_side_port(
+async fn serve_metrics(
     config: &Config,
     forwarder: &Arc<Forwarder>,
     synced: &Arc<AtomicBool>,

@@ -10,7 +10,7 @@ use tokio_util::sync::CancellationToken;
 use crate::handler::Handler;
 use crate::{tcp, udp};
 
-/// Sockets that are bound, so that a failure to bind shows before anything else is started.
+/// The bound sockets. They are bound early, so that a failure is reported before anything else starts.
 pub struct Sockets {
     udp: Vec<UdpSocket>,
     tcp: Vec<TcpListener>,
@@ -21,7 +21,7 @@ impl Sockets {
         let mut sockets = Self { udp: Vec::new(), tcp: Vec::new() };
         for address in addresses {
             let tcp = TcpListener::bind(address).await.with_context(|| format!("cannot listen on {address} (TCP)"))?;
-            // Port 0 means the same port for both, which tests want.
+            // With port 0, UDP gets the same port as TCP, which tests rely on.
             let bound = tcp.local_addr()?;
             let udp = udp::bind(bound).await.with_context(|| format!("cannot listen on {bound} (UDP)"))?;
             sockets.udp.push(udp);

@@ -1,4 +1,4 @@
-//! Questions over TCP. The library's listener would take any number of connections from anybody.
+//! DNS over TCP. hickory's listener would accept any number of connections from any client.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
@@ -15,24 +15,24 @@ use tokio::time::timeout;
 
 use crate::handler::Handler;
 
-/// A client that asks nothing, or does not take its answer, is let go after this.
+/// A connection is closed if the client sends no query, or does not read its response, for this long.
 const IDLE: Duration = Duration::from_secs(10);
 const MAX_CONNECTIONS: usize = 10_000;
-/// All pods of a node may come from its address.
-const MAX_OF_CLIENT: usize = 500;
-/// Accepting fails again at once for as long as file descriptors are lacking.
+/// The limit per client address. It is high because all pods of a node may use the node's address.
+const MAX_PER_CLIENT: usize = 500;
+/// The delay after a failed accept, which would fail again at once while file descriptors are exhausted.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
 type Counts = Arc<Mutex<HashMap<IpAddr, usize>>>;
 
-/// One of a client's connections, until it is dropped.
+/// Counts one connection of a client, until it is dropped.
 struct Slot(Counts, IpAddr);
 
 impl Slot {
     fn take(counts: &Counts, ip: IpAddr) -> Option<Self> {
         let mut all = counts.lock();
         let count = all.entry(ip).or_default();
-        if *count >= MAX_OF_CLIENT {
+        if *count >= MAX_PER_CLIENT {
             return None;
         }
         *count += 1;
@@ -62,12 +62,12 @@ pub async fn serve(listener: TcpListener, handler: Handler) {
             && handler.clients.admit(from.ip())
             && let Some(slot) = Slot::take(&counts, from.ip())
         {
-            connections.spawn(converse(stream, from, handler.clone(), slot));
+            connections.spawn(serve_connection(stream, from, handler.clone(), slot));
         }
     }
 }
 
-async fn converse(mut stream: TcpStream, from: SocketAddr, handler: Handler, _slot: Slot) {
+async fn serve_connection(mut stream: TcpStream, from: SocketAddr, handler: Handler, _slot: Slot) {
     while exchange(&mut stream, from, &handler).await.is_ok() {}
 }
 
@@ -89,8 +89,8 @@ mod tests {
     fn a_client_uses_up_only_its_own_connections() {
         let counts = Counts::default();
         let take = |host: u8| Slot::take(&counts, IpAddr::from([10, 0, 0, host]));
-        let held: Vec<_> = (0..=MAX_OF_CLIENT).filter_map(|_| take(1)).collect();
-        assert_eq!(held.len(), MAX_OF_CLIENT);
+        let held: Vec<_> = (0..=MAX_PER_CLIENT).filter_map(|_| take(1)).collect();
+        assert_eq!(held.len(), MAX_PER_CLIENT);
         assert!(take(2).is_some());
         drop(held);
         assert!(counts.lock().is_empty());

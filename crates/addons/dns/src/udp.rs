@@ -1,5 +1,5 @@
-//! Questions over UDP. The library's listener leaves an answer's source to the routes; on a socket that is bound to all
-//! addresses that need not be the one that was asked, and clients and NAT take no such answer.
+//! DNS over UDP. hickory's listener lets the routing table choose the source address of a response. On a wildcard
+//! socket, that may differ from the query's destination, and clients and NAT then drop the response.
 
 use std::io::{self, IoSlice, IoSliceMut};
 use std::net::{SocketAddr, SocketAddrV4, SocketAddrV6};
@@ -17,9 +17,9 @@ use crate::handler::Handler;
 
 const MAX_QUESTION_BYTES: usize = 4096;
 
-/// The address that a question came to.
+/// The local address at which a query arrived.
 #[derive(Clone, Copy)]
-enum Asked {
+enum LocalAddress {
     V4(in_pktinfo),
     V6(in6_pktinfo),
 }
@@ -54,26 +54,30 @@ pub async fn serve(udp: UdpSocket, handler: Handler) {
     }
 }
 
-fn receive(udp: &UdpSocket, buffer: &mut [u8], control: &mut [u8]) -> io::Result<(usize, SocketAddr, Option<Asked>)> {
+fn receive(
+    udp: &UdpSocket,
+    buffer: &mut [u8],
+    control: &mut [u8],
+) -> io::Result<(usize, SocketAddr, Option<LocalAddress>)> {
     let mut parts = [IoSliceMut::new(buffer)];
     let message = socket::recvmsg::<SockaddrStorage>(udp.as_raw_fd(), &mut parts, Some(control), MsgFlags::empty())?;
     let from = message.address.and_then(|from| {
         let v4 = from.as_sockaddr_in().map(|from| SocketAddrV4::from(*from).into());
         v4.or_else(|| from.as_sockaddr_in6().map(|from| SocketAddrV6::from(*from).into()))
     });
-    // The way back is left to the routes.
+    // Clear the interface, so that the routing table chooses it for the response.
     let asked = message.cmsgs()?.find_map(|told| match told {
-        ControlMessageOwned::Ipv4PacketInfo(info) => Some(Asked::V4(in_pktinfo { ipi_ifindex: 0, ..info })),
-        ControlMessageOwned::Ipv6PacketInfo(info) => Some(Asked::V6(in6_pktinfo { ipi6_ifindex: 0, ..info })),
+        ControlMessageOwned::Ipv4PacketInfo(info) => Some(LocalAddress::V4(in_pktinfo { ipi_ifindex: 0, ..info })),
+        ControlMessageOwned::Ipv6PacketInfo(info) => Some(LocalAddress::V6(in6_pktinfo { ipi6_ifindex: 0, ..info })),
         _ => None,
     });
     Ok((message.bytes, from.ok_or(io::ErrorKind::InvalidData)?, asked))
 }
 
-fn send(udp: &UdpSocket, answer: &[u8], to: SocketAddr, asked: Option<Asked>) -> io::Result<usize> {
+fn send(udp: &UdpSocket, answer: &[u8], to: SocketAddr, asked: Option<LocalAddress>) -> io::Result<usize> {
     let source = asked.as_ref().map(|asked| match asked {
-        Asked::V4(info) => ControlMessage::Ipv4PacketInfo(info),
-        Asked::V6(info) => ControlMessage::Ipv6PacketInfo(info),
+        LocalAddress::V4(info) => ControlMessage::Ipv4PacketInfo(info),
+        LocalAddress::V6(info) => ControlMessage::Ipv6PacketInfo(info),
     });
     let (parts, to) = ([IoSlice::new(answer)], SockaddrStorage::from(to));
     Ok(socket::sendmsg(udp.as_raw_fd(), &parts, source.as_slice(), MsgFlags::empty(), Some(&to))?)

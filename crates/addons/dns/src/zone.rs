@@ -1,4 +1,4 @@
-//! Answers to questions about the cluster's names, from the index alone.
+//! Answers queries for the cluster's names from the index.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
@@ -8,19 +8,18 @@ use hickory_proto::rr::{LowerName, Name, RData, Record, RecordType};
 use crate::index::{Found, Index};
 use crate::records::{Entry, TTL, address_data};
 
-/// What is to be answered.
+/// The result of a query.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Answer {
-    /// The records of the asked type in this entry; addresses go along with SRV.
+    /// The entry's records of the requested type. SRV records come with their targets' addresses.
     Entry(Arc<Entry>),
-    /// These records.
     Records(Vec<Record>),
     /// The name is an alias, whose target is yet to be looked up.
     Alias(Box<(Record, Name)>),
     /// The name exists, but has no record of this type.
     NoData,
     NxDomain,
-    /// The name is not of the cluster: others know.
+    /// The name is outside the cluster, and must be forwarded.
     NotOurs,
 }
 
@@ -43,7 +42,7 @@ fn alias(entry: &Entry) -> Option<Answer> {
     })
 }
 
-/// Addresses of the cluster have names; of all others somebody else may know.
+/// Answers a reverse lookup of a cluster address. Other addresses are forwarded.
 fn reverse(index: &Index, name: &LowerName, record_type: RecordType) -> Answer {
     let Some(ip) = arpa_ip(name) else { return Answer::NotOurs };
     let records = index.reverse(ip);
@@ -54,7 +53,7 @@ fn reverse(index: &Index, name: &LowerName, record_type: RecordType) -> Answer {
     }
 }
 
-/// The address that a full reverse name is about.
+/// Parses the address in a full reverse name.
 fn arpa_ip(name: &LowerName) -> Option<IpAddr> {
     const V4_LABELS: u8 = 4 + 2;
     const V6_LABELS: u8 = 32 + 2;
@@ -65,7 +64,7 @@ fn arpa_ip(name: &LowerName) -> Option<IpAddr> {
     name.parse_arpa_name().ok().map(|net| net.addr())
 }
 
-/// `10-244-0-5.<namespace>.pod.<zone>`: the name tells the address, and nobody checks that there is such a pod.
+/// Answers `10-244-0-5.<namespace>.pod.<zone>` with the address in the name, without checking that such a pod exists.
 fn pod(index: &Index, name: &LowerName, record_type: RecordType) -> Answer {
     let pods = name.base_name().base_name();
     let is_pod = pods.iter_first() == Some("pod") && pods.base_name() == *index.zone();

@@ -14,12 +14,12 @@ use crate::collector::{Collector, Window};
 use crate::sample::{Usage, usage};
 
 const GROUP: &str = "metrics.k8s.io";
-/// They have the same fields. The APIServices decide which of them a cluster serves.
+/// Both versions have the same fields. The APIServices decide which of them a cluster serves.
 const VERSIONS: [&str; 2] = ["v1", "v1beta1"];
 const JSON: &str = "application/json";
-/// Kubelets that are asked at once.
-const AT_ONCE: usize = 32;
-/// A kubelet is asked at the first of these that its node has.
+/// The most kubelets that are scraped concurrently.
+const MAX_CONCURRENT_SCRAPES: usize = 32;
+/// The address types by which a kubelet is reached, in order of preference.
 const ADDRESSES: [&str; 5] = ["InternalIP", "ExternalIP", "Hostname", "InternalDNS", "ExternalDNS"];
 
 pub struct Metrics {
@@ -27,7 +27,7 @@ pub struct Metrics {
     pub collector: Collector,
 }
 
-/// As much of a node or a pod as matters here.
+/// The fields of a Node or a Pod that are needed here.
 #[derive(Clone, Debug, Deserialize)]
 struct Object {
     metadata: Metadata,
@@ -72,32 +72,32 @@ struct List {
     items: Vec<Object>,
 }
 
-/// What is asked for.
+/// The target of a request.
 #[derive(Debug, PartialEq, Eq)]
-enum Asked<'a> {
+enum Route<'a> {
     Document(Value),
     Nodes(Option<&'a str>),
     /// A namespace, or all of them, and a name.
     Pods(Option<&'a str>, Option<&'a str>),
 }
 
-fn asked(path: &str) -> Option<Asked<'_>> {
+fn route(path: &str) -> Option<Route<'_>> {
     let parts: Vec<&str> = path.trim_matches('/').split('/').collect();
     let rest = match parts.as_slice() {
         ["apis"] => {
-            return Some(Asked::Document(json!({"kind": "APIGroupList", "apiVersion": "v1", "groups": [group()]})));
+            return Some(Route::Document(json!({"kind": "APIGroupList", "apiVersion": "v1", "groups": [group()]})));
         }
-        ["apis", GROUP] => return Some(Asked::Document(group())),
-        ["apis", GROUP, version] if VERSIONS.contains(version) => return Some(Asked::Document(resources(version))),
+        ["apis", GROUP] => return Some(Route::Document(group())),
+        ["apis", GROUP, version] if VERSIONS.contains(version) => return Some(Route::Document(resources(version))),
         ["apis", GROUP, version, rest @ ..] if VERSIONS.contains(version) => rest,
         _ => return None,
     };
     match *rest {
-        ["nodes"] => Some(Asked::Nodes(None)),
-        ["nodes", name] => Some(Asked::Nodes(Some(name))),
-        ["pods"] => Some(Asked::Pods(None, None)),
-        ["namespaces", namespace, "pods"] => Some(Asked::Pods(Some(namespace), None)),
-        ["namespaces", namespace, "pods", name] => Some(Asked::Pods(Some(namespace), Some(name))),
+        ["nodes"] => Some(Route::Nodes(None)),
+        ["nodes", name] => Some(Route::Nodes(Some(name))),
+        ["pods"] => Some(Route::Pods(None, None)),
+        ["namespaces", namespace, "pods"] => Some(Route::Pods(Some(namespace), None)),
+        ["namespaces", namespace, "pods", name] => Some(Route::Pods(Some(namespace), Some(name))),
         _ => None,
     }
 }
@@ -114,14 +114,14 @@ fn resources(version: &str) -> Value {
 }
 
 impl Metrics {
-    /// `None`: there is nothing at that path.
+    /// Returns the response, or `None` if the path is unknown.
     pub async fn answer(&self, path: &str, query: &str) -> Option<Answer> {
         let version = path.trim_matches('/').split('/').nth(2).unwrap_or_default();
         let versioned = |found: Option<Value>| found.map(|found| in_version(found, version));
-        let made = match asked(path)? {
-            Asked::Document(document) => Ok(Some(document)),
-            Asked::Nodes(name) => self.nodes(name, query).await.map(versioned),
-            Asked::Pods(namespace, name) => self.pods(namespace, name, query).await.map(versioned),
+        let made = match route(path)? {
+            Route::Document(document) => Ok(Some(document)),
+            Route::Nodes(name) => self.nodes(name, query).await.map(versioned),
+            Route::Pods(namespace, name) => self.pods(namespace, name, query).await.map(versioned),
         };
         Some(match made {
             Ok(Some(made)) => (StatusCode::OK, JSON, made.to_string()),
@@ -143,7 +143,7 @@ impl Metrics {
         Ok(list.items)
     }
 
-    /// A list of all of them also tells which are no more.
+    /// Lists Nodes. An unfiltered list also drops the samples of deleted Nodes.
     async fn list_nodes(&self, query: &str) -> anyhow::Result<Vec<Object>> {
         let nodes = self.list("/api/v1/nodes", query).await?;
         if !query.contains("Selector=") {
@@ -153,13 +153,18 @@ impl Metrics {
         Ok(nodes)
     }
 
-    /// What these nodes have used, as far as they answer.
+    /// Returns the samples of those nodes whose kubelet responds.
     async fn windows(&self, nodes: Vec<Object>) -> BTreeMap<String, Window> {
-        let ask = |node: Object| async move {
+        let scrape = |node: Object| async move {
             let url = resource_url(&node)?;
             Some((node.metadata.name.clone(), self.collector.window(&node.metadata.name, &url).await?))
         };
-        stream::iter(nodes).map(ask).buffer_unordered(AT_ONCE).filter_map(std::future::ready).collect().await
+        stream::iter(nodes)
+            .map(scrape)
+            .buffer_unordered(MAX_CONCURRENT_SCRAPES)
+            .filter_map(std::future::ready)
+            .collect()
+            .await
     }
 
     async fn nodes(&self, name: Option<&str>, query: &str) -> anyhow::Result<Option<Value>> {
@@ -194,7 +199,7 @@ fn status(code: StatusCode, reason: &str, message: String) -> Answer {
     (code, JSON, status.to_string())
 }
 
-/// Selectors are passed on unread, so it is the API server that finds fault with them.
+/// Selectors are passed to the API server unparsed, so its 400 is returned to the client.
 fn failure(error: &anyhow::Error) -> Answer {
     match error.downcast_ref::<kube::Error>() {
         Some(kube::Error::Api(refusal)) if refusal.code == 400 => {
@@ -210,12 +215,13 @@ fn resource_url(node: &Object) -> Option<String> {
     let port =
         node.status.daemon_endpoints["kubeletEndpoint"]["Port"].as_u64().filter(|port| *port != 0).unwrap_or(10250);
     let host = if address.contains(':') { format!("[{address}]") } else { address.clone() };
-    // A node writes its own address, and is not to choose a path that is asked for with our identity.
+    // A node sets its own address, and must not be able to choose the path that is requested with our credentials.
     let is_host = address.chars().all(|c| c.is_ascii_alphanumeric() || ".:-_".contains(c));
     is_host.then(|| format!("https://{host}:{port}/metrics/resource"))
 }
 
-/// All that run, or none: an autoscaler would take a part of them for the whole pod. The window is the oldest of theirs.
+/// Returns the usage of all of a pod's containers, or `None` if any lacks a sample, because an autoscaler would mistake
+/// a part for the whole pod. It reports the oldest of their windows.
 fn containers(pod: &Object, (before, now): &Window) -> Option<Usage> {
     let own = now.containers.iter().filter(|(key, _)| key.0 == pod.metadata.namespace && key.1 == pod.metadata.name);
     let all = own.map(|(key, used)| Some((&key.2, usage(*before.containers.get(key)?, *used)?)));
@@ -266,12 +272,12 @@ mod tests {
 
     #[test]
     fn paths() {
-        assert_eq!(asked("/apis/metrics.k8s.io/v1beta1/nodes/a"), Some(Asked::Nodes(Some("a"))));
-        assert_eq!(asked("/apis/metrics.k8s.io/v1beta1/pods"), Some(Asked::Pods(None, None)));
-        assert_eq!(asked("/apis/metrics.k8s.io/v1beta1/namespaces/n/pods/p"), Some(Asked::Pods(Some("n"), Some("p"))));
-        assert!(matches!(asked("/apis/metrics.k8s.io/v1beta1"), Some(Asked::Document(_))));
-        assert_eq!(asked("/apis/metrics.k8s.io/v1beta1/other"), None);
-        assert_eq!(asked("/healthz"), None);
+        assert_eq!(route("/apis/metrics.k8s.io/v1beta1/nodes/a"), Some(Route::Nodes(Some("a"))));
+        assert_eq!(route("/apis/metrics.k8s.io/v1beta1/pods"), Some(Route::Pods(None, None)));
+        assert_eq!(route("/apis/metrics.k8s.io/v1beta1/namespaces/n/pods/p"), Some(Route::Pods(Some("n"), Some("p"))));
+        assert!(matches!(route("/apis/metrics.k8s.io/v1beta1"), Some(Route::Document(_))));
+        assert_eq!(route("/apis/metrics.k8s.io/v1beta1/other"), None);
+        assert_eq!(route("/healthz"), None);
     }
 
     #[tokio::test]
@@ -289,7 +295,7 @@ mod tests {
             }
         }
         assert_eq!(in_version(json!({"items": [{}]}), "v1")["items"][0]["apiVersion"], "metrics.k8s.io/v1");
-        assert_eq!(asked("/apis/metrics.k8s.io/v2/nodes"), None);
+        assert_eq!(route("/apis/metrics.k8s.io/v2/nodes"), None);
     }
 
     #[test]

@@ -1,5 +1,5 @@
-//! Asks kubelets when somebody wants to know, and remembers what they said: between two samples lies what was used. Nobody
-//! is asked while nobody wants to know.
+//! Scrapes kubelets on demand and keeps their last samples, because CPU usage is the difference between two samples.
+//! Nothing is scraped while there are no requests.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -15,17 +15,17 @@ use tokio::time::Instant;
 
 use crate::sample::Sample;
 
-/// A younger sample is as good as a new one.
+/// A sample that is younger than this is reused.
 const FRESH: SignedDuration = SignedDuration::from_secs(10);
-/// What was used since an older one says little of now.
+/// A sample that is older than this is too old to be the baseline for current usage.
 const STALE: SignedDuration = SignedDuration::from_secs(90);
-/// Between the first two.
+/// The interval between the first two samples.
 const FIRST_WINDOW: Duration = Duration::from_secs(1);
-const PATIENCE: Duration = Duration::from_secs(5);
+const SCRAPE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Room for thousands of containers.
 const MAX_ANSWER_BYTES: usize = 8 << 20;
 
-/// The later one is the second.
+/// Two samples, of which the second is the later.
 pub type Window = (Arc<Sample>, Arc<Sample>);
 
 pub struct Collector {
@@ -35,19 +35,20 @@ pub struct Collector {
 
 struct Kubelet {
     client: Client,
-    /// Who wants to know of the same node waits for the same answer.
+    /// The last window. Concurrent requests for one node wait on this lock and share a scrape.
     known: tokio::sync::Mutex<Option<Window>>,
-    /// When it last failed, unless it has answered since.
+    /// The time of the last scrape, if it failed.
     failed: Mutex<Option<Instant>>,
 }
 
 impl Collector {
-    /// The client sends to whole URLs.
+    /// The client must accept absolute URLs.
     pub fn new(client: Client) -> Self {
         Self { client, nodes: Mutex::default() }
     }
 
-    /// `None` when the node does not answer. One that has failed of late is asked again, but nobody waits for it.
+    /// Returns `None` if the kubelet does not respond. One that failed recently is scraped again in the background,
+    /// without waiting.
     pub async fn window(&self, node: &str, url: &str) -> Option<Window> {
         let new = || Arc::new(Kubelet { client: self.client.clone(), known: None.into(), failed: Mutex::default() });
         let kubelet = self.nodes.lock().entry(node.to_owned()).or_insert_with(new).clone();
@@ -61,7 +62,7 @@ impl Collector {
         None
     }
 
-    /// Forgets nodes that are no more.
+    /// Drops the samples of deleted nodes.
     pub fn retain(&self, is_there: impl Fn(&str) -> bool) {
         self.nodes.lock().retain(|node, _| is_there(node));
     }
@@ -96,13 +97,13 @@ impl Kubelet {
         match known {
             Some(window) if age(&window.1) < FRESH => Ok(window.clone()),
             Some((earlier, last)) if age(last) < STALE => {
-                let next = self.ask(url).await?;
+                let next = self.scrape(url).await?;
                 Ok((Arc::new(last.baseline(earlier, &next)), next))
             }
             _ => {
-                let first = self.ask(url).await?;
+                let first = self.scrape(url).await?;
                 tokio::time::sleep(FIRST_WINDOW).await;
-                Ok((first, self.ask(url).await?))
+                Ok((first, self.scrape(url).await?))
             }
         }
     }
@@ -115,8 +116,8 @@ impl Kubelet {
         Ok(text)
     }
 
-    async fn ask(&self, url: &str) -> anyhow::Result<Arc<Sample>> {
-        let answered = tokio::time::timeout(PATIENCE, self.read(url)).await;
+    async fn scrape(&self, url: &str) -> anyhow::Result<Arc<Sample>> {
+        let answered = tokio::time::timeout(SCRAPE_TIMEOUT, self.read(url)).await;
         let text = answered.context("request timed out")?;
         let text = text.with_context(|| format!("GET {url}"))?;
         Ok(Arc::new(Sample::parse(&text, Timestamp::now())))
@@ -130,19 +131,19 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_silent_kubelet_is_waited_for_once() {
         let begun = Instant::now();
-        let back = begun + 4 * PATIENCE;
+        let back = begun + 4 * SCRAPE_TIMEOUT;
         let service = tower::service_fn(move |_: Request<Body>| async move {
             tokio::time::sleep_until(back).await;
             http::Response::builder().body(Body::from(Vec::<u8>::new()))
         });
         let collector = Collector::new(Client::new(service, "default"));
-        let ask = || collector.window("n", "https://n/metrics/resource");
-        assert_eq!(futures::future::join(ask(), ask()).await, (None, None));
-        assert!(begun.elapsed() < 2 * PATIENCE);
+        let scrape = || collector.window("n", "https://n/metrics/resource");
+        assert_eq!(futures::future::join(scrape(), scrape()).await, (None, None));
+        assert!(begun.elapsed() < 2 * SCRAPE_TIMEOUT);
         tokio::time::sleep_until(back).await;
-        assert!(ask().await.is_none(), "nobody waits for the next try");
-        tokio::time::sleep(PATIENCE).await;
-        assert!(ask().await.is_some());
+        assert!(scrape().await.is_none(), "nobody waits for the next try");
+        tokio::time::sleep(SCRAPE_TIMEOUT).await;
+        assert!(scrape().await.is_some());
     }
 
     #[tokio::test(start_paused = true)]

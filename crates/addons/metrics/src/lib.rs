@@ -1,6 +1,6 @@
 //! The metrics.k8s.io API, behind the API server's aggregation.
 //!
-//! [`api`] answers, [`collector`] asks kubelets, [`sample`] is what they say.
+//! [`api`] serves requests, [`collector`] scrapes the kubelets, and [`sample`] parses their metrics.
 
 pub mod api;
 pub mod collector;
@@ -56,7 +56,7 @@ async fn review_scraper(client: client::kube::Client, token: String, path: Strin
     })
 }
 
-/// The handshake has seen to the certificate's authority.
+/// Checks the common name of a client certificate. The TLS handshake has already verified its CA.
 fn review(names: &[String], shown: &Credential) -> StatusCode {
     let is_named = |der| pki::inspect::facts_of(der).is_ok_and(|facts| names.contains(&facts.common_name));
     match shown {

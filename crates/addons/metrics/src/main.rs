@@ -1,4 +1,4 @@
-//! `kube-metrics`: how much processor and memory nodes and pods use, for `kubectl top` and autoscalers.
+//! `kube-metrics`: the CPU and memory usage of nodes and pods, for `kubectl top` and autoscalers.
 
 use metrics::flags::Flags;
 

@@ -1,22 +1,22 @@
-//! What a kubelet tells of its resources at one moment, and what was used between two of them.
+//! Parses a kubelet's resource metrics into a sample, and computes the usage between two samples.
 
 use std::collections::BTreeMap;
 
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-/// Processor seconds since the start, and bytes of memory now.
+/// The cumulative CPU seconds and the current memory of a node or container.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub struct Used {
+pub struct Reading {
     pub cpu_seconds: f64,
     pub memory_bytes: f64,
-    /// When the processor seconds were counted, which a kubelet with a cache has done earlier; `None` without them.
+    /// When the CPU time was measured, which is before the scrape if the kubelet caches it. `None` if it is missing.
     pub at: Option<Timestamp>,
-    /// Tells one run of a container from the next.
+    /// The container's start time, which reveals a restart.
     pub start_seconds: Option<f64>,
 }
 
-/// What was used in the seconds before a moment.
+/// The usage during the `seconds` before `at`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Usage {
     pub at: Timestamp,
@@ -30,12 +30,12 @@ pub type Container = (String, String, String);
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Sample {
     pub at: Timestamp,
-    pub node: Used,
-    pub containers: BTreeMap<Container, Used>,
+    pub node: Reading,
+    pub containers: BTreeMap<Container, Reading>,
 }
 
 impl Sample {
-    /// Reads `/metrics/resource`. What is not about these resources is passed over.
+    /// Parses `/metrics/resource`, and ignores other metrics.
     pub fn parse(text: &str, at: Timestamp) -> Self {
         let mut sample = Self { at, ..Self::default() };
         for line in text.lines().filter(|line| !line.starts_with('#')) {
@@ -46,7 +46,7 @@ impl Sample {
             let mut words = value.split_whitespace();
             let Some(value) = words.next().and_then(|text| text.parse::<f64>().ok()) else { continue };
             let stamp = words.next().and_then(|text| Timestamp::from_millisecond(text.parse().ok()?).ok());
-            let count = |used: &mut Used| (used.cpu_seconds, used.at) = (value, stamp.or(Some(at)));
+            let count = |used: &mut Reading| (used.cpu_seconds, used.at) = (value, stamp.or(Some(at)));
             let (name, labels) = series.split_once('{').unwrap_or((series, ""));
             match name {
                 "node_cpu_usage_seconds_total" => count(&mut sample.node),
@@ -60,7 +60,8 @@ impl Sample {
         sample
     }
 
-    /// What to compare `next` with: this sample, but the `earlier` one for what the kubelet has not counted anew.
+    /// Returns the baseline for `next`. That is this sample, except that the `earlier` one is used for values which the
+    /// kubelet has not measured again.
     pub fn baseline(&self, earlier: &Self, next: &Self) -> Self {
         let mut baseline = self.clone();
         if next.node.at == self.node.at {
@@ -74,7 +75,7 @@ impl Sample {
         baseline
     }
 
-    fn container(&mut self, labels: &str) -> &mut Used {
+    fn container(&mut self, labels: &str) -> &mut Reading {
         // None of these names can hold a quote or a comma.
         let label = |name: &str| {
             let mut pairs = labels.split(',').filter_map(|pair| pair.split_once('='));
@@ -84,8 +85,8 @@ impl Sample {
     }
 }
 
-/// As the API writes it: billionths of a processor, and KiB. `None` if it was started anew in between.
-pub fn usage(before: Used, now: Used) -> Option<Usage> {
+/// Returns the usage in the API's units, nanocores and KiB, or `None` if the container restarted in between.
+pub fn usage(before: Reading, now: Reading) -> Option<Usage> {
     let at = now.at?;
     let seconds = at.duration_since(before.at?).as_secs_f64();
     let cpu = (now.cpu_seconds - before.cpu_seconds) / seconds;
@@ -110,15 +111,15 @@ mod tests {
             scrape_error 0\n";
         let sample = Sample::parse(text, Timestamp::UNIX_EPOCH);
         let at = Timestamp::from_second(1_700_000_000).ok();
-        assert_eq!(sample.node, Used { cpu_seconds: 12.5, memory_bytes: 2048.0, at, start_seconds: None });
+        assert_eq!(sample.node, Reading { cpu_seconds: 12.5, memory_bytes: 2048.0, at, start_seconds: None });
         let container = ("ns".to_owned(), "p".to_owned(), "c".to_owned());
-        let used = Used { cpu_seconds: 1.5, memory_bytes: 1_048_576.0, at: Some(sample.at), start_seconds: None };
+        let used = Reading { cpu_seconds: 1.5, memory_bytes: 1_048_576.0, at: Some(sample.at), start_seconds: None };
         assert_eq!(sample.containers, BTreeMap::from([(container, used)]));
     }
 
     #[test]
     fn what_was_used_between() {
-        let at = |cpu_seconds: f64, second: i64| Used {
+        let at = |cpu_seconds: f64, second: i64| Reading {
             cpu_seconds,
             memory_bytes: 4096.0,
             at: Timestamp::from_second(second).ok(),
@@ -127,7 +128,7 @@ mod tests {
         let used = usage(at(1.0, 0), at(1.5, 10)).expect("it ran");
         assert_eq!(used.shown, json!({"cpu": "50000000n", "memory": "4Ki"}));
         assert_eq!(usage(at(2.0, 0), at(1.0, 10)), None, "it was started anew");
-        assert_eq!(usage(at(1.0, 0), Used { start_seconds: Some(5.0), ..at(2.0, 10) }), None, "so was this");
+        assert_eq!(usage(at(1.0, 0), Reading { start_seconds: Some(5.0), ..at(2.0, 10) }), None, "so was this");
         assert_eq!(usage(at(1.0, 0), at(1.0, 0)), None);
     }
 

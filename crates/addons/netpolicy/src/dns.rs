@@ -1,7 +1,8 @@
-//! kube-dns as policies expect it: pods of `kube-system` with the label `k8s-app: kube-dns`.
+//! Makes kube-dns look as policies expect it: pods in `kube-system` with the label `k8s-app: kube-dns`.
 //!
-//! It runs on the control planes' own addresses instead, which no selector matches. So for egress each of them stands for such a
-//! pod, of which only the ports of the Service can be reached: the rest of that address is the host's.
+//! It actually runs on the addresses of the control-plane hosts, which no selector matches. For egress, each of those
+//! addresses therefore stands for such a pod. Only the Service's ports are allowed on it, because the other ports
+//! belong to the host.
 
 use std::sync::Arc;
 
@@ -14,10 +15,10 @@ use super::pods::Pods;
 use super::rule::{self, Ports, Protocol, Rule};
 
 pub const NAMESPACE: &str = "kube-system";
-/// The slices of the addon; where DNS is pods, there are none.
+/// Selects the EndpointSlices of the DNS add-on. There are none if DNS runs as pods.
 pub const SLICES: &str = "k8s-app=kube-dns,endpointslice.kubernetes.io/managed-by=addons.coxswain.io";
 
-/// One for each slice, with the addresses of all of its endpoints.
+/// Returns a stand-in pod with the addresses of all endpoints of a slice.
 pub fn stand_in(slice: &EndpointSlice) -> Arc<Pod> {
     let ports = slice.ports.iter().flatten().filter_map(|port| {
         let (name, protocol) = (port.name.clone(), port.protocol.clone());
@@ -34,7 +35,7 @@ pub fn stand_in(slice: &EndpointSlice) -> Arc<Pod> {
     })
 }
 
-/// What a rule of a policy in `namespace` allows of the stand-ins.
+/// Returns the access to the stand-in pods that an egress rule in `namespace` allows.
 pub fn egress(listed: &NetworkPolicyEgressRule, namespace: &str, servers: &Pods<'_>) -> Option<Rule> {
     let peers = rule::peers(listed.to.as_deref().unwrap_or_default(), namespace, servers);
     let reached =

@@ -11,7 +11,8 @@ use super::dns;
 use super::pods::{self, Member, Pods};
 use super::rule::{self, Rule};
 
-/// Rules and selectors of one namespace in one direction. The kernel's time is quadratic in them, and all namespaces share a table.
+/// The limit on rules and selectors per namespace and direction. The kernel's time is quadratic in their number, and
+/// all namespaces share a table.
 pub(crate) const MAX_WEIGHT: usize = 2_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -23,12 +24,13 @@ pub enum Direction {
 /// A direction that no policy of the cluster restricts has no entry.
 pub type Plan = BTreeMap<Direction, Filter>;
 
-/// One direction. An address that is none of `pods` is refused: it may be a new pod's that a policy selects.
+/// The rules of one direction. An address that belongs to none of `pods` is denied, because it may be that of a new pod
+/// which a policy selects.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Filter {
     /// All pods of this node.
     pub pods: Vec<Subject>,
-    /// Those that select a pod of this node.
+    /// The policies that select a pod of this node.
     pub policies: Vec<Policy>,
 }
 
@@ -36,7 +38,8 @@ pub struct Filter {
 pub struct Subject {
     pub name: String,
     pub ips: Vec<IpAddr>,
-    /// Indices of the policies that select it. With none it is not isolated; else any rule of any of them allows.
+    /// The indices of the policies that select the pod. Without any, it is not isolated. Otherwise, traffic that
+    /// matches any of their rules is allowed.
     pub policies: Vec<usize>,
 }
 

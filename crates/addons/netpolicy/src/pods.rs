@@ -1,4 +1,4 @@
-//! The pods and namespaces as policies see them: who has which address, labels and port names.
+//! An index of pods and namespaces, with the addresses, labels and port names that policies refer to.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -54,7 +54,7 @@ impl<'a> Pods<'a> {
 }
 
 impl Member<'_> {
-    /// No selector selects all.
+    /// A missing selector matches every pod.
     pub fn matches(&self, wanted: Option<&LabelSelector>) -> bool {
         wanted.is_none_or(|wanted| selector::matches(wanted, self.pod.metadata.labels.as_ref()))
     }
@@ -90,7 +90,7 @@ pub fn trim_metadata(metadata: &mut ObjectMeta) {
         ObjectMeta { name, namespace, labels, resource_version, creation_timestamp, deletion_timestamp, ..rest };
 }
 
-/// What of a trimmed pod a plan depends on.
+/// Returns the fields of a trimmed pod that a plan depends on.
 pub fn relevant(pod: &Pod) -> impl PartialEq {
     let deleted = pod.metadata.deletion_timestamp.is_some();
     (&pod.metadata.labels, &pod.spec, deleted, missing_sandbox(pod).is_some(), addresses(pod).collect::<Vec<_>>())
@@ -136,7 +136,7 @@ fn owners<'a>(pods: &[&'a Pod]) -> BTreeMap<IpAddr, &'a Pod> {
     pods.into_iter().flat_map(|pod| addresses(pod).map(move |ip| (ip, pod))).collect()
 }
 
-/// Sidecars serve for as long as the containers do; other init containers are over by then.
+/// Returns the ports of the containers and sidecars. Other init containers have exited before the pod serves.
 fn ports(spec: &PodSpec) -> impl Iterator<Item = &ContainerPort> {
     let sidecars = spec.init_containers.iter().flatten().filter(|c| c.restart_policy.as_deref() == Some("Always"));
     spec.containers.iter().chain(sidecars).flat_map(|container| container.ports.iter().flatten())

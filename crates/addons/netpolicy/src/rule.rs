@@ -1,6 +1,6 @@
-//! One rule of a policy, with addresses for its selectors and numbers for its port names.
+//! One rule of a policy, with its selectors resolved to addresses and its port names to numbers.
 //!
-//! What cannot be understood (a network that does not parse, an unknown protocol) allows nothing.
+//! An invalid part, such as a malformed CIDR or an unknown protocol, allows nothing.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -12,8 +12,8 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
 use super::pods::{Member, Pods};
 
-/// Allows a connection whose other end is among `peers` and whose destination is among `ports`. None is "any", which an
-/// empty list in the API means; a list that came to nothing here matches nothing.
+/// Allows a connection whose other end is in `peers` and whose destination is in `ports`. `None` matches anything, as
+/// an empty list does in the API. A list that resolved to nothing matches nothing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Rule {
     /// Ordered, and none overlaps another.
@@ -24,7 +24,7 @@ pub struct Rule {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Ports {
     pub numbered: Vec<(Protocol, RangeInclusive<u16>)>,
-    /// One name is another number on each destination.
+    /// Named ports, which can resolve to a different number on each destination.
     pub named: BTreeSet<(IpAddr, Protocol, u16)>,
 }
 
@@ -65,7 +65,7 @@ pub fn peers(listed: &[NetworkPolicyPeer], namespace: &str, pods: &Pods<'_>) -> 
         let selected = candidates.into_iter().filter(|member| member.matches(peer.pod_selector.as_ref()));
         selected.flat_map(|member| &member.ips).map(|ip| IpNet::from(*ip)).collect()
     };
-    // Many may select the same pods.
+    // Several peers may select the same pods.
     let mut all = BTreeSet::new();
     listed.iter().for_each(|peer| all.extend(networks(peer)));
     (!listed.is_empty()).then(|| IpNet::aggregate(&Vec::from_iter(all)))
@@ -109,15 +109,15 @@ fn named(member: &Member<'_>, name: &str, protocol: Protocol) -> Vec<(IpAddr, Pr
     numbers.flat_map(|number| member.ips.iter().map(move |ip| (*ip, protocol, number))).collect()
 }
 
-/// Exceptions are cut out here and not dropped in the kernel, as another peer or policy may allow them.
+/// Returns the CIDRs of an `ipBlock`. Its exceptions are subtracted here instead of being dropped by a rule, because
+/// another peer or policy may allow them.
 pub(crate) fn block(block: &IPBlock) -> Option<Vec<IpNet>> {
     let parse = |text: &String| text.parse::<IpNet>().ok().map(|network| network.trunc());
     let holes = block.except.iter().flatten().map(parse).collect::<Option<Vec<_>>>()?;
     Some(without(parse(&block.cidr)?, &holes))
 }
 
-/// Halves a network until each part is in a hole or has none: 10.0.0.0/24 without 10.0.0.64/26 is 10.0.0.0/26 and
-/// 10.0.0.128/25.
+/// Subtracts `holes` from a network by halving it: 10.0.0.0/24 without 10.0.0.64/26 is 10.0.0.0/26 and 10.0.0.128/25.
 pub(crate) fn without(network: IpNet, holes: &[IpNet]) -> Vec<IpNet> {
     if holes.iter().any(|hole| hole.contains(&network)) {
         return Vec::new();

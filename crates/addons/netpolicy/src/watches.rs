@@ -79,11 +79,11 @@ impl Planner {
         for pod in newest(synced).into_values().filter(|pod| pods::node(pod) != self.node_name) {
             if !has_all && peers.iter().any(|scope| scope.contains(pod)) {
                 let is_guarded = pods::missing_sandbox(pod).is_none() && self.blocking_nodes.contains(pods::node(pod));
-                let mut rivals = rivals(pod, cidrs, is_guarded);
-                rivals.retain(|scope| scope != &Scope::of_node(&self.node_name));
+                let mut reuse_scopes = reuse_scopes(pod, cidrs, is_guarded);
+                reuse_scopes.retain(|scope| scope != &Scope::of_node(&self.node_name));
                 let blocks_reuse = |scope: &Scope| is_guarded && *scope == Scope::of_node(pods::node(pod));
-                let is_admitted = rivals.iter().all(|scope| is_synced(scope) || blocks_reuse(scope));
-                wanted.extend(rivals);
+                let is_admitted = reuse_scopes.iter().all(|scope| is_synced(scope) || blocks_reuse(scope));
+                wanted.extend(reuse_scopes);
                 if !is_admitted {
                     is_complete = false;
                     continue;
@@ -148,23 +148,23 @@ fn newest(synced: &BTreeMap<Scope, Vec<Arc<Pod>>>) -> BTreeMap<(&str, &str), &Ar
 ///
 /// `is_guarded` means that the pod's node would block such a pod. That node is still watched while `pod` terminates,
 /// when reuse is likeliest, in case its report is out of date.
-fn rivals(pod: &Pod, cidrs: &PodCidrs<'_>, is_guarded: bool) -> Vec<Scope> {
+fn reuse_scopes(pod: &Pod, cidrs: &PodCidrs<'_>, is_guarded: bool) -> Vec<Scope> {
     let watches_node = !is_guarded || pod.metadata.deletion_timestamp.is_some();
-    let mut rivals = Vec::new();
+    let mut reuse_scopes = Vec::new();
     for ip in pods::addresses(pod) {
         let assigns = |cidrs: &[IpNet]| cidrs.iter().any(|cidr| cidr.contains(&ip));
         match cidrs.get(pods::node(pod)) {
-            Some(own) if assigns(own) => rivals.extend(watches_node.then(|| Scope::of_node(pods::node(pod)))),
+            Some(own) if assigns(own) => reuse_scopes.extend(watches_node.then(|| Scope::of_node(pods::node(pod)))),
             // Another CNI plugin assigned the address, and may reuse it on any node.
-            Some(_) => rivals.push(Scope::ALL),
+            Some(_) => reuse_scopes.push(Scope::ALL),
             // The caller does not watch Nodes.
-            None if cidrs.is_empty() => rivals.push(Scope::ALL),
+            None if cidrs.is_empty() => reuse_scopes.push(Scope::ALL),
             // The Node was deleted. Its kubelet may still run, or another node may have its CIDR.
             None => {
                 let successors = cidrs.iter().filter(|(_, cidrs)| assigns(cidrs)).map(|(name, _)| *name);
-                rivals.extend(successors.chain([pods::node(pod)]).map(Scope::of_node));
+                reuse_scopes.extend(successors.chain([pods::node(pod)]).map(Scope::of_node));
             }
         }
     }
-    rivals
+    reuse_scopes
 }

@@ -1,6 +1,7 @@
-//! Addresses of services on this node's interface, by netlink. Whatever is out of the pool there is ours.
+//! Manages the LoadBalancer addresses on this node's interface, over netlink. Every address from the pool there is
+//! treated as ours.
 //!
-//! They outlast the daemon: nobody takes over from a node that is ready.
+//! The addresses stay when the daemon stops, because no other node takes them over while this one is ready.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -14,13 +15,13 @@ use rtnetlink::{AddressMessageBuilder, Handle, new_connection};
 
 use crate::arp;
 
-const FOR_EVER: u32 = u32::MAX;
+const FOREVER: u32 = u32::MAX;
 const MAX_LIST_ATTEMPTS: usize = 20;
 
 pub struct Addresses(Handle);
 
 pub(crate) fn address(message: &AddressMessage) -> Option<IpAddr> {
-    // Of a link between two, `Address` is the other side.
+    // On a point-to-point link, `Address` is the remote end.
     let local =
         message.attributes.iter().find_map(|a| if let AddressAttribute::Local(ip) = a { Some(*ip) } else { None });
     local.or_else(|| {
@@ -43,14 +44,15 @@ pub(crate) async fn list(handle: &Handle) -> anyhow::Result<Vec<AddressMessage>>
 
 fn service_address(link: u32, ip: IpAddr) -> AddressMessage {
     let builder = AddressMessageBuilder::<IpAddr>::new().ifindex(link).address(ip, if ip.is_ipv4() { 32 } else { 128 });
-    // It is preferred for no time at all, or the node's own connections would come from it.
-    let mut message = builder.lifetimes(0, FOR_EVER).build();
-    // The last node may still have it, and IPv6 never uses what it has once found to be a duplicate.
+    // The preferred lifetime is zero, or the node would use it as the source of its own connections.
+    let mut message = builder.lifetimes(0, FOREVER).build();
+    // Skip duplicate address detection: the previous node may still have the address, and IPv6 never uses one that
+    // failed it.
     message.header.flags.set(AddressHeaderFlags::NoDad, ip.is_ipv6());
     message
 }
 
-/// By its flag: the kernel reports both lifetimes of a permanent IPv4 address as endless.
+/// Checks the flag, because the kernel reports both lifetimes of a permanent IPv4 address as infinite.
 fn is_preferred(message: &AddressMessage) -> bool {
     !message.header.flags.contains(AddressHeaderFlags::Deprecated)
 }
@@ -62,10 +64,11 @@ impl Addresses {
         Ok(Self(handle))
     }
 
-    /// Makes the addresses out of the pool exactly `wanted`. They go where the node has its own.
+    /// Makes the node's addresses from the pool exactly `wanted`. They are added to the interface that has the node's
+    /// `own` address.
     pub async fn sync(&self, wanted: &BTreeSet<IpAddr>, pool: &[Range], own: &[IpAddr]) -> anyhow::Result<()> {
         let present = self.list().await?;
-        // One that fails must not hold up the others.
+        // A failure for one address must not block the others.
         let mut outcome = Ok(());
         let pooled = |ip: &IpAddr| pool.iter().any(|range| range.contains(ip)) && !own.contains(ip);
         for (ip, message) in present.iter().filter(|(ip, _)| pooled(ip) && !wanted.contains(ip)) {
@@ -74,7 +77,7 @@ impl Addresses {
         for ip in wanted.iter().filter(|ip| !own.contains(ip)) {
             let home = own.iter().filter(|own| own.is_ipv4() == ip.is_ipv4()).find_map(|own| present.get(own));
             let held = match present.get(ip) {
-                Some(message) => self.mend(message, *ip).await,
+                Some(message) => self.repair(message, *ip).await,
                 None => self.take(home, *ip).await,
             };
             outcome = outcome.and(held);
@@ -96,7 +99,7 @@ impl Addresses {
     }
 
     /// An earlier release added addresses without the settings of [`service_address`].
-    async fn mend(&self, message: &AddressMessage, ip: IpAddr) -> anyhow::Result<()> {
+    async fn repair(&self, message: &AddressMessage, ip: IpAddr) -> anyhow::Result<()> {
         if message.header.flags.contains(AddressHeaderFlags::DadFailed) {
             // Replacing it would leave that flag.
             self.remove(message, ip).await?;
@@ -139,7 +142,7 @@ impl Addresses {
         request.execute().await.with_context(|| format!("failed to add load balancer IP {ip}"))
     }
 
-    /// Others may still send to the node that had the address before.
+    /// Announces the address, because neighbors may still send to the node that had it before.
     async fn announce(&self, index: u32, ip: IpAddr) -> anyhow::Result<()> {
         let mut found = self.0.link().dump().match_ifindex(index).execute();
         let Some(link) = found.try_next().await.context("failed to read the node's network interface")? else {

@@ -1,4 +1,4 @@
-//! Tells a network who has an address now: by ARP, or by what IPv6 has in its place.
+//! Announces that this node has an address, with a gratuitous ARP or an IPv6 neighbor advertisement.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -14,7 +14,7 @@ const ALL_NODES: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1);
 const ALL_NODES_HARDWARE: [u8; 6] = [0x33, 0x33, 0, 0, 0, 1];
 const ICMPV6: u8 = 58;
 
-/// A request for one's own address, as RFC 5227 has it.
+/// Returns an ARP announcement, which is a request for one's own address (RFC 5227).
 fn announcement(hardware: [u8; 6], ip: Ipv4Addr) -> Vec<u8> {
     // Ethernet, IPv4, lengths of 6 and 4, a request.
     let header = [0, 1, 8, 0, 6, 4, 0, 1];
@@ -22,15 +22,15 @@ fn announcement(hardware: [u8; 6], ip: Ipv4Addr) -> Vec<u8> {
     [&ethernet[..], &header, &hardware, &ip.octets(), &[0; 6], &ip.octets()].concat()
 }
 
-/// A neighbour advertisement that nobody has asked for (RFC 4861, 7.2.6).
+/// Returns an unsolicited neighbor advertisement (RFC 4861, 7.2.6).
 fn advertisement(hardware: [u8; 6], ip: Ipv6Addr) -> Vec<u8> {
     const LENGTH: u8 = 32;
-    // Its type, the flag "override", the address, and the option with the hardware's.
+    // The type, the Override flag, the target address, and the link-layer address option.
     let mut message = [&[136_u8, 0, 0, 0, 0x20, 0, 0, 0][..], &ip.octets(), &[2, 1], &hardware].concat();
     let ends = [ip.octets(), ALL_NODES.octets()].concat();
     let sum = checksum(&[&ends[..], &[0, LENGTH, 0, ICMPV6], &message[..]].concat());
     message[2..4].copy_from_slice(&sum.to_be_bytes());
-    // Only what has all its 255 hops left is believed.
+    // Receivers accept neighbor discovery only with a hop limit of 255.
     let header = [0x60, 0, 0, 0, 0, LENGTH, ICMPV6, 255];
     [&ALL_NODES_HARDWARE[..], &hardware, &ETHERTYPE_IPV6.to_be_bytes(), &header, &ends[..], &message[..]].concat()
 }

@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 use crate::addresses::Addresses;
 use crate::plan::host_ips;
 
-/// Somebody else may take an address away, and the kernel does not tell.
+/// The interval of resyncs, because another program may remove an address without this daemon being notified.
 const CHECK_PERIOD: Duration = Duration::from_secs(30);
 const RETRY: Duration = Duration::from_secs(1);
 

@@ -1,4 +1,5 @@
-//! The pods' bridge. The CNI plugin makes it and gives it its addresses, but starts no pod on one that has those of another range.
+//! The pods' bridge. The CNI plugin creates it and adds its addresses, but fails for every pod if it has an address
+//! from another range.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -13,10 +14,11 @@ use rtnetlink::{Handle, LinkUnspec};
 use crate::addresses::{self, address};
 use crate::routes::Netlink;
 
-/// Its index in every namespace. No packet leaves by it, whatever addresses it has.
+/// The index of the loopback interface in every namespace. No packet leaves the node through it, whatever addresses it
+/// has.
 const LOOPBACK: u32 = 1;
 
-/// A node that is registered anew may be given another range than it had.
+/// Removes the gateway addresses of earlier pod CIDRs. A node that registers again may get a different CIDR.
 pub async fn drop_other_ranges(netlink: &Netlink, bridge: &str, pod_cidrs: &[IpNet]) -> anyhow::Result<()> {
     let Some(link) = netlink.link(bridge).await? else { return Ok(()) };
     let all = addresses::list(netlink.handle()).await?.into_iter();
@@ -24,7 +26,7 @@ pub async fn drop_other_ranges(netlink: &Netlink, bridge: &str, pod_cidrs: &[IpN
         let Some(own) = address(&message).and_then(|ip| IpNet::new(ip, message.header.prefix_len).ok()) else {
             continue;
         };
-        // A gateway has the first address of its range. Others are not the plugin's.
+        // A gateway has the first address of its range. Other addresses were not added by the plugin.
         let is_gateway =
             own.subnets(own.max_prefix_len()).into_iter().flatten().nth(1).is_some_and(|it| it.addr() == own.addr());
         let range = own.trunc();

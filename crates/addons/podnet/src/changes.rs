@@ -1,4 +1,5 @@
-//! Whether anything has happened that routes and tunnels depend on. The kernel tells, so that a node at rest need not read them.
+//! Detects kernel changes that affect routes and tunnels, from netlink notifications, so that an idle node need not
+//! list them.
 //!
 //! Our own changes count too, which costs one more sync that finds nothing to do.
 
@@ -22,7 +23,8 @@ pub struct Changes {
 }
 
 impl Changes {
-    /// On a socket of its own, where a flood of news displaces no answer. An address shows by its local route.
+    /// Subscribes on a separate socket, so that a flood of notifications cannot displace a response. An address change
+    /// is seen through its local route.
     pub fn watch() -> Result<Self, Error> {
         let groups = [Ipv4Route, Ipv6Route, Ipv4Rule, Ipv6Rule, Link, Neigh];
         let (connection, _, mut messages) = new_multicast_connection(&groups).map_err(Error::Connect)?;
@@ -42,15 +44,16 @@ impl Changes {
         self.tunnels.send_replace(routes.values().filter_map(tunnel).collect());
     }
 
-    /// Were there any since the last call?
+    /// Returns whether there were changes since the last call.
     pub fn take(&self) -> bool {
         self.seen.swap(false, Ordering::Relaxed)
     }
 }
 
-/// The neighbours on other links come and go all the time. That news was lost matters, too.
-fn matters(news: &NetlinkPayload<RouteNetlinkMessage>, tunnels: &BTreeSet<u32>) -> bool {
-    match news {
+/// Returns whether a notification needs a sync. Neighbors on other links change all the time and are ignored. An
+/// overrun counts, because notifications were lost.
+fn matters(notification: &NetlinkPayload<RouteNetlinkMessage>, tunnels: &BTreeSet<u32>) -> bool {
+    match notification {
         NetlinkPayload::InnerMessage(NewNeighbour(entry) | DelNeighbour(entry)) => {
             tunnels.contains(&entry.header.ifindex)
         }

@@ -53,7 +53,7 @@ pub fn is_written(dir: &Path) -> bool {
     dir.join(FILE_NAME).exists()
 }
 
-/// Writes the file unless it is as wanted already; a reader never sees a part of it.
+/// Replaces the file atomically, unless it is already up to date.
 pub fn write(dir: &Path, text: &str) -> anyhow::Result<()> {
     let path = dir.join(FILE_NAME);
     if std::fs::read_to_string(&path).is_ok_and(|present| present == text)

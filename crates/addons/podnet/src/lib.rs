@@ -1,8 +1,8 @@
 //! kube-podnet: connects this node's pods to each other, to the other nodes' pods and to the world.
 //!
-//! [`plan`] decides, from the Nodes, what the CNI configuration, the routes and the rules shall be; the rest carries it
-//! out. Everything is found again by its own name or number (configuration file, route protocol, chain names), so that
-//! what is stale can be removed and what is foreign is left alone. Nothing is undone when the daemon stops.
+//! [`plan`] computes the CNI configuration, routes and rules from the Nodes, and the other modules apply them.
+//! Everything that kube-podnet creates has its own name or number (configuration file, route protocol, chain names), so
+//! stale items can be removed without touching other programs'. Nothing is undone when the daemon stops.
 
 pub mod addresses;
 pub mod arp;

@@ -1,4 +1,4 @@
-//! What this node's network shall be, as a pure function of the Nodes.
+//! Computes the desired network of this node from the Nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -7,7 +7,7 @@ use std::sync::Arc;
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Node;
 
-/// Everything to bring about. Nothing is planned before this node has its pod networks.
+/// The desired network. There is no plan until this node has its pod CIDRs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Plan {
     /// This node's pod networks, at most one per IP family.
@@ -48,7 +48,7 @@ pub fn plan<'a>(node_name: &str, nodes: impl IntoIterator<Item = &'a Node>) -> O
         }
     }
     let pod_cidrs = own.filter(|cidrs| !cidrs.is_empty())?;
-    // A node object that claims our address or our pods' network, say after a rename, must not take them away.
+    // A Node that claims our address or our pod CIDR, for example after a rename, must not take them over.
     let overlaps = |cidr: &IpNet| pod_cidrs.iter().any(|own| own.contains(cidr) || cidr.contains(own));
     routes.retain(|cidr, gateway| !own_ips.contains(gateway) && !overlaps(cidr));
     Some(Plan { pod_cidrs, addresses: own_ips, routes })

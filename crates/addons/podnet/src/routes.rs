@@ -1,5 +1,5 @@
-//! The routes to other nodes' pods, by netlink. Ours carry a protocol number of their own: whatever has it and is not
-//! wanted is stale.
+//! The routes to other nodes' pods, over netlink. They have their own protocol number, so any other route with that
+//! number is stale.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -71,7 +71,7 @@ impl Hop {
     }
 }
 
-/// A netlink connection that also tells when one of our routes vanishes, as when its link goes down.
+/// A netlink connection that also reports when one of our routes disappears, as when its link goes down.
 pub struct Netlink {
     handle: Handle,
 }
@@ -86,7 +86,7 @@ impl Netlink {
         tokio::spawn(async move {
             while let Some(Ok((message, _))) = messages.next().await {
                 if let NetlinkPayload::InnerMessage(message) = message.payload
-                    && tells_of_loss(&message)
+                    && may_mean_lost_route(&message)
                 {
                     lost.notify_one();
                 }
@@ -111,8 +111,8 @@ impl Netlink {
         Ok(routes)
     }
 
-    /// Makes our routes exactly `wanted`. One that cannot be added (there is no way to its node, say) does not keep
-    /// the others from it; the first failure is returned.
+    /// Makes our routes exactly `wanted`. A route that cannot be added, for example to an unreachable node, does not
+    /// block the others. The first failure is returned.
     pub async fn sync(&self, wanted: &Routes) -> Result<(), Error> {
         let present = self.list().await?;
         let mut result = Ok(());
@@ -156,7 +156,7 @@ impl Netlink {
         }
     }
 
-    /// Of the links with these indices.
+    /// Returns the smallest MTU of the links with these indices.
     pub async fn least_mtu(&self, links: BTreeSet<u32>) -> Result<Option<u32>, rtnetlink::Error> {
         let mut attributes = Vec::new();
         for index in links {
@@ -176,7 +176,7 @@ impl Netlink {
 
 /// The kernel sends no message for IPv4 routes that go with their link or its address, only for the link's own route
 /// when it returns. The unreachable routes and the rules of the `wireguard` mode have the protocol `kernel`.
-fn tells_of_loss(message: &RouteNetlinkMessage) -> bool {
+fn may_mean_lost_route(message: &RouteNetlinkMessage) -> bool {
     match message {
         RouteNetlinkMessage::DelRoute(route) => {
             route.header.protocol == PROTOCOL || (route.header.protocol, route.header.kind) == UNREACHABLE

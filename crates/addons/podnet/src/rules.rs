@@ -1,5 +1,5 @@
-//! Masquerade for pod traffic that leaves the cluster, and acceptance of forwarded pod traffic where the policy is to
-//! drop. In chains of their own, so that they neither touch nor depend on kube-proxy's.
+//! The iptables rules that masquerade pod traffic which leaves the cluster, and accept forwarded pod traffic if the
+//! FORWARD policy is DROP. They have their own chains, and are independent of kube-proxy's.
 
 use std::fmt::Write;
 
@@ -8,7 +8,7 @@ use ipnet::IpNet;
 pub const MASQUERADE_CHAIN: &str = "COX-PODNET-MASQ";
 pub const FORWARD_CHAIN: &str = "COX-PODNET-FWD";
 
-/// How many rules each of them holds.
+/// The number of rules in each of our chains.
 const MASQUERADE_RULES: usize = 4;
 const FORWARD_RULES: usize = 2;
 
@@ -23,7 +23,7 @@ pub fn render(pod_cidr: IpNet, cluster_cidr: IpNet, random_fully: bool, save: &s
     let mut text = String::new();
     for (table, chain, from, comment) in JUMPS {
         let _ = writeln!(text, "*{table}\n:{chain} - [0:0]");
-        // Appended, not inserted: kube-proxy's refusals and marks come first.
+        // Append the jump, so that kube-proxy's rejections and marks come first.
         if !jumps(save, table, chain).any(|line| line.starts_with(&format!("-A {from} "))) {
             let _ = writeln!(text, "-A {from} -m comment --comment \"{comment}\" -j {chain}");
         }
@@ -37,7 +37,7 @@ pub fn render(pod_cidr: IpNet, cluster_cidr: IpNet, random_fully: bool, save: &s
     text
 }
 
-/// Within the cluster a pod's address is its own, and multicast has no one to answer to.
+/// Traffic within the cluster keeps the pod's address, and multicast is not masqueraded because it gets no replies.
 fn masquerade(pod_cidr: IpNet, cluster_cidr: IpNet, random_fully: bool) -> String {
     let chain = MASQUERADE_CHAIN;
     let multicast = if pod_cidr.addr().is_ipv4() { "224.0.0.0/4" } else { "ff00::/8" };
@@ -48,7 +48,7 @@ fn masquerade(pod_cidr: IpNet, cluster_cidr: IpNet, random_fully: bool) -> Strin
     )
 }
 
-/// Whether all that [`render`] writes is there; somebody may have flushed a table, and left the chains.
+/// Returns whether all rules of [`render`] exist. Flushing a table leaves its chains, but empty.
 pub fn are_live(save: &str) -> bool {
     JUMPS.iter().all(|(table, chain, from, _)| {
         let wanted = if *table == "nat" { MASQUERADE_RULES } else { FORWARD_RULES };
@@ -57,7 +57,7 @@ pub fn are_live(save: &str) -> bool {
     })
 }
 
-/// Restore input that removes all of it; empty when there is nothing.
+/// Returns restore input that removes all of our rules, or an empty string if there are none.
 pub fn cleanup(save: &str) -> String {
     let mut text = String::new();
     for (table, chain, _, _) in JUMPS {

@@ -1,4 +1,4 @@
-//! Watches the Nodes and keeps the network as they want it.
+//! Watches the Nodes and keeps the pod network in sync with them.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -29,11 +29,11 @@ use crate::warning::Warning;
 use crate::wireguard::peers::{self, Remotes};
 use crate::{cni, precedence, status, wireguard};
 
-/// How often to look whether somebody flushed the rules or changed a setting; the kernel does not tell.
+/// The interval of checks for flushed rules and changed sysctls, for which the kernel sends no notification.
 const CHECK_PERIOD: Duration = Duration::from_secs(30);
 const RETRY_FIRST: Duration = Duration::from_secs(1);
 const RETRY_MOST: Duration = Duration::from_secs(30);
-/// Many nodes that come at once make one sync.
+/// A delay that combines the changes of many Nodes into one sync.
 const COALESCE: Duration = Duration::from_millis(100);
 
 /// Runs until the token is cancelled; the network stays.
@@ -83,7 +83,7 @@ pub async fn run(config: Config, token: CancellationToken) -> anyhow::Result<()>
     } else {
         Some(Balancers::new(&client, &config.node_name, pool, nodes.clone(), balancing, &token)?)
     };
-    // A new node takes no pods before it can keep them apart. One that has pods keeps its routes whatever happens.
+    // A new node accepts no pods until it enforces policies. A node that already has pods keeps its routes in any case.
     let enforced = policies.as_ref().map(Enforcer::is_enforced).filter(|_| !cni::is_written(&config.cni_conf_dir));
     let as_node = config.node_kubeconfig.as_ref().map(|path| client::connect(path, "kube-podnet")).transpose()?;
     let as_node = as_node.unwrap_or(client);
@@ -207,7 +207,7 @@ fn watch<const N: usize>(
         .trim(trim)
         .on_change(move |change| {
             use client::Change;
-            // Nodes report their health every few seconds; most of it is none of our concern.
+            // Nodes update their status often, and most updates do not affect the network.
             let relevant = match change {
                 Change::Updated { old, new } => relevant(old) != relevant(new),
                 _ => true,
@@ -255,7 +255,7 @@ impl Loop {
             // An error means that the daemon stops.
             let _ = enforced.wait_for(|enforced| *enforced).await;
         }
-        // Before that, a missing node could mean a missing list, and its route would be lost.
+        // Until then, a Node could be missing only because the list is incomplete, and its route would be removed.
         self.nodes.synced().await;
         let mut failures: u32 = 0;
         let mut checks = tokio::time::interval_at(Instant::now() + CHECK_PERIOD, CHECK_PERIOD);
@@ -335,7 +335,7 @@ impl Loop {
                 _ = checks.tick() => {}
             }
             if failures > 0 {
-                // A route that cannot be made must not keep flushed rules from coming back with the next try.
+                // Check the rules, so that the retry restores flushed ones even while a route keeps failing.
                 self.network.rules_live().await;
                 return;
             }

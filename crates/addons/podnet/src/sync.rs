@@ -1,4 +1,4 @@
-//! Carries a plan out. Every step compares before it changes, so a sync that finds all in place changes nothing.
+//! Applies a plan. Every step compares before it writes, so a sync of an unchanged network changes nothing.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -25,9 +25,9 @@ pub struct Network {
     config: Config,
     netlink: Netlink,
     changes: Changes,
-    /// Of the last plan.
+    /// The pod CIDRs of the last plan.
     pod_cidrs: Vec<ipnet::IpNet>,
-    /// As detected at the last sync.
+    /// The pod MTU that the last sync detected.
     pod_mtu: Option<u32>,
     /// Used in [`Mode::Wireguard`] only.
     pub(crate) tunnel: Tunnel,
@@ -41,7 +41,7 @@ pub struct Network {
 }
 
 impl Network {
-    /// `lost` is notified when something that was brought about is gone.
+    /// `lost` is notified when one of our routes may have been removed.
     pub async fn new(config: Config, lost: Arc<Notify>) -> anyhow::Result<Self> {
         let random_fully = Iptables::V4
             .abilities()
@@ -120,8 +120,8 @@ impl Network {
         self.tunnel.open(&self.netlink, plan, &self.config.cluster_cidrs).await
     }
 
-    /// After a sync that succeeded: is another one due? The cost grows with neither nodes nor Services. Settings and the CNI
-    /// configuration are put right at once, which is no more work than to look at them.
+    /// Returns whether another sync is needed after a successful one. The cost does not depend on the number of nodes
+    /// or Services. Sysctls and the CNI configuration are repaired at once, which costs no more than checking them.
     pub async fn needs_sync(&mut self) -> anyhow::Result<bool> {
         if self.pod_cidrs.is_empty() {
             return Ok(false);
@@ -160,7 +160,7 @@ impl Network {
         Ok(())
     }
 
-    /// Are the rules still there? If somebody flushed them, the next sync writes them again.
+    /// Returns whether the rules still exist. If they were flushed, the next sync writes them again.
     pub async fn rules_live(&mut self) -> bool {
         let mut live = true;
         for (family, written) in self.written.iter_mut().enumerate().filter(|(_, written)| written.is_some()) {
@@ -181,7 +181,8 @@ impl Network {
     }
 }
 
-/// Our chains and those that lead to them, in the form of `iptables-save`, which would read all of kube-proxy's as well.
+/// Lists our chains and those that jump to them, in the format of `iptables-save`. That command would also read all of
+/// kube-proxy's rules.
 async fn list_ours(iptables: Iptables) -> Result<String, netfilter::Error> {
     let mut text = String::new();
     for (table, chain, from, _) in rules::JUMPS {

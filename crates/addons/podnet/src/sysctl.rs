@@ -1,4 +1,4 @@
-//! Kernel settings of this network namespace: `/proc/sys/net` shows the namespace of the process that looks.
+//! The sysctls of the pod network. `/proc/sys/net` belongs to the network namespace of the calling process.
 
 use std::path::Path;
 
@@ -10,7 +10,7 @@ const BRIDGE_NETFILTER: [&str; 2] = ["net/bridge/bridge-nf-call-iptables", "net/
 pub fn apply(ipv6: bool) -> anyhow::Result<()> {
     set("net/ipv4/ip_forward", "1")?;
     if ipv6 {
-        // Who forwards believes no router any more, and would lose that way out.
+        // With forwarding on, the kernel ignores router advertisements by default, and would lose this default route.
         for link in advertised(&std::fs::read_to_string("/proc/net/ipv6_route").unwrap_or_default()) {
             let key = format!("net/ipv6/conf/{link}/accept_ra");
             if std::fs::read_to_string(path(&key)).is_ok_and(|now| now.trim() == "1") {
@@ -37,7 +37,7 @@ pub(crate) fn use_marks_in_strict_source_checks(links: &[String]) -> anyhow::Res
     strict.try_for_each(|link| set(&format!("net/ipv4/conf/{link}/src_valid_mark"), "1"))
 }
 
-/// The links with a default route that the kernel has from a router's advertisement.
+/// Returns the links whose default route came from a router advertisement.
 fn advertised(routes: &str) -> impl Iterator<Item = &str> {
     const RTF_ADDRCONF: u32 = 0x4_0000;
     routes.lines().filter_map(|line| match Vec::from_iter(line.split_whitespace())[..] {
@@ -46,7 +46,8 @@ fn advertised(routes: &str) -> impl Iterator<Item = &str> {
     })
 }
 
-/// A kernel may have it built in, or this host may not be allowed to load it: the setting tells.
+/// Loads br_netfilter and ignores failures, because it may be built in or loading may be forbidden. Its sysctl shows
+/// whether it is there.
 fn load_bridge_netfilter() {
     if !path(BRIDGE_NETFILTER[0]).exists() {
         let loaded = std::process::Command::new("modprobe").arg("br_netfilter").output();

@@ -1,7 +1,8 @@
 //! Tunnels to other nodes: one VXLAN device per IP family, while any node needs it. The [`Mode`] decides which do.
 //!
-//! Nothing is learned, flooded or published. A node's end of the tunnel has the first address of its pods' network and a
-//! hardware address computed from that, so the Nodes tell all. For the pods 10.244.1.0/24 of the node 172.16.1.2:
+//! No addresses are learned, flooded or published. A node's tunnel endpoint has the first address of its pod CIDR and a
+//! MAC address derived from that, so everything follows from the Nodes. For the pods 10.244.1.0/24 of the node
+//! 172.16.1.2:
 //!
 //! ```text
 //! route      10.244.1.0/24      via 10.244.1.0 onlink
@@ -114,7 +115,7 @@ async fn tunnel(
     let index = device(netlink, DEVICES[family], own, mtu, guard).await?;
     // From here on, a failure must not take away the routes that work.
     routes.extend(remotes.iter().map(|remote| (remote.pods, Hop::Tunnel(index))));
-    // What the node itself sends then has a source whose replies come back through the tunnel.
+    // With this address, the node's own packets have a source whose replies return through the tunnel.
     let address = handle.address().replace_ip(index, own.network(), own.max_prefix_len());
     address.execute().await.context("failed to add the interface's IP address")?;
     let forwarding = remotes.iter().map(|remote| (hardware_address(remote.pods), remote.node));
@@ -162,7 +163,7 @@ async fn device(netlink: &Netlink, name: &str, own: IpNet, mtu: u32, guard: &Gua
     let (handle, address) = (netlink.handle(), hardware_address(own));
     let ours = |link: &LinkMessage| link.attributes.contains(&LinkAttribute::Address(address.clone()));
     if netlink.link(name).await?.filter(ours).is_none() {
-        // It may be there from when this node had another pod network.
+        // The device may remain from an earlier pod CIDR of this node.
         netlink.delete_link(name).await?;
         let new = LinkVxlan::new(name, VNI).port(PORT).learning(false).address(address).mtu(mtu);
         // The family of this address is that of the device's socket.
@@ -216,8 +217,8 @@ fn entry(message: &NeighbourMessage) -> Option<Entry> {
     hardware.zip(ip)
 }
 
-/// The network's address folded into five bytes. The networks of one cluster differ within fewer adjacent bits than that,
-/// so no two fold alike.
+/// Derives a MAC address by folding the network address into five bytes. The pod CIDRs of one cluster differ within
+/// fewer than 40 adjacent bits, so they cannot collide.
 fn hardware_address(pods: IpNet) -> Vec<u8> {
     let bits = match pods.network() {
         IpAddr::V4(ip) => u128::from(ip.to_bits()),

@@ -1,4 +1,4 @@
-//! The whole check.
+//! The entry point, which runs all checks.
 
 use crate::history::History;
 use crate::index::Index;

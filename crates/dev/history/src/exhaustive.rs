@@ -1,11 +1,9 @@
-//! The slow way: tries every order in which the operations can have happened.
+//! A reference checker that tries every order in which the operations could have happened.
 //!
-//! It needs no revisions to be in order, nor to be there at all: an operation may come next
-//! if nobody who has returned before its call is still waiting for his turn, and if the model,
-//! at that moment, gives the answer that was recorded. States that were tried before, with
-//! the same operations behind them, are not tried again (Wing and Gong's search, with Lowe's
-//! memory). The time it takes grows exponentially with concurrency, so it is for short
-//! histories, to test [`crate::check()`] against. Watches are not looked at.
+//! It does not rely on revisions. An operation may come next if all operations that returned before its call are
+//! placed, and the model gives the recorded response. A state is tried only once per set of placed operations (Wing and
+//! Gong's search, with Lowe's memoization). Its time grows exponentially with concurrency, so it is used only on short
+//! histories, to test [`crate::check()`]. It ignores watches.
 
 use std::collections::{BTreeSet, HashSet};
 
@@ -16,7 +14,7 @@ use crate::state::State;
 /// The longest history that can be tried, in steps; a read of a past revision counts twice.
 pub const MAX_OPERATIONS: usize = 64;
 
-/// Whether some order explains all answers. None if the history is too long.
+/// Returns whether some order explains all responses, or `None` if the history is too long.
 pub fn is_linearizable(history: &History) -> Option<bool> {
     let steps: Vec<Step<'_>> = history.operations.iter().flat_map(steps).collect();
     if steps.len() > MAX_OPERATIONS {
@@ -25,28 +23,28 @@ pub fn is_linearizable(history: &History) -> Option<bool> {
     let required = steps.iter().enumerate().filter(|(_, step)| step.required).fold(0, |mask, (n, _)| mask | 1 << n);
     let attached = history.start.kvs.values().map(|kv| kv.lease).filter(|lease| *lease != 0);
     let leases = attached.chain(history.start_leases.iter().copied()).collect();
-    let world = World { state: history.start.clone(), leases };
-    Some(Tries { steps, required, failed: HashSet::new() }.explains(0, &world))
+    let world = ModelState { state: history.start.clone(), leases };
+    Some(Search { steps, required, failed: HashSet::new() }.explains(0, &world))
 }
 
 #[derive(Debug, Clone, Copy)]
-enum What<'a> {
-    /// To be carried out; with the revision and the answer to be given, unless unknown.
+enum Action<'a> {
+    /// A request to apply, with its recorded revision and response if they are known.
     Request(&'a Request, Option<(i64, &'a Answer)>),
     /// The store is at this revision.
     Revision(i64),
-    /// A lease is there, or not.
+    /// A lease exists, or does not.
     Lease(i64, bool),
-    /// What cannot be.
+    /// An impossible step.
     Never,
 }
 
 struct Step<'a> {
     call: u64,
     ret: u64,
-    /// Whether it has happened for certain.
+    /// Whether the step is known to have happened.
     required: bool,
-    what: What<'a>,
+    what: Action<'a>,
 }
 
 fn steps(operation: &Operation) -> Vec<Step<'_>> {
@@ -55,41 +53,41 @@ fn steps(operation: &Operation) -> Vec<Step<'_>> {
     let (revision, answer) = match outcome {
         Outcome::Answered { revision, answer } => (*revision, answer),
         Outcome::Unknown if operation.may_write() || matches!(request, Request::LeaseGrant { .. }) => {
-            return vec![Step { call: *call, ret: u64::MAX, required: false, what: What::Request(request, None) }];
+            return vec![Step { call: *call, ret: u64::MAX, required: false, what: Action::Request(request, None) }];
         }
         Outcome::Refused(_) | Outcome::Unknown => return Vec::new(),
     };
-    let whole = What::Request(request, Some((revision, answer)));
+    let whole = Action::Request(request, Some((revision, answer)));
     match (request, answer) {
-        // An old state may be shown at any time.
+        // A serializable read may return any earlier state.
         (Request::Range(_, At::Serializable), _) => vec![step(0, whole)],
-        (Request::Range(_, At::Revision(at)), _) if *at > revision => vec![step(*call, What::Never)],
+        (Request::Range(_, At::Revision(at)), _) if *at > revision => vec![step(*call, Action::Never)],
         (Request::Range(_, At::Revision(at)), _) if *at > 0 => {
-            let past = What::Request(request, Some((*at, answer)));
-            vec![step(0, past), step(*call, What::Revision(revision))]
+            let past = Action::Request(request, Some((*at, answer)));
+            vec![step(0, past), step(*call, Action::Revision(revision))]
         }
-        (Request::Compact { .. }, _) => vec![step(*call, What::Revision(revision))],
+        (Request::Compact { .. }, _) => vec![step(*call, Action::Revision(revision))],
         (Request::LeaseKeepAlive { id }, Answer::KeepAlive { ttl_seconds }) => {
-            vec![step(*call, What::Lease(*id, *ttl_seconds > 0))]
+            vec![step(*call, Action::Lease(*id, *ttl_seconds > 0))]
         }
         _ => vec![step(*call, whole)],
     }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-struct World {
+struct ModelState {
     state: State,
     leases: BTreeSet<i64>,
 }
 
-impl World {
-    /// The world after a step, if it can be taken here.
-    fn after(&self, what: What<'_>) -> Option<World> {
+impl ModelState {
+    /// Returns the state after a step, or `None` if the step is not possible here.
+    fn after(&self, what: Action<'_>) -> Option<ModelState> {
         match what {
-            What::Revision(revision) => (revision == self.state.revision).then(|| self.clone()),
-            What::Lease(id, there) => (self.leases.contains(&id) == there).then(|| self.clone()),
-            What::Never => None,
-            What::Request(request, told) => {
+            Action::Revision(revision) => (revision == self.state.revision).then(|| self.clone()),
+            Action::Lease(id, there) => (self.leases.contains(&id) == there).then(|| self.clone()),
+            Action::Never => None,
+            Action::Request(request, told) => {
                 let mut next = self.clone();
                 let (answer, changes) = next.state.apply(request);
                 let attached = |lease| lease == 0 || self.leases.contains(&lease);
@@ -104,7 +102,7 @@ impl World {
         }
     }
 
-    fn expire(&self, id: i64) -> World {
+    fn expire(&self, id: i64) -> ModelState {
         let mut next = self.clone();
         next.leases.remove(&id);
         next.state.apply(&Request::LeaseRevoke { id });
@@ -112,15 +110,15 @@ impl World {
     }
 }
 
-struct Tries<'a> {
+struct Search<'a> {
     steps: Vec<Step<'a>>,
     required: u64,
-    failed: HashSet<(u64, World)>,
+    failed: HashSet<(u64, ModelState)>,
 }
 
-impl Tries<'_> {
-    /// Whether what is not `done` can go on from this world.
-    fn explains(&mut self, done: u64, world: &World) -> bool {
+impl Search<'_> {
+    /// Returns whether the steps that are not `done` can be ordered, starting from this state.
+    fn explains(&mut self, done: u64, world: &ModelState) -> bool {
         if done & self.required == self.required {
             return true;
         }

@@ -1,4 +1,4 @@
-//! Sentences for answers that are not the model's.
+//! Builds the messages for responses that differ from the model's.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -16,8 +16,8 @@ pub fn wrong_answer(history: &History, n: usize, told: &Answer, expected: &Answe
     Violation { kind: Kind::WrongAnswer, text }
 }
 
-/// An answer shows a state that is not that of its revision.
-pub fn wrong_look(
+/// Describes a read whose result is not the state at its revision.
+pub fn wrong_read(
     history: &History,
     log: &[Placed],
     n: usize,
@@ -32,7 +32,7 @@ pub fn wrong_look(
         .unwrap_or_else(|| wrong_answer(history, n, told, expected))
 }
 
-/// The first key by which two answers to a range differ.
+/// Describes the first key in which two range responses differ.
 fn wrong_range(
     history: &History,
     log: &[Placed],
@@ -67,7 +67,7 @@ fn wrong_range(
     Some(Violation { kind, text })
 }
 
-/// A key is shown although it had been deleted.
+/// Describes a key that was returned although it had been deleted.
 fn resurrected(history: &History, log: &[Placed], name: &str, shown: &KeyValue, revision: i64) -> Violation {
     let deletes = |placed: &&Placed| placed.changes.iter().any(|c| c.kv.key == shown.key && c.kv.is_tombstone());
     let Some(placed) = log.iter().rev().find(deletes) else {
@@ -91,7 +91,7 @@ fn happened(history: &History, log: &[Placed], kv: &KeyValue) -> bool {
         return history.start.kvs.get(&kv.key).is_none_or(|known| known.mod_revision != kv.mod_revision || known == kv);
     }
     placed(log, kv.mod_revision).is_some_and(|placed| {
-        // A version that is told wrongly is one that happened, as long as its value did.
+        // A version with wrong metadata still counts as written if its value was.
         placed.changes.iter().any(|c| c.kv.key == kv.key && c.kv.value == kv.value)
     })
 }
@@ -107,7 +107,7 @@ fn writer(history: &History, log: &[Placed], revision: i64) -> String {
     }
 }
 
-/// Who tried to write a version, for a sentence that goes on from "which".
+/// Says which operation tried to write a version, as a clause that follows "which".
 pub fn author(history: &History, kv: &KeyValue) -> String {
     let tried = history.operations.iter().position(|operation| puts(&operation.request, kv));
     let Some(n) = tried else { return "nobody wrote".to_owned() };

@@ -1,4 +1,4 @@
-//! A recorded history: everything that all clients of a store did, and were told.
+//! A recorded history: all requests of a store's clients, and their responses.
 
 use std::fmt;
 
@@ -6,7 +6,7 @@ use crate::operation::Operation;
 use crate::state::State;
 use crate::watch::Watch;
 
-/// What is checked. All writers must be in it; of the readers, as many as one likes.
+/// The input of the checker. It must include all writers, and may include any readers.
 #[derive(Debug, Clone, Default)]
 pub struct History {
     /// The key space when the recording began.
@@ -15,12 +15,11 @@ pub struct History {
     pub start_leases: Vec<i64>,
     pub operations: Vec<Operation>,
     pub watches: Vec<Watch>,
-    /// What a second is in ticks; 0 if ticks only order. Lease TTLs are checked only against
-    /// a clock.
+    /// The number of ticks per second, or 0 if ticks only give an order. Lease TTLs are then not checked.
     pub ticks_per_second: u64,
 }
 
-/// Who was told something.
+/// The operation or watch that received a response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Source {
     Operation(usize),
@@ -28,7 +27,7 @@ pub enum Source {
 }
 
 impl History {
-    /// An operation as a violation names it.
+    /// Describes an operation for a violation's message.
     pub(crate) fn name(&self, n: usize) -> String {
         let operation = &self.operations[n];
         let revision = operation.answered().map(|(revision, _)| format!(" -> @{revision}")).unwrap_or_default();
@@ -36,7 +35,7 @@ impl History {
         format!("#{n} ({}{revision}, client {client}, {call}..{ret})", operation.request)
     }
 
-    /// A watch as a violation names it.
+    /// Describes a watch for a violation's message.
     pub(crate) fn watch_name(&self, n: usize) -> String {
         let watch = &self.watches[n];
         let from = if watch.start_revision > 0 { format!(" from @{}", watch.start_revision) } else { String::new() };
@@ -51,16 +50,16 @@ impl History {
     }
 }
 
-/// Who made a revision.
+/// The cause of a revision.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Writer {
-    /// An operation that was told so.
+    /// An operation whose response has this revision.
     Answered(usize),
-    /// An operation whose outcome nobody knew.
+    /// An operation whose outcome is unknown.
     Unanswered(usize),
-    /// A lease that ran out.
+    /// A lease that expired.
     Expired(i64),
-    /// None that could have: a violation.
+    /// Nothing could have written it, which is a violation.
     Nobody,
 }
 
@@ -75,7 +74,7 @@ impl History {
     }
 }
 
-/// Bytes, revisions and answers side by side, for a sentence.
+/// Displays items separated by commas.
 pub(crate) struct List<'a, T>(pub &'a [T]);
 
 impl<T: fmt::Display> fmt::Display for List<'_, T> {

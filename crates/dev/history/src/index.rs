@@ -1,4 +1,4 @@
-//! The history by revision: who claims one, who must be checked at it, what was seen of it.
+//! Indexes a history by revision: the writes that claim it, the reads at it, and the versions that were seen from it.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -13,21 +13,21 @@ pub struct Index<'a> {
     pub history: &'a History,
     pub timeline: Timeline,
     pub leases: Leases,
-    /// The answered writes, by the revision they say is theirs.
+    /// The acknowledged writes, by the revision in their response.
     pub claims: BTreeMap<i64, Vec<usize>>,
-    /// The answers that show the state at a revision.
-    pub looks: HashMap<i64, Vec<usize>>,
-    /// Answered revocations, by the revision in their header. It is theirs if the lease had
-    /// keys, which they do not tell.
+    /// The operations that read the state, by the revision that they read.
+    pub reads: HashMap<i64, Vec<usize>>,
+    /// Acknowledged revocations, by the revision in their header. They created it only if the lease had keys, which the
+    /// response does not say.
     pub revocations: HashMap<i64, Vec<usize>>,
-    /// The writes without an outcome.
+    /// The writes whose outcome is unknown.
     pub unanswered: Vec<usize>,
-    /// Versions of keys in answers, by the revision that wrote them, and who was answered.
-    pub sightings: HashMap<i64, Vec<(&'a KeyValue, usize)>>,
+    /// The versions in responses, each with its operation, by the revision that wrote them.
+    pub versions_seen: HashMap<i64, Vec<(&'a KeyValue, usize)>>,
     pub coverages: Vec<Coverage<'a>>,
-    /// The revisions of which anything is known.
+    /// The revisions that appear anywhere in the history.
     pub known: BTreeSet<i64>,
-    /// Up to where a compaction may have gone.
+    /// The highest revision to which a compaction may have succeeded.
     compacted: i64,
     /// The last revision to account for.
     pub last: i64,
@@ -41,10 +41,10 @@ impl<'a> Index<'a> {
             history,
             leases: Leases::of(history),
             claims: BTreeMap::new(),
-            looks: HashMap::new(),
+            reads: HashMap::new(),
             revocations: HashMap::new(),
             unanswered: Vec::new(),
-            sightings: HashMap::new(),
+            versions_seen: HashMap::new(),
             coverages: history.watches.iter().map(Coverage::of).collect(),
             known: BTreeSet::from([last]),
             compacted: compacted(history),
@@ -67,9 +67,9 @@ impl<'a> Index<'a> {
             return;
         };
         self.known.insert(revision);
-        for kv in answer.sightings() {
+        for kv in answer.versions_seen() {
             self.known.insert(kv.mod_revision);
-            self.sightings.entry(kv.mod_revision).or_default().push((kv, n));
+            self.versions_seen.entry(kv.mod_revision).or_default().push((kv, n));
         }
         if answer.claims_change() {
             self.claims.entry(revision).or_default().push(n);
@@ -77,18 +77,18 @@ impl<'a> Index<'a> {
         }
         match &operation.request {
             Request::LeaseRevoke { .. } => self.revocations.entry(revision).or_default().push(n),
-            Request::Range(_, At::Revision(at)) if *at > 0 => self.look(*at, n),
-            Request::Range(..) | Request::Put(_) | Request::Delete(_) | Request::Txn(_) => self.look(revision, n),
+            Request::Range(_, At::Revision(at)) if *at > 0 => self.add_read(*at, n),
+            Request::Range(..) | Request::Put(_) | Request::Delete(_) | Request::Txn(_) => self.add_read(revision, n),
             Request::Compact { .. } | Request::LeaseGrant { .. } | Request::LeaseKeepAlive { .. } => {}
         }
     }
 
-    fn look(&mut self, revision: i64, n: usize) {
+    fn add_read(&mut self, revision: i64, n: usize) {
         self.known.insert(revision);
-        self.looks.entry(revision).or_default().push(n);
+        self.reads.entry(revision).or_default().push(n);
     }
 
-    /// The next revision, from this one on, of which anything is known.
+    /// Returns the first revision from `revision` on that appears in the history.
     pub fn next_known(&self, revision: i64) -> i64 {
         self.known.range(revision..).next().copied().unwrap_or(self.last).min(self.last)
     }
@@ -97,12 +97,13 @@ impl<'a> Index<'a> {
         map.get(&revision).map_or(&[], Vec::as_slice)
     }
 
-    /// Whether what was before a revision may have been compacted.
+    /// Returns whether the versions before `revision` may have been compacted.
     pub fn may_be_compacted(&self, revision: i64) -> bool {
         revision <= self.compacted
     }
 
-    /// Whether an operation may have made this revision: it was called before anyone saw it.
+    /// Returns whether an operation may have written this revision, which requires that it was called before the
+    /// revision was seen.
     pub fn may_have_made(&self, n: usize, revision: i64) -> bool {
         let call = self.history.operations[n].call;
         self.timeline.newest_before(call).is_none_or(|seen| revision > seen.revision)

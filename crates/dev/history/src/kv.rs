@@ -1,4 +1,4 @@
-//! Keys, versions of keys, and changes: what clients write and are shown.
+//! Keys, versions and events, as clients see them.
 
 use std::fmt;
 
@@ -41,7 +41,7 @@ impl fmt::Display for KeyValue {
     }
 }
 
-/// The keys that a request or a watch speaks of.
+/// The keys of a request or a watch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Keys {
     One(Bytes),
@@ -85,7 +85,7 @@ pub struct Event {
     pub prev_kv: Option<KeyValue>,
 }
 
-/// Bytes as words in a sentence; long ones are cut.
+/// Displays bytes in a message, truncated if they are long.
 pub(crate) struct Text<'a>(pub &'a [u8]);
 
 const MAX_SHOWN_BYTES: usize = 40;

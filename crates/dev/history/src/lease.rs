@@ -1,11 +1,9 @@
-//! Leases: when one can have existed.
+//! Checks when a lease can have existed.
 //!
-//! A lease exists from its grant to its end, and three things end it: a revocation that was
-//! answered, one that was not, and time. The first is known; the other two are found by the
-//! deletions they cause, and must fit what came after.
+//! A lease ends by an acknowledged revocation, by a revocation with an unknown outcome, or by expiry. The last two are
+//! inferred from the deletions that they cause, and must be consistent with later operations.
 //!
-//! The rules hold for leases granted once. The few ids that were granted again, after their
-//! lease had ended, are not judged.
+//! The rules apply to leases that were granted once. IDs that were granted again are not checked.
 
 use std::collections::{HashMap, HashSet};
 
@@ -14,10 +12,10 @@ use crate::operation::{Answer, Operation, Outcome, Request, TxnOp};
 use crate::timeline::Timeline;
 use crate::violation::{Kind, Violation};
 
-/// A lease's clock is the server's, which may run faster than the recorder's by this part.
+/// The server's clock may run faster than the recorder's by one part in this many.
 const CLOCK_TOLERANCE: u64 = 100;
 
-/// What was told of one lease.
+/// The operations on one lease.
 #[derive(Debug, Default)]
 struct Lease {
     /// Operations that granted it, answered or not.
@@ -26,7 +24,7 @@ struct Lease {
     revocations: Vec<usize>,
     /// Renewals that found it alive.
     renewals: Vec<usize>,
-    /// The last revision at which a write to it was answered, or seen.
+    /// The last revision at which a key is known to have been attached to it.
     last_used: i64,
 }
 
@@ -60,7 +58,7 @@ impl Leases {
         for lease in attachments(&operation.request, answer) {
             self.used(lease, revision);
         }
-        for kv in answer.sightings() {
+        for kv in answer.versions_seen() {
             self.used(kv.lease, kv.mod_revision);
         }
     }
@@ -74,17 +72,17 @@ impl Leases {
         lease.last_used = lease.last_used.max(revision);
     }
 
-    /// The lease, if the rules hold for it.
-    fn judged(&self, id: i64) -> Option<&Lease> {
+    /// Returns the lease, unless it was granted more than once.
+    fn checked(&self, id: i64) -> Option<&Lease> {
         let lease = self.by_id.get(&id)?;
         let begins = lease.grants.len() + usize::from(self.start.contains(&id));
         (begins <= 1).then_some(lease)
     }
 
-    /// Why a key cannot have been attached to a lease at a revision, or nothing.
+    /// Returns why a key cannot have been attached to a lease at `revision`, or `None` if it can.
     pub fn refuse(&self, history: &History, timeline: &Timeline, id: i64, revision: i64) -> Option<String> {
         let none = Lease::default();
-        let lease = if self.by_id.contains_key(&id) { self.judged(id)? } else { &none };
+        let lease = if self.by_id.contains_key(&id) { self.checked(id)? } else { &none };
         if !self.start.contains(&id) {
             let Some(&grant) = lease.grants.first() else {
                 return Some("nobody was granted".to_owned());
@@ -97,19 +95,19 @@ impl Leases {
         Some(format!("had ended with {}", history.name(*ended)))
     }
 
-    /// Whether a lease may have ended at a revision without an answered revocation: nobody
-    /// may have found it alive after that.
+    /// Returns whether a lease may have ended at `revision` without an acknowledged revocation. No later operation may
+    /// have found it alive.
     pub fn may_have_ended(&self, history: &History, timeline: &Timeline, id: i64, revision: i64) -> bool {
-        let Some(lease) = self.judged(id) else { return true };
+        let Some(lease) = self.checked(id) else { return true };
         let revoked = lease.revocations.iter().any(|n| answered_at(history, *n) >= revision);
         let seen = timeline.first_seen(revision).map_or(u64::MAX, |seen| seen.at);
         let renewed = lease.renewals.iter().any(|n| history.operations[*n].call > seen);
         !revoked && !renewed && lease.last_used <= revision
     }
 
-    /// The operation whose TTL had not passed when a lease ran out at a revision.
+    /// Returns a grant or renewal whose TTL had not passed when the lease expired at `revision`.
     pub fn outlasting(&self, history: &History, timeline: &Timeline, id: i64, revision: i64) -> Option<usize> {
-        let lease = self.judged(id)?;
+        let lease = self.checked(id)?;
         let seen = timeline.first_seen(revision)?.at;
         let begun = lease.grants.iter().filter(|n| history.operations[**n].answered().is_some());
         begun.chain(&lease.renewals).copied().find(|n| {
@@ -119,13 +117,13 @@ impl Leases {
         })
     }
 
-    /// Grants, renewals and revocations of one lease against each other, by time alone.
+    /// Checks the real-time order of each lease's grants, renewals and revocations.
     pub fn check(&self, history: &History, timeline: &Timeline) -> Vec<Violation> {
         let mut ids: Vec<i64> = self.by_id.keys().copied().collect();
         ids.sort_unstable();
         let mut violations = Vec::new();
         for id in ids {
-            let Some(lease) = self.judged(id) else { continue };
+            let Some(lease) = self.checked(id) else { continue };
             let grant = lease.grants.first();
             if grant.is_none() && !self.start.contains(&id) {
                 let found = lease.renewals.iter().chain(&lease.revocations);
@@ -142,7 +140,7 @@ impl Leases {
     }
 }
 
-/// The revision after which a lease was granted, at the earliest.
+/// Returns the earliest revision after which a lease can have been granted.
 fn granted_after(history: &History, timeline: &Timeline, grant: usize) -> i64 {
     let operation = &history.operations[grant];
     match operation.answered() {

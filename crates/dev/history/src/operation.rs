@@ -1,4 +1,4 @@
-//! What clients asked and what they were told.
+//! Recorded requests and their responses.
 
 use std::fmt;
 
@@ -11,7 +11,7 @@ use crate::kv::{KeyValue, Keys, Text};
 pub enum At {
     /// The newest: linearizable.
     Latest,
-    /// What the asked member has; it may be old, it may not be wrong.
+    /// The member's local state, which may be stale but must have existed.
     Serializable,
     /// A past revision, asked of an up-to-date member.
     Revision(i64),
@@ -88,8 +88,7 @@ pub enum Request {
     Compact {
         revision: i64,
     },
-    /// `id` is the one granted; a grant whose id the server chose and nobody heard of is
-    /// recorded with id 0.
+    /// `id` is the granted ID. It is 0 if the server chose the ID and the response was lost.
     LeaseGrant {
         id: i64,
         ttl_seconds: i64,
@@ -120,7 +119,7 @@ pub enum Answer {
     KeepAlive {
         ttl_seconds: i64,
     },
-    /// There is nothing to say but the revision: grants, revocations, compactions.
+    /// A response with only a revision, as for grants, revocations and compactions.
     Done,
 }
 
@@ -136,9 +135,9 @@ pub struct RangeAnswer {
 pub enum Outcome {
     /// `revision` is the one in the answer's header.
     Answered { revision: i64, answer: Answer },
-    /// Refused by the server, in its words: nothing has happened, and never will.
+    /// The server rejected the request with this message, so it was not applied and never will be.
     Refused(String),
-    /// No answer came. It may have happened, it may happen yet, or never; but at most once.
+    /// No response arrived. The request may have been applied, or may be applied later, but at most once.
     Unknown,
 }
 
@@ -147,8 +146,8 @@ pub struct Operation {
     pub client: u32,
     /// When it was called, in ticks of one clock that all clients share.
     pub call: u64,
-    /// When the client heard, or gave up. An operation returned before another was called if
-    /// this is less than the other's `call`; equal ticks are concurrent.
+    /// When the client got the response or gave up. An operation precedes another if this is less than the other's
+    /// `call`. Equal ticks are concurrent.
     pub ret: u64,
     pub request: Request,
     pub outcome: Outcome,
@@ -177,15 +176,15 @@ impl Operation {
         }
     }
 
-    /// Whether it must not be answered from an older state than anyone had seen before.
+    /// Returns whether the response must be at least as new as every revision that was seen before the call.
     pub(crate) fn is_linearizable(&self) -> bool {
         !matches!(self.request, Request::Range(_, At::Serializable) | Request::LeaseKeepAlive { .. })
     }
 }
 
 impl Answer {
-    /// Whether it says that keys were changed, so that its revision is its own. A revocation
-    /// does not tell.
+    /// Returns whether the response reports a change of keys, so that this request created its revision. A revocation's
+    /// response does not say.
     pub(crate) fn claims_change(&self) -> bool {
         match self {
             Answer::Put { .. } => true,
@@ -195,13 +194,13 @@ impl Answer {
         }
     }
 
-    /// Every version of a key that it shows.
-    pub(crate) fn sightings(&self) -> Vec<&KeyValue> {
+    /// Returns every version of a key in the response.
+    pub(crate) fn versions_seen(&self) -> Vec<&KeyValue> {
         match self {
             Answer::Range(range) => range.kvs.iter().collect(),
             Answer::Put { prev_kv } => prev_kv.iter().collect(),
             Answer::Delete { prev_kvs, .. } => prev_kvs.iter().collect(),
-            Answer::Txn { answers, .. } => answers.iter().flat_map(Answer::sightings).collect(),
+            Answer::Txn { answers, .. } => answers.iter().flat_map(Answer::versions_seen).collect(),
             Answer::KeepAlive { .. } | Answer::Done => Vec::new(),
         }
     }

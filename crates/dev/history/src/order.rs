@@ -1,5 +1,4 @@
-//! Real time against revisions, and the claims on each revision: what can be told without
-//! knowing any state.
+//! The checks that need no state: revisions must agree with real time, and each must be claimed at most once.
 
 use crate::history::History;
 use crate::index::Index;
@@ -32,8 +31,8 @@ fn duplicates(index: &Index<'_>) -> Vec<Violation> {
     violations
 }
 
-/// What returned before an operation was called happened before it: a write's revision is
-/// above everything returned before its call, a linearizable read's not below.
+/// Checks real-time order. A write's revision must be greater than every revision that was returned before its call,
+/// and a linearizable read's must not be less.
 fn real_time(index: &Index<'_>, n: usize, operation: &Operation, revision: i64) -> Option<Violation> {
     let history = index.history;
     let writes = index.claims.get(&revision).is_some_and(|claims| claims.contains(&n));

@@ -8,7 +8,7 @@ use crate::operation::Answer;
 pub struct Placed {
     pub revision: i64,
     pub writer: Writer,
-    /// What the model answers to the writer.
+    /// The model's response to the writer.
     pub answer: Answer,
     pub changes: Vec<Event>,
 }

@@ -1,10 +1,9 @@
-//! Accounts for every revision, one after the other.
+//! Finds the writer of every revision, in order.
 //!
-//! A revision that an answered write claims is that write's. A revision nobody claims is a
-//! gap: an operation without an outcome filled it, or a lease that ran out. Which one is
-//! tried out, in the light of what reads and watches show of it; a choice that later turns
-//! out wrong is taken back. Without operations that lack an outcome there is nothing to
-//! choose and the search is a single pass.
+//! A revision that an acknowledged write claims belongs to that write. An unclaimed revision was written by an
+//! operation with an unknown outcome, or by a lease's expiry. The search tries the candidates that fit what reads and
+//! watches show of the revision, and backtracks if a choice later turns out wrong. Without unknown outcomes, there is
+//! nothing to choose and the search is a single pass.
 
 use std::collections::HashSet;
 
@@ -18,7 +17,7 @@ use crate::state::State;
 use crate::verify;
 use crate::violation::{Kind, MAX_VIOLATIONS, Violation};
 
-/// How many revisions are placed, those taken back included, before the search gives up.
+/// The most revisions that are placed, including backtracked ones, before the search gives up.
 pub const MAX_STEPS: usize = 500_000;
 
 /// What the search found.
@@ -31,11 +30,11 @@ pub enum Found {
     Undecided,
 }
 
-/// A place where there was more than one writer to choose from.
+/// A revision that had several candidate writers.
 struct Choice {
-    /// How long the log was.
+    /// The length of the log before the choice.
     depth: usize,
-    /// What is left to be tried, the best last.
+    /// The remaining candidates, with the best last.
     rest: Vec<Writer>,
 }
 
@@ -43,7 +42,7 @@ pub struct Search<'a> {
     index: &'a Index<'a>,
     state: State,
     log: Vec<Placed>,
-    /// Operations without an outcome that have a place.
+    /// The operations with an unknown outcome that have been placed.
     used: HashSet<usize>,
 }
 
@@ -53,7 +52,7 @@ impl<'a> Search<'a> {
     }
 
     pub fn find(mut self, max_steps: usize) -> Found {
-        if !verify::looks(self.index, &mut self.state, &[]).is_empty() {
+        if !verify::reads(self.index, &mut self.state, &[]).is_empty() {
             return Found::Impossible(Vec::new());
         }
         let mut furthest = Vec::new();
@@ -72,7 +71,7 @@ impl<'a> Search<'a> {
                     options = self.options();
                     continue;
                 }
-                self.take_back();
+                self.backtrack();
             }
             if options.is_empty() {
                 if self.log.len() > furthest.len() {
@@ -80,7 +79,7 @@ impl<'a> Search<'a> {
                 }
                 let Some(choice) = choices.pop() else { return Found::Impossible(furthest) };
                 while self.log.len() > choice.depth {
-                    self.take_back();
+                    self.backtrack();
                 }
                 options = choice.rest;
             }
@@ -88,9 +87,9 @@ impl<'a> Search<'a> {
         Found::Undecided
     }
 
-    /// Goes through the whole history along `path` and beyond, and tells what does not hold.
+    /// Replays the history along `path`, continues with the best candidates, and returns the violations.
     pub fn tell(mut self, path: &[Writer]) -> Vec<Violation> {
-        let mut violations = verify::looks(self.index, &mut self.state, &[]);
+        let mut violations = verify::reads(self.index, &mut self.state, &[]);
         for writer in path {
             violations.extend(self.place(*writer));
         }
@@ -105,7 +104,7 @@ impl<'a> Search<'a> {
         violations
     }
 
-    /// Who may have made the next revision, the likeliest last.
+    /// Returns the candidate writers of the next revision, with the likeliest last.
     fn options(&mut self) -> Vec<Writer> {
         let revision = self.state.revision + 1;
         if revision > self.index.last {
@@ -115,7 +114,7 @@ impl<'a> Search<'a> {
             return claims.iter().rev().map(|n| Writer::Answered(*n)).collect();
         }
         let mut options = self.gap(revision);
-        // A revocation does not tell whether the revision it was answered with is its own.
+        // A revocation's response does not say whether it created its revision.
         for &n in Index::at(&self.index.revocations, revision) {
             if self.index.may_have_made(n, revision) && self.trial(Writer::Answered(n)).is_some() {
                 options.push(Writer::Answered(n));
@@ -124,7 +123,7 @@ impl<'a> Search<'a> {
         options
     }
 
-    /// Who may have made a revision nobody claims.
+    /// Returns the candidate writers of an unclaimed revision.
     fn gap(&mut self, revision: i64) -> Vec<Writer> {
         let index = self.index;
         let mut options = Vec::new();
@@ -136,7 +135,7 @@ impl<'a> Search<'a> {
         let mut tried: Vec<&Request> = Vec::new();
         for &n in index.unanswered.iter().rev() {
             let request = &index.history.operations[n].request;
-            // Of two that ask the same it is all one which it was.
+            // Identical requests are interchangeable, so try only one.
             if self.used.contains(&n) || tried.contains(&request) || !self.may_fill(n, revision) {
                 continue;
             }
@@ -156,7 +155,7 @@ impl<'a> Search<'a> {
         may_end && index.may_have_made(n, revision)
     }
 
-    /// What a writer would change now; nothing if it would take no revision.
+    /// Returns the changes that a writer would make now, or `None` if it would make none.
     fn trial(&mut self, writer: Writer) -> Option<Vec<Event>> {
         let (_, changes) = self.execute(writer);
         self.state.undo(&changes);
@@ -171,11 +170,11 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Gives the next revision to a writer and says what does not hold then.
+    /// Assigns the next revision to a writer, and returns the resulting violations.
     fn place(&mut self, writer: Writer) -> Vec<Violation> {
         let revision = self.state.revision + 1;
         let (answer, changes) = self.execute(writer);
-        // One that changes nothing is wrong, but the revision is gone in any case.
+        // A writer that changes nothing is a violation, but the revision is used in any case.
         self.state.revision = revision;
         if let Writer::Unanswered(n) = writer {
             self.used.insert(n);
@@ -184,7 +183,7 @@ impl<'a> Search<'a> {
         verify::verify(self.index, &mut self.state, &self.log)
     }
 
-    fn take_back(&mut self) {
+    fn backtrack(&mut self) {
         let Some(placed) = self.log.pop() else { return };
         if let Writer::Unanswered(n) = placed.writer {
             self.used.remove(&n);
@@ -197,7 +196,7 @@ impl<'a> Search<'a> {
         let mut best = None;
         for writer in options.iter().rev() {
             let wrong = self.place(*writer).len();
-            self.take_back();
+            self.backtrack();
             if best.is_none_or(|(least, _)| wrong < least) {
                 best = Some((wrong, *writer));
             }
@@ -205,8 +204,8 @@ impl<'a> Search<'a> {
         best.map(|(_, writer)| writer)
     }
 
-    /// Nobody can have made the next revision. What was seen of it is believed, so that the
-    /// rest can be judged.
+    /// Reports that nothing can have written the next revision. The versions that were seen from it are adopted, so
+    /// that the rest can be checked.
     fn unexplained(&mut self) -> Vec<Violation> {
         let revision = self.state.revision + 1;
         let known = self.index.next_known(revision);
@@ -227,14 +226,15 @@ impl<'a> Search<'a> {
         violations
     }
 
-    /// What was seen of a revision, once per key, and by whom.
+    /// Returns the versions that were seen from a revision, one per key, with the operation or watch that saw each.
     fn evidence(&self, revision: i64) -> Vec<(KeyValue, String)> {
         let (index, history) = (self.index, self.index.history);
         let mut evidence: Vec<(KeyValue, String)> = Vec::new();
-        let sightings = Index::at(&index.sightings, revision).iter().map(|(kv, n)| ((*kv).clone(), history.name(*n)));
+        let versions_seen =
+            Index::at(&index.versions_seen, revision).iter().map(|(kv, n)| ((*kv).clone(), history.name(*n)));
         let watches = index.coverages.iter().enumerate();
         let events = watches.flat_map(|(n, coverage)| coverage.at(revision).iter().map(move |event| (n, event)));
-        for (kv, who) in events.map(|(n, event)| (event.kv.clone(), history.watch_name(n))).chain(sightings) {
+        for (kv, who) in events.map(|(n, event)| (event.kv.clone(), history.watch_name(n))).chain(versions_seen) {
             if evidence.iter().all(|(known, _)| known.key != kv.key) {
                 evidence.push((kv, who));
             }
@@ -243,9 +243,9 @@ impl<'a> Search<'a> {
     }
 }
 
-/// Whether changes are what reads and watches show of a revision.
+/// Returns whether `changes` match what reads and watches show of a revision.
 fn fits(index: &Index<'_>, revision: i64, writer: Writer, changes: &[Event]) -> bool {
-    let seen = Index::at(&index.sightings, revision);
+    let seen = Index::at(&index.versions_seen, revision);
     seen.iter().all(|(kv, _)| changes.iter().any(|change| change.kv == **kv))
         && verify::watches(index, revision, writer, changes).is_empty()
 }

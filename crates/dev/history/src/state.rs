@@ -25,8 +25,8 @@ impl Default for State {
 }
 
 impl State {
-    /// Answers a request and changes the state as it asks. Whether leases exist is none of
-    /// the key space's business: a put is believed, and a revocation deletes what is attached.
+    /// Applies a request, and returns its response and changes. It does not check that leases exist: a put always
+    /// succeeds, and a revocation deletes the attached keys.
     pub fn apply(&mut self, request: &Request) -> (Answer, Vec<Event>) {
         let mut write = Write { revision: self.revision + 1, state: self, changes: Vec::new() };
         let answer = match request {
@@ -44,7 +44,7 @@ impl State {
         (answer, changes)
     }
 
-    /// Takes back what the last transaction changed.
+    /// Reverts the changes of the last transaction.
     pub fn undo(&mut self, changes: &[Event]) {
         if changes.is_empty() {
             return;
@@ -58,7 +58,7 @@ impl State {
         }
     }
 
-    /// Makes a transaction's changes without asking where they come from.
+    /// Applies versions as one transaction, without a request.
     pub fn adopt(&mut self, kvs: Vec<KeyValue>) -> Vec<Event> {
         let mut write = Write { revision: self.revision + 1, state: self, changes: Vec::new() };
         for kv in kvs {
@@ -120,7 +120,7 @@ impl State {
     }
 }
 
-/// A transaction under way; what it reads, it reads with its own changes.
+/// A transaction in progress. Its reads see its own changes.
 struct Write<'a> {
     state: &'a mut State,
     revision: i64,

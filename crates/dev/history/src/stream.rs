@@ -1,8 +1,7 @@
 //! The watch guarantees that one watch alone can break: order, uniqueness, whole
 //! transactions, start, bookmarks, filters, cancellation.
 //!
-//! Whether what came is what happened, and all of it, is checked where the state is known:
-//! in [`crate::verify`].
+//! [`crate::verify`] checks against the state that the events are correct and complete.
 
 use std::collections::HashSet;
 
@@ -27,7 +26,7 @@ pub fn check(history: &History) -> Vec<Violation> {
     violations
 }
 
-/// One watch, as far as it was received.
+/// The state of the check of one watch.
 struct Stream<'a> {
     watch: &'a Watch,
     from: i64,
@@ -37,9 +36,9 @@ struct Stream<'a> {
     seen: HashSet<(i64, &'a Bytes)>,
     /// The newest revision an event had.
     newest: i64,
-    /// What the last progress notification said.
+    /// The revision of the last progress notification.
     bookmark: i64,
-    /// The last response was a piece; what follows belongs to it.
+    /// The last response was a fragment, which the next one continues.
     open: bool,
     header: i64,
     found: Vec<(Kind, String)>,
@@ -94,7 +93,7 @@ impl<'a> Stream<'a> {
             self.report(Kind::OutOfOrder, what);
         }
         self.header = self.header.max(response.revision);
-        // Up to here other responses, of which this is no piece, had shown.
+        // The newest revision of the earlier complete responses, which must not get further events.
         let closed = if self.open { 0 } else { self.newest };
         for event in events {
             self.event(event, closed);
@@ -146,8 +145,8 @@ impl<'a> Stream<'a> {
         self.bookmark = self.bookmark.max(response.revision);
     }
 
-    /// Whoever is cut off by a compaction must be told a revision from which to go on, and it
-    /// must be beyond where the watch stood: otherwise nothing had been lost.
+    /// Checks a cancellation. After a compaction, the compact revision must be beyond the watch's position, because
+    /// otherwise no event was lost.
     fn cancel(&mut self, compact_revision: i64) {
         self.canceled = true;
         let next = self.from.max(self.newest + 1);

@@ -1,7 +1,7 @@
-//! When which revision was known to exist.
+//! Records when each revision was known to exist.
 //!
-//! Every answer and every watch response carries a revision, so it proves that this revision
-//! existed when it was received. Two questions follow from that:
+//! Every response carries a revision, which proves that the revision existed when the response was received. That
+//! answers two queries:
 //!
 //! ```text
 //! received   #1 @5      #2 @9   #3 @7
@@ -15,48 +15,48 @@ use crate::history::{History, Source};
 use crate::watch::{Message, Response};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Sight {
+pub struct Observation {
     pub at: u64,
     pub revision: i64,
     pub source: Source,
 }
 
 pub struct Timeline {
-    /// By time; each is the newest revision received until then.
-    newest: Vec<(u64, Sight)>,
-    /// By revision; each is the first that showed this revision or a later one.
-    first: Vec<(i64, Sight)>,
+    /// The newest revision that was received until each time, sorted by time.
+    newest: Vec<(u64, Observation)>,
+    /// The first response with each revision or a later one, sorted by revision.
+    first: Vec<(i64, Observation)>,
 }
 
 impl Timeline {
     pub fn of(history: &History) -> Timeline {
-        let mut sights = sights(history);
-        sights.sort_by_key(|s| s.at);
-        let mut newest: Vec<(u64, Sight)> = Vec::with_capacity(sights.len());
-        for sight in &sights {
-            let best = newest.last().map(|(_, best)| *best).filter(|best| best.revision >= sight.revision);
-            newest.push((sight.at, best.unwrap_or(*sight)));
+        let mut observations = observations(history);
+        observations.sort_by_key(|s| s.at);
+        let mut newest: Vec<(u64, Observation)> = Vec::with_capacity(observations.len());
+        for observation in &observations {
+            let best = newest.last().map(|(_, best)| *best).filter(|best| best.revision >= observation.revision);
+            newest.push((observation.at, best.unwrap_or(*observation)));
         }
-        sights.sort_by_key(|s| s.revision);
-        let mut first: Vec<(i64, Sight)> = Vec::with_capacity(sights.len());
-        for sight in sights.iter().rev() {
-            let best = first.last().map(|(_, best)| *best).filter(|best| best.at <= sight.at);
-            first.push((sight.revision, best.unwrap_or(*sight)));
+        observations.sort_by_key(|s| s.revision);
+        let mut first: Vec<(i64, Observation)> = Vec::with_capacity(observations.len());
+        for observation in observations.iter().rev() {
+            let best = first.last().map(|(_, best)| *best).filter(|best| best.at <= observation.at);
+            first.push((observation.revision, best.unwrap_or(*observation)));
         }
         first.reverse();
         Timeline { newest, first }
     }
 
     /// The newest revision that was received before this time.
-    pub fn newest_before(&self, time: u64) -> Option<Sight> {
+    pub fn newest_before(&self, time: u64) -> Option<Observation> {
         let before = self.newest.partition_point(|(at, _)| *at < time);
         before.checked_sub(1).map(|last| self.newest[last].1)
     }
 
     /// The first proof that a revision exists.
-    pub fn first_seen(&self, revision: i64) -> Option<Sight> {
+    pub fn first_seen(&self, revision: i64) -> Option<Observation> {
         let older = self.first.partition_point(|(known, _)| *known < revision);
-        self.first.get(older).map(|(_, sight)| *sight)
+        self.first.get(older).map(|(_, observation)| *observation)
     }
 
     pub fn last_revision(&self) -> Option<i64> {
@@ -64,22 +64,22 @@ impl Timeline {
     }
 }
 
-fn sights(history: &History) -> Vec<Sight> {
-    let mut sights = Vec::new();
+fn observations(history: &History) -> Vec<Observation> {
+    let mut observations = Vec::new();
     for (n, operation) in history.operations.iter().enumerate() {
         if let Some((revision, _)) = operation.answered() {
-            sights.push(Sight { at: operation.ret, revision, source: Source::Operation(n) });
+            observations.push(Observation { at: operation.ret, revision, source: Source::Operation(n) });
         }
     }
     for (n, watch) in history.watches.iter().enumerate() {
         for response in &watch.responses {
-            sights.push(Sight { at: response.at, revision: shown(response), source: Source::Watch(n) });
+            observations.push(Observation { at: response.at, revision: shown(response), source: Source::Watch(n) });
         }
     }
-    sights
+    observations
 }
 
-/// The newest revision that a response shows; its header should tell, but need not be right.
+/// Returns the newest revision in a response, without trusting its header.
 fn shown(response: &Response) -> i64 {
     let Message::Events { events, .. } = &response.message else {
         return response.revision;

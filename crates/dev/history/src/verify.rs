@@ -1,5 +1,4 @@
-//! What must hold at one revision, once it is known what wrote it: the answers that show this
-//! revision, the leases, and every watch.
+//! The checks at one revision, once its writer is known: the reads at that revision, the leases, and every watch.
 
 use crate::explain;
 use crate::history::{History, Writer};
@@ -11,19 +10,19 @@ use crate::state::State;
 use crate::violation::{Kind, Violation};
 use crate::watch::Coverage;
 
-/// Everything that must hold at the newest revision of `log`, of which `state` is the result.
+/// Checks the newest revision of `log`. `state` is the result of applying `log`.
 pub fn verify(index: &Index<'_>, state: &mut State, log: &[Placed]) -> Vec<Violation> {
-    let Some(placed) = log.last() else { return looks(index, state, log) };
+    let Some(placed) = log.last() else { return reads(index, state, log) };
     let mut violations = Vec::new();
     violations.extend(writer(index, placed));
     violations.extend(attachments(index, log, placed));
     violations.extend(revocations(index, state));
-    violations.extend(looks(index, state, log));
+    violations.extend(reads(index, state, log));
     violations.extend(watches(index, placed.revision, placed.writer, &placed.changes));
     violations
 }
 
-/// The writer was answered what the model answers, and could write then.
+/// Checks that the writer got the model's response, or that an expiry was not too early.
 fn writer(index: &Index<'_>, placed: &Placed) -> Option<Violation> {
     let history = index.history;
     match placed.writer {
@@ -45,7 +44,7 @@ fn writer(index: &Index<'_>, placed: &Placed) -> Option<Violation> {
     }
 }
 
-/// A key may only be attached to a lease that is there.
+/// Checks that keys are attached only to leases that exist.
 fn attachments(index: &Index<'_>, log: &[Placed], placed: &Placed) -> Vec<Violation> {
     let history = index.history;
     let mut violations = Vec::new();
@@ -75,7 +74,7 @@ fn ended_unanswered(history: &History, log: &[Placed], lease: i64) -> Option<Str
     Some(format!("had ended at revision {}, by {}", ended.revision, history.writer_name(ended.writer)))
 }
 
-/// A key does not outlive its lease.
+/// Checks that no key outlives its lease.
 fn revocations(index: &Index<'_>, state: &State) -> Vec<Violation> {
     let mut violations = Vec::new();
     for &n in Index::at(&index.revocations, state.revision) {
@@ -88,22 +87,22 @@ fn revocations(index: &Index<'_>, state: &State) -> Vec<Violation> {
     violations
 }
 
-/// Every answer that shows this revision shows this state.
-pub fn looks(index: &Index<'_>, state: &mut State, log: &[Placed]) -> Vec<Violation> {
+/// Checks that every read at this revision returned this state.
+pub fn reads(index: &Index<'_>, state: &mut State, log: &[Placed]) -> Vec<Violation> {
     let mut violations = Vec::new();
-    for &n in Index::at(&index.looks, state.revision) {
+    for &n in Index::at(&index.reads, state.revision) {
         let operation = &index.history.operations[n];
         let Some((_, told)) = operation.answered() else { continue };
         let (expected, changes) = state.apply(&operation.request);
         state.undo(&changes);
         if *told != expected {
-            violations.push(explain::wrong_look(index.history, log, n, told, &expected, state.revision));
+            violations.push(explain::wrong_read(index.history, log, n, told, &expected, state.revision));
         }
     }
     violations
 }
 
-/// Every watch of these changes got them, and got nothing else for this revision.
+/// Checks that every watch got exactly its events of this revision.
 pub fn watches(index: &Index<'_>, revision: i64, writer: Writer, changes: &[Event]) -> Vec<Violation> {
     let mut violations = Vec::new();
     for (n, coverage) in index.coverages.iter().enumerate() {
@@ -123,9 +122,9 @@ pub fn watches(index: &Index<'_>, revision: i64, writer: Writer, changes: &[Even
     violations
 }
 
-/// The order within a revision is the server's affair; usually it is the same.
+/// The fast path for events in the model's order. The server may order the events of one revision differently.
 fn matches(index: &Index<'_>, coverage: &Coverage<'_>, wanted: &[&Event], got: &[&Event]) -> bool {
-    let same = |(wanted, got): (&&Event, &&Event)| faithful(index, coverage, wanted, got);
+    let same = |(wanted, got): (&&Event, &&Event)| is_same_event(index, coverage, wanted, got);
     wanted.len() == got.len() && wanted.iter().zip(got).all(same)
 }
 
@@ -133,7 +132,7 @@ fn difference(index: &Index<'_>, coverage: &Coverage<'_>, wanted: &[&Event], got
     let mut found = Vec::new();
     for event in wanted {
         match got.iter().find(|other| other.kv.key == event.kv.key) {
-            Some(other) if faithful(index, coverage, event, other) => {}
+            Some(other) if is_same_event(index, coverage, event, other) => {}
             Some(other) => found.push((Kind::WrongEvent, wrong(event, other))),
             None if coverage.covers(event.kv.mod_revision) => {
                 let through = coverage.through;
@@ -142,7 +141,7 @@ fn difference(index: &Index<'_>, coverage: &Coverage<'_>, wanted: &[&Event], got
             None => {}
         }
     }
-    // What it did not want at all was told when it came.
+    // `stream` already reports events that the watch's filters or start exclude.
     let wanted_by_nature = |event: &&&Event| coverage.watch.wants(event) && event.kv.mod_revision >= coverage.from;
     for event in got.iter().filter(wanted_by_nature) {
         if !wanted.iter().any(|other| other.kv.key == event.kv.key) {
@@ -161,9 +160,8 @@ fn wrong(event: &Event, got: &Event) -> String {
     format!("was sent {} as the version of {key} before, which was {}", shown(&got.prev_kv), shown(&event.prev_kv))
 }
 
-/// Whether `got` tells of this event as the watch had asked. What a compaction took away can
-/// no longer be shown as a previous version.
-fn faithful(index: &Index<'_>, coverage: &Coverage<'_>, event: &Event, got: &Event) -> bool {
+/// Returns whether `got` is `event` as the watch requested it. A compacted previous version may be missing.
+fn is_same_event(index: &Index<'_>, coverage: &Coverage<'_>, event: &Event, got: &Event) -> bool {
     let gone = got.prev_kv.is_none() && index.may_be_compacted(event.kv.mod_revision);
     got.kv == event.kv && (!coverage.watch.prev_kv || gone || got.prev_kv == event.prev_kv)
 }

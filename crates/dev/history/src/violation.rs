@@ -1,4 +1,4 @@
-//! What can be wrong with a history, and the sentence that says so.
+//! Violations of the store's guarantees, and the report that lists them.
 
 use std::fmt;
 
@@ -35,11 +35,11 @@ pub enum Kind {
     Missing,
     /// Watch: an event from before the start.
     BeforeStart,
-    /// Watch: an event came that a progress notification had said was past.
+    /// Watch: an event arrived after a progress notification had covered its revision.
     BookmarkBroken,
     /// Watch: an event of a key or a type that was not asked for.
     Unwanted,
-    /// Watch: an event that did not happen, or not so.
+    /// Watch: an event that did not happen, or has wrong content.
     WrongEvent,
     /// Watch: cancelled or used against the protocol.
     Protocol,
@@ -66,9 +66,8 @@ pub const MAX_VIOLATIONS: usize = 100;
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Report {
     pub violations: Vec<Violation>,
-    /// Too many operations without an outcome could have been what nobody saw: no assignment
-    /// was found within [`crate::MAX_STEPS`], nor shown to be impossible. The violations are
-    /// then those that stand in any case.
+    /// The search found no assignment within [`crate::MAX_STEPS`] and did not rule one out, because too many operations
+    /// have an unknown outcome. `violations` then lists only those that are certain.
     pub undecided: bool,
 }
 

@@ -1,4 +1,4 @@
-//! What watches asked for and what they were sent.
+//! Recorded watches and their responses.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -6,20 +6,19 @@ use bytes::Bytes;
 
 use crate::kv::{Event, Keys};
 
-/// One watch as the server knows it: a watch that is taken up again after its stream broke
-/// is another one, which starts where the first ended.
+/// One watch on the server. A watch that is resumed after its stream broke is recorded as a new one.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Watch {
     pub client: u32,
-    /// When it was asked for, in the ticks of the operations.
+    /// When it was requested, on the same clock as the operations.
     pub call: u64,
     pub keys: Keys,
-    /// 0 is from now on.
+    /// 0 means the current revision.
     pub start_revision: i64,
     pub prev_kv: bool,
     pub no_put: bool,
     pub no_delete: bool,
-    /// Whether the client allowed large responses to be cut in pieces.
+    /// Whether the client allowed large responses to be fragmented.
     pub fragment: bool,
     /// In the order received. A progress notification for a whole stream is recorded with
     /// each of the stream's watches.
@@ -58,8 +57,8 @@ impl Watch {
         !unwanted && self.keys.contains(&event.kv.key)
     }
 
-    /// The first revision it must be told of; known once it was created, or at once if it
-    /// named its start.
+    /// Returns the first revision that the watch must deliver. Without a start revision, it is known only once the
+    /// watch is created.
     pub(crate) fn from(&self) -> Option<i64> {
         if self.start_revision > 0 {
             return Some(self.start_revision);
@@ -69,11 +68,11 @@ impl Watch {
     }
 }
 
-/// What a watch has vouched for.
+/// The range of revisions that a watch claims to have delivered completely, and its events.
 pub(crate) struct Coverage<'a> {
     pub watch: &'a Watch,
     pub from: i64,
-    /// The last revision that it was shown whole; below `from` if none.
+    /// The last revision that was delivered completely. It is below `from` if there is none.
     pub through: i64,
     events: HashMap<i64, Vec<&'a Event>>,
 }
@@ -86,12 +85,12 @@ impl<'a> Coverage<'a> {
         for response in &watch.responses {
             match &response.message {
                 Message::Events { events, fragment } => {
-                    // What arrived twice is told by the check of the order; here it counts once.
+                    // `stream` reports duplicates, so count each event only once here.
                     for event in events.iter().filter(|e| seen.insert((e.kv.mod_revision, &e.kv.key))) {
                         coverage.events.entry(event.kv.mod_revision).or_default().push(event);
                     }
                     let last = events.iter().map(|e| e.kv.mod_revision).max().unwrap_or(0);
-                    // The rest of the last transaction may be in the next piece.
+                    // The rest of the last transaction may be in the next fragment.
                     coverage.through = coverage.through.max(last - i64::from(*fragment));
                 }
                 Message::Progress => coverage.through = coverage.through.max(response.revision),

@@ -1,13 +1,13 @@
-//! Clients that do everything at once to an etcd-like store and write down what they asked and
-//! were told, for the `history` crate to judge.
+//! Concurrent clients of an etcd-like store that record their requests and responses, for the `history` crate to check.
 //!
-//! - A [`Recorder`] carries requests out and keeps what came of them.
-//! - A [`Worker`] says what one client asks next, from chance and from what it was shown.
-//! - An [`observer`] receives what a watch is sent.
+//! There are three parts:
+//! - A [`Recorder`] sends requests and records their outcomes.
+//! - A [`Worker`] chooses a client's next request, randomly and from earlier responses.
+//! - An [`observer`] records a watch.
 //!
 //! Invariants
-//! - Every request that was sent is recorded, whatever becomes of it.
-//! - Values and leases are never used twice, so that what is seen tells who wrote it.
+//! - Every request that was sent is recorded, whatever its outcome.
+//! - Values and lease IDs are never reused, so that each identifies its writer.
 
 pub mod observer;
 mod recorder;

@@ -1,4 +1,4 @@
-//! Receives what a watch is sent, and knows from where it goes on after it broke off.
+//! Records the responses of a watch, and computes where to resume it.
 
 use std::time::Duration;
 
@@ -14,25 +14,24 @@ use crate::wire::{start, watch_response};
 /// How a watch ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum End {
-    /// It was told of everything up to the last revision.
+    /// It delivered everything up to the last revision.
     Complete,
-    /// It was cancelled, cut off, or silent for too long.
+    /// It was cancelled or disconnected, or timed out.
     Broken,
 }
 
-/// Watches once, from the watch's start, until it has been told of the last revision or breaks off. `last` is 0 until
-/// the last revision is known.
+/// Runs a watch until it has delivered the `last` revision or breaks. `last` is 0 until that revision is known.
 pub async fn observe(
     watch: &mut Watch,
     client: &mut Client,
     recorder: &Recorder,
     last: Receiver<i64>,
-    patience: Duration,
+    max_wait: Duration,
 ) -> End {
     watch.call = recorder.now();
     let opened = client.watch(start(&watch.keys), Some(options(watch)));
-    match tokio::time::timeout(patience, opened).await {
-        Ok(Ok(mut stream)) => receive(watch, &mut stream, recorder, last, patience).await,
+    match tokio::time::timeout(max_wait, opened).await {
+        Ok(Ok(mut stream)) => receive(watch, &mut stream, recorder, last, max_wait).await,
         Ok(Err(_)) | Err(_) => End::Broken,
     }
 }
@@ -42,7 +41,7 @@ async fn receive(
     stream: &mut WatchStream,
     recorder: &Recorder,
     mut last: Receiver<i64>,
-    patience: Duration,
+    max_wait: Duration,
 ) -> End {
     let mut asked = false;
     loop {
@@ -57,7 +56,7 @@ async fn receive(
                 changed.expect("the test is waiting");
                 continue;
             }
-            () = sleep(patience) => return End::Broken,
+            () = sleep(max_wait) => return End::Broken,
         };
         let Ok(Some(response)) = received else { return End::Broken };
         let response = watch_response(recorder.now(), &response);
@@ -72,7 +71,7 @@ async fn receive(
     }
 }
 
-/// The watch that goes on where this one broke off.
+/// Returns the watch that resumes where this one ended.
 pub fn resumed(watch: &Watch) -> Watch {
     let told = watch.responses.iter().map(|response| match &response.message {
         Message::Events { events, .. } => events.iter().map(|e| e.kv.mod_revision + 1).max().unwrap_or(0),
@@ -97,8 +96,8 @@ fn options(watch: &Watch) -> WatchOptions {
     if watch.no_put { options.with_filters([WatchFilterType::NoPut]) } else { options }
 }
 
-/// From the first revision on, of the workers' keys: everything; a prefix with previous versions; the deletions of one
-/// key.
+/// Returns three watches from the first revision: of all keys, of a prefix with previous versions, and of one key's
+/// deletions.
 pub fn watches(client: u32) -> [Watch; 3] {
     let watch = |client, keys, prev_kv, no_put| Watch {
         client,

@@ -1,4 +1,4 @@
-//! Carries requests out and keeps what came of them.
+//! Sends requests and records their outcomes.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -13,25 +13,25 @@ use crate::wire::execute;
 
 /// Ticks are microseconds.
 pub const TICKS_PER_SECOND: u64 = 1_000_000;
-/// gRPC codes by which a server says that a request was looked at and not carried out:
-/// invalid argument, not found, failed precondition, out of range.
+/// The gRPC codes that guarantee that a request was not applied: invalid argument, not found, failed precondition and
+/// out of range.
 const REFUSALS: [i32; 4] = [3, 5, 9, 11];
 
 #[derive(Debug)]
 pub struct Recorder {
     begun: Instant,
-    /// How long an answer is waited for.
-    patience: Duration,
+    /// How long to wait for a response.
+    max_wait: Duration,
     operations: Mutex<Vec<Operation>>,
     answered: AtomicUsize,
     pub progress: Notify,
 }
 
 impl Recorder {
-    pub fn new(patience: Duration) -> Recorder {
+    pub fn new(max_wait: Duration) -> Recorder {
         Recorder {
             begun: Instant::now(),
-            patience,
+            max_wait,
             operations: Mutex::new(Vec::new()),
             answered: AtomicUsize::new(0),
             progress: Notify::new(),
@@ -50,10 +50,10 @@ impl Recorder {
         std::mem::take(&mut *self.operations.lock().expect("no writer panics"))
     }
 
-    /// Carries a request out and returns what was recorded of it.
+    /// Sends a request, and returns its recorded outcome.
     pub async fn run(&self, number: u32, client: &mut Client, request: Request) -> Outcome {
         let call = self.now();
-        let outcome = match timeout(self.patience, execute(client, &request)).await {
+        let outcome = match timeout(self.max_wait, execute(client, &request)).await {
             Ok(Ok((revision, answer))) => Outcome::Answered { revision, answer },
             Ok(Err(Error::GRpcStatus(status))) if REFUSALS.contains(&i32::from(status.code())) => {
                 Outcome::Refused(status.message().to_owned())

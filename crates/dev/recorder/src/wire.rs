@@ -1,4 +1,4 @@
-//! Requests of the checker's in the words of the `etcd-client` crate, and its answers in the checker's.
+//! Converts the checker's requests to those of the `etcd-client` crate, and its responses back.
 
 use ::history::{
     Answer, At, Compare, Delete, Event, KeyValue, Keys, Message, Put, Range, RangeAnswer, Relation, Request, Response,
@@ -47,7 +47,7 @@ pub(crate) async fn execute(client: &mut Client, request: &Request) -> Result<(i
     }
 }
 
-/// The client swallows the first answer of a stream, so a second one is asked for.
+/// `etcd-client` consumes the first response of a keep-alive stream, so this requests a second one.
 async fn keep_alive(client: &mut Client, id: i64) -> Result<(i64, Answer), Error> {
     let (mut keeper, mut renewals) = client.lease_keep_alive(id).await?;
     keeper.keep_alive().await?;
@@ -156,7 +156,7 @@ fn key_value(kv: &etcd::KeyValue) -> KeyValue {
     }
 }
 
-/// A response to the only watch of a stream.
+/// Converts a response on a stream with a single watch.
 pub fn watch_response(at: u64, response: &etcd::WatchResponse) -> Response {
     let event = |e: &etcd::Event| Event { kv: key_value(e.kv().expect("always")), prev_kv: e.prev_kv().map(key_value) };
     let message = if response.canceled() {

@@ -1,7 +1,8 @@
-//! `hack/bench proxy`: what kube-proxy's first sync and one change cost, in time and bytes. A line of JSON for each.
+//! `hack/bench proxy`: measures the time and bytes of kube-proxy's first sync and of single changes, and prints one
+//! line of JSON for each.
 //!
-//! Every mode and size gets a network namespace that vanishes with its thread. The time of a sync is split into rendering,
-//! which is ours, and the command that carries the text into the kernel. Needs root.
+//! Each mode and size runs in its own network namespace, which ends with its thread. A sync's time is split into
+//! rendering and the command that loads the rules into the kernel. It requires root.
 
 use std::net::Ipv4Addr;
 use std::time::{Duration, Instant};
@@ -18,7 +19,8 @@ use proxy::kernel::Kernel;
 use proxyrules::{Config, Family, LocalDetector, Mode, Model, Observed, Sync};
 use serde_json::{Value, json};
 
-/// The endpoints are spread over so many: with 10,000 Services ours has a hundred, as many as a node has pods.
+/// The number of nodes that the endpoints are spread over. With 10,000 Services, this node has about a hundred, like a
+/// real one.
 const NODES: u32 = 300;
 
 /// Measures kube-proxy's rule sync latency
@@ -43,11 +45,11 @@ struct Flags {
 
 struct Sample {
     render: Duration,
-    /// Until the rules are in force.
+    /// The time until the rules are in effect.
     kernel: Duration,
-    /// Until the commands have ended.
+    /// The time until the commands have exited.
     exit: Duration,
-    /// The processor time of the commands, which depends less on what else the machine does.
+    /// The CPU time of the commands, which depends less on other load on the machine.
     kernel_cpu: Duration,
     bytes: usize,
 }

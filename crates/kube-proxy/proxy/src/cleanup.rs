@@ -5,7 +5,7 @@ use proxyrules::{Family, Mode};
 
 use crate::kernel::Kernel;
 
-/// Tries every mode and family, and then tells of the first that failed.
+/// Removes the rules of every mode and family, and returns the first error.
 pub async fn run() -> anyhow::Result<()> {
     crate::iptables_backend::select().await?;
     let mut result = Ok(());
@@ -20,7 +20,8 @@ pub async fn run() -> anyhow::Result<()> {
     result
 }
 
-/// For after the first sync, so that Services have rules all the while that a node changes its mode. True when that is done.
+/// Removes the rules of the other mode, and returns whether that succeeded. It runs after the first sync, so that
+/// Services keep working while a node changes its mode.
 pub(crate) async fn other_modes(ours: Kernel) -> bool {
     let mut is_done = true;
     for mode in Mode::ALL.into_iter().filter(|mode| *mode != ours.mode) {

@@ -18,7 +18,7 @@ use crate::flags::Flags;
 const API_VERSION: &str = "kubeproxy.config.k8s.io/v1alpha1";
 const KIND: &str = "KubeProxyConfiguration";
 
-/// Fields of upstream's configuration that change nothing here; named so that a file written for upstream loads.
+/// Fields of upstream's configuration that have no effect here. They are accepted, so that upstream's files load.
 const IGNORED: [&str; 10] = [
     "bindAddressHardFail",
     "configSyncPeriod",
@@ -32,7 +32,7 @@ const IGNORED: [&str; 10] = [
     "winkernel",
 ];
 
-/// The file, as far as it has an effect here.
+/// The supported fields of `KubeProxyConfiguration`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 struct File {
@@ -70,7 +70,7 @@ struct DetectLocal {
     interface_name_prefix: String,
 }
 
-/// Only the section of the mode in use counts.
+/// The `iptables` or `nftables` section. Only that of the selected mode is used.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 struct Section {
@@ -99,7 +99,7 @@ pub struct Config {
     pub master: Option<http::Uri>,
     pub oom_score_adj: Option<i32>,
     pub node_name: String,
-    /// Overrides the node's primary address; unspecified means: ask the Node object.
+    /// Overrides the node's primary address. If unset, the Node object provides it.
     pub bind_address: Option<IpAddr>,
     pub cluster_cidrs: Vec<IpNet>,
     pub detect_local: DetectLocalMode,
@@ -303,7 +303,7 @@ fn check_fields(file: &File) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// As the zero values that kubeadm writes for everything it does not set.
+/// Returns whether this is a zero value, which kubeadm writes for every field that it does not set.
 fn is_empty(value: &Value) -> bool {
     match value {
         Value::Null | Value::Bool(false) => true,
@@ -388,7 +388,7 @@ fn node_port_addresses(
     Ok(listed)
 }
 
-/// `ip:port`, or an IP alone, which gets the default port; empty is off.
+/// Parses `ip:port`, or an IP alone, which gets the default port. An empty string disables the server.
 fn bind_address(given: Option<&str>, default: SocketAddr) -> anyhow::Result<Option<SocketAddr>> {
     match given {
         None => Ok(Some(default)),
@@ -400,7 +400,7 @@ fn bind_address(given: Option<&str>, default: SocketAddr) -> anyhow::Result<Opti
     }
 }
 
-/// Go's notation, such as `1m30s`; zero and nothing mean the default.
+/// Parses a Go duration, such as `1m30s`. Zero and an empty string mean the default.
 fn duration(text: &str, default: Duration) -> anyhow::Result<Duration> {
     if text.is_empty() {
         return Ok(default);

@@ -1,4 +1,4 @@
-//! How many connections the kernel tracks, and for how long. Its own defaults are not made for a node.
+//! Sets the size and the timeouts of the conntrack table, because the kernel's defaults do not suit a node.
 
 use jiff::SignedDuration;
 use serde::Deserialize;
@@ -21,7 +21,7 @@ pub struct Conntrack {
 }
 
 impl Conntrack {
-    /// By what follows `nf_conntrack_` in their names, with upstream's defaults.
+    /// Returns the sysctls to set, named without `nf_conntrack_`, with upstream's defaults.
     fn settings(&self, cores: i64) -> impl Iterator<Item = (&'static str, i64)> {
         let seconds = |given: Option<SignedDuration>, default| given.map_or(default, |given| given.as_secs());
         let most = i64::from(self.max_per_core.unwrap_or(32_768)) * cores;
@@ -36,9 +36,9 @@ impl Conntrack {
         all.into_iter().filter(|(_, value)| *value > 0)
     }
 
-    /// The limit is only ever raised, and only the host's own network may do that.
+    /// Writes the sysctls. The maximum is only ever raised, which works only in the host's network namespace.
     pub async fn apply(&self) {
-        // The settings come with the kernel's module, and that with its first use.
+        // The sysctls exist only once the kernel module is loaded, which this first request causes.
         let _ = netfilter::conntrack::delete_udp(false, |_, _| false).await;
         let cores = std::thread::available_parallelism().map_or(1, |cores| cores.get() as i64);
         for (name, value) in self.settings(cores) {

@@ -1,4 +1,4 @@
-//! `/healthz` and `/livez` of kube-proxy: may a load balancer send traffic for Services to this node?
+//! kube-proxy's `/healthz` and `/livez`, which tell a load balancer whether it may send Service traffic to this node.
 //!
 //! The proxy is healthy while no change has waited for longer than twice the sync period. `/healthz` also fails on a
 //! node that is about to be removed, so that load balancers drain it; `/livez` does not.
@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 
 use crate::http::{Handler, Page};
 
-/// Shared between the proxiers, which report, and the server, which tells.
+/// The health state, which the proxiers update and the health server reads.
 #[derive(Debug)]
 pub struct ProxyHealth {
     timeout: Duration,
@@ -21,7 +21,7 @@ pub struct ProxyHealth {
 
 #[derive(Debug, Default)]
 struct State {
-    /// The oldest change not yet in the kernel, per family.
+    /// The time of the oldest change that is not in the kernel yet, per IP family.
     pending_since: [Option<Timestamp>; 2],
     last_updated: Option<Timestamp>,
     eligible: bool,
@@ -51,7 +51,7 @@ impl ProxyHealth {
         self.state.lock().pending_since.iter().flatten().all(|since| waited(since) < self.timeout)
     }
 
-    /// The answer on this path.
+    /// Returns the response for `path`, or `None` if it is not a health check.
     pub fn page(&self, path: &str, now: Timestamp) -> Option<Page> {
         let check_node = match path {
             "/healthz" => true,
@@ -61,7 +61,7 @@ impl ProxyHealth {
         let healthy = self.is_healthy(now);
         let state = self.state.lock();
         let ok = healthy && (state.eligible || !check_node);
-        // A healthy proxy is as fresh as now, even if nothing has changed for long.
+        // A healthy proxy is up to date, even if nothing has changed for a long time.
         let updated = if healthy { Some(now) } else { state.last_updated };
         let mut body = serde_json::json!({
             "lastUpdated": updated.map(|at| at.to_string()).unwrap_or_default(),

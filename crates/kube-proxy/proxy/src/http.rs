@@ -1,4 +1,4 @@
-//! A small HTTP server for pages that answer with a status of their own: load balancers look at the code.
+//! A small HTTP server for the health checks of load balancers, which look at the status code.
 
 use std::convert::Infallible;
 use std::net::IpAddr;
@@ -15,12 +15,13 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
-/// A peer that opens a connection and says nothing is let go after this.
+/// A connection that sends no request headers within this time is closed.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
-/// Load balancers probe from a handful of addresses. One more displaces the oldest: any pod can hold connections.
+/// Load balancers probe from only a few addresses. A further connection closes an old one, because any pod can hold
+/// connections open.
 const MAX_CONNECTIONS: usize = 64;
 
-/// What a page says.
+/// A response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Page {
     pub status: StatusCode,
@@ -29,7 +30,7 @@ pub struct Page {
     pub body: String,
 }
 
-/// Answers a path, or not.
+/// Returns the response for a path, or `None` for 404.
 pub type Handler = Arc<dyn Fn(&str) -> Option<Page> + Send + Sync>;
 
 /// Serves until the token is cancelled.
@@ -51,7 +52,7 @@ pub(crate) async fn serve_on(
             accepted = listener.accept() => accepted,
         };
         let Ok((stream, peer)) = accepted else {
-            // Out of file descriptors, most likely: give others time to close theirs.
+            // The process is probably out of file descriptors, so wait for some to be closed.
             tokio::time::sleep(Duration::from_millis(50)).await;
             continue;
         };

@@ -10,7 +10,7 @@ pub struct Kernel {
 }
 
 impl Kernel {
-    /// What a full sync has to know.
+    /// Reads the existing chains and jumps, for a full sync.
     pub async fn observe(self) -> Result<Observed, Error> {
         Ok(match self.mode {
             Mode::Iptables => Observed::parse(&self.iptables().save().await?),
@@ -25,7 +25,7 @@ impl Kernel {
         Ok(())
     }
 
-    /// False when somebody has flushed the rules.
+    /// Returns false if another program has flushed the rules.
     pub async fn is_intact(self, probe: &Probe) -> Result<bool, Error> {
         let canaries = match probe {
             Probe::Iptables(canaries) => canaries,
@@ -40,7 +40,7 @@ impl Kernel {
         Ok(true)
     }
 
-    /// Removes all that is ours. A host without the mode's command has nothing of it.
+    /// Removes all of kube-proxy's rules. A host without the mode's command has none.
     pub async fn remove(self) -> Result<(), Error> {
         let removed = async {
             let text = match self.mode {

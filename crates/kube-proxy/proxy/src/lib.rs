@@ -1,8 +1,8 @@
-//! kube-proxy: watches Services, EndpointSlices and its Node, and keeps the node's iptables or nftables rules as they
-//! want them.
+//! kube-proxy: watches Services, EndpointSlices and its Node, and keeps the node's iptables or nftables rules in sync
+//! with them.
 //!
-//! What the rules are is decided by `proxyrules`; this crate carries it out. The rules outlive the process: they are
-//! left in place when it stops, and when the API server cannot be reached.
+//! `proxyrules` computes the rules, and this crate applies them. The rules stay in place when the process stops, and
+//! while the API server is unreachable.
 
 pub mod cleanup;
 pub mod config;

@@ -29,7 +29,7 @@ pub struct ByPolicy {
 
 type Durations = Family<ByFamily, Histogram, fn() -> Histogram>;
 
-/// Cheap to clone; all clones count together.
+/// Clones share the same metrics.
 #[derive(Debug, Clone)]
 pub struct Metrics {
     sync: Durations,
@@ -54,7 +54,7 @@ fn sync_histogram() -> Histogram {
     Histogram::new(exponential_buckets(0.001, 2.0, 15))
 }
 
-/// A quarter of a second at first, then whole seconds, up to five minutes.
+/// Returns a histogram with buckets from 0.25 seconds to about five minutes.
 fn programming_histogram() -> Histogram {
     let fine = [0.25, 0.5];
     let seconds = (1..60).map(f64::from);
@@ -156,7 +156,7 @@ impl FamilyMetrics {
         self.all.last_queued.get_or_create(&self.key()).set(now_seconds);
     }
 
-    pub fn taken_up(&self) {
+    pub fn clear_pending(&self) {
         self.all.services_pending.get_or_create(&self.key()).set(0);
         self.all.endpoints_pending.get_or_create(&self.key()).set(0);
     }

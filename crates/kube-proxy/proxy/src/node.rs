@@ -1,4 +1,4 @@
-//! From the Node object and this host's interfaces to what the rules depend on.
+//! Derives the node's part of the rule configuration from the Node object and the host's interfaces.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -11,17 +11,17 @@ use crate::config::{Config, DetectLocalMode};
 
 const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
 
-/// What of a Node matters, for telling whether a change of it does.
+/// The fields of a Node that affect the proxy. Changes to other fields are ignored.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Facts {
+pub struct NodeInfo {
     pub ips: BTreeSet<IpAddr>,
     pub zone: Option<String>,
     pub pod_cidrs: Vec<IpNet>,
-    /// Load balancers should send traffic here: the node is neither leaving nor about to be removed.
+    /// Load balancers may send traffic here: the node is not being deleted, nor tainted for removal by the autoscaler.
     pub eligible: bool,
 }
 
-impl Facts {
+impl NodeInfo {
     pub fn of(node: &Node) -> Self {
         let spec = node.spec.as_ref();
         let addresses = node.status.as_ref().and_then(|status| status.addresses.as_ref());
@@ -38,8 +38,8 @@ impl Facts {
         }
     }
 
-    /// Whether the rules can be made: NodeCIDR detection waits for the pod network.
-    pub fn suffice(&self, config: &Config) -> bool {
+    /// Returns whether the rules can be rendered. NodeCIDR detection needs the node's pod CIDR first.
+    pub fn is_sufficient(&self, config: &Config) -> bool {
         config.detect_local != DetectLocalMode::NodeCidr || !self.pod_cidrs.is_empty()
     }
 }
@@ -47,16 +47,16 @@ impl Facts {
 /// The configuration of the rules of one family.
 pub fn rules_config(
     config: &Config,
-    facts: &Facts,
+    node_info: &NodeInfo,
     family: Family,
     abilities: netfilter::Abilities,
 ) -> proxyrules::Config {
     let mut rules = proxyrules::Config::new(family, &config.node_name);
     rules.mode = config.mode;
-    rules.zone.clone_from(&facts.zone);
-    let known = config.bind_address.iter().chain(&facts.ips);
+    rules.zone.clone_from(&node_info.zone);
+    let known = config.bind_address.iter().chain(&node_info.ips);
     rules.node_ips = known.copied().filter(|ip| family.holds(*ip)).collect();
-    rules.local_detector = local_detector(config, facts, family);
+    rules.local_detector = local_detector(config, node_info, family);
     rules.masquerade_bit = config.masquerade_bit;
     rules.masquerade_all = config.masquerade_all;
     rules.conntrack_tcp_be_liberal = config.conntrack.tcp_be_liberal;
@@ -69,14 +69,14 @@ pub fn rules_config(
     rules
 }
 
-fn local_detector(config: &Config, facts: &Facts, family: Family) -> LocalDetector {
+fn local_detector(config: &Config, node_info: &NodeInfo, family: Family) -> LocalDetector {
     let of_family = |cidrs: &[IpNet]| {
         let cidr = cidrs.iter().find(|cidr| family.holds(cidr.addr()));
         cidr.map_or(LocalDetector::Unknown, |cidr| LocalDetector::Cidr(*cidr))
     };
     match &config.detect_local {
         DetectLocalMode::ClusterCidr => of_family(&config.cluster_cidrs),
-        DetectLocalMode::NodeCidr => of_family(&facts.pod_cidrs),
+        DetectLocalMode::NodeCidr => of_family(&node_info.pod_cidrs),
         DetectLocalMode::BridgeInterface(name) => LocalDetector::Interface(name.clone()),
         DetectLocalMode::InterfaceNamePrefix(prefix) => LocalDetector::Interface(format!("{prefix}+")),
     }
@@ -122,7 +122,7 @@ mod tests {
     fn liberal_conntrack_reaches_the_rules() {
         let flags = Flags::parse_from(["kube-proxy", "--hostname-override=n", "--conntrack-tcp-be-liberal"]);
         let config = Config::load(&flags).expect("valid");
-        let rules = rules_config(&config, &Facts::default(), Family::V4, netfilter::Abilities::ALL);
+        let rules = rules_config(&config, &NodeInfo::default(), Family::V4, netfilter::Abilities::ALL);
         assert!(rules.conntrack_tcp_be_liberal);
     }
 }

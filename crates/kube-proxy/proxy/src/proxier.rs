@@ -1,8 +1,9 @@
-//! The loop that carries rules into the kernel, one per IP family.
+//! The sync loop that writes the rules to the kernel, one per IP family.
 //!
-//! Changes only mark the model and wake the loop; a sync takes up all that came since the last one, at most one per
-//! minimum sync period, the first at once. A sync normally writes only what changed in the model. The kernel's rules
-//! can diverge from the model, so a full sync runs hourly, after a failure, and when the check for flushed rules fails.
+//! A change only marks the model as dirty and wakes the loop. A sync covers all changes since the last one. The first
+//! runs at once, and later ones at most once per minimum sync period. A sync normally writes only what changed in the
+//! model. The kernel's rules can diverge from the model, so a full sync runs hourly, after a failure, and when the
+//! check for flushed rules fails.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -25,15 +26,15 @@ use crate::kernel::Kernel;
 use crate::metrics::FamilyMetrics;
 use crate::service_health::ServiceHealth;
 
-/// Foreign software may have removed single rules while it left the canaries.
+/// Another program may remove single rules without touching the canaries.
 const FULL_SYNC_PERIOD: Duration = Duration::from_secs(3600);
 const RETRY_FIRST: Duration = Duration::from_secs(1);
-const RETRY_MOST: Duration = Duration::from_secs(30);
-/// Trigger times kept for the latency metric between two syncs; more are not measured.
+const RETRY_MAX: Duration = Duration::from_secs(30);
+/// The most trigger times that are kept between two syncs for the latency metric. Further changes are not measured.
 const MAX_TRIGGERS: usize = 1000;
 const TRIGGER_ANNOTATION: &str = "endpoints.kubernetes.io/last-change-trigger-time";
 
-/// How often the loop may and must run.
+/// The minimum interval between syncs, and the interval of the check for flushed rules.
 #[derive(Debug, Clone, Copy)]
 pub struct Periods {
     pub min_sync: Duration,
@@ -89,7 +90,7 @@ impl Proxier {
         self.change(|model| if deleted { model.delete_slice(&SliceKey::of(slice)) } else { model.apply_slice(slice) });
     }
 
-    /// Takes over new facts of the node.
+    /// Applies a new configuration after the Node has changed.
     pub fn node_changed(&self, config: proxyrules::Config) {
         if *self.model.lock().config() != config {
             self.model.lock().set_config(config);
@@ -125,7 +126,7 @@ impl Proxier {
         let Some(annotation) = annotations.and_then(|annotations| annotations.get(TRIGGER_ANNOTATION)) else { return };
         let mut triggers = self.triggers.lock();
         if triggers.len() < MAX_TRIGGERS {
-            // What happened before this proxy ran says nothing of how fast it is.
+            // A change from before this process started says nothing about its latency.
             triggers.extend(annotation.parse::<Timestamp>().ok().filter(|time| *time > self.started));
         }
     }
@@ -152,7 +153,7 @@ impl Proxier {
             }
             let next = async {
                 let woken = self.woken(failures, &mut next_check, service_health);
-                // While syncs fail the hour may be long over, and only the delay counts.
+                // While syncs fail, the next full sync may be overdue, and only the retry delay must apply.
                 let since = if failures == 0 { last_full } else { started };
                 let _ = tokio::time::timeout_at(since + FULL_SYNC_PERIOD, woken).await;
                 tokio::time::sleep_until(started + self.periods.min_sync).await;
@@ -161,10 +162,11 @@ impl Proxier {
         }
     }
 
-    /// Returns when there is something to do. Changes do not put off the `next_check`: they can succeed over flushed rules.
+    /// Returns when a sync is needed. Changes do not postpone `next_check`, because a partial sync can succeed although
+    /// the rules were flushed.
     async fn woken(&self, failures: u32, next_check: &mut Instant, service_health: &ServiceHealth) {
         if failures > 0 {
-            let delay = RETRY_FIRST.saturating_mul(1 << failures.min(10)).min(RETRY_MOST);
+            let delay = RETRY_FIRST.saturating_mul(1 << failures.min(10)).min(RETRY_MAX);
             return tokio::time::sleep(delay).await;
         }
         loop {
@@ -173,7 +175,7 @@ impl Proxier {
                 () = tokio::time::sleep_until(*next_check) => {}
             }
             *next_check = Instant::now() + self.periods.canary;
-            // A port that was taken may be free now.
+            // Retry the health check servers, because a port that was in use may be free now.
             service_health.apply().await;
             let probe = self.model.lock().probe();
             match self.kernel.is_intact(&probe).await {
@@ -191,8 +193,8 @@ impl Proxier {
         }
     }
 
-    /// An nftables table that cannot be written over, time and again, has been meddled with: taking it for somebody
-    /// else's has it replaced.
+    /// Reads the kernel's state. If syncs to the nftables table keep failing, another program has probably changed it,
+    /// so it is reported as absent and gets recreated.
     async fn observe(&self, failures: u32) -> Result<Observed, Error> {
         if self.kernel.mode == Mode::Nftables && failures > 1 {
             return Ok(Observed::default());
@@ -202,11 +204,11 @@ impl Proxier {
 
     async fn sync(&self, full: bool, failures: u32, service_health: &ServiceHealth) -> Result<(), Error> {
         let started = Instant::now();
-        // Whatever has woken the loop: a sync that fails or hangs is to show in the health.
+        // Mark every sync as pending, so that one that fails or hangs makes the health check fail.
         self.health.queued(self.family(), Timestamp::now());
         let observed = if full { Some(self.observe(failures).await?) } else { None };
         let triggers = std::mem::take(&mut *self.triggers.lock());
-        self.metrics.taken_up();
+        self.metrics.clear_pending();
         let sync = {
             let mut model = self.model.lock();
             match &observed {
@@ -252,7 +254,7 @@ impl Proxier {
 
     fn report(&self, sync: &Sync, took: Duration, full: bool, now: Timestamp, triggers: &[Timestamp]) {
         let model = self.model.lock();
-        // What came in the meantime has woken the loop again.
+        // Changes that arrived meanwhile have woken the loop again.
         self.health.updated(model.config().family, now);
         self.metrics.synced(took, full, now.as_second());
         let Some(text) = &sync.restore else { return };

@@ -19,11 +19,11 @@ use crate::flags::Flags;
 use crate::health::{self, ProxyHealth};
 use crate::http;
 use crate::metrics::Metrics;
-use crate::node::{Facts, rules_config};
+use crate::node::{NodeInfo, rules_config};
 use crate::proxier::{Periods, Proxier};
 use crate::service_health::ServiceHealth;
 
-/// Headless Services need no rules, and some Services are another proxy's.
+/// Headless Services need no rules, and Services with a `service-proxy-name` belong to another proxy.
 const SELECTOR: &str = "!service.kubernetes.io/headless,!service.kubernetes.io/service-proxy-name";
 
 type Proxiers = Arc<[Arc<Proxier>]>;
@@ -34,19 +34,20 @@ pub async fn run(config: Config, token: CancellationToken) -> anyhow::Result<()>
     let abilities = abilities(config.mode).await?;
     let client = connect(&config)?;
     config.conntrack.apply().await;
-    let side = daemon::health::Health::new();
-    daemon::z_pages::register(&side, "kube-proxy", <Flags as clap::CommandFactory>::command);
-    client::metrics::register(side.metrics());
-    let metrics = side.metrics().register(Metrics::register);
+    let metrics_server = daemon::health::Health::new();
+    daemon::z_pages::register(&metrics_server, "kube-proxy", <Flags as clap::CommandFactory>::command);
+    client::metrics::register(metrics_server.metrics());
+    let metrics = metrics_server.metrics().register(Metrics::register);
     let proxy_health = Arc::new(ProxyHealth::new(config.sync_period * 2));
-    serve(&config, side, &proxy_health, &token).await?;
+    serve(&config, metrics_server, &proxy_health, &token).await?;
     daemon::notify::ready();
 
-    let mut facts = watch_node(&config, &client, &proxy_health, &token);
-    let wait = facts.wait_for(|facts| facts.as_ref().is_some_and(|facts| facts.suffice(&config)));
+    let mut node_info = watch_node(&config, &client, &proxy_health, &token);
+    let wait =
+        node_info.wait_for(|node_info| node_info.as_ref().is_some_and(|node_info| node_info.is_sufficient(&config)));
     let first = tokio::select! {
         () = token.cancelled() => return Ok(()),
-        facts = wait => facts.context("the Node watch stopped unexpectedly")?.clone().unwrap_or_default(),
+        node_info = wait => node_info.context("the Node watch stopped unexpectedly")?.clone().unwrap_or_default(),
     };
     let proxiers = proxiers(&config, &first, abilities, &proxy_health, &metrics)?;
     let services = watch_services(&client, proxiers.clone(), config.external_ips, &token);
@@ -62,7 +63,7 @@ pub async fn run(config: Config, token: CancellationToken) -> anyhow::Result<()>
         tokio::spawn(async move { proxier.run(&health, token).await })
     };
     let loops: Vec<_> = proxiers.iter().map(spawn).collect();
-    follow_node(&config, facts, abilities, &proxiers, &token).await;
+    follow_node(&config, node_info, abilities, &proxiers, &token).await;
     for running in loops {
         running.await.context("proxy rule sync loop failed")?;
     }
@@ -84,7 +85,7 @@ fn connect(config: &Config) -> anyhow::Result<kube::Client> {
     client::connect::connect_to(client::kubeconfig::Kubeconfig { server, ..file }, "kube-proxy")
 }
 
-/// Also finds out early that the mode's command is missing.
+/// Detects the features of the mode's command, and fails early if it is missing.
 async fn abilities(mode: Mode) -> anyhow::Result<Abilities> {
     match mode {
         Mode::Iptables => crate::iptables_backend::commands(Family::V4)
@@ -100,15 +101,15 @@ async fn abilities(mode: Mode) -> anyhow::Result<Abilities> {
 
 async fn serve(
     config: &Config,
-    side: daemon::health::Health,
+    metrics_server: daemon::health::Health,
     proxy_health: &Arc<ProxyHealth>,
     token: &CancellationToken,
 ) -> anyhow::Result<()> {
     if let Some(address) = config.metrics_address {
         let mode = config.mode.as_str();
-        side.page("/proxyMode", move || ("text/plain; charset=utf-8", mode.to_owned()));
+        metrics_server.page("/proxyMode", move || ("text/plain; charset=utf-8", mode.to_owned()));
         let listener = daemon::health::bind(address).await?;
-        tokio::spawn(daemon::health::serve(listener, None, side, token.clone()));
+        tokio::spawn(daemon::health::serve(listener, None, metrics_server, token.clone()));
     }
     if let Some(address) = config.healthz_address {
         let listener = daemon::health::bind(address).await?;
@@ -117,21 +118,21 @@ async fn serve(
     Ok(())
 }
 
-/// IPv4 always; IPv6 where the cluster or the node has it.
+/// Creates a proxier for IPv4, and one for IPv6 if the cluster or the node has it.
 fn proxiers(
     config: &Config,
-    facts: &Facts,
+    node_info: &NodeInfo,
     abilities: Abilities,
     health: &Arc<ProxyHealth>,
     metrics: &Metrics,
 ) -> anyhow::Result<Proxiers> {
     let periods = Periods { min_sync: config.min_sync_period, canary: config.sync_period };
     let mut families = vec![Family::V4];
-    if config.cluster_cidrs.iter().any(|cidr| cidr.addr().is_ipv6()) || facts.ips.iter().any(|ip| ip.is_ipv6()) {
+    if config.cluster_cidrs.iter().any(|cidr| cidr.addr().is_ipv6()) || node_info.ips.iter().any(|ip| ip.is_ipv6()) {
         families.push(Family::V6);
     }
     let build = |family| {
-        let rules = rules_config(config, facts, family, abilities);
+        let rules = rules_config(config, node_info, family, abilities);
         if rules.serves_localhost() {
             let path = "/proc/sys/net/ipv4/conf/all/route_localnet";
             std::fs::write(path, "1")
@@ -147,16 +148,16 @@ fn watch_node(
     client: &kube::Client,
     health: &Arc<ProxyHealth>,
     token: &CancellationToken,
-) -> watch::Receiver<Option<Facts>> {
+) -> watch::Receiver<Option<NodeInfo>> {
     let (sender, receiver) = watch::channel(None);
     let selector = watcher::Config::default().fields(&format!("metadata.name={}", config.node_name));
     let health = health.clone();
     Informer::builder(Api::<Node>::all(client.clone()), selector)
         .on_change(move |change| {
-            let mut facts = Facts::of(change.object());
-            facts.eligible &= !matches!(change, Change::Deleted(_));
-            health.set_eligible(facts.eligible);
-            sender.send_if_modified(|known| known.replace(facts.clone()) != Some(facts));
+            let mut node_info = NodeInfo::of(change.object());
+            node_info.eligible &= !matches!(change, Change::Deleted(_));
+            health.set_eligible(node_info.eligible);
+            sender.send_if_modified(|known| known.replace(node_info.clone()) != Some(node_info));
         })
         .start(token.clone());
     receiver
@@ -211,10 +212,10 @@ fn watch_slices(client: &kube::Client, proxiers: Proxiers, token: &CancellationT
         .start(token.clone())
 }
 
-/// Hands new facts of the node to the proxiers, until the token is cancelled.
+/// Passes changes of the Node to the proxiers, until the token is cancelled.
 async fn follow_node(
     config: &Config,
-    mut facts: watch::Receiver<Option<Facts>>,
+    mut node_info: watch::Receiver<Option<NodeInfo>>,
     abilities: Abilities,
     proxiers: &Proxiers,
     token: &CancellationToken,
@@ -222,11 +223,11 @@ async fn follow_node(
     loop {
         tokio::select! {
             () = token.cancelled() => return,
-            changed = facts.changed() => if changed.is_err() { return },
+            changed = node_info.changed() => if changed.is_err() { return },
         }
-        let facts = facts.borrow_and_update().clone().unwrap_or_default();
-        for proxier in proxiers.iter().filter(|_| facts.suffice(config)) {
-            proxier.node_changed(rules_config(config, &facts, proxier.family(), abilities));
+        let node_info = node_info.borrow_and_update().clone().unwrap_or_default();
+        for proxier in proxiers.iter().filter(|_| node_info.is_sufficient(config)) {
+            proxier.node_changed(rules_config(config, &node_info, proxier.family(), abilities));
         }
     }
 }

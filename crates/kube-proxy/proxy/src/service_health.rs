@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 use crate::health::ProxyHealth;
 use crate::http::{Handler, Page, serve_on};
 
-/// One server per Service, whatever its families; shared by the sync loops.
+/// Runs one server per Service, for all of its IP families. The sync loops share it.
 pub struct ServiceHealth {
     proxy: Arc<ProxyHealth>,
     state: Mutex<State>,
@@ -55,13 +55,14 @@ impl ServiceHealth {
         self.addresses.lock()[family as usize] = Some(addresses);
     }
 
-    /// Takes the health checks that one family's rules have now.
+    /// Replaces the health checks of one IP family.
     pub async fn sync(&self, family: Family, wanted: Vec<(ServiceKey, HealthCheckPort)>) {
         self.state.lock().await.wanted[family as usize] = wanted;
         self.apply().await;
     }
 
-    /// Starts, stops and updates servers until they are as wanted. Of two families, that with more endpoints counts.
+    /// Starts, stops and updates the servers to match the health checks. For a dual-stack Service, the family with more
+    /// local endpoints is reported.
     pub async fn apply(&self) {
         let mut state = self.state.lock().await;
         let mut both = state.wanted.concat();
@@ -71,7 +72,7 @@ impl ServiceHealth {
             if wanted.get(&key).is_some_and(|check| check.port == server.port) {
                 state.servers.insert(key, server);
             } else {
-                // Another Service may have its port now.
+                // Wait until the listener is closed, because another Service may need its port.
                 server.stop.cancel();
                 let _ = (&mut server.task).await;
             }

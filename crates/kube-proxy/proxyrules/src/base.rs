@@ -1,4 +1,4 @@
-//! The chains that exist whatever the Services are, and the jumps that lead from the kernel's own chains into ours.
+//! The chains that do not depend on any Service, and the jumps to them from the built-in chains.
 
 use std::collections::BTreeMap;
 
@@ -6,10 +6,10 @@ use crate::buckets::CLUSTER_IPS;
 use crate::config::{Config, NodePortAddresses};
 use crate::rules::{RuleSet, Table};
 
-/// An empty chain whose disappearance tells that somebody flushed the tables.
+/// An empty chain, whose absence shows that the tables were flushed.
 const CANARY_CHAIN: &str = "KUBE-PROXY-CANARY";
 
-/// Chains, and words that their listings have: `iptables -F` leaves the chains, but empty.
+/// Chains, with words that their listings must contain. `iptables -F` empties chains without deleting them.
 pub type Canaries = BTreeMap<(Table, &'static str), Vec<&'static str>>;
 
 pub(crate) const SERVICES: &str = "KUBE-SERVICES";
@@ -19,7 +19,7 @@ pub(crate) const PROXY_FIREWALL: &str = "KUBE-PROXY-FIREWALL";
 pub(crate) const MARK_MASQ: &str = "KUBE-MARK-MASQ";
 const POSTROUTING: &str = "KUBE-POSTROUTING";
 const FORWARD: &str = "KUBE-FORWARD";
-/// Shared with the kubelet of old; kube-proxy keeps localnet traffic out when it opens `route_localnet`.
+/// Older kubelets also use this chain. It blocks outside traffic to 127.0.0.0/8 when `route_localnet` is enabled.
 const FIREWALL: &str = "KUBE-FIREWALL";
 
 const CHAINS: [&str; 9] =
@@ -27,7 +27,7 @@ const CHAINS: [&str; 9] =
 
 const NEW: &str = "-m conntrack --ctstate NEW ";
 
-/// A jump from one of the kernel's chains.
+/// A jump from a built-in chain.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Jump {
     pub table: Table,
@@ -48,7 +48,7 @@ impl Jump {
         Self { table, from, to, comment, matches }
     }
 
-    /// Our jumps go first, as other software's rules might accept or drop before us.
+    /// Inserts the jump at the top, because other programs' rules might accept or drop the packet first.
     pub fn insert_line(&self) -> String {
         let Self { from, to, comment, matches, .. } = self;
         let comment = if comment.is_empty() { String::new() } else { format!("-m comment --comment \"{comment}\" ") };
@@ -78,18 +78,19 @@ const JUMPS: [Jump; 12] = [
 const LOCALNET_JUMPS: [Jump; 2] =
     [Jump::new(Table::Filter, "INPUT", FIREWALL, "", ""), Jump::new(Table::Filter, "OUTPUT", FIREWALL, "", "")];
 
-/// The jumps this configuration wants.
+/// Returns the jumps that this configuration needs.
 pub(crate) fn jumps(config: &Config) -> impl Iterator<Item = Jump> {
     let localnet: &[Jump] = if config.serves_localhost() { &LOCALNET_JUMPS } else { &[] };
     JUMPS.iter().chain(localnet).copied()
 }
 
-/// Is this one of the chains that are always there?
+/// Returns whether this is one of the chains that always exist.
 pub(crate) fn is_base_chain(name: &str) -> bool {
     CHAINS.contains(&name)
 }
 
-/// Every jump into our chains, and a rule in each chain that all Services share, unless it is meant to be empty.
+/// Returns the checks for flushed rules: every jump into our chains, and one rule in each shared chain that is not
+/// meant to be empty.
 pub(crate) fn canaries(config: &Config, rules: &RuleSet) -> Canaries {
     let mut canaries = Canaries::from([((Table::Mangle, CANARY_CHAIN), vec![CANARY_CHAIN])]);
     for jump in jumps(config) {
@@ -115,7 +116,7 @@ pub(crate) fn render(config: &Config, rules: &mut RuleSet) {
     }
 }
 
-/// The mark is taken off again, lest a packet that passes POSTROUTING twice (tunnels) be masqueraded twice.
+/// The mark is cleared, so that a packet which passes POSTROUTING twice, as in a tunnel, is masqueraded only once.
 fn postrouting(config: &Config) -> String {
     let mark = config.mark();
     let random = if config.random_fully { " --random-fully" } else { "" };
@@ -126,7 +127,7 @@ fn postrouting(config: &Config) -> String {
     )
 }
 
-/// INVALID packets are dropped: un-NATed, they would make the client reset its connection.
+/// INVALID packets are dropped, because they would not be translated and would make the client reset its connection.
 fn forward(config: &Config) -> String {
     let mark = config.mark();
     let invalid = format!("-A {FORWARD} -m conntrack --ctstate INVALID -j DROP\n");
@@ -145,7 +146,8 @@ fn localnet_firewall() -> String {
     )
 }
 
-/// The end of nat's KUBE-SERVICES: what is addressed to the node itself may be for a node port.
+/// Returns the last rules of KUBE-SERVICES in the nat table, which check packets for the node's own addresses for node
+/// ports.
 pub(crate) fn node_port_jumps(config: &Config) -> String {
     const COMMENT: &str = "kubernetes service nodeports; NOTE: this must be the last rule in this chain";
     let jump =

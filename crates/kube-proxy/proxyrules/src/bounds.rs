@@ -1,5 +1,5 @@
-//! How many ports of one object get rules. Each has all of the object's addresses, so a megabyte at the API server could be
-//! gigabytes on every node.
+//! Limits how many ports of one object get rules. Each port is combined with all of the object's addresses, so a
+//! one-megabyte object could otherwise produce gigabytes of rules on every node.
 
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;

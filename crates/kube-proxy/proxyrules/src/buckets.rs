@@ -1,7 +1,7 @@
-//! How the compact layout finds a cluster IP: by the last seven bits of the address first, then among those that share them.
-//! A first packet passes some two hundred rules of 10,000, and a new Service rewrites one bucket.
+//! The compact layout's lookup of cluster IPs: first by the last seven bits of the address, then within that bucket.
+//! With 10,000 Services, a first packet passes about 200 rules, and a new Service rewrites one bucket.
 //!
-//! The chains are named like those of Services, so that whoever cleans up after another kube-proxy removes them, too.
+//! The chains are named like those of Services, so that another kube-proxy's cleanup removes them too.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -23,8 +23,9 @@ pub(crate) fn chain(bucket: u8) -> String {
     format!("{CLUSTER_IPS}-{bucket}")
 }
 
-/// The body of [`CLUSTER_IPS`]. One rule marks for all Services; a packet that none has taken comes to the same rule again,
-/// and leaves as it came. So a packet for a cluster IP that others have marked already is not masqueraded.
+/// Returns the body of [`CLUSTER_IPS`]. Its first rule toggles the masquerade mark for all Services, and its last rule
+/// toggles it back for packets that matched no Service. As a result, a packet for a cluster IP that was already marked
+/// is not masqueraded.
 pub(crate) fn dispatch(config: &Config) -> String {
     let flip = |matches| format!("-A {CLUSTER_IPS}{matches} -j MARK --xor-mark {}\n", config.mark());
     let flip = config.if_masqueraded().map(flip).unwrap_or_default();

@@ -1,11 +1,11 @@
-//! What the rules depend on besides Services and EndpointSlices: flags and facts of the node.
+//! The inputs of the rules besides Services and EndpointSlices: flags and properties of the node.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use ipnet::IpNet;
 
-/// Which of the kernel's interfaces the rules are written for.
+/// The proxy mode.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mode {
     Iptables,
@@ -15,7 +15,7 @@ pub enum Mode {
 impl Mode {
     pub const ALL: [Self; 2] = [Self::Iptables, Self::Nftables];
 
-    /// As `--proxy-mode` takes it.
+    /// Returns the value of `--proxy-mode`.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Iptables => "iptables",
@@ -24,7 +24,7 @@ impl Mode {
     }
 }
 
-/// The IP family a rule set is for. iptables and ip6tables are separate worlds; a dual-stack proxy runs two models.
+/// The IP family of a rule set. Each family has separate tables, so a dual-stack proxy runs two models.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Family {
     V4,
@@ -48,7 +48,7 @@ impl Family {
         }
     }
 
-    /// nft's name for the family of a table, and for the header.
+    /// Returns nft's name for this family, which is used for tables and for header matches.
     pub fn nft(self) -> &'static str {
         match self {
             Self::V4 => "ip",
@@ -64,19 +64,19 @@ impl Family {
     }
 }
 
-/// How traffic of this cluster's pods is told from other traffic.
+/// How traffic from this cluster's pods is recognized.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum LocalDetector {
-    /// Nothing is known to be local: no rule depends on it.
+    /// Pod traffic cannot be recognized, so no rule depends on it.
     Unknown,
-    /// The source lies in the pods' network.
+    /// The source address is in the pod CIDR.
     Cidr(IpNet),
     /// The packet comes in through this interface (`cni0`) or prefix (`veth+`).
     Interface(String),
 }
 
 impl LocalDetector {
-    /// Matches for "from a pod", or None when it cannot be told.
+    /// Returns the iptables match for traffic from a pod, or `None` if that cannot be recognized.
     pub(crate) fn if_local(&self) -> Option<String> {
         match self {
             Self::Unknown => None,
@@ -85,7 +85,7 @@ impl LocalDetector {
         }
     }
 
-    /// The same in nft's words.
+    /// Returns the nftables match for traffic from a pod, or `None` if that cannot be recognized.
     pub(crate) fn nft_if_local(&self) -> Option<String> {
         match self {
             Self::Unknown => None,
@@ -94,7 +94,7 @@ impl LocalDetector {
         }
     }
 
-    /// Matches for "not from a pod", or None when it cannot be told.
+    /// Returns the iptables match for traffic that is not from a pod, or `None` if that cannot be recognized.
     pub(crate) fn if_not_local(&self) -> Option<String> {
         self.if_local().map(|matches| format!("! {matches}"))
     }
@@ -109,7 +109,7 @@ pub enum NodePortAddresses {
     Only(BTreeSet<IpAddr>),
 }
 
-/// Everything else a rule set depends on.
+/// The configuration of one IP family's rules.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Config {
     pub mode: Mode,
@@ -128,9 +128,9 @@ pub struct Config {
     pub node_port_addresses: NodePortAddresses,
     /// Node ports answer on 127.0.0.1 too; needs `route_localnet`.
     pub localhost_node_ports: bool,
-    /// conntrack is told to be liberal about TCP windows, so INVALID packets need no dropping.
+    /// conntrack accepts TCP packets outside the window, so INVALID packets need not be dropped.
     pub conntrack_tcp_be_liberal: bool,
-    /// With more service ports and endpoints than these together, the iptables mode has its compact layout.
+    /// The iptables mode uses the compact layout if there are more service ports and endpoints than this in total.
     pub compact_above: usize,
 }
 
@@ -154,13 +154,13 @@ impl Config {
         }
     }
 
-    /// The mark as rules write it: `0x4000`.
+    /// Returns the masquerade mark in hex, such as `0x4000`.
     pub(crate) fn mark(&self) -> String {
         format!("{:#x}", 1u32 << (self.masquerade_bit & 31))
     }
 
-    /// Matches for what is masqueraded on its way to a cluster IP, after a space; None when nothing is. What comes from
-    /// elsewhere than a pod could not be routed back from another node.
+    /// Returns the match, with a leading space, for packets to a cluster IP that are masqueraded, or `None` if none
+    /// are. Replies from another node could not be routed back to a source that is not a pod.
     pub(crate) fn if_masqueraded(&self) -> Option<String> {
         if self.masquerade_all {
             return Some(String::new());
@@ -168,8 +168,8 @@ impl Config {
         self.local_detector.if_not_local().map(|matches| format!(" {matches}"))
     }
 
-    /// Does a node port answer on loopback? Only IPv4 can be routed from 127.0.0.1, and as upstream's, the nftables mode
-    /// does not ask for that.
+    /// Returns whether node ports are reachable on loopback. That is possible only with IPv4, and as upstream, the
+    /// nftables mode does not support it.
     pub fn serves_localhost(&self) -> bool {
         self.mode == Mode::Iptables
             && self.family == Family::V4

@@ -1,7 +1,7 @@
-//! UDP flows that the kernel still sends to where they no longer belong.
+//! Finds conntrack entries of UDP flows that point to an outdated endpoint.
 //!
-//! A UDP client that keeps its source port keeps its conntrack entry alive, and with it the endpoint chosen when the
-//! entry was made: one that is gone, or none at all if the Service had none then.
+//! A UDP client that keeps its source port keeps its conntrack entry alive. The entry still points to the endpoint that
+//! was chosen when it was created, which may be gone, or to none if the Service had no endpoints then.
 
 use std::collections::{BTreeSet, HashMap};
 use std::net::{IpAddr, SocketAddr};
@@ -20,7 +20,7 @@ pub struct StaleFlow {
     pub endpoint: Option<SocketAddr>,
 }
 
-/// What a UDP service port was, as far as its flows are concerned.
+/// The destinations and endpoints of a UDP service port.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct UdpPort {
     destinations: BTreeSet<(Option<IpAddr>, u16)>,
@@ -28,7 +28,7 @@ pub(crate) struct UdpPort {
 }
 
 impl UdpPort {
-    /// One that is being ended keeps its flows for as long as it serves.
+    /// A terminating endpoint keeps its flows for as long as it is serving.
     pub fn of(service: &ServicePort, endpoints: &[Endpoint]) -> Option<Self> {
         if service.protocol != Protocol::Udp {
             return None;

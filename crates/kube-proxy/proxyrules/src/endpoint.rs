@@ -91,8 +91,8 @@ fn endpoint(endpoint: &ApiEndpoint, port: u16, family: Family, node_name: &str) 
     })
 }
 
-/// Joins what several slices say of one port: each address once, the ready one winning while a pod moves between
-/// slices, in the order of their text, so that equal state renders equal rules.
+/// Merges the endpoints of one port from several slices. If an address appears twice, as while a pod moves between
+/// slices, the ready one wins. The result is sorted by the address's text, so that equal state renders equal rules.
 pub(crate) fn merge<'a>(slices: impl Iterator<Item = &'a Endpoint>) -> Vec<Endpoint> {
     let mut by_text: BTreeMap<String, &Endpoint> = BTreeMap::new();
     for endpoint in slices {

@@ -1,4 +1,4 @@
-//! The iptables mode's picture of the kernel: chains as text, and which of them have changed since the last sync.
+//! The state of the iptables mode: the text of each chain, and which chains have changed since the last sync.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +9,7 @@ use crate::names::{ServiceKey, is_service_chain};
 use crate::observed::Observed;
 use crate::render::{Fragments, render};
 use crate::rules::{Change, RuleSet, Table};
-use crate::topology::Decided;
+use crate::topology::ResolvedPort;
 
 #[derive(Debug, Default)]
 pub(crate) struct Iptables {
@@ -22,7 +22,7 @@ pub(crate) struct Iptables {
 }
 
 impl Iptables {
-    /// Tells whether that is another layout than before; then all Services are to be replaced.
+    /// Returns whether the layout has changed, in which case all Services must be rendered again.
     pub fn set_compact(&mut self, compact: bool, config: &Config) -> bool {
         if std::mem::replace(&mut self.compact, compact) == compact {
             return false;
@@ -33,8 +33,8 @@ impl Iptables {
         true
     }
 
-    /// Takes the ports that a Service has now; none when it is gone.
-    pub fn replace(&mut self, key: &ServiceKey, ports: &[Decided<'_>], config: &Config) {
+    /// Replaces the ports of a Service. `ports` is empty if it was deleted.
+    pub fn replace(&mut self, key: &ServiceKey, ports: &[ResolvedPort<'_>], config: &Config) {
         let mut new = Fragments::default();
         ports.iter().for_each(|port| render(port, config, self.compact, &mut new));
         let old = self.fragments.remove(key).unwrap_or_default();

@@ -1,9 +1,9 @@
-//! From Services, EndpointSlices and facts of the node to kube-proxy's rules, as text for `iptables-restore` or `nft`.
+//! Computes kube-proxy's rules from Services, EndpointSlices and the node's properties, as text for `iptables-restore`
+//! or `nft`.
 //!
-//! This crate decides and never acts: no socket, clock, file or randomness. [`Model`] is fed objects as they change,
-//! decides which endpoints each port uses, and answers with the smallest input that brings the kernel to the wanted
-//! state. The modes differ only in how they write that down. In the iptables mode, chain names, their hashes, comments,
-//! marks and probabilities are the ones that kube-proxy users know from `iptables-save`.
+//! This crate uses no socket, clock, file or randomness. [`Model`] receives objects as they change, chooses the
+//! endpoints of each port, and returns the smallest input that updates the kernel. The modes differ only in how they
+//! render that. In the iptables mode, chain names, hashes, comments, marks and probabilities match upstream's.
 
 mod base;
 pub mod bounds;

@@ -1,7 +1,7 @@
-//! The state behind the rules: fed with objects as they change, it renders only the Services that a change touches.
+//! The state behind the rules. It receives objects as they change, and renders only the affected Services.
 //!
-//! Invariant: `rules` is what the kernel shall hold once every text handed out by [`Model::sync`] was applied. A caller
-//! that failed to apply one, or finds the kernel's tables changed, asks for [`Model::full_sync`].
+//! Invariant: `rules` is what the kernel holds once every result of [`Model::sync`] was applied. A caller that failed
+//! to apply one, or finds that the kernel's tables were changed, must call [`Model::full_sync`].
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -19,9 +19,9 @@ use crate::observed::Observed;
 use crate::rules::RuleSet;
 use crate::service::{ServicePort, ports_of};
 use crate::sync::Sync;
-use crate::topology::{Categorized, Decided, categorize};
+use crate::topology::{Categorized, ResolvedPort, categorize};
 
-/// How to tell whether somebody has flushed the rules, without reading them all.
+/// A check for flushed rules that does not read all of them.
 #[derive(Debug)]
 pub enum Probe {
     Iptables(Canaries),
@@ -29,7 +29,7 @@ pub enum Probe {
     Nftables(String),
 }
 
-/// A `healthCheckNodePort` and what it has to tell a load balancer.
+/// A `healthCheckNodePort`, and the number of local endpoints that it reports.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HealthCheckPort {
     pub port: u16,
@@ -88,8 +88,8 @@ impl Model {
         &self.config
     }
 
-    /// Takes over changed facts of the node; follow with a full sync. Endpoints are kept, so the node's name, which
-    /// decides what is local, must stay.
+    /// Replaces the configuration, after which the caller must run a full sync. The node name must not change, because
+    /// the parsed endpoints depend on it.
     pub fn set_config(&mut self, config: Config) {
         assert_eq!(config.node_name, self.config.node_name, "a node does not change its name");
         assert_eq!(config.family, self.config.family, "a model is for one family");
@@ -145,7 +145,7 @@ impl Model {
         self.dirty.insert(service);
     }
 
-    /// Is there anything to do?
+    /// Returns whether any Service has changed since the last sync.
     pub fn is_dirty(&self) -> bool {
         !self.dirty.is_empty()
     }
@@ -159,8 +159,10 @@ impl Model {
         }
     }
 
-    /// Writes everything, and removes what is `observed` and no longer wanted. Names only the flows to endpoints that are
-    /// known to have gone: a port that is new to the model may have good ones. For the rest, see [`Model::flow_filter`].
+    /// Writes all rules, and removes the `observed` chains that are obsolete.
+    ///
+    /// It reports only flows to endpoints that are known to be gone, because a port that is new to the model may have
+    /// valid flows. [`Model::flow_filter`] finds the rest.
     pub fn full_sync(&mut self, observed: &Observed) -> Sync {
         let mut stale_flows = self.update();
         stale_flows.retain(|flow| flow.endpoint.is_some());
@@ -172,13 +174,14 @@ impl Model {
         }
     }
 
-    /// For the rules of the last sync, and the flows that syncs have `named` since the kernel's were last gone through.
+    /// Returns a filter for stale conntrack entries, from the rules of the last sync and the flows that syncs have
+    /// reported (`named`) since the last cleanup.
     pub fn flow_filter(&self, named: BTreeSet<StaleFlow>) -> FlowFilter {
         let ports = self.rendered.values().flat_map(|rendered| &rendered.udp);
         FlowFilter::new(ports, self.config.node_ips.clone(), named)
     }
 
-    /// For the rules of the last sync.
+    /// Returns the check for flushed rules, for the rules of the last sync.
     pub fn probe(&self) -> Probe {
         match &self.rules {
             Rules::Iptables(iptables) => Probe::Iptables(canaries(&self.config, &iptables.rules)),
@@ -233,10 +236,10 @@ impl Model {
         let endpoints: Vec<_> = ports.iter().map(|port| self.endpoints(port)).collect();
         let mut rendered = Rendered::default();
         let ready_here = endpoints.iter().flatten().filter(|it| it.local && it.ready).map(|it| it.address.ip());
-        let mut decided = Vec::new();
+        let mut resolved = Vec::new();
         for (service, endpoints) in ports.iter().zip(&endpoints) {
             let used = categorize(endpoints, service, &self.config.node_name, self.config.zone.as_deref());
-            let health_check_node_port = if decided.is_empty() { service.health_check_node_port } else { 0 };
+            let health_check_node_port = if resolved.is_empty() { service.health_check_node_port } else { 0 };
             rendered.udp.extend(UdpPort::of(service, endpoints));
             rendered.stats.count(service, &used, endpoints);
             if health_check_node_port != 0 {
@@ -244,11 +247,11 @@ impl Model {
                 rendered.health_check =
                     Some(HealthCheckPort { port: health_check_node_port, local_endpoints: local.len() });
             }
-            decided.push(Decided { service, used, health_check_node_port });
+            resolved.push(ResolvedPort { service, used, health_check_node_port });
         }
         match &mut self.rules {
-            Rules::Iptables(rules) => rules.replace(key, &decided, &self.config),
-            Rules::Nftables(rules) => rules.replace(key, &decided, &self.config),
+            Rules::Iptables(rules) => rules.replace(key, &resolved, &self.config),
+            Rules::Nftables(rules) => rules.replace(key, &resolved, &self.config),
         }
         rendered
     }

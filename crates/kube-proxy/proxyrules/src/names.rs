@@ -1,4 +1,4 @@
-//! Names: a Service's port, and the chains derived from it.
+//! The names of service ports and of their chains.
 //!
 //! A chain's name is a prefix and the first 16 characters of base32(sha256(what it serves)), because the kernel limits
 //! a chain's name to 28 characters.
@@ -37,7 +37,7 @@ pub enum Protocol {
 }
 
 impl Protocol {
-    /// An absent protocol is TCP, an unknown one is none of ours.
+    /// Parses a protocol. An absent one is TCP, and an unknown one is `None`.
     pub fn parse(name: Option<&str>) -> Option<Self> {
         match name {
             None | Some("" | "TCP") => Some(Self::Tcp),
@@ -47,7 +47,7 @@ impl Protocol {
         }
     }
 
-    /// As iptables and the hash write it.
+    /// Returns the lower-case name, which iptables and the chain hashes use.
     pub fn as_lower(self) -> &'static str {
         match self {
             Self::Tcp => "tcp",
@@ -100,12 +100,13 @@ pub(crate) fn endpoint_chain(port_name: &str, protocol: Protocol, endpoint: &str
     format!("KUBE-SEP-{}", hash(&[port_name, protocol.as_lower(), endpoint]))
 }
 
-/// Is this a chain made for one service port, which must go when the port goes?
+/// Returns whether the chain belongs to one service port, and must be deleted with it.
 pub(crate) fn is_service_chain(name: &str) -> bool {
     ["KUBE-SVC-", "KUBE-SVL-", "KUBE-EXT-", "KUBE-FW-", "KUBE-SEP-"].iter().any(|prefix| name.starts_with(prefix))
 }
 
-/// What stands for an endpoint of a service port in nftables' set of clients: 31 bits, as nft adds to it.
+/// Returns the number that identifies an endpoint in the nftables affinity set. It has only 31 bits, because nft adds
+/// to it: it is the offset of a `numgen` expression.
 pub(crate) fn endpoint_number(port_name: &str, protocol: Protocol, endpoint: &str) -> u32 {
     let digest = Sha256::digest([port_name, protocol.as_lower(), endpoint].concat());
     u32::from_be_bytes([digest[0], digest[1], digest[2], digest[3]]) >> 1

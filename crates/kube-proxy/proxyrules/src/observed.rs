@@ -1,4 +1,4 @@
-//! What `iptables-save` or `nft` says is in the kernel, as far as it matters: our chains, and the jumps to them.
+//! kube-proxy's chains in the kernel and the jumps to them, parsed from `iptables-save` or `nft`.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +12,7 @@ pub struct Observed {
     pub(crate) chains: BTreeSet<(Table, String)>,
     /// (table, from, to)
     pub(crate) jumps: BTreeSet<(Table, String, String)>,
-    /// Of the nftables mode's table.
+    /// The chains in the nftables mode's table.
     pub(crate) nft_chains: BTreeSet<String>,
 }
 

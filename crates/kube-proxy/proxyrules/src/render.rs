@@ -1,8 +1,8 @@
 //! The iptables rules of one service port.
 //!
-//! The way of a packet: KUBE-SERVICES finds the port by destination. Traffic to the cluster IP goes to the chain of the
-//! internal policy (KUBE-SVC: endpoints anywhere, KUBE-SVL: on this node). External traffic goes through KUBE-EXT,
-//! which decides on masquerade, to the chain of the external policy. Either picks a KUBE-SEP chain, which does the DNAT.
+//! KUBE-SERVICES finds a packet's service port by its destination. Traffic to the cluster IP goes to the chain of the
+//! internal policy (KUBE-SVC for all endpoints, KUBE-SVL for local ones). External traffic goes through KUBE-EXT, which
+//! decides on masquerading, to the chain of the external policy. Either picks a KUBE-SEP chain, which does the DNAT.
 //!
 //! The kernel checks every rule of a table whenever one is added. So a large cluster has the *compact* layout, with a third of
 //! the rules: cluster IPs are in [`buckets`], without comments, and an endpoint that needs nothing but the DNAT has no chain.
@@ -17,7 +17,7 @@ use crate::endpoint::Endpoint;
 use crate::names::{ServiceChains, endpoint_chain};
 use crate::rules::Table;
 use crate::service::ServicePort;
-use crate::topology::Decided;
+use crate::topology::ResolvedPort;
 
 /// Lines for the chains that all Services share, and the chains of this Service alone.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
@@ -45,9 +45,9 @@ impl Fragments {
 }
 
 /// Appends the rules of a service port to `out`.
-pub(crate) fn render(decided: &Decided<'_>, config: &Config, compact: bool, out: &mut Fragments) {
-    let Decided { service, used, health_check_node_port } = decided;
-    let port = Port::new(decided, config, compact);
+pub(crate) fn render(resolved: &ResolvedPort<'_>, config: &Config, compact: bool, out: &mut Fragments) {
+    let ResolvedPort { service, used, health_check_node_port } = resolved;
+    let port = Port::new(resolved, config, compact);
     port.health_check(*health_check_node_port, out);
     port.cluster_ip(out);
     port.external_ips(out);
@@ -73,7 +73,7 @@ struct Port<'a> {
 }
 
 impl<'a> Port<'a> {
-    fn new(Decided { service, used, .. }: &Decided<'a>, config: &'a Config, compact: bool) -> Self {
+    fn new(ResolvedPort { service, used, .. }: &ResolvedPort<'a>, config: &'a Config, compact: bool) -> Self {
         let name = service.name.to_string();
         let by_policy = |local: bool| !used.of_policy(local).is_empty();
         Self {
@@ -95,8 +95,9 @@ impl<'a> Port<'a> {
         format!("-m {protocol} -p {protocol} -d {ip} --dport {}", self.service.port)
     }
 
-    /// An endpoint's chain remembers clients, and masquerades the endpoint's own packets. Those of another node's pod come
-    /// here unmasqueraded only by an external address with the policy `Local`.
+    /// Returns whether an endpoint needs its own chain, which records session affinity and masquerades hairpin traffic.
+    /// A pod on another node can hairpin through this node unmasqueraded only via an external address with the policy
+    /// `Local`.
     fn has_chain(&self, endpoint: &Endpoint) -> bool {
         !self.compact || !endpoint.remote || self.service.external_local || self.service.affinity_seconds.is_some()
     }
@@ -109,8 +110,8 @@ impl<'a> Port<'a> {
         if self.service.external_local { &self.chains.local } else { &self.chains.cluster }
     }
 
-    /// Words and target for traffic that no endpoint of its policy can take. Dropping, not rejecting, makes a client
-    /// or load balancer try elsewhere when endpoints do exist on other nodes.
+    /// Returns the comment and the target for traffic that has no endpoint under its policy. If other nodes have
+    /// endpoints, it is dropped instead of rejected, so that a client or load balancer tries there.
     fn refusal(&self) -> (String, &'static str) {
         if self.has_any {
             (format!("{} has no local endpoints", self.name), "DROP")
@@ -291,7 +292,7 @@ impl<'a> Port<'a> {
         );
     }
 
-    /// Each endpoint in turn is taken with one in as many as are left, which makes all equally likely.
+    /// Picks each endpoint with a probability of one over the number that are left, which makes all equally likely.
     fn balance(&self, chain: &str, endpoints: &[&Endpoint], body: &mut String) {
         let sep =
             |endpoint: &Endpoint| endpoint_chain(&self.name, self.service.protocol, &endpoint.address.to_string());
@@ -317,7 +318,7 @@ impl<'a> Port<'a> {
         }
     }
 
-    /// An endpoint that reaches itself through the Service must see another source than its own address.
+    /// Renders an endpoint's chain. Hairpin traffic, from the endpoint to itself through the Service, is masqueraded.
     fn endpoint(&self, endpoint: &Endpoint, out: &mut Fragments) {
         let (name, address) = (&self.name, endpoint.address);
         let chain = endpoint_chain(name, self.service.protocol, &address.to_string());

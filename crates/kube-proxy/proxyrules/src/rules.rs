@@ -5,9 +5,10 @@ use std::fmt::Write;
 
 use crate::names::is_service_chain;
 
-/// From this many chains in one table on, it pays in a full sync to have `iptables-restore` read all that the kernel has.
+/// With at least this many chains in one table, a full sync is faster if `iptables-restore` reads the kernel's whole
+/// table.
 const MANY_CHAINS: usize = 1000;
-/// The same for a partial sync, beside which the kernel may have many more.
+/// The same threshold for a partial sync. It is higher, because the kernel may have many more chains than are changed.
 const MANY_CHANGED_CHAINS: usize = 5000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -36,13 +37,13 @@ pub struct RuleSet {
 }
 
 impl RuleSet {
-    /// Tells whether that changed anything.
+    /// Sets a chain's body, and returns whether it changed.
     pub(crate) fn set(&mut self, table: Table, chain: &str, body: String) -> bool {
         let old = self.chains.insert((table, chain.to_owned()), body);
         old.as_deref() != self.get(table, chain)
     }
 
-    /// Tells whether it was there.
+    /// Removes a chain, and returns whether it existed.
     pub(crate) fn remove(&mut self, table: Table, chain: &str) -> bool {
         self.chains.remove(&(table, chain.to_owned())).is_some()
     }
@@ -83,7 +84,7 @@ struct TableChange<'a> {
 }
 
 impl<'a> Change<'a> {
-    /// One that names all of our chains.
+    /// Creates a change that covers all of kube-proxy's chains.
     pub fn whole() -> Self {
         Self { whole: true, ..Self::default() }
     }
@@ -126,8 +127,8 @@ impl<'a> TableChange<'a> {
         self.written.iter().map(|(chain, body)| (*chain, *body))
     }
 
-    /// At every later change the kernel follows all jumps, depth first, to check the rules. That takes a third less time when
-    /// they lie in its memory in the same order.
+    /// Returns the chains in depth-first order of their jumps. On every later change, the kernel validates the rules in
+    /// that order, which takes a third less time if they are laid out in memory the same way.
     fn in_order_of_jumps(&self) -> Vec<(&'a str, &'a str)> {
         let mut left: HashMap<&str, &str> = self.by_name().collect();
         let mut stack: Vec<&str> = self.written.keys().copied().collect();
@@ -142,9 +143,9 @@ impl<'a> TableChange<'a> {
         ordered
     }
 
-    /// iptables-nft notes each chain that the input names in a sorted list, to fetch just those, which takes quadratic
-    /// time. A command for the whole table ends that, and `-S` is the one that changes nothing. It must follow the lines
-    /// for the kernel's own chains, which it would keep from being created.
+    /// Declares the chains. iptables-nft keeps a sorted list of the chains that the input names, to fetch only those,
+    /// which takes quadratic time. Any command for the whole table stops that, and `-S` is one that changes nothing. It
+    /// must follow the lines for the built-in chains, because it would prevent their creation.
     fn declare(&self, written: &[(&'a str, &'a str)], many: bool, text: &mut String) {
         let chains = written.iter().map(|(chain, _)| chain).chain(&self.deleted);
         let (late, early): (Vec<&str>, Vec<&str>) = chains.partition(|chain| many && is_service_chain(chain));

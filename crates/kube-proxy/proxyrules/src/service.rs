@@ -46,8 +46,8 @@ impl ServicePort {
         self.internal_local || (self.external_local && self.externally_accessible())
     }
 
-    /// Who may use the load balancer's addresses; None is everybody. A node within the ranges may use the load balancer
-    /// itself; such packets can carry the load balancer's own address as their source.
+    /// Returns the sources that may use the load balancer's addresses, or `None` for all. If the node is within the
+    /// ranges, the load balancer's own addresses are added, because the node's packets can have them as their source.
     pub(crate) fn allowed_sources(&self, node_ips: &BTreeSet<IpAddr>) -> Option<Vec<IpNet>> {
         let mut sources = self.source_ranges.clone();
         if node_ips.iter().any(|ip| sources.iter().any(|net| net.contains(ip))) {
@@ -74,7 +74,7 @@ pub(crate) fn ports_of(service: &Service, family: Family) -> Vec<ServicePort> {
         .collect()
 }
 
-/// Its node port asks for a health check server.
+/// Returns the Service's `healthCheckNodePort`, or 0 if it needs no health check server.
 pub(crate) fn health_check_node_port(spec: &ServiceSpec) -> u16 {
     let wanted =
         spec.type_.as_deref() == Some("LoadBalancer") && spec.external_traffic_policy.as_deref() == Some("Local");
@@ -89,7 +89,7 @@ fn cluster_ip(spec: &ServiceSpec, family: Family) -> Option<IpAddr> {
     listed.filter_map(|ip| ip.parse::<IpAddr>().ok()).find(|ip| family.holds(*ip))
 }
 
-/// What all ports of a Service have in common.
+/// The fields that all ports of a Service share.
 struct Shared {
     external_ips: Vec<IpAddr>,
     load_balancer_ips: Vec<IpAddr>,
@@ -149,7 +149,7 @@ fn load_balancer_ips(service: &Service, family: Family) -> Vec<IpAddr> {
     ips(vips.filter_map(|ingress| ingress.ip.as_ref()), family)
 }
 
-/// Ranges may carry stray blanks: validation let them in once.
+/// Ranges may have surrounding spaces, which validation once allowed.
 fn source_ranges(spec: &ServiceSpec, family: Family) -> Vec<IpNet> {
     let ranges = spec.load_balancer_source_ranges.iter().flatten();
     ranges.filter_map(|range| range.trim().parse::<IpNet>().ok()).filter(|net| family.holds(net.addr())).collect()

@@ -2,14 +2,14 @@
 
 use crate::conntrack::StaleFlow;
 
-/// What one synchronisation has to do.
+/// The commands and conntrack deletions of one sync.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Sync {
-    /// nftables only: new chains, to be committed first. A packet keeps to the rules of the moment it came but sees maps
-    /// as they are now, so it would find a chain empty that came together with the element that leads to it.
+    /// New chains, which must be committed first (nftables only). A packet in flight sees the old rules but the current
+    /// maps, so it would find an empty chain if that were added together with the element that points to it.
     pub prepare: Option<String>,
     /// Input for `iptables-restore --noflush` or `nft -f`; None when the kernel is up to date.
     pub restore: Option<String>,
-    /// To be deleted after the rules are in place, or new ones would be made from the old rules.
+    /// Delete these after the rules are applied, or the old rules would recreate them.
     pub stale_flows: Vec<StaleFlow>,
 }

@@ -4,32 +4,32 @@
 use crate::endpoint::Endpoint;
 use crate::service::ServicePort;
 
-/// The endpoints for each way into a service port.
+/// The endpoints of a service port, by traffic policy.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Categorized<'a> {
     /// For policies of `Cluster`.
     pub cluster: Vec<&'a Endpoint>,
     /// For policies of `Local`.
     pub local: Vec<&'a Endpoint>,
-    /// Both together, each once: those that need a chain.
+    /// The union of both lists, which are the endpoints that need a chain.
     pub reachable: Vec<&'a Endpoint>,
     /// Usable endpoints exist somewhere, though perhaps none that this node may use.
     pub any: bool,
 }
 
 impl<'a> Categorized<'a> {
-    /// For a traffic policy that is `Local` or is not.
+    /// Returns the endpoints for the policy `Local` or `Cluster`.
     pub fn of_policy(&self, local: bool) -> &[&'a Endpoint] {
         if local { &self.local } else { &self.cluster }
     }
 }
 
-/// A service port and the endpoints it uses: what a mode makes its rules of.
+/// A service port and its chosen endpoints, from which a mode renders its rules.
 #[derive(Debug)]
-pub(crate) struct Decided<'a> {
+pub(crate) struct ResolvedPort<'a> {
     pub service: &'a ServicePort,
     pub used: Categorized<'a>,
-    /// 0 for all but the first port: the health check is the Service's.
+    /// 0 for all but the first port, because a Service has one health check.
     pub health_check_node_port: u16,
 }
 
@@ -68,8 +68,8 @@ pub(crate) fn categorize<'a>(
     result
 }
 
-/// Ready endpoints as the hints allow; failing any, all those that drain, wherever they are: the last effort before
-/// connections are refused.
+/// Returns the ready endpoints that the hints allow. If there are none, it falls back to all endpoints that are
+/// terminating but still serving.
 fn cluster<'a>(endpoints: &'a [Endpoint], node: &str, zone: Option<&str>) -> Vec<&'a Endpoint> {
     let hints = hints_to_follow(endpoints, node, zone);
     let hinted = |endpoint: &Endpoint| match hints {
@@ -93,7 +93,8 @@ fn is_draining(endpoint: &Endpoint) -> bool {
     endpoint.serving && endpoint.terminating
 }
 
-/// Hints count only when every ready endpoint carries them and one points here: a half-written set must not starve us.
+/// Hints apply only if every ready endpoint has them and one matches this node or zone, so that partly written hints
+/// cannot leave the node without endpoints.
 fn hints_to_follow(endpoints: &[Endpoint], node: &str, zone: Option<&str>) -> Hints {
     let mut ready = endpoints.iter().filter(|endpoint| endpoint.ready);
     let complete = |hinted: fn(&Endpoint) -> bool| endpoints.iter().filter(|e| e.ready).all(hinted);

@@ -53,7 +53,7 @@ pub fn render(plan: &Plan, bridge: &str, nodes: Option<&BTreeSet<IpAddr>>) -> Op
     }
     let mut text = format!("table {FAMILY} {TABLE} {{\n\tcounter denied {{\n\t}}\n\tcounter unknown {{\n\t}}\n");
     for (direction, filter) in plan {
-        Side::new(*direction, &mut text).filter(filter, bridge);
+        DirectionWriter::new(*direction, &mut text).filter(filter, bridge);
     }
     text.extend(nodes.map(tunnel_sources));
     Some(text + &tunnel_guard(bridge) + "}\n")
@@ -81,8 +81,8 @@ fn tunnel_sources(nodes: &BTreeSet<IpAddr>) -> String {
     text
 }
 
-/// A node unwraps whatever comes to its tunnel, so any pod could send packets of any source that way, also by a Service that
-/// leads there. The VNI is the three bytes from the twelfth after the start of UDP's header.
+/// Blocks VXLAN from pods. A node decapsulates whatever reaches its tunnel port, so a pod could spoof any source that
+/// way, also through a Service. The VNI is the three bytes at offset 12 from the start of the UDP header.
 fn tunnel_guard(bridge: &str) -> String {
     format!(
         "\tchain filter-tunnel {{\n\t\ttype filter hook prerouting priority filter; policy accept;\n\
@@ -91,17 +91,17 @@ fn tunnel_guard(bridge: &str) -> String {
     )
 }
 
-/// Writes one direction.
-struct Side<'a> {
+/// Renders the rules of one direction.
+struct DirectionWriter<'a> {
     name: &'static str,
-    /// Which interface is the bridge, which address the pod's and which its peer's.
+    /// The nftables keywords that select the bridge, the pod's address and the peer's address in this direction.
     interface: &'static str,
     own: &'static str,
     peer: &'static str,
     text: &'a mut String,
 }
 
-impl<'a> Side<'a> {
+impl<'a> DirectionWriter<'a> {
     fn new(direction: Direction, text: &'a mut String) -> Self {
         match direction {
             Direction::Egress => Self { name: "egress", interface: "iifname", own: "saddr", peer: "daddr", text },
@@ -126,7 +126,7 @@ impl<'a> Side<'a> {
         let mut lines = vec![
             "type filter hook forward priority filter - 1; policy accept;".to_owned(),
             "ct state established,related accept".to_owned(),
-            // What ARP is to IPv4, which does not come by here.
+            // Neighbor discovery is IPv6's ARP. ARP itself does not pass this hook.
             "icmpv6 type { nd-neighbor-solicit, nd-neighbor-advert } ip6 hoplimit 255 accept".to_owned(),
         ];
         for family in FAMILIES {
@@ -155,7 +155,7 @@ impl<'a> Side<'a> {
 
     fn pod(&mut self, index: usize, pod: &Subject, filter: &Filter) {
         let mut lines = Vec::new();
-        // No policy keeps a pod from itself, and through a Service it comes by here.
+        // A pod may always reach itself, and that traffic passes this hook if it goes through a Service.
         for family in FAMILIES {
             let own = pod.ips.iter().filter(|ip| family.has(**ip));
             lines.extend(own.map(|ip| format!("{} {} {ip} accept", family.header, self.peer)));
@@ -174,7 +174,7 @@ impl<'a> Side<'a> {
             let Some(peers) = self.peers(name, rule, family) else { continue };
             let ports = rule.ports.as_ref().map_or(vec![String::new()], |ports| self.ports(name, ports, family));
             for line in ports.iter().map(|ports| format!("{ports}{peers}accept")) {
-                // What names no address is the same for both families.
+                // A rule without addresses is the same for both families, and is written once.
                 if !lines.contains(&line) {
                     lines.push(line);
                 }
@@ -199,7 +199,7 @@ impl<'a> Side<'a> {
         Some(format!("{} {} @{set} ", family.header, self.peer))
     }
 
-    /// Matches of which one must hold.
+    /// Returns alternative matches for the ports.
     fn ports(&mut self, name: &str, ports: &Ports, family: Family) -> Vec<String> {
         let numbered = ports.numbered.iter().map(|(protocol, range)| match (range.start(), range.end()) {
             (first, last) if first == last => format!("{} dport {first} ", keyword(*protocol)),
@@ -231,7 +231,8 @@ fn block(text: &mut String, kind: &str, name: &str, lines: &[String]) {
     text.push_str("\t}\n");
 }
 
-/// Neighbours are one element: an exception takes up to 128 prefixes, of which nft would choke on some thousand times as many.
+/// Merges adjacent prefixes into ranges. One `except` can produce up to 128 prefixes, and nft is too slow for thousands
+/// of times that many.
 fn spans(ordered: &[&ipnet::IpNet]) -> Vec<String> {
     let number = |ip: IpAddr| match ip {
         IpAddr::V4(ip) => u128::from(ip.to_bits()),
@@ -249,7 +250,7 @@ fn elements(elements: &[impl Display]) -> String {
     format!("elements = {{ {} }}", elements.iter().map(ToString::to_string).collect::<Vec<_>>().join(", "))
 }
 
-/// The only text of users that reaches the script.
+/// Sanitizes a name for a comment. This is the only user-supplied text in the script.
 fn comment(name: &str) -> String {
     let harmless = name.chars().filter(|c| c.is_ascii_alphanumeric() || "/.-".contains(*c));
     format!("comment \"{}\"", harmless.take(MAX_COMMENT_BYTES).collect::<String>())

@@ -30,7 +30,8 @@ use crate::plan::node_addresses;
 /// How long a flushed table may go unnoticed, with isolated pods cut off.
 const CHECK_PERIOD: Duration = Duration::from_secs(5);
 const RETRY: Duration = Duration::from_secs(1);
-/// The rest after a sync, in which changes gather. It comes after and not before, as a new pod waits for its sync.
+/// The pause after a sync, during which changes accumulate. It is not before the sync, because a new pod waits for
+/// that.
 const COALESCE: Duration = Duration::from_millis(50);
 
 pub struct Enforcer {
@@ -53,7 +54,8 @@ pub struct Enforcer {
 }
 
 impl Enforcer {
-    /// None when policies are not to be enforced; a table that is left from before would then go stale, and is removed.
+    /// Returns `None` if policies are not enforced. A table from an earlier run is then removed, because it would go
+    /// stale.
     pub async fn build(config: &Config, client: &Client, health: &Health, token: &CancellationToken) -> Option<Self> {
         let mut table = Table::default();
         if !config.network_policy {
@@ -147,7 +149,8 @@ impl Enforcer {
         checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             self.watch_subjects().await;
-            // Informers that were stopped end the wait for them, and half a list must not be the table that stays.
+            // Waiting also ends when the informers are stopped, and a table from a partial list must not be left
+            // behind.
             if self.watcher.token.is_cancelled() {
                 return;
             }

@@ -1,4 +1,4 @@
-//! The table in the kernel: changed in one transaction, and only when it is to be different.
+//! The policy table in the kernel. It is replaced in one transaction, and only if it differs.
 
 use std::fmt::Write;
 
@@ -16,12 +16,12 @@ pub struct Table {
 #[derive(Debug)]
 struct Known {
     text: Option<String>,
-    /// As nft told it back, which is not as it was written.
+    /// The table as nft lists it, which differs from the text that was written.
     outline: Option<String>,
 }
 
 impl Table {
-    /// Makes the table `wanted`, or removes it; true if that took a transaction.
+    /// Writes the table `wanted`, or removes it. Returns whether anything had to be changed.
     pub async fn sync(&mut self, wanted: Option<String>) -> anyhow::Result<bool> {
         if self.known.as_ref().is_some_and(|known| known.text == wanted) {
             return Ok(false);
@@ -40,7 +40,7 @@ impl Table {
         Ok(script.is_some())
     }
 
-    /// Is it as it was written? If not, the next sync writes it again.
+    /// Returns whether the table is unchanged. If not, the next sync writes it again.
     pub async fn is_intact(&mut self) -> anyhow::Result<bool> {
         let Some(Known { outline: Some(written), text: Some(text) }) = &self.known else { return Ok(true) };
         let probe = probe(text);
@@ -55,7 +55,8 @@ pub(super) async fn outline() -> anyhow::Result<Option<String>> {
     nft::outline(FAMILY, TABLE).await.context("failed to read the NetworkPolicy nftables table")
 }
 
-/// Input for `nft --check` that fails when a map has been flushed, which no outline shows: it deletes the first element of each.
+/// Returns input for `nft --check` that fails if a map was flushed, which the outline does not show. It deletes the
+/// first element of each map.
 fn probe(table: &str) -> String {
     let check = |map: &str| {
         let (_, elements) = table.split_once(&format!("map {map} {{"))?.1.split_once("elements = { ")?;
@@ -64,7 +65,7 @@ fn probe(table: &str) -> String {
     names(table, "map").filter_map(check).collect()
 }
 
-/// From the table that is `present` to the one that is `wanted`.
+/// Returns the commands that turn the table `present` into `wanted`.
 fn script(present: Option<&str>, wanted: Option<&str>) -> Option<String> {
     match (present, wanted) {
         (None, wanted) => wanted.map(str::to_owned),
@@ -73,8 +74,8 @@ fn script(present: Option<&str>, wanted: Option<&str>) -> Option<String> {
     }
 }
 
-/// Base chains are emptied and filled, never replaced. During a replacement the old and the new one are both hooked, and a
-/// packet could pass the new one before it has rules and the old one when it has none any more.
+/// Base chains are flushed and refilled, never replaced. During a replacement both chains are hooked, and a packet
+/// could pass the new one before it has rules and the old one after it has lost them.
 fn emptied(present: &str, wanted: &str) -> String {
     let mut script = format!("flush table {FAMILY} {TABLE}\n");
     let stays = |name: &str| name.starts_with("filter-") && names(wanted, "chain").any(|other| other == name);

@@ -1,4 +1,4 @@
-//! What policies mean, asked of plans; that the kernel does as a plan says is for `tests/it/policies.rs`.
+//! Tests of policy semantics, evaluated on plans. `tests/it/policies.rs` checks that the kernel follows a plan.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -26,7 +26,7 @@ pub(super) fn object<K: DeserializeOwned>(value: Value) -> Arc<K> {
     Arc::new(serde_json::from_value(value).expect("an object"))
 }
 
-/// Its label `app` is its name up to a dash; it calls `port` "main".
+/// Returns a pod whose `app` label is its name up to the first dash, with `port` named "main".
 pub(super) fn pod(namespace: &str, name: &str, node: &str, ips: &[&str], port: u16) -> Value {
     json!({
         "metadata": {"namespace": namespace, "name": name, "labels": {"app": name.split('-').next()}},
@@ -50,7 +50,7 @@ fn cluster() -> Vec<Value> {
         pod("lab", "db", "b", &[LAB_DB], 82),
         with(pod("shop", "web-done", "b", &[FINISHED], 80), "status", "phase", json!("Succeeded")),
         with(pod("shop", "web-host", "b", &[HOST], 80), "spec", "hostNetwork", json!(true)),
-        // It still shows the address that lab/db has by now.
+        // Its status still shows the address that lab/db has now.
         with(
             pod("shop", "web-old", "b", &[LAB_DB], 80),
             "metadata",

@@ -1,22 +1,22 @@
-//! What the table holds whatever the Services are: the maps, the hooks, and the chains that ask the maps.
+//! The parts of the table that do not depend on any Service: the maps, the hooks, and the chains that look up the maps.
 
 use std::collections::BTreeSet;
 
-use super::chain::{AFFINITY, Audience, Lookup};
+use super::chain::{AFFINITY, ClientKind, Lookup};
 use super::transaction::Transaction;
 use crate::config::{Config, Family, NodePortAddresses};
 use crate::names::Protocol;
 
-/// An empty chain that tells our table from another program's of the same name. A change of a map's type or of a hook
-/// needs a new number.
+/// An empty chain that distinguishes our table from another program's with the same name. Increment the number when a
+/// map's type or a hook changes.
 pub(super) const LAYOUT: &str = "layout-2";
-/// What comes for one of these and is for none of its ports is refused.
+/// The set of cluster IPs. Packets to one of them that match no port are rejected.
 pub(super) const CLUSTER_IPS: &str = "cluster-ips";
 const SERVICES: &str = "services";
 const NODE_PORTS: &str = "nodeports";
 const POSTROUTING: &str = "nat-postrouting";
 const SAME_BYTE: &str = "same-byte";
-/// Pairs of client and endpoint that are remembered; further clients are served without affinity.
+/// The most client and endpoint pairs that are remembered. Further clients are served without session affinity.
 const MAX_AFFINITIES: usize = 262_144;
 
 /// Just before `dstnat`, where the portmap plugin translates host ports on every local address, including those of load
@@ -41,8 +41,8 @@ pub fn nftables_cleanup(family: Family) -> String {
     format!("add table {0}\ndelete table {0}\n", table(family))
 }
 
-/// Input for `nft --check` that fails when the table is gone, or its set for hairpins, one of its own chains or one of the `others` has been emptied.
-/// To list a chain instead, nft 1.0.6 would read every element of every map.
+/// Returns input for `nft --check` that fails if the table is gone, or if its hairpin set, one of its base chains or
+/// one of the `others` was flushed. Listing a chain instead would make nft 1.0.6 read every element of every map.
 pub(super) fn probe(config: &Config, others: impl Iterator<Item = String>) -> String {
     let own = chains(config).into_iter().filter(|(_, rules)| !rules.is_empty()).map(|(chain, _)| chain.to_owned());
     let check = |chain: String| format!("add rule {} {chain} index 0 continue\n", table(config.family));
@@ -59,7 +59,7 @@ pub(crate) fn chains_in(listing: &str, family: Family) -> BTreeSet<String> {
 
 /// Starts a full sync, and returns the other chains that the table has then.
 ///
-/// A table of ours is emptied and not replaced: its hooks stay in place and its clients keep their endpoints.
+/// An existing table of ours is flushed instead of replaced, which keeps its hooks and its session affinity entries.
 pub(super) fn render(config: &Config, observed: &BTreeSet<String>, out: &mut Transaction) -> BTreeSet<String> {
     let ours = observed.contains(LAYOUT);
     out.declare("add table", "");
@@ -114,9 +114,10 @@ fn sets(family: Family, out: &mut Transaction) {
 }
 
 fn chains(config: &Config) -> [(&'static str, Vec<String>); 8] {
-    // Un-NATed, an INVALID packet would make the client reset its connection.
+    // An INVALID packet would not be translated, and would make the client reset its connection.
     let invalid = (!config.conntrack_tcp_be_liberal).then(|| "ct state invalid drop".to_owned());
-    // The iptables mode may have left `route_localnet` on, and its guard goes with its rules (CVE-2020-8558).
+    // The iptables mode may have left `route_localnet` on, and the rule that guarded it was removed with that mode's
+    // rules (CVE-2020-8558).
     let localnet = "ip daddr 127.0.0.0/8 ip saddr != 127.0.0.0/8 ct state new ct status & dnat == 0 drop";
     let wrong_port = format!("{} daddr @{CLUSTER_IPS} reject", config.family.nft());
     [
@@ -132,15 +133,15 @@ fn chains(config: &Config) -> [(&'static str, Vec<String>); 8] {
 }
 
 fn lookups(config: &Config, node_port: bool) -> Vec<String> {
-    let ask = |audience| {
-        let lookup = Lookup { audience, node_port };
+    let ask = |client| {
+        let lookup = Lookup { client, node_port };
         format!("{} vmap @{lookup}", lookup.verdict_key(config.family))
     };
     let insiders = config.local_detector.nft_if_local().into_iter().chain(["fib saddr type local".to_owned()]);
-    insiders.map(|who| format!("{who} {}", ask(Audience::Insiders))).chain([ask(Audience::Everyone)]).collect()
+    insiders.map(|who| format!("{who} {}", ask(ClientKind::Internal))).chain([ask(ClientKind::Any)]).collect()
 }
 
-/// Never on loopback, which would take `route_localnet`.
+/// Returns the jumps to the node port chain. Loopback is excluded, because it would need `route_localnet`.
 fn node_port_jumps(config: &Config) -> Vec<String> {
     let ip = config.family.nft();
     match &config.node_port_addresses {
@@ -155,19 +156,20 @@ fn node_port_jumps(config: &Config) -> Vec<String> {
     }
 }
 
-/// The mark is taken off again, lest a packet that passes twice (tunnels) be masqueraded twice. A pod that reaches itself
-/// through a Service must see another source than its own address.
+/// The mark is cleared, so that a packet which passes twice, as in a tunnel, is masqueraded only once. Hairpin traffic,
+/// from a pod to itself through a Service, is masqueraded too.
 fn postrouting(config: &Config) -> Vec<String> {
     let mark = config.mark();
     vec![
         format!("meta mark & {mark} != 0 meta mark set meta mark ^ {mark} masquerade fully-random"),
-        format!("ct status dnat {} fib saddr type != local masquerade fully-random", to_itself(config.family)),
+        format!("ct status dnat {} fib saddr type != local masquerade fully-random", hairpin_match(config.family)),
     ]
 }
 
-/// nftables cannot compare two fields of a packet, but it can look up pairs of their bytes: that spares a set with an
-/// element for every endpoint. The last byte, which differs most often, comes first.
-fn to_itself(family: Family) -> String {
+/// Returns the match for packets whose source equals their destination. nftables cannot compare two fields, but it can
+/// look up pairs of their bytes, which avoids a set with an element per endpoint. The last byte differs most often, so
+/// it is checked first.
+fn hairpin_match(family: Family) -> String {
     let (source_bit, bits) = match family {
         Family::V4 => (96, 32),
         Family::V6 => (64, 128),

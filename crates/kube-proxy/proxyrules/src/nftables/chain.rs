@@ -1,5 +1,5 @@
-//! The chains that the verdict maps lead to. Each does one step and goes on to the chain of the remaining steps, after
-//! which it is named: `masq/pick-3-of-tcp-service-nodeports`.
+//! The chains that the verdict maps point to. Each performs one step and continues to the chain for the remaining
+//! steps. A chain is named after its steps, such as `masq/pick-3-of-tcp-service-nodeports`.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -13,26 +13,26 @@ use crate::names::{Protocol, hash};
 pub(super) const AFFINITY: &str = "affinity";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Audience {
-    /// Pods and the node itself; their map is asked first.
-    Insiders,
-    Everyone,
+pub(super) enum ClientKind {
+    /// Pods and the node itself. Their map is looked up first.
+    Internal,
+    Any,
 }
 
-impl Audience {
-    pub const ALL: [Self; 2] = [Self::Insiders, Self::Everyone];
+impl ClientKind {
+    pub const ALL: [Self; 2] = [Self::Internal, Self::Any];
 }
 
 /// One of the four verdict maps, with the maps of endpoints that belong to it. It displays as its name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Lookup {
-    pub audience: Audience,
+    pub client: ClientKind,
     pub node_port: bool,
 }
 
 impl Lookup {
     pub fn all() -> impl Iterator<Item = Self> {
-        [false, true].into_iter().flat_map(|node_port| Audience::ALL.map(|audience| Self { audience, node_port }))
+        [false, true].into_iter().flat_map(|node_port| ClientKind::ALL.map(|client| Self { client, node_port }))
     }
 
     pub fn verdict_key(self, family: Family) -> String {
@@ -55,22 +55,23 @@ impl Lookup {
 
 impl fmt::Display for Lookup {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match (self.audience, self.node_port) {
-            (Audience::Everyone, false) => "service-ips",
-            (Audience::Everyone, true) => "service-nodeports",
-            (Audience::Insiders, false) => "insider-ips",
-            (Audience::Insiders, true) => "insider-nodeports",
+        f.write_str(match (self.client, self.node_port) {
+            (ClientKind::Any, false) => "service-ips",
+            (ClientKind::Any, true) => "service-nodeports",
+            (ClientKind::Internal, false) => "insider-ips",
+            (ClientKind::Internal, true) => "insider-nodeports",
         })
     }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Step {
-    /// Lets only these sources go on.
+    /// Drops packets from all other sources.
     Firewall(Vec<IpNet>),
     Masquerade,
     MasqueradeUnlessPod,
-    /// Sends a client where it was before. Goes on only when the set of clients is full.
+    /// Sends a client to its previous endpoint, or picks and remembers one. It falls through only if the affinity set
+    /// is full.
     Affinity {
         protocol: Protocol,
         seconds: i32,
@@ -83,7 +84,7 @@ pub(super) enum Step {
     },
     /// There are no endpoints anywhere.
     Reject,
-    /// Other nodes have endpoints: silence makes a client or load balancer try there.
+    /// Only other nodes have endpoints. Dropping the packet makes a client or load balancer try another node.
     Drop,
 }
 
@@ -130,8 +131,9 @@ pub(super) fn rules(steps: &[Step], config: &Config) -> Vec<String> {
     }
 }
 
-/// A transaction may commit between a packet's two lookups and take away the slot that it draws; slot 0 is the last to
-/// go. Failing that too, the packet must not pass untranslated, or conntrack would let its retransmissions pass as well.
+/// Returns the rules that pick a random endpoint. A transaction may commit between a packet's two lookups and remove
+/// the chosen slot, so the fallback is slot 0, which is removed last. If that fails too, the packet is dropped, because
+/// conntrack would let an untranslated packet's retransmissions pass as well.
 fn pick(family: Family, lookup: Lookup, protocol: Protocol, count: usize) -> Vec<String> {
     let among = |count| {
         let (key, map) = (lookup.endpoint_key(family, protocol, count), lookup.endpoint_map(protocol));
@@ -140,7 +142,7 @@ fn pick(family: Family, lookup: Lookup, protocol: Protocol, count: usize) -> Vec
     [among(count)].into_iter().chain((count > 1).then(|| among(1))).chain(["drop".to_owned()]).collect()
 }
 
-/// nft takes no constant in the key of a lookup; a random number out of one, with an offset, is one.
+/// nft accepts no constant in a lookup key, so `numgen random mod 1 offset N` stands for the constant N.
 fn affinity(ip: &str, protocol: Protocol, seconds: i32, endpoints: &[(u32, SocketAddr)]) -> Vec<String> {
     let key = |number: u32| format!("{ip} saddr . numgen random mod 1 offset {number}");
     let send = |number: u32, address: SocketAddr| {

@@ -1,13 +1,13 @@
-//! What a service port wants done with the packets for each of its addresses.
+//! Claims: how a service port wants the packets for one of its destinations to be handled.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
-use super::chain::{Audience, Lookup, Step};
+use super::chain::{ClientKind, Lookup, Step};
 use crate::config::{Config, LocalDetector};
 use crate::endpoint::Endpoint;
 use crate::names::{Protocol, ServicePortName, endpoint_number};
-use crate::topology::Decided;
+use crate::topology::ResolvedPort;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Destination {
@@ -18,8 +18,8 @@ pub(super) struct Destination {
 }
 
 impl Destination {
-    pub fn lookup(self, audience: Audience) -> Lookup {
-        Lookup { audience, node_port: self.ip.is_none() }
+    pub fn lookup(self, client: ClientKind) -> Lookup {
+        Lookup { client, node_port: self.ip.is_none() }
     }
 }
 
@@ -28,32 +28,33 @@ pub(super) struct Claim {
     pub name: ServicePortName,
     pub external: bool,
     everyone: Route,
-    /// Only where `externalTrafficPolicy: Local` makes a difference between clients.
+    /// A separate route for pods and the node, which exists only with `externalTrafficPolicy: Local`.
     insiders: Option<Route>,
 }
 
 #[derive(Debug)]
 pub(super) struct Route {
     pub steps: Vec<Step>,
-    /// By the random number that picks them.
+    /// The endpoints, indexed by the random number that picks them.
     pub slots: Vec<SocketAddr>,
 }
 
 impl Claim {
-    pub fn route(&self, audience: Audience) -> Option<&Route> {
-        match audience {
-            Audience::Everyone => Some(&self.everyone),
-            Audience::Insiders => self.insiders.as_ref(),
+    pub fn route(&self, client: ClientKind) -> Option<&Route> {
+        match client {
+            ClientKind::Any => Some(&self.everyone),
+            ClientKind::Internal => self.insiders.as_ref(),
         }
     }
 
-    /// The chains that its routes lead through, each given by the steps from there on.
+    /// Returns the chains that this claim's routes pass through, each as its remaining steps.
     pub fn chains(&self) -> impl Iterator<Item = &[Step]> {
         let routes = std::iter::once(&self.everyone).chain(&self.insiders);
         routes.flat_map(|route| (0..route.steps.len()).map(|first| &route.steps[first..]))
     }
 
-    /// The least wins: nobody takes a cluster IP away by naming it as an external one, and who serves beats who refuses.
+    /// Orders conflicting claims, and the lowest wins. A cluster IP beats an external IP, so that no Service can hijack
+    /// one, and a claim with endpoints beats one without.
     pub fn rank(&self) -> (bool, bool, &ServicePortName) {
         (self.external, self.everyone.slots.is_empty() && self.insiders.is_none(), &self.name)
     }
@@ -66,19 +67,19 @@ impl Claim {
     }
 }
 
-/// Leaves endpoints in the slots they have, so that one that comes or goes moves at most one other: `a b c d` without
-/// `a` is `d b c`.
+/// Keeps endpoints in their slots, so that adding or removing one moves at most one other: `a b c d` without `a` is `d
+/// b c`.
 fn keep_slots(old: &[SocketAddr], new: &mut Vec<SocketAddr>) {
     let mut unplaced: BTreeSet<_> = new.iter().copied().collect();
     let kept: Vec<_> = (0..new.len()).map(|slot| unplaced.take(old.get(slot)?)).collect();
     *new = kept.into_iter().filter_map(|kept| kept.or_else(|| unplaced.pop_first())).collect();
 }
 
-pub(super) fn claims(port: &Decided<'_>, config: &Config) -> Vec<(Destination, Claim)> {
+pub(super) fn claims(port: &ResolvedPort<'_>, config: &Config) -> Vec<(Destination, Claim)> {
     let service = port.service;
     let at = |ip, port| Destination { ip, protocol: service.protocol, port };
     let mut claims = vec![internal(port, at(Some(service.cluster_ip), service.port), config)];
-    // Before the external IPs, so that the source ranges hold for an address that is both.
+    // These come before the external IPs, so that the source ranges apply to an address that is both.
     if !service.load_balancer_ips.is_empty() {
         let firewall = service.allowed_sources(&config.node_ips).map(Step::Firewall);
         let ips = service.load_balancer_ips.iter();
@@ -91,39 +92,47 @@ pub(super) fn claims(port: &Decided<'_>, config: &Config) -> Vec<(Destination, C
     claims
 }
 
-/// What comes to the cluster IP from elsewhere than a pod could not be routed back from another node.
-fn internal(port: &Decided<'_>, destination: Destination, config: &Config) -> (Destination, Claim) {
+/// Returns the claim for a cluster IP. Traffic that is not from a pod is masqueraded, because replies from another node
+/// could not be routed back.
+fn internal(port: &ResolvedPort<'_>, destination: Destination, config: &Config) -> (Destination, Claim) {
     let masquerade = match config.local_detector {
         _ if config.masquerade_all => Some(Step::Masquerade),
         LocalDetector::Unknown => None,
         _ => Some(Step::MasqueradeUnlessPod),
     };
     let endpoints = port.used.of_policy(port.service.internal_local);
-    let everyone = route(port, destination.lookup(Audience::Everyone), masquerade, endpoints);
+    let everyone = route(port, destination.lookup(ClientKind::Any), masquerade, endpoints);
     (destination, Claim { name: port.service.name.clone(), external: false, everyone, insiders: None })
 }
 
-/// A policy of `Local` keeps the client's address; pods and the node are not its business and use the whole cluster.
+/// Returns the claim for an external destination. The policy `Local` preserves the client's address. It does not apply
+/// to pods and the node, which use the endpoints of the whole cluster.
 fn external(
-    port: &Decided<'_>,
+    port: &ResolvedPort<'_>,
     destination: Destination,
     firewall: Option<&Step>,
     config: &Config,
 ) -> (Destination, Claim) {
     let local = port.service.external_local;
-    let through = |audience, masquerade: Option<Step>, endpoints| {
-        route(port, destination.lookup(audience), firewall.cloned().into_iter().chain(masquerade), endpoints)
+    let through = |client, masquerade: Option<Step>, endpoints| {
+        route(port, destination.lookup(client), firewall.cloned().into_iter().chain(masquerade), endpoints)
     };
-    let everyone = through(Audience::Everyone, (!local).then_some(Step::Masquerade), port.used.of_policy(local));
+    let everyone = through(ClientKind::Any, (!local).then_some(Step::Masquerade), port.used.of_policy(local));
     let of_the_node = match config.local_detector {
         LocalDetector::Unknown => Step::Masquerade,
         _ => Step::MasqueradeUnlessPod,
     };
-    let insiders = (local && port.used.any).then(|| through(Audience::Insiders, Some(of_the_node), &port.used.cluster));
+    let insiders =
+        (local && port.used.any).then(|| through(ClientKind::Internal, Some(of_the_node), &port.used.cluster));
     (destination, Claim { name: port.service.name.clone(), external: true, everyone, insiders })
 }
 
-fn route(port: &Decided<'_>, lookup: Lookup, first: impl IntoIterator<Item = Step>, endpoints: &[&Endpoint]) -> Route {
+fn route(
+    port: &ResolvedPort<'_>,
+    lookup: Lookup,
+    first: impl IntoIterator<Item = Step>,
+    endpoints: &[&Endpoint],
+) -> Route {
     if endpoints.is_empty() {
         let refusal = if port.used.any { Step::Drop } else { Step::Reject };
         return Route { steps: vec![refusal], slots: Vec::new() };

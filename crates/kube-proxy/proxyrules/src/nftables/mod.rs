@@ -10,8 +10,9 @@
 //! udp-service-ips           10.96.0.10 . 53 . 0 : 10.244.1.7 . 53,  10.96.0.10 . 53 . 1 : 10.244.2.9 . 53
 //! ```
 //!
-//! Invariants: a chain's name tells its rules, so a partial sync adds and deletes chains but never rewrites one; a chain
-//! exists exactly while a claim in force leads through it.
+//! Invariants
+//! - A chain's name determines its rules, so a partial sync adds and deletes chains but never rewrites one.
+//! - A chain exists exactly while an active claim passes through it.
 
 mod base;
 mod chain;
@@ -25,20 +26,21 @@ use std::sync::Arc;
 pub(crate) use base::chains_in;
 pub use base::nftables_cleanup;
 
-use self::chain::{Audience, Step};
+use self::chain::{ClientKind, Step};
 use self::claim::{Claim, Destination};
 use self::transaction::Transaction;
 use crate::config::Config;
 use crate::names::ServiceKey;
 use crate::sync::Sync;
-use crate::topology::Decided;
+use crate::topology::ResolvedPort;
 
 #[derive(Debug, Default)]
 pub(crate) struct Nftables {
-    /// Several Services may name one external IP and port, but a map holds a key once: the first claim is in force.
+    /// The claims per destination, of which the first is active. Several Services may use one external IP and port, but
+    /// a map holds each key once.
     claims: BTreeMap<Destination, Vec<Arc<Claim>>>,
     destinations: HashMap<ServiceKey, Vec<Destination>>,
-    /// What the kernel has for the destinations that were touched since the last sync.
+    /// The claim that the kernel has for each destination that was changed since the last sync.
     written: BTreeMap<Destination, Option<Arc<Claim>>>,
     /// The chains in the kernel, with the number of routes through each.
     chains: BTreeMap<Vec<Step>, usize>,
@@ -47,8 +49,8 @@ pub(crate) struct Nftables {
 }
 
 impl Nftables {
-    /// Takes the ports that a Service has now; none when it is gone.
-    pub fn replace(&mut self, key: &ServiceKey, ports: &[Decided<'_>], config: &Config) {
+    /// Replaces the ports of a Service. `ports` is empty if it was deleted.
+    pub fn replace(&mut self, key: &ServiceKey, ports: &[ResolvedPort<'_>], config: &Config) {
         for destination in self.destinations.remove(key).unwrap_or_default() {
             self.touch(destination);
             let Some(claims) = self.claims.get_mut(&destination) else { continue };
@@ -68,7 +70,7 @@ impl Nftables {
         }
     }
 
-    /// Writes only the elements that changed, and the chains that they are the first or were the last to need.
+    /// Writes only the changed elements, and adds or deletes the chains that became used or unused.
     pub fn changes(&mut self, config: &Config) -> Sync {
         let mut transaction = Transaction::new(config);
         let mut uses = BTreeMap::<&[Step], isize>::new();
@@ -124,18 +126,19 @@ impl Nftables {
         Sync { prepare: prepare.finish(), restore: transaction.finish(), stale_flows: Vec::new() }
     }
 
-    /// Leaves out the chains of which every Service may have its own.
+    /// Returns the check for flushed rules. It skips affinity and firewall chains, because every Service may have its
+    /// own.
     pub fn probe(&self, config: &Config) -> String {
         let is_own = |step: &Step| matches!(step, Step::Affinity { .. } | Step::Firewall(_));
         let shared = self.chains.keys().map(Vec::as_slice).filter(|steps| !steps.iter().any(is_own));
         base::probe(config, shared.map(chain::name)) + &self.probe_maps(config)
     }
 
-    /// To delete an element fails if its map has been flushed: those of one destination of each sort will do.
+    /// Checks the maps with deletions, which fail if a map was flushed. One destination of each kind is enough.
     fn probe_maps(&self, config: &Config) -> String {
         let (mut transaction, mut sorts) = (Transaction::new(config), BTreeSet::new());
         for (to, claims) in self.claims.iter().filter(|(to, _)| !self.written.contains_key(to)) {
-            let routes = Audience::ALL.map(|audience| claims[0].route(audience).map(|route| route.slots.is_empty()));
+            let routes = ClientKind::ALL.map(|client| claims[0].route(client).map(|route| route.slots.is_empty()));
             if sorts.insert((to.ip.is_some(), to.protocol, routes)) {
                 transaction.replace(*to, Some(&claims[0]), None);
             }
@@ -144,7 +147,8 @@ impl Nftables {
         transaction.finish().unwrap_or_default()
     }
 
-    /// Takes how many `ports` each has gained, and writes those that got their first or lost their last.
+    /// Applies the change in the number of `ports` of each cluster IP, and writes those that got their first port or
+    /// lost their last.
     fn write_cluster_ips(&mut self, ports: BTreeMap<IpAddr, isize>, transaction: &mut Transaction) {
         for (ip, more) in ports.into_iter().filter(|(_, more)| *more != 0) {
             let before = self.cluster_ips.remove(&ip).unwrap_or(0);
@@ -165,7 +169,7 @@ impl Nftables {
     }
 }
 
-/// Only cluster IPs count: the other ports of an external address are not ours to refuse.
+/// Counts ports of cluster IPs only, because the other ports of an external address must not be rejected.
 fn count_port(ports: &mut BTreeMap<IpAddr, isize>, destination: Destination, claim: Option<&Claim>, more: isize) {
     if let Some(ip) = destination.ip
         && claim.is_some_and(|claim| !claim.external)

@@ -1,24 +1,24 @@
-//! Input for `nft -f`, which the kernel applies as a whole or not at all.
+//! Builds the input for `nft -f`, which the kernel applies atomically.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::net::{IpAddr, SocketAddr};
 
 use super::base::{CLUSTER_IPS, table};
-use super::chain::{self, Audience};
+use super::chain::{self, ClientKind};
 use super::claim::{Claim, Destination, Route};
 use crate::config::Config;
 
 /// The longest comment that nft takes.
 const MAX_COMMENT: usize = 128;
 
-/// Commands, collected before they are put in the order in which nothing refers to what does not exist.
+/// Collects commands, and orders them so that nothing refers to an object that does not exist.
 #[derive(Debug, Default)]
 pub(super) struct Transaction {
     table: String,
     declarations: String,
     rules: String,
-    /// Elements by map: one command for all is read much faster than one for each.
+    /// Elements by map. nft parses one command for all elements much faster than one per element.
     deleted: BTreeMap<String, String>,
     added: BTreeMap<String, String>,
     deleted_chains: Vec<String>,
@@ -57,33 +57,39 @@ impl Transaction {
 
     /// Turns the elements of one claim into those of another.
     pub fn replace(&mut self, destination: Destination, old: Option<&Claim>, new: Option<&Claim>) {
-        for audience in Audience::ALL {
-            let (old, new) = (Side::of(old, audience), Side::of(new, audience));
+        for client in ClientKind::ALL {
+            let (old, new) = (ClaimRoute::of(old, client), ClaimRoute::of(new, client));
             if old.is_some() || new.is_some() {
-                self.replace_verdict(destination, audience, old, new);
-                self.replace_slots(destination, audience, Side::slots(old), Side::slots(new));
+                self.replace_verdict(destination, client, old, new);
+                self.replace_slots(destination, client, ClaimRoute::slots(old), ClaimRoute::slots(new));
             }
         }
     }
 
-    fn replace_verdict(&mut self, to: Destination, audience: Audience, old: Option<Side<'_>>, new: Option<Side<'_>>) {
+    fn replace_verdict(
+        &mut self,
+        to: Destination,
+        client: ClientKind,
+        old: Option<ClaimRoute<'_>>,
+        new: Option<ClaimRoute<'_>>,
+    ) {
         if old.map(|old| (&old.claim.name, &old.route.steps)) == new.map(|new| (&new.claim.name, &new.route.steps)) {
             return;
         }
-        let map = to.lookup(audience).to_string();
+        let map = to.lookup(client).to_string();
         let key = format!("{}{} . {}", address(to), to.protocol.as_lower(), to.port);
         if old.is_some() {
             let _ = writeln!(self.deleted.entry(map.clone()).or_default(), "  {key},");
         }
-        if let Some(Side { claim, route }) = new {
+        if let Some(ClaimRoute { claim, route }) = new {
             let (name, chain) = (claim.name.to_string(), chain::name(&route.steps));
             let elements = self.added.entry(map).or_default();
             let _ = writeln!(elements, "  {key} comment \"{name:.MAX_COMMENT$}\" : goto {chain},");
         }
     }
 
-    fn replace_slots(&mut self, to: Destination, audience: Audience, old: &[SocketAddr], new: &[SocketAddr]) {
-        let map = to.lookup(audience).endpoint_map(to.protocol);
+    fn replace_slots(&mut self, to: Destination, client: ClientKind, old: &[SocketAddr], new: &[SocketAddr]) {
+        let map = to.lookup(client).endpoint_map(to.protocol);
         let key = format!("{}{}", address(to), to.port);
         let deleted = self.deleted.entry(map.clone()).or_default();
         for (slot, _) in old.iter().enumerate().filter(|(slot, old)| new.get(*slot) != Some(old)) {
@@ -95,7 +101,8 @@ impl Transaction {
         }
     }
 
-    /// None when there is nothing to do. Chains that go may lead to each other, so all are emptied before any is deleted.
+    /// Returns the text, or `None` if it is empty. Deleted chains may refer to each other, so all are flushed before
+    /// any is deleted.
     pub fn finish(self) -> Option<String> {
         let (mut text, table) = (self.declarations + &self.rules, self.table);
         for (verb, maps) in [("delete", &self.deleted), ("add", &self.added)] {
@@ -112,16 +119,16 @@ impl Transaction {
     }
 }
 
-/// What a claim says to one audience.
+/// A claim and its route for one kind of client.
 #[derive(Clone, Copy)]
-struct Side<'a> {
+struct ClaimRoute<'a> {
     claim: &'a Claim,
     route: &'a Route,
 }
 
-impl<'a> Side<'a> {
-    fn of(claim: Option<&'a Claim>, audience: Audience) -> Option<Self> {
-        claim.and_then(|claim| Some(Self { claim, route: claim.route(audience)? }))
+impl<'a> ClaimRoute<'a> {
+    fn of(claim: Option<&'a Claim>, client: ClientKind) -> Option<Self> {
+        claim.and_then(|claim| Some(Self { claim, route: claim.route(client)? }))
     }
 
     fn slots(side: Option<Self>) -> &'a [SocketAddr] {
