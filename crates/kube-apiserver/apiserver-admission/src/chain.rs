@@ -254,7 +254,7 @@ pub fn authorize_claim_status<'a>(a: Attributes<'a>, object: &'a Value) -> BoxFu
     Box::pin(async move { claim_status::ResourceClaimStatus::validate(&a, object).await })
 }
 
-/// Runs what only refuses.
+/// Runs validating admission: plugins, policies and webhooks.
 pub fn validate<'a>(
     api: &'a dyn AdmissionContext,
     kind: &'a Kind,
@@ -359,7 +359,8 @@ pub async fn posted(
     namespace_lifecycle::open_at(&attributes, &target).await.map(drop)
 }
 
-/// The revision at which the namespace of a new object was last seen to take it, if it has one and must.
+/// Returns the revision at which the namespace of a new object was last seen to be active, or `None` if the create does
+/// not depend on a namespace.
 pub async fn open_namespace(
     api: &dyn AdmissionContext,
     kind: &Kind,
@@ -398,7 +399,7 @@ pub async fn binding(api: &dyn AdmissionContext, binding: &mut Value) -> Result<
     topology_labels::admit_binding(api, binding).await
 }
 
-/// Charges a creation or a change to the quotas of its namespace. Comes last: what is refused must not have cost.
+/// Charges a create or update to the quotas of its namespace. It runs last, so that a rejected write uses no quota.
 pub fn charge<'a>(
     api: &'a dyn AdmissionContext,
     kind: &'a Kind,

@@ -5,12 +5,12 @@ pub enum Operation {
     Create,
     Update,
     Delete,
-    /// A stream is opened.
+    /// Opening a stream, such as `exec` or `proxy`.
     Connect,
 }
 
 impl Operation {
-    /// As rules and reviews call it.
+    /// Returns the name used in rules and reviews.
     pub fn name(self) -> &'static str {
         match self {
             Self::Create => "CREATE",

@@ -1,4 +1,4 @@
-//! Who asks, as whom, and whether they may.
+//! Metrics of authentication, impersonation and authorization.
 
 use std::time::Instant;
 
@@ -16,9 +16,9 @@ const DOUBLING: &[f64] =
 pub struct AuthMetrics {
     certificates: Histogram,
     authorized: Counters<1>,
-    /// Whole attempts to act as somebody else.
+    /// Impersonation attempts.
     pub impersonations: Attempts,
-    /// The questions to the authorizer that these take.
+    /// The authorization checks made for those attempts.
     pub impersonation_questions: Attempts,
 }
 

@@ -9,7 +9,7 @@ use http::{HeaderValue, StatusCode, header};
 /// A document whose URL carries its hash never changes.
 const IMMUTABLE: &str = "public, immutable, max-age=31536000";
 
-/// A document; 304 for a client that has it, 301 for one that names an older one.
+/// Serves a document. Responds with 304 if the client has it, and with 301 if the URL has an outdated hash.
 pub fn document(request: &Request, document: &Document, hash: Option<&str>) -> Reply {
     tagged(request, &document.hash, hash, || Payload::Bytes(document.bytes.clone()))
 }

@@ -71,7 +71,7 @@ impl Attributes {
         self.fields.iter().any(|(known, wanted)| known == field && wanted == value)
     }
 
-    /// Upstream's words for a refusal.
+    /// Returns upstream's Forbidden message for these attributes.
     pub fn refusal(&self, user: &User) -> String {
         let user = &user.name;
         if !self.is_resource {
@@ -88,11 +88,11 @@ impl Attributes {
     }
 }
 
-/// The answer, with its reason.
+/// An authorization decision and its reason.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Decision {
     pub allowed: bool,
-    /// Nobody else is to be asked.
+    /// An explicit denial, after which no other authorizer is consulted.
     pub denied: bool,
     pub reason: String,
 }
@@ -103,7 +103,7 @@ impl Decision {
         Self { allowed, denied: false, reason }
     }
 
-    /// A refusal in upstream's words.
+    /// Returns upstream's 403 error unless the request is allowed.
     pub fn enforce(&self, user: &User, asked: &Attributes) -> Result<(), ApiError> {
         if self.allowed {
             return Ok(());

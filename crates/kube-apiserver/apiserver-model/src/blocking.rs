@@ -1,8 +1,8 @@
-//! Work of which nobody knows how long it takes, such as expressions that users write.
+//! Runs work of unbounded duration, such as user-written expressions, without stalling other requests.
 
 use tokio::runtime::{Handle, RuntimeFlavor};
 
-/// Does it on this thread, which others no longer wait for: their requests go on elsewhere.
+/// Runs `work` on this thread, after handing the thread's other tasks to another worker.
 pub fn apart<T>(work: impl FnOnce() -> T) -> T {
     match Handle::try_current().map(|runtime| runtime.runtime_flavor()) {
         Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(work),

@@ -1,5 +1,5 @@
-//! What is made of a configuration file, and made anew when the file changes. A file that cannot be used is refused, and
-//! what there was stays.
+//! A value built from a configuration file, and rebuilt when the file changes. An invalid file is rejected, and the
+//! previous value stays in effect.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
@@ -11,17 +11,17 @@ use daemon::watch_file::Watch;
 
 use crate::metrics::{Reloads, sha256};
 
-/// The versions of `apiserver.config.k8s.io` that say the same.
+/// The versions of `apiserver.config.k8s.io`, which are equivalent.
 pub const VERSIONS: &[&str] =
     &["apiserver.config.k8s.io/v1", "apiserver.config.k8s.io/v1beta1", "apiserver.config.k8s.io/v1alpha1"];
 
 const RETRY: Duration = Duration::from_secs(5);
 
 pub trait Configuration: Send + Sync + 'static {
-    /// As in the names of its metrics.
+    /// The name of the configuration in metric names.
     const SUBJECT: &str;
 
-    /// Whether what it relies on is there. Until then it does not replace another.
+    /// Checks that the services the value depends on are available. A new value takes effect only once they are.
     fn works(&self) -> impl Future<Output = Result<(), String>> + Send {
         async { Ok(()) }
     }
@@ -34,7 +34,7 @@ impl<T: Configuration> Reloadable<T> {
         Self(Arc::new(ArcSwap::from_pointee(value)))
     }
 
-    /// Needs a runtime.
+    /// Loads the file and starts watching it. Needs a runtime.
     pub fn file(
         path: &Path,
         metrics: &daemon::metrics::Metrics,
@@ -56,7 +56,7 @@ impl<T: Configuration> Reloadable<T> {
 
 struct Reloader<T> {
     path: PathBuf,
-    /// The digest of what was last read, good or not.
+    /// The digest of the last contents read, whether or not they were valid.
     seen: String,
     reloads: Reloads,
     current: Weak<ArcSwap<T>>,
@@ -64,7 +64,7 @@ struct Reloader<T> {
 
 impl<T: Configuration> Reloader<T> {
     async fn run(mut self, mut watch: Watch, make: impl Fn(&Path) -> anyhow::Result<T>) {
-        // Well written, and not working yet.
+        // A valid configuration whose dependencies are not available yet.
         let mut waiting = None;
         loop {
             tokio::select! {
@@ -78,7 +78,7 @@ impl<T: Configuration> Reloader<T> {
             }
             let Some(next) = waiting.take() else { continue };
             match next.works().await {
-                // It has been withdrawn meanwhile.
+                // The file has changed again during the check.
                 Ok(()) if digest(&self.path) != now => waiting = Some(next),
                 Ok(()) => {
                     current.store(Arc::new(next));

@@ -28,25 +28,25 @@ pub fn encode(object: &Value) -> Vec<u8> {
     out.push(b'}');
     members(&mut out, object.iter().filter(|(k, _)| !matches!(k.as_str(), "kind" | "apiVersion" | "metadata")), false);
     out.push(b'}');
-    // Upstream's server hands the data on as it is stored, and its controllers compare bytes.
+    // Upstream's server returns this data as it is stored, and its controllers compare the bytes.
     if out.starts_with(b"{\"kind\":\"ControllerRevision\"") {
         return protobuf::escaped(&String::from_utf8_lossy(&out)).into_owned().into();
     }
     out
 }
 
-/// What of an object's metadata goes to the store.
+/// Returns the metadata fields that are stored.
 fn kept_metadata(object: &Map<String, Value>) -> impl Iterator<Item = (&String, &Value)> {
     let metadata = object.get("metadata").and_then(Value::as_object);
     metadata.into_iter().flatten().filter(|(k, v)| *k != "resourceVersion" && *k != "selfLink" && !v.is_null())
 }
 
-/// A copy without the owners of its fields, which are a third of it.
+/// Returns a copy without `managedFields`, which make up about a third of an object.
 pub fn unowned(object: &Value) -> Value {
     unowned_parts(object, |_| true)
 }
 
-/// The same of some of its members.
+/// Like [`unowned`], with only the top-level fields that `is_wanted` accepts.
 pub fn unowned_parts(object: &Value, is_wanted: fn(&str) -> bool) -> Value {
     let copy = |(name, value): (&String, &Value)| match value {
         Value::Object(metadata) if name == "metadata" => {
@@ -58,7 +58,7 @@ pub fn unowned_parts(object: &Value, is_wanted: fn(&str) -> bool) -> Value {
     object.as_object().into_iter().flatten().filter(|(name, _)| is_wanted(name)).map(copy).collect()
 }
 
-/// Whether two objects are kept as the same.
+/// Returns whether two objects have the same stored form.
 pub fn is_same(one: &Value, other: &Value) -> bool {
     let (Some(one), Some(other)) = (one.as_object(), other.as_object()) else { return one == other };
     kept_metadata(one).count() == kept_metadata(other).count()
@@ -67,7 +67,7 @@ pub fn is_same(one: &Value, other: &Value) -> bool {
         && one.iter().filter(|(name, _)| *name != "metadata").all(|(name, value)| other.get(name) == Some(value))
 }
 
-/// How every encoding of a kind begins.
+/// Returns the prefix of every encoded object of a kind.
 pub fn type_meta(row: &Resource) -> String {
     format!("{{\"kind\":\"{}\",\"apiVersion\":\"{}\",", row.kind, row.api_version())
 }
@@ -98,12 +98,12 @@ fn splice_point(stored: &[u8]) -> Option<usize> {
     (before.iter().filter(|b| **b == b':').count() == 2).then_some(at + METADATA.len())
 }
 
-/// A served object up to the comma before `metadata`, and from there on.
+/// Splits a served object at the comma before `metadata`.
 pub fn split_type(served: &[u8]) -> Option<(&[u8], &[u8])> {
     Some(served.split_at(splice_point(served)? - METADATA.len() - 1))
 }
 
-/// Where that part of a served object is.
+/// Returns the position of `metadata` in a served object.
 pub fn metadata(served: &[u8]) -> Range<usize> {
     let brace = splice_point(served).expect("what is served is in the canonical order") - 1;
     let mut rest = serde_json::Deserializer::from_slice(&served[brace..]).into_iter::<serde::de::IgnoredAny>();
@@ -211,10 +211,10 @@ pub fn strings(list: &Value) -> Vec<String> {
     list.as_array().into_iter().flatten().filter_map(Value::as_str).map(str::to_owned).collect()
 }
 
-/// Lists and watches put an object some levels deeper, and readers take 127.
+/// Lists and watches nest an object a few levels deeper, and JSON decoders accept 127 levels.
 pub const MAX_DEPTH: usize = 120;
 
-/// Whether a value has no more than so many levels.
+/// Returns whether a value is nested at most `levels` deep.
 pub fn fits(value: &Value, levels: usize) -> bool {
     match value {
         Value::Object(members) => levels > 0 && members.values().all(|member| fits(member, levels - 1)),
@@ -223,7 +223,7 @@ pub fn fits(value: &Value, levels: usize) -> bool {
     }
 }
 
-/// Whether an object that a client sent names the version that it is made from.
+/// Returns whether an object that a client sent specifies a resourceVersion.
 pub fn names_version(object: &Value) -> bool {
     !matches!(meta::resource_version(object), "" | "0")
 }

@@ -12,7 +12,7 @@ use crate::http::query::Query;
 pub struct WriteOptions {
     pub dry_run: bool,
     pub field_validation: FieldValidation,
-    /// An apply takes what others own.
+    /// Whether an apply takes over fields that other managers own.
     pub force: bool,
 }
 
@@ -32,7 +32,7 @@ impl WriteOptions {
         Ok(Self { dry_run, field_validation, force: false })
     }
 
-    /// Of a patch that is no apply.
+    /// Parses the options of a patch other than an apply.
     pub fn of_patch(query: &Query) -> Result<Self, ApiError> {
         if query.get("force").is_some() {
             let errors = [Error::forbidden(&Path::new("force"), "may not be specified for non-apply patch")];
@@ -41,7 +41,7 @@ impl WriteOptions {
         Self::parse(query, "PatchOptions")
     }
 
-    /// Of an apply, which is somebody's.
+    /// Parses the options of an apply, which requires a field manager.
     pub fn of_apply(query: &Query) -> Result<Self, ApiError> {
         if query.filled("fieldManager").is_none() {
             let errors = [Error::required(&Path::new("fieldManager"), "is required for apply patch")];
@@ -79,7 +79,7 @@ fn refuse(group: &str, kind: &str, errors: &ErrorList) -> Result<(), ApiError> {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Propagation {
-    /// What the kind does by default.
+    /// The kind's default policy.
     #[default]
     Default,
     Background,
@@ -92,7 +92,7 @@ pub struct Deletion {
     pub dry_run: bool,
     pub grace_period_seconds: Option<i64>,
     pub propagation: Propagation,
-    /// `orphanDependents: false` asks for an honest 202.
+    /// With `orphanDependents: false`, a deletion that is still pending responds with 202.
     pub orphan_dependents: Option<bool>,
     pub uid: Option<String>,
     pub resource_version: Option<String>,

@@ -1,9 +1,8 @@
-//! The operations of a JSON patch, carried out within bounds: each may copy all that there is, so that forty of them make a
-//! small object larger than any memory, and each may move all that there is further down, deeper than any stack.
+//! Applies JSON patches within limits. Each operation can copy the whole object, so forty of them could exhaust memory.
+//! Each can also nest it deeper, which could overflow the stack.
 //!
-//! Kubernetes is more lenient than RFC 6902, and clients and webhooks count on it: a member that is not there can be replaced
-//! and is equal to null, an index may count from the end, a value that is left out is null, and a path begins at its first
-//! slash.
+//! Kubernetes is more lenient than RFC 6902, and clients and webhooks rely on that: a missing member can be replaced
+//! and equals null, an index may count from the end, an omitted value is null, and a path begins at its first slash.
 
 use json_patch::jsonptr::{Pointer, PointerBuf};
 use json_patch::{AddOperation, Patch, PatchErrorKind, PatchOperation, ReplaceOperation, patch};
@@ -11,9 +10,9 @@ use serde_json::Value;
 
 use crate::object::{MAX_DEPTH, fits};
 
-/// What the copies of one patch may add up to, as upstream has it.
+/// Upstream's limit on the bytes that one patch copies.
 const MAX_COPIED: usize = 3 << 20;
-/// How many items of lists one patch may shift, by what it adds or removes before them.
+/// How many list items one patch may shift by inserting or removing items before them.
 const MAX_SHIFTED: usize = 200_000_000;
 
 #[derive(Debug, thiserror::Error)]
@@ -32,7 +31,7 @@ pub enum Refused {
     Shifts,
 }
 
-/// A patch from its list of operations; null is how Go writes an empty one.
+/// Decodes a list of operations. Go encodes an empty list as null.
 pub fn read(mut list: Value) -> Result<Patch, serde_json::Error> {
     for operation in list.as_array_mut().into_iter().flatten().filter_map(Value::as_object_mut) {
         operation.entry("value").or_insert(Value::Null);
@@ -52,7 +51,7 @@ pub fn carry_out(object: &mut Value, operations: &[PatchOperation]) -> Result<()
         let steps = operation.path().count();
         let (taken, given) = match &operation {
             PatchOperation::Copy(copy) => (object.pointer(copy.from.as_str()), None),
-            // To measure it costs what a copy does.
+            // Measuring a moved value costs as much as copying it.
             PatchOperation::Move(moved) if steps > moved.from.count() => (object.pointer(moved.from.as_str()), None),
             PatchOperation::Add(AddOperation { value, .. })
             | PatchOperation::Replace(ReplaceOperation { value, .. }) => (None, Some(value)),
@@ -74,13 +73,13 @@ pub fn carry_out(object: &mut Value, operations: &[PatchOperation]) -> Result<()
     Ok(())
 }
 
-/// Whether it names a member that an object does not have.
+/// Returns whether the path names a missing member of an existing object.
 fn is_absent(object: &Value, path: &Pointer) -> bool {
     let parent = path.parent().and_then(|parent| object.pointer(parent.as_str()));
     parent.is_some_and(Value::is_object) && object.pointer(path.as_str()).is_none()
 }
 
-/// In upstream's words, which is all that the author of a webhook has to search for.
+/// Returns upstream's error message, which is what a webhook's author will search for.
 fn failure(object: &Value, operation: &PatchOperation, kind: &PatchErrorKind) -> Refused {
     let (path, absent) = (operation.path(), is_absent(object, operation.path()));
     let either = |from: &PointerBuf| match kind {
@@ -120,7 +119,7 @@ fn shifts(object: &Value, operation: &PatchOperation) -> usize {
     from.into_iter().chain(behind(operation.path().as_str())).sum()
 }
 
-/// The operation of RFC 6902 that is meant; none where nothing is to be done.
+/// Returns the equivalent RFC 6902 operation, or `None` if the operation has no effect.
 fn strict(object: &Value, mut operation: PatchOperation) -> Option<PatchOperation> {
     let (path, inserts) = match &mut operation {
         PatchOperation::Add(add) => (&mut add.path, true),
@@ -151,7 +150,8 @@ fn strict(object: &Value, mut operation: PatchOperation) -> Option<PatchOperatio
     }
 }
 
-/// `-1` is the last item of a list; at the end of a path that `inserts`, the place behind it.
+/// Resolves negative indexes. `-1` is the last item of a list, or the position after it at the end of a path that
+/// `inserts`.
 fn count_from_end(object: &Value, path: &mut PointerBuf, inserts: bool) {
     let (mut counted, mut at, steps) = (PointerBuf::new(), Some(object), path.count());
     for (step, token) in (1..).zip(path.tokens()) {

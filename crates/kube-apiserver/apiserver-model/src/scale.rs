@@ -10,7 +10,7 @@ use serde_json::{Map, Value, json};
 use crate::catalog::Kind;
 use crate::object;
 
-/// What a scale asks for, done to the object.
+/// Returns the object with the replicas of `scale`.
 pub fn apply(row: &Resource, old: &Value, scale: &Value) -> Result<Value, ApiError> {
     let replicas = scale["spec"]["replicas"].as_i64().unwrap_or(0);
     let mut errors = api::objectmeta::validate_labels(&meta::labels(scale), &Path::new("metadata.labels"));
@@ -32,8 +32,8 @@ pub fn apply(row: &Resource, old: &Value, scale: &Value) -> Result<Value, ApiErr
     Ok(new)
 }
 
-/// The object as ownership sees it, if it has been scaled to zero. A Scale leaves that number out, so nobody owns it then, and
-/// whoever applies the next one has no conflict.
+/// If the object has just been scaled to zero, returns it as field management sees it. A Scale omits zero replicas, so
+/// no manager owns the field, and the next apply has no conflict.
 pub fn without_zero(row: &Resource, old: &Value, new: &Value) -> Option<Value> {
     let mut seen = (read(row, old).0 != 0 && read(row, new).0 == 0).then(|| new.clone())?;
     let fields = replicas_path(row);
@@ -42,7 +42,7 @@ pub fn without_zero(row: &Resource, old: &Value, new: &Value) -> Option<Value> {
     Some(seen)
 }
 
-/// Whether that manager has the number of replicas, wherever its version has that.
+/// Returns whether a manager owns the replicas field, at its path in the manager's API version.
 pub fn is_owned_by(kind: &Kind, owner: &Entry) -> bool {
     let sibling = kind.sibling(&owner.api_version);
     let path = replicas_path(sibling.as_ref().map_or(&kind.row, |sibling| &sibling.row));

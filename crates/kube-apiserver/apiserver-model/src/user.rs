@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 pub const ANONYMOUS: &str = "system:anonymous";
 pub const AUTHENTICATED: &str = "system:authenticated";
 pub const UNAUTHENTICATED: &str = "system:unauthenticated";
-/// May do everything, whatever the bindings say.
+/// The group that is allowed everything, regardless of RBAC.
 pub const MASTERS: &str = "system:masters";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -23,7 +23,7 @@ impl User {
         Self { name: ANONYMOUS.to_owned(), groups: vec![UNAUTHENTICATED.to_owned()], ..Self::default() }
     }
 
-    /// The server's own identity, for what it does on its own account.
+    /// Returns the user for requests that the server makes itself.
     pub fn loopback() -> Self {
         let groups = vec![AUTHENTICATED.to_owned(), MASTERS.to_owned()];
         Self { name: "system:apiserver".to_owned(), groups, ..Self::default() }
@@ -52,12 +52,12 @@ impl User {
         self.name == ANONYMOUS
     }
 
-    /// `web-1` of `system:node:web-1`, when it is in the nodes' group.
+    /// Returns `web-1` for the user `system:node:web-1`, if it is in the group `system:nodes`.
     pub fn node_name(&self) -> Option<&str> {
         self.name.strip_prefix("system:node:").filter(|n| !n.is_empty() && self.in_group("system:nodes"))
     }
 
-    /// The node that a service account's token is bound to, itself or through a pod.
+    /// Returns the node that a ServiceAccount token is bound to, directly or through a pod.
     pub fn associated_node(&self) -> Option<&str> {
         let [node] = self.extra.get("authentication.kubernetes.io/node-name")?.as_slice() else { return None };
         self.name.starts_with("system:serviceaccount:").then_some(node)

@@ -12,12 +12,12 @@ pub fn refuse(kind: &Kind, object: &Value, errors: &ErrorList) -> Result<(), Api
     if errors.is_empty() {
         return Ok(());
     }
-    // Events of both groups are the same objects, and upstream calls them by the older name.
+    // Events of both API groups are the same objects, and upstream's errors name the core group.
     let group: &str = if kind.is("events.k8s.io", "events") { "" } else { &kind.row.group };
     Err(ApiError::invalid(group, &kind.row.kind, meta::name(object), errors))
 }
 
-/// Puts the request's namespace into the object, or refuses another one.
+/// Sets the object's namespace to that of the request. Fails if it has a different one.
 pub fn settle_namespace(kind: &Kind, object: &mut Value, namespace: &str) -> Result<(), ApiError> {
     if !kind.row.namespaced() {
         meta::set_text(object, "namespace", "");
@@ -35,7 +35,7 @@ pub fn settle_namespace(kind: &Kind, object: &mut Value, namespace: &str) -> Res
     Ok(())
 }
 
-/// A value that does not fit its kind's type.
+/// Returns the error for a value that cannot be decoded as its kind.
 pub fn misfit(row: &Resource, error: &impl Display) -> ApiError {
     let (kind, version) = (&row.kind, &row.version);
     ApiError::bad_request(format!("{kind} in version {version:?} cannot be handled as a {kind}: {error}"))

@@ -1,5 +1,5 @@
-//! Who is connected. There is room for so many; when it is taken, a newcomer gets the place of the oldest connection on which
-//! nobody has authenticated, so that strangers cannot keep users out.
+//! Limits the number of connections. At the limit, a new connection replaces the oldest one that has not authenticated,
+//! so that unauthenticated clients cannot lock users out.
 
 use std::cell::Cell;
 use std::collections::VecDeque;
@@ -11,9 +11,9 @@ use std::time::Duration;
 use daemon::CancellationToken;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
-/// From connecting to the first request.
+/// The time allowed between connecting and the first request.
 const SILENCE: Duration = Duration::from_secs(90);
-/// For a displaced connection to close.
+/// The time allowed for a displaced connection to close.
 const HAND_OVER: Duration = Duration::from_millis(100);
 
 thread_local! {
@@ -34,7 +34,7 @@ pub fn detect_idle_watch<T>(poll: impl FnOnce() -> T) -> (T, bool) {
 pub struct Callers {
     room: usize,
     places: Arc<Semaphore>,
-    /// Oldest first, among them some that have gone or authenticated since.
+    /// Unauthenticated connections, oldest first. Some may have closed or authenticated since.
     strangers: VecDeque<Weak<Caller>>,
 }
 
@@ -52,7 +52,8 @@ impl Callers {
         Self { room, places: Arc::new(Semaphore::new(room)), strangers: VecDeque::new() }
     }
 
-    /// The place is to be dropped when the caller is [dismissed](Caller::dismissed). `None`: all are users'.
+    /// Admits a connection. Drop the permit when the caller is [dismissed](Caller::dismissed). Returns `None` if the
+    /// limit is reached and all connections have authenticated.
     pub async fn admit(&mut self, address: IpAddr) -> Option<(Arc<Caller>, OwnedSemaphorePermit)> {
         let stranger = |of: &Weak<Caller>| of.upgrade().filter(|caller| !caller.is_known());
         if self.strangers.len() > 2 * self.room {
@@ -61,7 +62,7 @@ impl Callers {
         if self.places.available_permits() == 0 {
             std::iter::from_fn(|| self.strangers.pop_front()).find_map(|of| stranger(&of))?.displaced.notify_one();
         }
-        // The stranger may have left already, and somebody else have its place.
+        // The displaced connection may have closed already, and another may have taken its permit.
         let place = tokio::time::timeout(HAND_OVER, self.places.clone().acquire_owned()).await.ok()?.ok()?;
         let caller = Arc::new(Caller {
             address,
@@ -88,7 +89,7 @@ impl Caller {
         self.is_known.store(true, Ordering::Relaxed);
     }
 
-    /// Whether anybody has authenticated on it.
+    /// Returns whether any request on the connection has authenticated.
     pub fn is_known(&self) -> bool {
         self.is_known.load(Ordering::Relaxed)
     }
@@ -99,7 +100,7 @@ impl Caller {
         self.stop.get_or_init(|| server.child_token()).clone()
     }
 
-    /// Ends when the connection is to be closed.
+    /// Waits until the connection must be closed.
     pub async fn dismissed(&self) {
         let is_displaced = tokio::time::timeout(SILENCE, self.displaced.notified()).await.is_ok();
         if !is_displaced && self.has_asked() {

@@ -55,7 +55,7 @@ pub struct RestOptions<'a> {
     pub accounts: &'a service_account::Flags,
 }
 
-/// A request for a resource, its kind found.
+/// A resource request, with the kind that its path names.
 pub struct Call<'a> {
     pub api: &'a dyn RestContext,
     pub kind: &'a Arc<Kind>,
@@ -69,7 +69,7 @@ impl<'a> Call<'a> {
     }
 }
 
-/// There is no such resource. Below built-in groups the answer is a Status.
+/// Returns the 404 for an unknown resource. Under a built-in group, it is a Status.
 pub fn nowhere(api: &dyn Listers, request: &Request) -> Result<Reply, ApiError> {
     let (group, catalog) = (&request.info.group, api.catalog());
     let is_built_in = group.is_empty() || catalog.table.rows().iter().any(|r| r.custom.is_none() && r.group == *group);

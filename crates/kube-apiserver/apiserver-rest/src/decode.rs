@@ -1,4 +1,4 @@
-//! A request's body as an object of the kind that its path names.
+//! Decodes a request body as an object of the kind that its path names.
 
 use api::table::Resource;
 use api::{ApiError, ErrorList, Path, field, meta};
@@ -52,7 +52,7 @@ pub(crate) fn audited(
     validation: FieldValidation,
 ) -> Result<Value, ApiError> {
     let decoded = from_body(request, form, sent, validation);
-    // A second reading might come to another object.
+    // Record the decoded object, because parsing the body again could yield a different one.
     request.audit(|trail| match &decoded {
         Ok(object) => trail.decoded(object),
         Err(_) => trail.received(body::media_type(&request.headers), &sent.1),
@@ -73,7 +73,7 @@ pub(crate) fn from_body(
     }
 }
 
-/// Protobuf knows no unknown fields: what the table has no tag for is newer than this server, and skipped.
+/// Decodes protobuf. Unknown tags are fields newer than this server, and are skipped without field validation.
 fn from_protobuf(form: Form<'_>, bytes: &[u8]) -> Result<Value, ApiError> {
     let row = form.row;
     let undecodable = |error: protobuf::Error| unrecognized(row, bytes, &error.to_string());
@@ -105,7 +105,7 @@ pub async fn delete_options(request: &Request) -> Result<Bytes, ApiError> {
     }
 }
 
-/// With what is to be said of a repeated key.
+/// Converts YAML to JSON. Also returns the message about duplicate keys, if there are any.
 fn yaml_to_json(bytes: &[u8]) -> Result<(String, Option<String>), ApiError> {
     let (value, repeated) =
         yaml::read(bytes).map_err(|why| ApiError::bad_request(format!("error converting YAML to JSON: {why}")))?;

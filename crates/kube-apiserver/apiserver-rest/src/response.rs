@@ -25,7 +25,7 @@ pub fn object(call: &Call<'_>, code: StatusCode, bytes: Bytes) -> Result<Reply, 
     Ok(Reply::json(code, &shaped(&call.kind.row, request, value)?))
 }
 
-/// The model of the kind's message, if that is what the client asks for.
+/// Returns the kind's protobuf schema, if the client requests whole objects in protobuf.
 pub fn wanted_message<'a>(call: &Call<'a>) -> Option<&'a Node> {
     let accept = call.request.accept;
     call.kind.message.as_ref().filter(|_| (accept.shape, accept.encoding) == (Shape::Object, Encoding::Protobuf))
@@ -42,7 +42,7 @@ pub fn shaped(row: &Resource, request: &Request, value: Value) -> Result<Value, 
         Shape::Object => value,
         Shape::Metadata(api_version) => partial(&value, api_version),
         Shape::MetadataList(_) => return Err(no_list(row)),
-        // Who asks about access, or for a token, gets an answer and no list.
+        // Create-only kinds, such as access reviews and TokenRequests, have no Table form.
         Shape::Table(_) if row.verbs == Verbs::Create => return Err(ApiError::no_such_form(&[JSON])),
         Shape::Table(api_version) => {
             let version = meta::resource_version(&value).to_owned();
@@ -67,7 +67,7 @@ fn other_shape(asked: &str, found: &str, row: &Resource, kind: &str) -> ApiError
     ApiError::new(406, "NotAcceptable", message)
 }
 
-/// What a table's rows carry of their objects.
+/// The `includeObject` option: how much of each object a Table row contains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Include {
     None,

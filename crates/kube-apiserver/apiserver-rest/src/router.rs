@@ -76,8 +76,8 @@ async fn route(api: &dyn RestContext, request: &Request) -> Result<Reply, ApiErr
     }
 }
 
-/// A cluster-scoped kind has no route below a namespace: there, rights held in the namespace would be enough for it.
-/// A Namespace is below itself.
+/// A cluster-scoped kind has no route under a namespace, because namespaced permissions would then be enough to access
+/// it. The path of a Namespace counts as under itself.
 fn path_fits(kind: &Kind, request: &Request) -> bool {
     let info = &request.info;
     let itself = kind.is("", "namespaces") && info.name == info.namespace && info.fields.is_empty();

@@ -1,6 +1,6 @@
-//! Watches and logs as messages of a WebSocket, which is what browsers can read as it comes.
+//! Watches and logs over WebSocket, which browsers can read incrementally.
 //!
-//! Streams that go both ways (`exec`, `attach`, `portforward`) are the kubelet's, and pass through `proxy::tunnel`.
+//! Bidirectional streams (`exec`, `attach`, `portforward`) are served by the kubelet, and pass through `proxy::tunnel`.
 
 use std::time::Duration;
 
@@ -25,23 +25,23 @@ use tokio_tungstenite::tungstenite::{Message, Utf8Bytes};
 
 /// How long a client may take to switch protocols.
 const UPGRADE_TIMEOUT: Duration = Duration::from_secs(30);
-/// Of one message from a client, in bytes.
+/// The size limit of a message from a client, in bytes.
 const MAX_SAID: usize = 4096;
-/// A subprotocol that is a bearer token: a browser sets no other header of a WebSocket.
+/// The prefix of a subprotocol that carries a bearer token. Browsers cannot set other headers on a WebSocket.
 const TOKEN: &str = "base64url.bearer.authorization.k8s.io.";
 const BINARY: &str = "binary.k8s.io";
 const BASE64: &str = "base64.binary.k8s.io";
-/// On a plain connection the length of a protobuf event stands before it.
+/// The size of the length prefix that a protobuf event has on a plain HTTP connection.
 const LENGTH: usize = 4;
 
-/// What the chunks of an answer become.
+/// How the chunks of a response become WebSocket messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Framing {
-    /// An event each, as text.
+    /// One text message per event.
     Text,
-    /// An event each, without its length.
+    /// One binary message per event, without its length prefix.
     Protobuf,
-    /// Parts of a log; before them comes an empty message, by which clients know that it is open.
+    /// Chunks of a log. An initial empty message tells the client that the stream is open.
     Binary,
     Base64,
 }
@@ -74,7 +74,7 @@ fn protocols(headers: &HeaderMap) -> Vec<&str> {
     values.flat_map(|value| value.split(',')).map(str::trim).filter(|protocol| !protocol.is_empty()).collect()
 }
 
-/// Makes a token among the subprotocols the request's own, and takes it from them, so that nobody passes it on.
+/// Moves a token from the subprotocols to the Authorization header, so that it is not forwarded.
 pub fn authorize(headers: &mut HeaderMap) -> Result<(), ApiError> {
     if !is_asked_for(headers) {
         return Ok(());
@@ -82,7 +82,7 @@ pub fn authorize(headers: &mut HeaderMap) -> Result<(), ApiError> {
     let (tokens, others): (Vec<&str>, Vec<&str>) = protocols(headers).into_iter().partition(|p| p.starts_with(TOKEN));
     let token = match tokens[..] {
         [] => return Ok(()),
-        // One is left to be answered with.
+        // Another subprotocol must remain for the response to select.
         [token] if !others.is_empty() => BASE64_URL_SAFE_NO_PAD.decode(&token[TOKEN.len()..]).ok(),
         _ => None,
     };
@@ -95,7 +95,7 @@ pub fn authorize(headers: &mut HeaderMap) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// A watch as the client came for it: each event a message, or one after the other.
+/// Sends a watch over a WebSocket if the client requested one, and otherwise returns the reply unchanged.
 pub fn watch(request: &Request, reply: Reply) -> Result<Reply, ApiError> {
     if !is_asked_for(&request.headers) {
         return Ok(reply);
@@ -105,7 +105,7 @@ pub fn watch(request: &Request, reply: Reply) -> Result<Reply, ApiError> {
     switch(request, reply, protocols(&request.headers).first().copied(), framing)
 }
 
-/// A log as the client came for it.
+/// Like [`watch`], for a log.
 pub fn log(request: &Request, reply: Reply) -> Result<Reply, ApiError> {
     if !is_asked_for(&request.headers) {
         return Ok(reply);
@@ -141,7 +141,7 @@ fn switch(request: &Request, reply: Reply, protocol: Option<&str>, framing: Fram
     Ok(switched)
 }
 
-/// Sends until either side ends. A client has nothing to say here but that it goes.
+/// Sends messages until either side closes. Messages from the client are ignored.
 async fn send(upgrade: OnUpgrade, mut chunks: Body, framing: Framing) {
     let Ok(Ok(upgraded)) = tokio::time::timeout(UPGRADE_TIMEOUT, upgrade).await else {
         tracing::debug!("client did not complete the WebSocket upgrade");
@@ -163,7 +163,7 @@ async fn send(upgrade: OnUpgrade, mut chunks: Body, framing: Framing) {
         tokio::select! {
             chunk = chunks.frame() => match chunk {
                 Some(Ok(chunk)) => next = chunk.into_data().ok().map(|chunk| framing.message(chunk)),
-                // No orderly end: the client must not take what it has for all there is.
+                // Close without a handshake, so that the client does not take the stream for complete.
                 Some(Err(error)) => {
                     tracing::debug!(error, "response stream failed; closing the WebSocket");
                     return;
@@ -202,7 +202,7 @@ mod tests {
         };
         check("binary.k8s.io", Some(("", "binary.k8s.io")));
         check("base64url.bearer.authorization.k8s.io.dG9rZW4, binary.k8s.io", Some(("Bearer token", "binary.k8s.io")));
-        // Nothing is left to be answered with; no base64; two of them.
+        // Invalid: no other subprotocol, bad base64, and two tokens.
         check("base64url.bearer.authorization.k8s.io.dG9rZW4", None);
         check("base64url.bearer.authorization.k8s.io.???, x", None);
         check("base64url.bearer.authorization.k8s.io.dG9r, x, base64url.bearer.authorization.k8s.io.dG9r", None);

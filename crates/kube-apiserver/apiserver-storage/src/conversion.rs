@@ -1,5 +1,5 @@
-//! Objects between the version in which they are kept and the one that a client speaks. Mostly that is a matter of names
-//! or of a function; where a webhook has to be asked, all objects of an answer go to it together.
+//! Converts objects between their storage version and the version that a client uses. Most conversions rename the
+//! version or call a function. If a webhook is needed, all objects of a response are sent to it together.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use crate::cache::{Entry, Event};
 
-/// An object as it is kept, in the version of `kind`.
+/// Converts a stored object to the version of `kind`.
 pub async fn served(api: &dyn WebhookTransport, kind: &Kind, kept: Value) -> Result<Value, ApiError> {
     if kind.converter.is_none() {
         return Ok(kind.served(kept));
@@ -22,7 +22,7 @@ pub async fn served(api: &dyn WebhookTransport, kind: &Kind, kept: Value) -> Res
     Ok(one.remove(0))
 }
 
-/// The same for many.
+/// Converts stored objects to the version of `kind`.
 pub async fn all_served(
     api: &dyn WebhookTransport,
     kind: &Kind,
@@ -35,7 +35,7 @@ pub async fn all_served(
     Ok(objects)
 }
 
-/// The other way round.
+/// Converts an object to its storage version.
 pub async fn to_kept(api: &dyn WebhookTransport, kind: &Kind, object: Value) -> Result<Value, ApiError> {
     match &kind.converter {
         Some(_) => served(api, kind.kept_as(), object).await,
@@ -43,7 +43,7 @@ pub async fn to_kept(api: &dyn WebhookTransport, kind: &Kind, object: Value) -> 
     }
 }
 
-/// From one version that is served to another.
+/// Converts an object from one served version to another.
 pub async fn turned(api: &dyn WebhookTransport, from: &Kind, to: &Kind, object: Value) -> Result<Value, ApiError> {
     match &to.converter {
         Some(_) => served(api, to, object).await,
@@ -51,7 +51,7 @@ pub async fn turned(api: &dyn WebhookTransport, from: &Kind, to: &Kind, object: 
     }
 }
 
-/// An encoded object.
+/// Converts an encoded stored object to the version of `kind`.
 pub async fn bytes(api: &dyn WebhookTransport, kind: &Kind, kept: &Bytes) -> Result<Bytes, ApiError> {
     if kind.converter.is_none() || kept.starts_with(object::type_meta(&kind.row).as_bytes()) {
         return Ok(kind.served_bytes(kept));
@@ -60,7 +60,7 @@ pub async fn bytes(api: &dyn WebhookTransport, kind: &Kind, kept: &Bytes) -> Res
     Ok(object::served(&served(api, kind, value).await?))
 }
 
-/// Cached objects.
+/// Converts cached objects to the version of `kind`.
 pub async fn entries(
     api: &dyn WebhookTransport,
     kind: &Kind,
@@ -87,7 +87,7 @@ pub async fn entries(
     Ok(entries)
 }
 
-/// What watchers are told, where a webhook has to be asked before; other events are turned as they are sent.
+/// Converts watch events if that needs a webhook. Other events are converted as they are sent.
 pub async fn events(
     api: &dyn WebhookTransport,
     kind: &Kind,
@@ -109,7 +109,7 @@ pub async fn events(
     Ok(turned)
 }
 
-/// Asks about those that are in another version, and lets the schema have its say in what comes back.
+/// Sends the objects that are in another version to the webhook, then applies the schema to the results.
 async fn convert(api: &dyn WebhookTransport, kind: &Kind, objects: &mut [Value]) -> Result<(), ApiError> {
     let Some(converter) = &kind.converter else { return Ok(()) };
     let wanted = kind.row.api_version();
@@ -118,7 +118,6 @@ async fn convert(api: &dyn WebhookTransport, kind: &Kind, objects: &mut [Value])
         return Ok(());
     }
     let sent: Vec<Value> = others.iter().map(|object| (**object).clone()).collect();
-    // Few objects need it, and every request would have room for it.
     let converted = converter.convert(api, &kind.row, &sent).await?;
     for (object, mut converted) in others.into_iter().zip(converted) {
         if let Some(custom) = &kind.custom {

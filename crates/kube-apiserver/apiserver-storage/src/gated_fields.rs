@@ -83,8 +83,8 @@ impl GatedFields {
 
     /// Carries these fields of `old` into its update, and returns a warning for each that it cannot.
     ///
-    /// A changed pod template does not get them: no new ReplicaSet could ever match it. Neither does a status, which
-    /// only its writer knows.
+    /// A changed pod template does not get them, because no new ReplicaSet could ever match it. A status does not
+    /// either, because only its writer knows the right values.
     pub fn carry_into(self, old: &Value, new: &mut Value) -> Vec<String> {
         let mut fields = self;
         fields.found.retain(|(pointer, _)| !pointer.starts_with("/status"));

@@ -1,17 +1,19 @@
-//! Writers of one object take turns once they have got into each other's way. The swap at the store decides who was
-//! first; without turns the slow would lose to the quick again and again, and only who names a version may lose. Who
-//! names one takes no turn: while it waited, its version would become old.
+//! A lock per object, which writers take only after a conflict. The store's compare-and-swap still decides who wins.
+//! Without the lock a slow writer could lose to fast ones forever, although only a write that specifies a
+//! resourceVersion may fail with a conflict. Such writes skip the lock, because their version would go stale while they
+//! waited.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
 use tokio::sync::{Mutex, OwnedMutexGuard};
 
-/// The lines, by key. No two objects share one: who has the turn of a Service goes on to write its addresses.
+/// The locks, by object key. Objects never share one, because the holder of a Service's lock also writes its
+/// IPAddresses.
 #[derive(Default)]
 pub struct KeyedMutex(parking_lot::Mutex<BTreeMap<String, Weak<Mutex<()>>>>);
 
-/// One writer's place among those of an object.
+/// One writer's handle on the lock of an object. It may or may not hold the lock.
 pub struct KeyGuard<'a> {
     turns: &'a KeyedMutex,
     key: &'a str,
@@ -19,7 +21,7 @@ pub struct KeyGuard<'a> {
 }
 
 impl KeyedMutex {
-    /// Goes ahead when nobody waits, else lines up.
+    /// Returns at once if the key is uncontended. Otherwise waits for the lock.
     pub async fn begin<'a>(&'a self, key: &'a str) -> KeyGuard<'a> {
         let line = self.0.lock().get(key).and_then(Weak::upgrade);
         let held = match line {
@@ -29,7 +31,7 @@ impl KeyedMutex {
         KeyGuard { turns: self, key, held }
     }
 
-    /// Opens one if there is none, and then forgets those in which nobody stands.
+    /// Returns the key's lock. When it has to create one, it also removes the unused ones.
     fn line(&self, key: &str) -> Arc<Mutex<()>> {
         let mut lines = self.0.lock();
         if let Some(line) = lines.get(key).and_then(Weak::upgrade) {
@@ -43,7 +45,7 @@ impl KeyedMutex {
 }
 
 impl KeyGuard<'_> {
-    /// Somebody was faster. True after having waited for the turn: what is known of the object is old by then.
+    /// Takes the lock after a conflict. Returns true if it had to wait, in which case the object must be read again.
     pub async fn lost(&mut self) -> bool {
         if self.held.is_some() {
             return false;
@@ -81,7 +83,7 @@ mod tests {
         let mut waiting = std::pin::pin!(b.lost());
         assert!(futures::poll!(waiting.as_mut()).is_pending());
         drop(a);
-        // In the order in which they came.
+        // Waiters get the lock in arrival order.
         drop(newcomer.await);
         assert!(waiting.await);
     }

@@ -54,12 +54,12 @@ impl<P: Deref<Target: Storage> + Send + Sync> Storage for P {
 /// The object that a write starts from.
 #[derive(Clone)]
 pub struct Current {
-    /// With its resourceVersion.
+    /// The object, including its resourceVersion.
     pub value: Value,
     pub revision: u64,
-    /// Straight from the store, not from the cache.
+    /// Whether it was read from the store rather than the cache.
     pub live: bool,
-    /// It would be stored otherwise today.
+    /// Whether writing it back would change what is stored, because its CRD or the encryption key has changed.
     pub renewed: bool,
 }
 
@@ -84,7 +84,7 @@ impl Current {
         Self { value: entry.value(), revision, live: false, renewed }.brought_up(api, kind).await
     }
 
-    /// A custom resource in the version of `kind`, whoever it takes to get there.
+    /// Converts a custom resource to the version of `kind`, calling the conversion webhook if necessary.
     async fn brought_up(mut self, api: &dyn WebhookTransport, kind: &Kind) -> Result<Self, ApiError> {
         if kind.custom.is_some() {
             self.renewed |= self.value["apiVersion"] != *kind.kept_as().row.api_version();
@@ -270,7 +270,7 @@ impl<'a> Objects<'a> {
     pub async fn leave(&self, kind: &Kind, old: &Current) -> Result<Swapped, ApiError> {
         if !old.live {
             let live = self.live(kind, meta::namespace(&old.value), meta::name(&old.value)).await?;
-            // The cache does not know by which key an object is encrypted.
+            // The cache does not record which key an object is encrypted with.
             if live.as_ref().is_none_or(|live| live.revision != old.revision || live.renewed && !old.renewed) {
                 return Ok(Swapped::Clash(live));
             }
@@ -367,11 +367,6 @@ pub struct Encoded {
 }
 
 impl Encoded {
-    /// See [`Objects::encode`].
-    pub async fn new(api: &dyn Storage, kind: &Kind, object: &Value) -> Result<Self, ApiError> {
-        Objects::of(api, kind).encode(kind, object).await
-    }
-
     /// Returns the object's JSON, which has no resourceVersion.
     pub fn json(&self) -> &[u8] {
         &self.bytes
@@ -386,20 +381,9 @@ impl Encoded {
     pub fn require_managed_fields(self) -> Result<Self, ApiError> {
         if self.dropped_managed_fields { Err(too_large()) } else { Ok(self) }
     }
-
-    /// See [`Objects::write`].
-    pub async fn swap(
-        &self,
-        api: &dyn Storage,
-        kind: &Kind,
-        over: Precondition<'_>,
-        dry_run: bool,
-    ) -> Result<Swapped, ApiError> {
-        Objects::of(api, kind).write(kind, self, over, dry_run).await
-    }
 }
 
-/// etcd's own bound on a request, less what surrounds the value.
+/// etcd's limit on a request, minus room for the key and the transaction.
 pub const MAX_OBJECT: usize = (3 << 20) / 2 - 1024;
 
 /// Encodes an object for the store, and returns whether its `managedFields` were dropped to make it fit.
@@ -435,7 +419,8 @@ pub async fn swap(
     over: Precondition<'_>,
     dry_run: bool,
 ) -> Result<Swapped, ApiError> {
-    Encoded::new(api, kind, object).await?.swap(api, kind, over, dry_run).await
+    let objects = Objects::of(api, kind);
+    objects.write(kind, &objects.encode(kind, object).await?, over, dry_run).await
 }
 
 /// See [`Objects::current`].
@@ -443,49 +428,9 @@ pub async fn current(api: &dyn Storage, kind: &Kind, namespace: &str, name: &str
     Objects::of(api, kind).current(kind, namespace, name).await
 }
 
-/// See [`Objects::first`].
-pub async fn first(
-    api: &dyn Storage,
-    kind: &Kind,
-    namespace: &str,
-    name: &str,
-    dry_run: bool,
-) -> Result<Option<Current>, ApiError> {
-    Objects::of(api, kind).first(kind, namespace, name, dry_run).await
-}
-
 /// See [`Objects::live`].
 pub async fn live(api: &dyn Storage, kind: &Kind, namespace: &str, name: &str) -> Result<Option<Current>, ApiError> {
     Objects::of(api, kind).live(kind, namespace, name).await
-}
-
-/// See [`Objects::newer`].
-pub async fn newer(
-    api: &dyn Storage,
-    kind: &Kind,
-    namespace: &str,
-    name: &str,
-    old: &Current,
-    refusal: ApiError,
-) -> Result<Option<Current>, ApiError> {
-    Objects::of(api, kind).newer(kind, namespace, name, old, refusal).await
-}
-
-/// See [`Objects::after_clash`].
-pub async fn after_clash(
-    api: &dyn Storage,
-    kind: &Kind,
-    namespace: &str,
-    name: &str,
-    turn: Option<&mut KeyGuard<'_>>,
-    newer: Option<Current>,
-) -> Result<Option<Current>, ApiError> {
-    Objects::of(api, kind).after_clash(kind, namespace, name, turn, newer).await
-}
-
-/// See [`Objects::in_stored_version`].
-pub async fn in_stored_version(api: &dyn Storage, kind: &Kind, object: &Value) -> Result<Option<Value>, ApiError> {
-    Objects::of(api, kind).in_stored_version(kind, object).await
 }
 
 /// See [`Objects::put`].
@@ -497,20 +442,4 @@ pub async fn put(
     over: Precondition<'_>,
 ) -> Result<Written, ApiError> {
     Objects::of(api, kind).put(kind, key, encoded, over).await
-}
-
-/// See [`Objects::leave`].
-pub async fn leave(api: &dyn Storage, kind: &Kind, old: &Current) -> Result<Swapped, ApiError> {
-    Objects::of(api, kind).leave(kind, old).await
-}
-
-/// See [`Objects::swap_away`].
-pub async fn swap_away(
-    api: &dyn Storage,
-    kind: &Kind,
-    object: &Value,
-    at: u64,
-    dry_run: bool,
-) -> Result<Swapped, ApiError> {
-    Objects::of(api, kind).swap_away(kind, object, at, dry_run).await
 }

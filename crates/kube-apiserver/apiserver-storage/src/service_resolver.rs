@@ -1,4 +1,5 @@
-//! Where a service is answered: this server is not on the network's DNS, and need not reach its virtual addresses.
+//! Resolves Services to their endpoints. The API server does not use the cluster DNS, and may be unable to reach
+//! ClusterIPs.
 
 use api::ApiError;
 use api::status::GroupResource;
@@ -10,8 +11,7 @@ use crate::listers::Listers;
 
 const SERVICES: GroupResource<'static> = GroupResource { group: "", resource: "services" };
 
-/// Everything that stands ready behind a port of a service, which is named by its name or number; the first port when
-/// nothing names one.
+/// Returns the ready endpoints of a Service port. `port` is a name or a number, or empty for the first port.
 pub fn ready(api: &dyn Listers, namespace: &str, name: &str, port: &str) -> Result<Vec<ServiceAddress>, ApiError> {
     let unavailable = || ApiError::service_unavailable(format!("no endpoints available for service {name:?}"));
     let found = api.cached("services/specs").get(&format!("{namespace}/{name}"));
@@ -34,12 +34,12 @@ pub fn slices(api: &dyn Listers, namespace: &str, name: &str) -> Vec<Value> {
     of_service.map(|slice| slice.value()).collect()
 }
 
-/// One place where a port of a service is answered.
+/// Returns a random ready endpoint of a Service port.
 pub fn resolve(api: &dyn Listers, namespace: &str, name: &str, port: u16) -> Result<ServiceAddress, ApiError> {
     Ok(resolve_all(api, namespace, name, port)?.pop().expect("a service without endpoints is an error"))
 }
 
-/// All such places, in an order of chance.
+/// Returns all ready endpoints of a Service port, in random order.
 pub fn resolve_all(api: &dyn Listers, namespace: &str, name: &str, port: u16) -> Result<Vec<ServiceAddress>, ApiError> {
     if let Some(elsewhere) = external_name(api, namespace, name) {
         return Ok(vec![(elsewhere, port.into())]);
@@ -49,13 +49,13 @@ pub fn resolve_all(api: &dyn Listers, namespace: &str, name: &str, port: u16) ->
     Ok(ready)
 }
 
-/// By chance, one whose host fits.
+/// Returns a random endpoint whose host `fits` accepts.
 pub fn any(mut ready: Vec<ServiceAddress>, fits: impl Fn(&str) -> bool) -> Option<ServiceAddress> {
     ready.shuffle(&mut rand::rng());
     ready.into_iter().find(|(host, _)| fits(host))
 }
 
-/// The name that a service only stands for.
+/// Returns the target of an ExternalName Service.
 fn external_name(api: &dyn Listers, namespace: &str, name: &str) -> Option<String> {
     let service = api.cached("services/specs").get(&format!("{namespace}/{name}"))?.value();
     service["spec"]["externalName"].as_str().filter(|name| !name.is_empty()).map(str::to_owned)

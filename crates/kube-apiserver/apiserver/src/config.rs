@@ -1,4 +1,4 @@
-//! Flags, with upstream's names, and the configuration they make. Everything is checked, and every file read once,
+//! The flags, with upstream's names, and the validated configuration. Everything is checked, and every file read once,
 //! before a port is bound.
 
 use std::collections::BTreeMap;
@@ -228,18 +228,19 @@ pub struct Config {
     pub kubelet_identity: Option<(PathBuf, PathBuf)>,
     pub kubelet_address_types: Vec<String>,
     pub kubelet_ca: PathBuf,
-    /// Certificate and key that API servers behind this one are shown.
+    /// The client certificate and key for aggregated API servers.
     pub proxy_identity: Option<(PathBuf, PathBuf)>,
     pub front_proxies: Option<request_header::Rules>,
     pub accounts: service_account::Flags,
-    /// One or two.
+    /// One range per IP family, the primary one first.
     pub service_ranges: Vec<IpNet>,
     pub node_ports: (u16, u16),
     pub authentication: authn::Flags,
     pub authorization: authz::Flags,
     pub audit: audit::Flags,
     pub admission: AdmissionFlags,
-    /// Whether pods may name a group, and whether the kinds of groups are served.
+    /// The GenericWorkload gate, which lets pods name a PodGroup. `serves_workloads` enables the Workload and PodGroup
+    /// kinds.
     pub generic_workload: bool,
     pub serves_workloads: bool,
     pub allow_privileged: bool,
@@ -376,7 +377,8 @@ impl Flags {
         })
     }
 
-    /// No endpoint of a Service may be on the loopback, so that is taken only when there is nothing else.
+    /// Returns the address to advertise. Service endpoints may not be loopback addresses, so one is used only as a last
+    /// resort.
     fn advertise(&self) -> anyhow::Result<IpAddr> {
         let bound = self.bind_address;
         let routed = || daemon::flags::own_address(self.service_cluster_ip_range[0].addr().is_ipv6(), None);
@@ -413,7 +415,7 @@ impl Flags {
     }
 }
 
-/// Lists are in brackets, as upstream shows them.
+/// Returns a flag's value for `/flagz`. Lists are in brackets, as in upstream.
 fn text(arg: &Arg, matches: &ArgMatches) -> String {
     let values = matches.get_raw(arg.get_id().as_str()).into_iter().flatten();
     let text = values.map(|value| value.to_string_lossy()).collect::<Vec<_>>().join(",");
@@ -429,7 +431,7 @@ fn service_ranges(given: &[IpNet], advertise: IpAddr, is_endpoint: bool) -> anyh
     );
     let is_large = |range: &IpNet| range.prefix_len() + 2 <= range.max_prefix_len();
     ensure!(given.iter().all(is_large), "each range of {FLAG} must contain at least 4 addresses");
-    // The `kubernetes` service leads there.
+    // The advertised address is an endpoint of the `kubernetes` Service, which uses the first range.
     ensure!(
         !is_endpoint || of_version_4[0] == advertise.is_ipv4(),
         "the first range of {FLAG} must have the IP family of --advertise-address {advertise}"

@@ -18,7 +18,7 @@ pub struct Flags {
     #[arg(long, value_name = "TYPE", default_value = "lease")]
     pub endpoint_reconciler_type: Type,
     /// Number of API servers, for --endpoint-reconciler-type=master-count
-    // Released versions accept any text here.
+    // A string, so that a configuration with an invalid count still starts after an upgrade.
     #[arg(long, value_name = "COUNT", default_value = "1")]
     pub apiserver_count: String,
 }

@@ -10,13 +10,13 @@ use tikv_jemallocator::Jemalloc;
 use tokio::net::{TcpListener, TcpSocket};
 use zeroizing_alloc::ZeroAlloc;
 
-// A write decodes, copies and encodes its object many times over: docs/design/build.md.
-// Any of them may be of a Secret: docs/design/security.md.
+// jemalloc, because a write decodes, copies and encodes its object many times (docs/design/build.md). Freed memory is
+// zeroed, because any of those copies may hold a Secret (docs/design/security.md).
 #[global_allocator]
 static ALLOCATOR: ZeroAlloc<Jemalloc> = ZeroAlloc(Jemalloc);
 
 fn main() -> anyhow::Result<()> {
-    // Of a stack only what is used takes memory.
+    // Large stacks are cheap, because only the pages in use take memory.
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
     let flags = Flags::read(std::env::args_os());
     runtime.enable_all().thread_stack_size(schema::cel::STACK_BYTES).build()?.block_on(serve(flags))

@@ -1,6 +1,6 @@
-//! A ceiling for this process's memory. Who lists is told to come later above it, before the kernel ends the whole server:
-//! lists take most, and every client can wait for one. What changes objects goes on, but for large bodies when half of the
-//! room above the ceiling has gone, too.
+//! A soft limit on the process's memory, which sheds load before the kernel kills the server. Above it, lists are
+//! rejected with 429, because they take the most memory and clients can retry them. Writes continue, except that those
+//! with large bodies are rejected once half of the headroom above the limit is used too.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -16,14 +16,14 @@ const LARGE_BODY_BYTES: u64 = 64 << 10;
 pub struct MemoryLimit(Option<u64>);
 
 impl MemoryLimit {
-    /// So many MiB; else nine tenths of what the process's control group may have, if that is bounded.
+    /// Uses the given limit in MiB, or else 90% of the cgroup's memory limit, if there is one.
     pub fn new(given: Option<u64>) -> Self {
         let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
         let allowed = || limits(&groups).filter_map(|file| fs::read_to_string(file).ok()?.trim().parse().ok()).min();
         Self(given.map(|mib| mib << 20).or_else(|| allowed().map(|bytes: u64| bytes / 10 * 9)))
     }
 
-    /// `body_bytes` is `None` when the client has not said.
+    /// Rejects a request that the limit does not allow. `body_bytes` is `None` if the client sent no length.
     pub fn check(&self, info: &RequestInfo, query: &Query, body_bytes: Option<u64>) -> Result<(), ApiError> {
         let from_start = query.filled("resourceVersion").is_none_or(|version| version == "0");
         let with_state = query.get("sendInitialEvents").map_or(from_start, |_| query.truthy("sendInitialEvents"));
@@ -44,13 +44,13 @@ impl MemoryLimit {
     }
 }
 
-/// In bytes. `statm` counts pages, whose size differs between kernels.
+/// Returns the resident memory in bytes. `statm` would give pages, whose size differs between kernels.
 fn resident(status: &str) -> Option<u64> {
     let amount = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
     Some(amount.split_whitespace().next()?.parse::<u64>().ok()? << 10)
 }
 
-/// Where the limits of the groups stand in which a process is, of both versions: of its own and of those around it.
+/// Returns the memory limit files of the process's cgroup and its ancestors, for cgroup v1 and v2.
 fn limits(groups: &str) -> impl Iterator<Item = PathBuf> {
     groups.lines().flat_map(|line| {
         let mut parts = line.splitn(3, ':').skip(1);

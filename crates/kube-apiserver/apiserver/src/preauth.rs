@@ -1,5 +1,6 @@
-//! What anybody can make the server do is kept apart from its users' requests. A connection is accepted on threads of their
-//! own, and stays there until the head of its first request has come; who fails to authenticate is told so in turn.
+//! Isolates the work that unauthenticated clients can cause from the requests of users. A connection is accepted on
+//! separate pre-auth threads, and stays there until its first request header has arrived. Responses to failed
+//! authentication are rate-limited.
 
 use std::cell::Cell;
 use std::hash::{BuildHasher as _, RandomState};
@@ -17,18 +18,19 @@ use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::Mutex;
 use tokio_util::task::AbortOnDropHandle;
 
-/// Between two refusals to one address. Whoever waits for an answer asks no faster, and fills the audit log no faster.
+/// The interval between two rejections to one address. It slows a client that waits for responses, and so limits how
+/// fast it fills the audit log.
 const PACE: Duration = Duration::from_millis(1);
-/// After this a refusal is sent out of turn.
+/// The longest that a rejection waits in its queue.
 const LONGEST: Duration = Duration::from_secs(10);
-/// Addresses share so many queues, by chance.
+/// The number of queues. Addresses are assigned to them by a randomly keyed hash.
 const QUEUES: usize = 64;
 
-/// Of a connection before its first request. Each read beyond takes a turn as a refusal does.
+/// The bytes that a connection may send before its first request. Each further read is rate-limited like a rejection.
 const FREE_BYTES: usize = 32 << 10;
-/// Of work before the processor is offered to others.
+/// How long a pre-auth thread runs before it yields the CPU.
 const STINT: Duration = Duration::from_micros(150);
-/// Who keeps a processor that long has more to do than a request.
+/// If a yield takes this long, the other thread is doing more than one request, so the machine counts as busy.
 const BUSY: Duration = Duration::from_millis(2);
 
 thread_local! {
@@ -37,9 +39,9 @@ thread_local! {
 }
 
 pub struct PreAuth {
-    /// The threads that serve requests.
+    /// The main runtime, which serves requests.
     pub inside: Handle,
-    /// Taken when this is dropped.
+    /// The pre-auth runtime. It is `None` only during drop.
     threads: Option<Runtime>,
     turns: [Arc<Mutex<()>>; QUEUES],
     chance: RandomState,
@@ -58,12 +60,13 @@ impl PreAuth {
         })
     }
 
-    /// The work ends when nobody waits for it any more.
+    /// Runs `work` on the pre-auth threads. Dropping the future cancels it.
     pub async fn run<T: Send + 'static>(&self, work: impl Future<Output = T> + Send + 'static) -> Option<T> {
         AbortOnDropHandle::new(self.threads.as_ref()?.spawn(work)).await.ok()
     }
 
-    /// Serves a connection here until it `has_asked`, which it must come to while it is polled, and from then on inside.
+    /// Polls a connection until `has_asked` returns true, then moves it to the main runtime. `has_asked` is checked
+    /// only after each poll.
     pub async fn receive(&self, mut connection: BoxFuture<'static, ()>, has_asked: impl Fn() -> bool) {
         let goes_on = std::future::poll_fn(|cx| match connection.as_mut().poll(cx) {
             Poll::Ready(()) => Poll::Ready(false),
@@ -94,8 +97,8 @@ async fn take_turn(queue: Arc<Mutex<()>>) {
     }
 }
 
-/// A thread that waits for a pre-auth thread's CPU may get it only at the kernel's next tick, milliseconds later; so it is
-/// offered. On a busy machine the pre-auth thread then works for as long as it has waited, or users could not connect.
+/// Yields the CPU. Otherwise a thread that waits for it may run only at the kernel's next tick, milliseconds later. On
+/// a busy machine the pre-auth thread then runs for as long as it has waited, or users could not connect.
 pub fn give_way() {
     let offered = Instant::now();
     if GOES_ON_UNTIL.get().is_none_or(|until| until <= offered) {
@@ -111,20 +114,21 @@ impl Drop for PreAuth {
     }
 }
 
-/// Holds a request back until its connection has been [received](PreAuth::receive), which polls it anew.
+/// Holds a request until [`PreAuth::receive`] has moved its connection to the main runtime, which polls it again.
 pub async fn let_in() {
     std::future::poll_fn(|_| if IS_PREAUTH.get() { Poll::Pending } else { Poll::Ready(()) }).await;
 }
 
-/// A socket that goes inside with its connection: what it is ready for is not to be told by threads that strangers keep busy.
+/// A socket that moves to the main runtime with its connection, so that its readiness does not depend on threads that
+/// unauthenticated clients can keep busy.
 pub struct Socket {
-    /// `None` if it was lost on the way.
+    /// `None` if moving it failed.
     stream: Option<TcpStream>,
     is_inside: bool,
-    /// Bytes, while on a pre-auth thread.
+    /// The bytes read on pre-auth threads.
     read: usize,
     queue: Arc<Mutex<()>>,
-    /// For the next read.
+    /// The rate limit delay before the next read.
     turn: Option<BoxFuture<'static, ()>>,
 }
 

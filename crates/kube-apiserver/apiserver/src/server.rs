@@ -1,4 +1,4 @@
-//! Putting the server together: build from a validated configuration, run until stopped, drain.
+//! Builds the server from a validated configuration, runs it until it is stopped, and drains it.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -44,10 +44,10 @@ use crate::state::Api;
 use crate::state_collector::StateCollector;
 use crate::{request_tracing, serve};
 
-/// How often the store is asked whether it is there, for the health checks.
+/// How often the health checks probe the store.
 const STORE_CHECK: Duration = Duration::from_secs(5);
 const FRESH_CHECK: Duration = Duration::from_secs(10);
-/// And how often while it is not.
+/// The probe interval while the store is down.
 const STORE_RETRY: Duration = Duration::from_millis(100);
 
 pub struct Server {
@@ -60,7 +60,7 @@ pub struct Server {
     started: Arc<Checks>,
 }
 
-/// What the health checks know.
+/// The state that the health checks report.
 #[derive(Default)]
 struct Checks {
     store: Mutex<Option<String>>,
@@ -92,7 +92,7 @@ impl Server {
         let (features, beta) = (config.features, config.beta_resources.clone());
         let rows =
             [api::resources::all_in(features.version()), api::resources::gated(features), optional, beta].concat();
-        let catalog = Arc::new(Catalog::with_features(api::table::Table::new(rows), features).without(|row| {
+        let catalog = Arc::new(Catalog::new(api::table::Table::new(rows), features).without(|row| {
             config
                 .disabled_resources
                 .iter()
@@ -129,7 +129,7 @@ impl Server {
         let config_maps = caches.get("configmaps").context("internal error: ConfigMaps are not registered")?;
         let revocations = Revocations::new(config_maps.clone());
         tasks.spawn(revocations.clone().run());
-        // Requests that are drained need the caches to the last.
+        // The feed ignores `stop`, because draining requests need the caches until the end.
         tasks.spawn(caches.clone().feed(store.clone()));
         tasks.spawn(store::run_compactor(store.clone(), config.compaction_interval, stop.clone()));
         for (servers, store) in separate_stores.all() {
@@ -230,7 +230,8 @@ impl Server {
     }
 }
 
-/// A server that went on without its feed would authorize by the roles of then for ever.
+/// Waits for a background task to panic, which must stop the server. Without its feed, it would authorize by stale
+/// roles forever.
 async fn first_panic(tasks: &mut JoinSet<()>) -> Option<tokio::task::JoinError> {
     loop {
         if let Err(panic) = tasks.join_next().await? {
@@ -288,7 +289,8 @@ async fn watch_store(api: Arc<Api>, started: Arc<Checks>) {
     }
 }
 
-/// A watch that has fallen silent is noticed by who waits for it, and a server may have no such client.
+/// Waits for the caches periodically. A stalled store watch is only noticed by a request that waits for it, and a
+/// server may get no such request.
 async fn keep_fresh(caches: &Caches) -> Infallible {
     loop {
         tokio::time::sleep(FRESH_CHECK).await;
@@ -304,7 +306,7 @@ async fn free_patterns() {
     }
 }
 
-/// A store that comes up after this server is seen at once, and so is one that comes back.
+/// Probes the store, at short intervals while it is down, so that its start or recovery is noticed at once.
 async fn ask<F>(probe: impl Fn() -> F, known: &Mutex<Option<String>>) -> Infallible
 where
     F: Future<Output = Option<String>>,
@@ -325,7 +327,7 @@ mod tests {
 
     use super::*;
 
-    /// Here: it was missed for five seconds, and the server was as long not ready.
+    /// Regression test: the store was once noticed five seconds late, which delayed readiness by as much.
     #[tokio::test(start_paused = true)]
     async fn a_store_that_comes_up_later_is_seen_at_once() {
         let (asked, known, begun) = (AtomicU32::new(0), Mutex::new(Some("not reached yet".to_owned())), Instant::now());

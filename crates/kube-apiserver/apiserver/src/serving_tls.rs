@@ -1,4 +1,4 @@
-//! What the server shows in a handshake, and which TLS it speaks.
+//! The serving certificates, and the allowed TLS versions and ciphers.
 
 use std::fs::{self, OpenOptions};
 use std::io::Write as _;
@@ -82,7 +82,8 @@ fn check_expiry(cert: &ReloadingCert) -> Result<(), String> {
     Ok(())
 }
 
-/// The certificate is put there last and whole, so a start that was cut off leaves nothing that the next one would take.
+/// Returns the certificate and key in `dir`, generating them if necessary. The certificate is renamed into place last,
+/// so an interrupted start leaves nothing that the next one would use.
 fn own(dir: &Path, addresses: &[IpAddr]) -> anyhow::Result<(PathBuf, PathBuf)> {
     let [cert, key, unfinished] = ["crt", "key", "crt.new"].map(|end| dir.join(format!("apiserver.{end}")));
     if !cert.try_exists()? {
@@ -104,7 +105,7 @@ fn own(dir: &Path, addresses: &[IpAddr]) -> anyhow::Result<(PathBuf, PathBuf)> {
 #[derive(Debug)]
 struct Certificates {
     usual: Arc<ReloadingCert>,
-    /// By a name in lower case, whose first label may be `*`.
+    /// SNI certificates by lowercase host name, whose first label may be `*`.
     named: Vec<(String, Arc<ReloadingCert>)>,
 }
 

@@ -57,9 +57,9 @@ pub struct Api {
     /// The main store. Leases and Events may be in others.
     pub store: Store,
     pub(crate) separate_stores: SeparateStores,
-    /// What there is from the start.
+    /// The catalog of built-in kinds.
     pub builtin: Arc<Catalog>,
-    /// The same and all custom resources.
+    /// The current catalog, including custom resources.
     pub(crate) catalogs: ArcSwap<Catalog>,
     /// The revision of the CRD cache that `catalogs` reflects.
     pub(crate) crds_served: tokio::sync::watch::Sender<u64>,
@@ -83,7 +83,7 @@ pub struct Api {
     pub ledger: QuotaEvaluator,
     pub aggregated: Aggregated,
     pub(crate) peers: Option<PeerProxy>,
-    /// Cancelled when the server is told to stop, which may be a while before it does.
+    /// Cancelled when shutdown is requested. `stop` follows after `--shutdown-delay-duration`.
     pub leaving: CancellationToken,
     /// Cancelled when the server drains: watches end then.
     pub stop: CancellationToken,
@@ -92,34 +92,6 @@ pub struct Api {
 impl Api {
     pub(crate) fn leases(&self) -> Arc<apiserver_storage::cache::ResourceStore> {
         self.caches.resource(self.kind("coordination.k8s.io", "v1", "leases"))
-    }
-
-    /// All kinds that are served now.
-    pub fn catalog(&self) -> Arc<Catalog> {
-        Listers::catalog(self)
-    }
-
-    /// Whether custom resources are in the catalog already, as far as there are any.
-    pub fn knows_customs(&self) -> bool {
-        Listers::knows_customs(self)
-    }
-
-    /// At first, what is not in the catalog may still be to come; nobody must take it for gone.
-    pub fn check_customs(&self) -> Result<(), ApiError> {
-        Listers::check_customs(self)
-    }
-
-    pub fn cache(&self, kind: &Kind) -> Option<Arc<Cache>> {
-        Listers::cache(self, kind)
-    }
-
-    /// The cache of a kind that is built in, by its storage path.
-    pub fn cached(&self, storage_path: &str) -> &Arc<Cache> {
-        Listers::cached(self, storage_path)
-    }
-
-    pub fn kind(&self, group: &str, version: &str, plural: &str) -> &Arc<Kind> {
-        Listers::kind(self, group, version, plural)
     }
 }
 

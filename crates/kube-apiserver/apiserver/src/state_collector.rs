@@ -1,4 +1,4 @@
-//! How things stand, read when somebody asks: what is gone leaves no series behind.
+//! Metrics of the current state. They are collected at each scrape, so deleted objects leave no series behind.
 
 use std::sync::Weak;
 

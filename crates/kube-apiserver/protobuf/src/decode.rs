@@ -1,4 +1,4 @@
-//! From the envelope to a JSON object.
+//! Decodes a protobuf envelope and its message to a JSON object.
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
@@ -11,10 +11,10 @@ use crate::union::{self, Union};
 use crate::wire::{Error, Fields, Wire, varint};
 
 pub(crate) const PREFIX: &[u8] = b"k8s\0";
-/// As deep as JSON is read.
+/// The same nesting limit as the JSON decoder's.
 pub(crate) const MAX_DEPTH: usize = 128;
 
-/// What the envelope carries.
+/// The contents of the `runtime.Unknown` envelope.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Unknown<'a> {
     pub api_version: &'a str,
@@ -22,7 +22,7 @@ pub struct Unknown<'a> {
     pub raw: &'a [u8],
 }
 
-/// Opens `k8s\0` and `runtime.Unknown`.
+/// Parses the `k8s\0` prefix and the `runtime.Unknown` envelope.
 pub fn envelope(bytes: &[u8]) -> Result<Unknown<'_>, Error> {
     let body = bytes.strip_prefix(PREFIX).ok_or(Error::Prefix)?;
     let mut unknown = Unknown { api_version: "", kind: "", raw: &[] };
@@ -52,7 +52,7 @@ pub fn decode(raw: &[u8], node: &Node) -> Result<Map<String, Value>, Error> {
     }
 }
 
-/// One value; nothing for Go's zero time and the like.
+/// Decodes one value. Returns `None` for values that JSON omits, such as Go's zero time.
 fn value(node: &Node, wire: Wire<'_>, depth: usize) -> Result<Option<Value>, Error> {
     if depth > MAX_DEPTH {
         return Err(Error::Depth);
@@ -69,7 +69,7 @@ fn value(node: &Node, wire: Wire<'_>, depth: usize) -> Result<Option<Value>, Err
             fields(wire.bytes()?, Form::of(node), object, &mut out, depth)?;
             Ok(Some(Value::Object(out)))
         }
-        // Only as a part of another value: ExtraValue wraps its list.
+        // A list nested in another value is wrapped in a message, as ExtraValue is.
         Shape::List(of) => {
             let mut items = Vec::new();
             for item in Fields(wire.bytes()?) {
@@ -108,7 +108,7 @@ fn member(field: &schema::Field, wire: Wire<'_>, out: &mut Map<String, Value>, d
                         list.push(varint(&mut packed)?.cast_signed().into());
                     }
                 }
-                // In a list nothing is left out: `apiGroups: [""]`.
+                // Empty list items are kept, as in `apiGroups: [""]`.
                 _ => list.push(element(of, wire, depth)?),
             }
         }
@@ -127,7 +127,7 @@ fn member(field: &schema::Field, wire: Wire<'_>, out: &mut Map<String, Value>, d
             map.insert(key.to_owned(), found.unwrap_or_else(absent));
         }
         _ => {
-            // Go's encoder writes what its JSON leaves out.
+            // Go's protobuf encoder writes zero values that its JSON encoder omits.
             if let Some(value) = value(&field.node, wire, depth + 1)?.filter(|value| !field.omits(value)) {
                 out.insert(name.to_owned(), value);
             }
@@ -143,7 +143,7 @@ fn element(of: &Node, wire: Wire<'_>, depth: usize) -> Result<Value, Error> {
 
 fn scalar(kind: Scalar, wire: Wire<'_>) -> Result<Option<Value>, Error> {
     Ok(match kind {
-        // Go does not look at what is in a string until it writes JSON.
+        // Go accepts invalid UTF-8, and replaces it only when it writes JSON.
         Scalar::String => Some(String::from_utf8_lossy(wire.bytes()?).into()),
         Scalar::Bytes => Some(BASE64_STANDARD.encode(wire.bytes()?).into()),
         Scalar::Boolean => Some((wire.integer()? != 0).into()),
@@ -197,7 +197,7 @@ fn time(bytes: &[u8], micro: bool) -> Result<Option<Value>, Error> {
     Ok(Some(time.strftime(format).to_string().into()))
 }
 
-/// The schema if there is one, else the other.
+/// Decodes a union: the schema if it is set, otherwise the other alternative.
 fn alternative(union: &Union, bytes: &[u8], depth: usize) -> Result<Option<Value>, Error> {
     let (item, mut others) = (union.other.1.element(), Vec::new());
     for field in Fields(bytes) {
@@ -271,7 +271,7 @@ mod tests {
         let expected =
             json!({"spec": {"volumes": [{"name": "v", "emptyDir": {}}], "terminationGracePeriodSeconds": 0}});
         check("Pod", &field(2, &spec), expected);
-        // spec.hostNetwork is no pointer, spec.shareProcessNamespace is.
+        // spec.hostNetwork is not a pointer in Go, but spec.shareProcessNamespace is.
         check("Pod", &field(2, &[0x58, 0x00, 0xd8, 0x01, 0x00]), json!({"spec": {"shareProcessNamespace": false}}));
     }
 

@@ -1,4 +1,4 @@
-//! From the text of a JSON object to the message of its kind, with no tree of values in between.
+//! Encodes JSON text directly to the protobuf message of its kind, without building a tree of values.
 
 use std::borrow::Cow;
 
@@ -16,13 +16,13 @@ use crate::wire::{Error, Writer};
 
 type Skim<'a> = skim::Skim<'a, Error>;
 
-/// Whether there is a message for what the node models.
+/// Returns whether the node's type has a protobuf message.
 pub fn has_form(node: &Node) -> bool {
     !Form::of(node).parts.is_empty()
 }
 
-/// The object as the message of its kind, without `apiVersion` and `kind`. What does not fit its type is left out.
-/// `json` is what a decoder has accepted or an encoder has written; not all that is wrong with another text is noticed.
+/// Encodes an object as the message of its kind, without `apiVersion` and `kind`. Values of the wrong type are omitted.
+/// `json` must be valid, because not every syntax error is detected.
 pub fn encode(json: &[u8], node: &Node) -> Result<Vec<u8>, Error> {
     let mut out = Writer(Vec::with_capacity(json.len()));
     if let Some(object) = node.object() {
@@ -47,14 +47,14 @@ fn members(json: &mut Skim<'_>, form: &Form, object: &Object, out: &mut Writer) 
     Ok(())
 }
 
-/// The place of a field. Members mostly come in the order of the fields, so it is looked for from the likely one on.
+/// Returns the index of a field. Members are usually in field order, so the search starts at `likely`.
 fn find(object: &Object, name: &[u8], likely: usize) -> Option<usize> {
     let (before, behind) = object.fields.split_at(likely);
     let among = |fields: &[schema::Field]| fields.iter().position(|field| field.name.as_bytes() == name);
     among(behind).map(|at| likely + at).or_else(|| among(before))
 }
 
-/// The structs that Go embeds in another: their messages are gathered from members of its object.
+/// The messages of the structs that Go embeds, which are collected from members of the outer JSON object.
 #[derive(Default)]
 struct Embedded<'a>(Vec<(&'a [u32], Writer)>);
 
@@ -67,7 +67,7 @@ impl<'a> Embedded<'a> {
         &mut self.0[at].1
     }
 
-    /// Innermost first, each into the one around it.
+    /// Writes each embedded message into the one around it, innermost first.
     fn finish(mut self, out: &mut Writer) {
         self.0.sort_by_key(|(path, _)| path.len());
         while let Some((path, inner)) = self.0.pop() {
@@ -92,9 +92,9 @@ fn nest(path: &[u32], message: &[u8], out: &mut Writer) {
 struct Field<'a> {
     number: u32,
     node: &'a Node,
-    /// Of the value, or of those that it is a list or a map of.
+    /// The layout of the value's message, or of its items if it is a list or a map.
     form: &'a Form,
-    /// In a list or a map, not a member of an object.
+    /// Whether the value is an item of a list or a map, rather than a member of an object.
     is_item: bool,
 }
 
@@ -136,7 +136,7 @@ impl Field<'_> {
         })
     }
 
-    /// JSON that stays JSON, or one of two types.
+    /// Encodes a value without a fixed type: raw JSON, or a union of two types.
     fn anything(self, json: &mut Skim<'_>, out: &mut Writer) -> Result<(), Error> {
         let before = json.clone();
         let raw = json.skip()?;
@@ -188,7 +188,7 @@ impl Field<'_> {
 }
 
 fn alternative(union: &Union, is_schema: bool, mut json: Skim<'_>, out: &mut Writer) -> Result<(), Error> {
-    // Additional properties that have a schema are allowed.
+    // A schema for `additionalProperties` also sets the `allows` flag.
     if is_schema && matches!(union.other.1.shape, Shape::Scalar(Scalar::Boolean)) {
         out.varint_field(union.other.0, 1);
     }
@@ -196,10 +196,10 @@ fn alternative(union: &Union, is_schema: bool, mut json: Skim<'_>, out: &mut Wri
     Field { number: *number, node, form: Form::within(node), is_item: false }.write(&mut json, out)
 }
 
-/// As Go writes JSON. Upstream's controllers find their ControllerRevisions again by comparing these bytes.
+/// Escapes JSON as Go does. Upstream's controllers find their ControllerRevisions by comparing these bytes.
 pub fn escaped(json: &str) -> Cow<'_, str> {
     let mut json = Cow::from(json);
-    // Without an early end this is one pass of vector instructions.
+    // Without an early exit, this compiles to one pass of vector instructions.
     if !json.bytes().fold(false, |found, byte| found | matches!(byte, b'<' | b'>' | b'&' | 0xe2)) {
         return json;
     }
@@ -227,7 +227,7 @@ mod tests {
     use crate::decode::{Unknown, decode, envelope};
     use crate::frame::wrap;
 
-    /// What is written is read back.
+    /// Checks that an object survives a round trip.
     fn check((group, version, kind): (&str, &str, &str), object: &Value) {
         let schemas = Schemas::builtin();
         let node = schemas.kind(group, version, kind).expect("a kind");

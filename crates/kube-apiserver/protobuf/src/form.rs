@@ -1,4 +1,4 @@
-//! Which member of a JSON object is which field of its message: found out once for every type, not for every object.
+//! Maps the members of a JSON object to the fields of its message. This is computed once per type.
 
 use std::collections::HashMap;
 use std::sync::OnceLock;
@@ -11,13 +11,13 @@ use crate::tags;
 pub struct Form {
     /// The fields of a message by their numbers.
     pub parts: Vec<(u32, Part)>,
-    /// For each member of the object where it is written.
+    /// The location of each member of the object in the message.
     places: Vec<Option<Place>>,
 }
 
 #[derive(Clone)]
 pub struct Place {
-    /// The numbers of the embedded structs that it is in, the outermost first.
+    /// The field numbers of the embedded structs that contain it, outermost first.
     pub within: Vec<u32>,
     pub number: u32,
     form: OnceLock<&'static Form>,
@@ -28,16 +28,16 @@ impl Place {
         Self { within, number, form: OnceLock::new() }
     }
 
-    /// [`Form::within`] the type of the member that is written here.
+    /// Returns [`Form::within`] for the type of this member, and caches it.
     pub fn form(&self, node: &Node) -> &'static Form {
         self.form.get_or_init(|| Form::within(node))
     }
 }
 
 pub enum Part {
-    /// By its place among the object's fields.
+    /// The index of a field of the object.
     Member(usize),
-    /// Of a struct that Go embeds: its fields are this object's own.
+    /// A struct that Go embeds, whose fields belong to the outer object in JSON.
     Embedded(Form),
 }
 
@@ -66,12 +66,12 @@ impl Form {
         Self { parts, places }
     }
 
-    /// Where the member at this place of the object is written.
+    /// Returns where the object's field with this index is written.
     pub fn place(&self, at: usize) -> Option<&Place> {
         self.places[at].as_ref()
     }
 
-    /// Of what the node refers to; without fields where there is no message.
+    /// Returns the layout of the type that the node refers to. It is empty if the type has no message.
     pub fn of(node: &Node) -> &'static Self {
         static NONE: Form = Form { parts: Vec::new(), places: Vec::new() };
         let mut name = None;
@@ -83,7 +83,7 @@ impl Form {
         name.and_then(|name| forms().get(&**name)).unwrap_or(&NONE)
     }
 
-    /// The same of what it is a list or a map of, if it is one.
+    /// Like [`Self::of`], for the items of a list or a map if the node is one.
     pub fn within(node: &Node) -> &'static Self {
         node.element().map_or_else(|| Self::of(node), Self::within)
     }

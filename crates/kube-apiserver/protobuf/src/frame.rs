@@ -1,9 +1,9 @@
-//! What surrounds a message: the envelope of a kind, the frames of a watch, the fields of others.
+//! The framing around a message: the envelope of a kind, watch frames, and field headers.
 
 use crate::decode::PREFIX;
 use crate::wire::Writer;
 
-/// The beginning of `k8s\0` and `runtime.Unknown`, up to a message of `length` bytes.
+/// Returns the `k8s\0` prefix and the `runtime.Unknown` envelope, up to a message of `length` bytes.
 pub fn envelope_head(api_version: &str, kind: &str, length: usize) -> Vec<u8> {
     let mut type_meta = Writer::default();
     type_meta.bytes(1, api_version.as_bytes());
@@ -31,14 +31,14 @@ pub fn watch_frame(event_type: &str, object: &[u8]) -> Vec<u8> {
     [&length.to_be_bytes()[..], &event.0].concat()
 }
 
-/// A message in a field of another.
+/// Encodes a message as a field of another.
 pub fn field(number: u32, message: &[u8]) -> Vec<u8> {
     let mut out = Writer::default();
     out.bytes(number, message);
     out.0
 }
 
-/// What comes before a message of `length` bytes in a field.
+/// Appends the tag and length of a field of `length` bytes.
 pub fn field_head(number: u32, length: usize, out: &mut Vec<u8>) {
     let mut writer = Writer(std::mem::take(out));
     writer.length(number, length);

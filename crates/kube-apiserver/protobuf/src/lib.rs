@@ -1,8 +1,8 @@
 //! `application/vnd.kubernetes.protobuf`, to and from the JSON form of an object.
 //!
-//! Pure. There is no generated code: a table gives each message's tags, the schema model says what shape each field
-//! has in JSON. Go writes every field that is no pointer, also when it is empty; what Go's JSON would leave out is
-//! left out here too, as far as it cannot have been meant.
+//! This crate is pure and has no generated code. A table gives the tags of each message, and the schema gives the JSON
+//! shape of each field. Go's protobuf encoder writes every non-pointer field, even if it is empty. Decoding omits such
+//! values where Go's JSON would, unless they could have been set deliberately.
 //!
 //! Decoding is required because kubectl 1.32 and later send protobuf without falling back to JSON.
 

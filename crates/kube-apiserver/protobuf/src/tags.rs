@@ -1,6 +1,6 @@
-//! Which tag is which field: `data/tags.txt`, a message a line, names in lower case without the case that the
-//! schema model restores: `api.core.v1.pod 1:metadata 2:spec>api.core.v1.podspec`. What stands behind `>` is the
-//! message of a field, needed where Go embeds a struct: its fields are the outer object's own in JSON.
+//! The protobuf tags of each field, from `data/tags.txt`. Each line is a message, with lowercase names whose case the
+//! schema restores: `api.core.v1.pod 1:metadata 2:spec>api.core.v1.podspec`. The name after `>` is the field's message.
+//! It is needed where Go embeds a struct, whose fields belong to the outer object in JSON.
 
 use std::collections::HashMap;
 use std::sync::OnceLock;
@@ -67,8 +67,7 @@ mod tests {
         check("apimachinery.pkg.apis.meta.v1.DeleteOptions");
     }
 
-    /// Names of messages in the fields of others, where the model has no such field: those are embedded structs, whose
-    /// fields the outer object has as its own.
+    /// A message field that the schema lacks must be an embedded struct, whose fields the outer object has.
     #[test]
     fn only_embedded_structs_stand_for_fields_of_others() {
         let schemas = Schemas::builtin();
@@ -115,7 +114,7 @@ mod tests {
         assert_eq!(missing, [""; 0]);
     }
 
-    /// The names of a message's fields, those of the structs it embeds among them.
+    /// Returns the names of a message's fields, including those of embedded structs.
     fn with_embedded(message: &str, object: &Object) -> Vec<&'static str> {
         let embedded =
             |tag: &Tag| !tag.message.is_empty() && !object.fields.iter().any(|f| f.name.eq_ignore_ascii_case(tag.name));

@@ -1,5 +1,5 @@
-//! The parts of a definition's schema that are a schema or something else: `items`, `additionalProperties`, `dependencies`.
-//! JSON has the one or the other in the same place; the message has a field for each.
+//! The fields of a CRD's schema that hold either a schema or something else: `items`, `additionalProperties` and
+//! `dependencies`. JSON has one value in that place, but the message has a field for each alternative.
 
 use schema::{Node, Scalar, Schemas, Shape};
 

@@ -125,7 +125,7 @@ impl Writer {
         self.0.extend_from_slice(&bits.to_le_bytes());
     }
 
-    /// What stands before a field of `length` bytes.
+    /// Writes the tag and length of a field of `length` bytes.
     pub fn length(&mut self, number: u32, length: usize) {
         self.key(number, 2);
         self.varint(length as u64);
@@ -145,7 +145,8 @@ impl Writer {
         if let Ok(short @ 0..0x80) = u8::try_from(length) {
             self.0[begin - 1] = short;
         } else {
-            // The first byte of the length has its place; the others are written behind the message and moved before it.
+            // Only one byte was reserved for the length. Its other bytes are appended, then rotated in front of the
+            // message.
             self.0[begin - 1] = length as u8 | 0x80;
             self.varint(length as u64 >> 7);
             let more = self.0.len() - begin - length;

@@ -1,4 +1,4 @@
-//! Amounts of resources by name: what pods ask for, what quotas allow and have given out.
+//! Quantities by resource name, such as the requests of pods and the limits and usage of quotas.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -12,7 +12,7 @@ pub type ResourceList = BTreeMap<String, Text>;
 pub struct Amounts(BTreeMap<String, Quantity>);
 
 impl Amounts {
-    /// What is no quantity was refused when the object was decoded, and is left out here.
+    /// Parses a resource list. Invalid quantities, which decoding has already rejected, are skipped.
     pub fn of(list: Option<&ResourceList>) -> Self {
         list.into_iter().flatten().filter_map(|(name, text)| Some((name.clone(), text.try_into().ok()?))).collect()
     }
@@ -47,7 +47,7 @@ impl Amounts {
         }
     }
 
-    /// Takes away what is there, and never more.
+    /// Subtracts `other`, stopping at zero.
     pub fn subtract(&mut self, other: &Self) {
         for (name, amount) in &mut self.0 {
             let rest = *amount - other.get(name).unwrap_or_default();
@@ -55,7 +55,7 @@ impl Amounts {
         }
     }
 
-    /// The larger of the two, name by name.
+    /// Sets each amount to the larger of the two.
     pub fn raise(&mut self, other: &Self) {
         for (name, amount) in other.iter() {
             let held = self.0.entry(name.to_owned()).or_insert(amount);

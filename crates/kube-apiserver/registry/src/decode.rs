@@ -12,12 +12,13 @@ use serde::de::{
 };
 use serde_json::{Error, Value};
 
-/// The name under which the generated types ask for a quantity.
+/// The type name with which the generated types deserialize a quantity.
 const QUANTITY: &str = "Quantity";
-/// The one type that must have a time, under its name and the time's; Go takes it without, and means this one.
+/// The only type with a required time, and the name of that field. Go accepts it without one, and uses `NO_TIME`.
 const CONDITION: &str = "Condition";
 const CHANGED: &str = "lastTransitionTime";
-/// The one kind that is a part of another, a StatefulSet. Its type insists on its own `apiVersion` and `kind`; Go does not.
+/// The only kind that is nested in another, a StatefulSet. Its Rust type requires its own `apiVersion` and `kind`, but
+/// Go does not.
 const CLAIM: &str = "PersistentVolumeClaim";
 static NO_TIME: LazyLock<Value> = LazyLock::new(|| "0001-01-01T00:00:00Z".into());
 
@@ -26,18 +27,18 @@ pub fn from_value<T: DeserializeOwned>(value: &Value) -> Result<T, Error> {
     T::deserialize(Typed(value, Part::Any))
 }
 
-/// A whole object but for who owns its fields: that is a third of it, and of no interest to the rules of its kind.
+/// Decodes an object without `managedFields`, which make up a third of it and which no strategy reads.
 #[inline(never)]
 pub fn unowned<T: DeserializeOwned>(object: &Value) -> Result<T, Error> {
     T::deserialize(Typed(object, Part::Object))
 }
 
-/// The same without its spec.
+/// Like [`unowned`], and also without the spec.
 pub(crate) fn without_spec<T: DeserializeOwned>(object: &Value) -> Result<T, Error> {
     T::deserialize(Typed(object, Part::WithoutSpec))
 }
 
-/// The same of its metadata alone.
+/// Like [`unowned`], for the metadata alone.
 #[inline(never)]
 pub fn unowned_metadata<T: DeserializeOwned>(metadata: &Value) -> Result<T, Error> {
     T::deserialize(Typed(metadata, Part::Metadata))
@@ -52,10 +53,10 @@ enum Part {
     Any,
 }
 
-/// A value about to be read; hands itself on to whatever it contains.
+/// A deserializer of a value, which also wraps all nested values.
 struct Typed<'a>(&'a Value, Part);
 
-/// The text a quantity stands for; upstream refuses the rest with these words.
+/// Returns the canonical form of a quantity, or upstream's error.
 fn canonical(value: &Value) -> Result<String, Error> {
     let text = match value {
         Value::String(text) => text.clone(),
@@ -152,7 +153,7 @@ struct Fields<'a> {
     fields: serde_json::map::Iter<'a>,
     value: Option<(&'a Value, Part)>,
     of: Part,
-    /// A field that is not there, or null, and what stands for it.
+    /// A field that is absent or null, and the value to use for it.
     lacks: Option<(&'static str, &'a Value)>,
 }
 

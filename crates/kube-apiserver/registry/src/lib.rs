@@ -1,7 +1,7 @@
-//! One strategy per kind: what is filled in, what is refused, and what an update may change.
+//! One strategy per kind: its defaults, its validation, and the fields that an update may change.
 //!
-//! Pure. The API server calls these in a fixed order; a strategy never looks at anything but its arguments. Beside them
-//! stands what a namespace allows its objects, which admission plugins ask for: [`limits`], [`quota`] and
+//! This crate is pure: a strategy reads only its arguments, and the API server calls its steps in a fixed order. The
+//! crate also evaluates the namespace policies that admission plugins enforce: [`limits`], [`quota`] and
 //! [`pod_security`].
 
 pub mod amounts;

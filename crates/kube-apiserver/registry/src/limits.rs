@@ -1,4 +1,4 @@
-//! What a LimitRange does to the pods and claims of its namespace: defaults for containers, and bounds for all.
+//! Applies a LimitRange: default resources for containers, and limits for containers, pods and PVCs.
 
 use api::quantity::Quantity;
 use k8s_openapi::api::core::v1::{Container, LimitRange, LimitRangeItem, PersistentVolumeClaim, Pod};
@@ -6,15 +6,15 @@ use k8s_openapi::api::core::v1::{Container, LimitRange, LimitRangeItem, Persiste
 use crate::amounts::{Amounts, ResourceList};
 use crate::pod_amounts::{self, Count, PodAmounts};
 
-/// Says on the pod what it was given.
+/// The annotation that records the defaults that a pod was given.
 const ANNOTATION: &str = "kubernetes.io/limit-ranger";
 
-/// All annotations of an object together are not larger, so a pod that is given more would be refused anyway.
+/// The size limit of all annotations. A pod with a longer annotation would be rejected anyway.
 const MAX_NOTE_BYTES: usize = 256 << 10;
-/// Every container may break every bound; no further one is looked at after so many findings.
+/// Checking stops after this many violations, because every container can violate every limit.
 const MAX_FINDINGS: usize = 1000;
 
-/// Gives the pod's containers what they do not ask for themselves; true when that changed it.
+/// Sets the requests and limits that containers omit. Returns whether the pod changed.
 pub fn default(ranges: &[LimitRange], pod: &mut Pod) -> Result<bool, String> {
     let mut room = MAX_NOTE_BYTES;
     ranges.iter().try_fold(false, |changed, range| Ok(default_by(range, pod, &mut room)? || changed))
@@ -44,7 +44,7 @@ fn default_by(range: &LimitRange, pod: &mut Pod, room: &mut usize) -> Result<boo
     Ok(true)
 }
 
-/// Says what it was given.
+/// Defaults one container, and describes the changes for the annotation.
 fn default_container(
     container: &mut Container,
     what: &str,
@@ -70,7 +70,7 @@ fn default_container(
     given
 }
 
-/// What is wrong with the pod, in one sentence.
+/// Checks a pod, and reports all violations in one message.
 pub fn check_pod(range: &LimitRange, pod: &Pod) -> Result<(), String> {
     let mut wrong = Vec::new();
     for item in items(range, "Container") {
@@ -89,7 +89,7 @@ pub fn check_pod(range: &LimitRange, pod: &Pod) -> Result<(), String> {
     aggregate(&wrong)
 }
 
-/// A claim has requests only.
+/// Checks a PVC, which has only requests.
 pub fn check_claim(range: &LimitRange, claim: &PersistentVolumeClaim) -> Result<(), String> {
     let mut wrong = Vec::new();
     let resources = claim.spec.as_ref().and_then(|s| s.resources.as_ref());
@@ -152,13 +152,13 @@ fn ratio(kind: &str, name: &str, bound: Quantity, asked: &PodAmounts) -> Option<
     let Some(limit) = asked.limits.get(name).filter(positive) else {
         return Some(format!("{at_most}, but no limit is specified or limit is 0"));
     };
-    // Whole numbers divide as they should; 1.05 by 0.35 would come to a little more than 3.
+    // Divide whole numbers, because 1.05 / 0.35 is slightly more than 3 in floating point.
     let milli = |amount: Quantity| (amount.as_f64() * 1000.0).round();
     let given = milli(limit) / milli(request);
     (given > bound.as_f64()).then(|| format!("{at_most}, but provided ratio is {given:.6}"))
 }
 
-/// One finding stands alone; several are joined in brackets, none of them twice.
+/// Returns one violation as it is, or several in brackets without duplicates.
 fn aggregate(wrong: &[String]) -> Result<(), String> {
     let mut unique: Vec<&str> = Vec::new();
     for text in wrong.iter().take(MAX_FINDINGS) {

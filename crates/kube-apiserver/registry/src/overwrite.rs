@@ -1,5 +1,6 @@
-//! Writes a typed object over the JSON value that it was read from. The outcome is that of `serde_json::to_value`, but what is
-//! the same stays where it is: defaults change a few fields of an object, and building all of it anew costs far more.
+//! Serializes a typed object over the JSON value that it was read from. The result equals that of
+//! `serde_json::to_value`, but unchanged values are reused. Defaulting changes only a few fields, and rebuilding the
+//! whole tree costs far more.
 
 use std::borrow::Cow;
 
@@ -168,9 +169,9 @@ struct Members<'a> {
     members: &'a mut Map<String, Value>,
     skipped: Option<&'static str>,
     written: &'a mut Written,
-    /// Where its own begin among those.
+    /// The index in `written` at which this object's members begin.
     first: usize,
-    /// Of a map, between key and value.
+    /// The key of a map entry whose value comes next.
     key: String,
 }
 
@@ -188,7 +189,7 @@ impl Members<'_> {
         write(Place { value, written: self.written, skipped: None })
     }
 
-    /// Takes away the members that have not been written.
+    /// Removes the members that have not been written.
     fn finish(self) -> Result<(), Error> {
         let own = &mut self.written[self.first..];
         if own.len() != self.members.len() {

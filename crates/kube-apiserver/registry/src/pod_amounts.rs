@@ -1,4 +1,4 @@
-//! What a pod asks for and may use, as a whole.
+//! The total requests and limits of a pod.
 
 use std::collections::BTreeMap;
 
@@ -8,9 +8,9 @@ use crate::amounts::Amounts;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Count {
-    /// What its containers were given in the spec.
+    /// The resources in the spec.
     Asked,
-    /// That with the pod's overhead, and what containers still hold while they are resized.
+    /// Those, plus the pod's overhead and the resources that containers still hold during a resize.
     Held,
 }
 
@@ -40,13 +40,13 @@ pub fn of(pod: &Pod, count: Count) -> PodAmounts {
     if count == Count::Held {
         let overhead = Amounts::of(spec.overhead.as_ref());
         requests.add(&overhead);
-        // What is not limited stays so.
+        // An unlimited resource stays unlimited.
         limits.add(&overhead.filter(|name, _| limits.get(name).is_some()));
     }
     PodAmounts { requests, limits }
 }
 
-/// What is said for the whole pod, or what it still has while it is resized.
+/// Returns the pod-level resources, including those still held during a resize.
 fn whole(spec: &PodSpec, pod: Option<&Pod>) -> PodAmounts {
     let mut whole = of_requirements(spec.resources.as_ref());
     let given = pod.and_then(|pod| Some((pod, pod.status.as_ref()?.resources.as_ref()?)));
@@ -65,7 +65,7 @@ fn whole(spec: &PodSpec, pod: Option<&Pod>) -> PodAmounts {
     whole
 }
 
-/// What the containers say, whatever is said for the pod as a whole.
+/// Returns the totals of the containers, ignoring the pod-level resources.
 pub fn of_containers(spec: &PodSpec) -> PodAmounts {
     let none = Running::default();
     PodAmounts { requests: total(spec, &|c| requests_of(c, &none)), limits: total(spec, &|c| limits_of(c, &none)) }
@@ -78,8 +78,8 @@ pub fn of_requirements(resources: Option<&ResourceRequirements>) -> PodAmounts {
     }
 }
 
-/// The larger of what runs together at the end, which is containers and sidecars, and the peak of any init container
-/// with the sidecars started before it.
+/// Returns the larger of two totals: all containers and sidecars, and any init container with the sidecars started
+/// before it.
 fn total(spec: &PodSpec, of: &dyn Fn(&Container) -> Amounts) -> Amounts {
     let mut together = Amounts::default();
     spec.containers.iter().for_each(|c| together.add(&of(c)));
@@ -90,7 +90,7 @@ fn total(spec: &PodSpec, of: &dyn Fn(&Container) -> Amounts) -> Amounts {
             together.add(&own);
             sidecars.add(&own);
         } else {
-            // What only sidecars have is counted in `together`.
+            // Resources that only sidecars use are counted in `together`.
             let here = own.iter().map(|(name, own)| (name.to_owned(), sidecars.get(name).unwrap_or_default() + own));
             peak.raise(&here.collect());
         }
@@ -99,8 +99,8 @@ fn total(spec: &PodSpec, of: &dyn Fn(&Container) -> Amounts) -> Amounts {
     together
 }
 
-/// Until a resize is done, a container counts with the larger of what it has and what it is to get; one that its node
-/// cannot carry out does not count at all.
+/// During a resize, a container counts with the larger of its current and desired requests. An infeasible resize is
+/// ignored.
 fn requests_of(container: &Container, running: &Running<'_>) -> Amounts {
     let asked = of_requirements(container.resources.as_ref()).requests;
     let Some(status) = running.statuses.get(container.name.as_str()) else { return asked };
@@ -136,12 +136,12 @@ fn is_infeasible(pod: &Pod) -> bool {
     conditions.into_iter().any(|c| c.type_ == "PodResizePending" && c.reason.as_deref() == Some("Infeasible"))
 }
 
-/// What can be said of a whole pod.
+/// Returns whether a resource can be set at the pod level.
 pub fn is_pod_level(name: &str) -> bool {
     matches!(name, "cpu" | "memory") || name.starts_with("hugepages-")
 }
 
-/// What is said for the whole pod stands above what its containers say.
+/// Pod-level resources override the totals of the containers.
 fn override_with(total: &mut Amounts, whole: &Amounts) {
     whole.iter().filter(|(name, _)| is_pod_level(name)).for_each(|(name, amount)| total.set(name, amount));
 }

@@ -1,5 +1,5 @@
-//! An update answers only for the faults that it brings in. Rules get stricter and defaults change while objects stay
-//! stored; those must still take a status and lose their finalizers.
+//! Validation ratcheting: an update fails only for errors that it introduces. Rules get stricter and defaults change,
+//! and stored objects must still accept status updates and lose their finalizers.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +12,7 @@ use crate::strategy::{Changed, Context, Strategy};
 
 pub(crate) struct Ratchet<S>(pub S);
 
-// A method that is not handed on would silently lose what the kind says.
+// A method that is not forwarded would silently lose the kind's rules.
 #[deny(clippy::missing_trait_methods)]
 impl<S: Strategy<Object: Metadata<Ty = ObjectMeta>>> Strategy for Ratchet<S> {
     type Object = S::Object;

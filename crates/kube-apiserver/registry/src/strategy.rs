@@ -17,19 +17,20 @@ use serde_json::Value;
 pub use self::changes::Changed;
 pub use self::draft::{Conversions, Decoded, Draft};
 
-/// Three bytes of a body, `{},`, are kilobytes as a container with its defaults. No real object of 1.5 MiB has this many.
+/// The most JSON objects in a resource. Three bytes of a body, `{},`, take kilobytes as a container with its defaults.
+/// No real resource of 1.5 MiB has this many.
 const MAX_PARTS: usize = 100_000;
 
-/// What a strategy may know beside the objects: the request's time, whether it is the status half.
+/// The properties of a write that a strategy may use besides the objects.
 #[derive(Clone, Debug)]
 pub struct Context {
     pub now: jiff::Timestamp,
     pub namespace: String,
     /// Seed for what must be chosen at random (node ports, cluster IPs are allocated by the API server, not here).
     pub seed: u64,
-    /// The write goes to the status half of the object: to `/status`, or to a subresource that is a part of it.
+    /// Whether the write is to `/status`, or to a subresource that changes a part of the status.
     pub status: bool,
-    /// That is the one where requests are approved and denied.
+    /// Whether the write is to the `approval` subresource of a CSR.
     pub approval: bool,
 }
 
@@ -37,11 +38,12 @@ pub struct Context {
 pub trait Strategy: Send + Sync + 'static {
     type Object: DeserializeOwned + Serialize + Clone + Send + Sync;
 
-    /// Whether fields of it have fractions.
+    /// Whether the kind has floating-point fields.
     const FRACTIONS: bool = false;
 
-    /// Whether its spec has its defaults whatever the rest is, and the reverse. In a write of the status `prepare_update` is then given no specs,
-    /// and `validate_update` only the old one, which stays (docs/design/api-server.md).
+    /// Whether the spec and the rest of the object are defaulted independently of each other. In a status write,
+    /// `prepare_update` is then given no specs, and `validate_update` only the old one, which is kept
+    /// (docs/design/api-server.md).
     const STATUS_APART: bool = false;
 
     /// Whether `prepare_update` of the main resource neither reads nor changes a spec, so that none is decoded for it.
@@ -104,12 +106,12 @@ pub trait Strategy: Send + Sync + 'static {
         Vec::new()
     }
 
-    /// The same for an update, if they depend on the stored object.
+    /// The warnings of an update, if they depend on the stored object.
     fn update_warnings(&self, new: &Self::Object, _old: &Self::Object) -> Vec<String> {
         self.warnings(new)
     }
 
-    /// The same for a write of the status.
+    /// The warnings of a status write.
     fn status_warnings(&self, _object: &Self::Object) -> Vec<String> {
         Vec::new()
     }
@@ -129,7 +131,8 @@ pub trait Strategy: Send + Sync + 'static {
         true
     }
 
-    /// Whether a delete that does not say what becomes of dependents leaves them: as it was before they were collected.
+    /// Whether a delete without a propagation policy orphans the dependents, as it did before garbage collection
+    /// existed.
     fn orphans_by_default(&self) -> bool {
         false
     }
@@ -171,7 +174,7 @@ pub trait Erased: Send + Sync {
         self.check_with(object, None, ctx, decoded)
     }
 
-    /// The faults of a new or a changed object, and its warnings.
+    /// Returns the errors and warnings of a new or updated object.
     fn check(
         &self,
         new: &Value,
@@ -312,7 +315,7 @@ impl<S: Strategy> Erased for S {
     }
 }
 
-/// Refuses what would take far more memory as its type than as a request.
+/// Rejects an object that would take far more memory when decoded than as a request.
 pub fn check_size(object: &Value) -> Result<(), serde_json::Error> {
     if parts(object) > parts(&object["metadata"]["managedFields"]) + MAX_PARTS {
         return Err(serde::de::Error::custom(format!("the resource contains more than {MAX_PARTS} objects")));
@@ -325,7 +328,7 @@ pub fn may_exceed_size(json: &[u8]) -> bool {
     json.len() > MAX_PARTS && json.iter().filter(|byte| **byte == b'{').nth(MAX_PARTS).is_some()
 }
 
-/// The JSON objects in a value.
+/// Counts the JSON objects in a value.
 fn parts(value: &Value) -> usize {
     match value {
         Value::Object(members) => 1 + members.values().map(parts).sum::<usize>(),

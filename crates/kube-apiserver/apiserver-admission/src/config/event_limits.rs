@@ -25,7 +25,7 @@ pub struct Limit {
     burst: NonZeroU32,
     #[serde(default)]
     cache_size: usize,
-    /// By key: when its whole burst is there again.
+    /// For each key, the time at which its bucket is full again.
     #[serde(skip)]
     rested: Mutex<HashMap<String, Instant>>,
 }
@@ -39,7 +39,7 @@ impl Limit {
         }
         let room = if self.cache_size == 0 { CACHE_SIZE } else { self.cache_size };
         if rested.insert(key.to_owned(), at).is_none() && rested.len() > room {
-            // Who has been quiet for longest loses least by being forgotten.
+            // Evict the key whose bucket is fullest, which loses the least state.
             let quiet =
                 rested.iter().filter(|(other, _)| *other != key).min_by_key(|(_, at)| **at).map(|(key, _)| key.clone());
             quiet.and_then(|quiet| rested.remove(&quiet));

@@ -25,7 +25,7 @@ const UNVERSIONED: [(&str, &str); 2] =
 pub struct Settings {
     pub pod_security: PodSecurity,
     pub event_limits: Vec<Limit>,
-    /// Whom webhooks of either sort are told that this server is.
+    /// The credentials for mutating webhooks, and below for validating ones.
     pub for_mutating: Users,
     pub for_validating: Users,
     pub image_policy: Option<ImagePolicy>,
@@ -38,7 +38,7 @@ pub struct Settings {
 
 #[derive(Debug, Default)]
 pub struct PodSecurity {
-    /// For what a namespace has no label.
+    /// The policy for modes that a namespace has no label for.
     pub defaults: Policy,
     exemptions: Exemptions,
 }
@@ -61,7 +61,7 @@ struct File {
     plugins: Vec<Entry>,
 }
 
-/// The settings themselves, or else their file.
+/// A plugin's inline settings, or the path of their file.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Entry {
@@ -103,7 +103,7 @@ struct PoliciesFile {
 }
 
 /// Returns whether the plugin's settings are ignored while it is disabled, because the files they name need not exist.
-/// The settings of the other plugins have been validated since the first release, even when the plugin is disabled.
+/// The settings of the other plugins are always validated.
 fn is_skipped_if_disabled(plugin: PluginName) -> bool {
     use PluginName::{AlwaysPullImages, DenyServiceExternalIPs, EventRateLimit};
     !plugin.is_enabled_by_default() && !matches!(plugin, AlwaysPullImages | DenyServiceExternalIPs | EventRateLimit)
@@ -244,7 +244,7 @@ impl PodSecurity {
             bail!("defaults: unknown field {key:?}");
         }
         let given = |key: &str| defaults.get(key.strip_prefix(PREFIX)?).map(String::as_str).filter(|it| !it.is_empty());
-        // No level of warnings follows from the one that is enforced.
+        // Unlike in a namespace's labels, the warn level does not default to the enforce level.
         let (defaults, errors) = Policy::of(|key| given(key).or(key.ends_with("/warn").then_some("privileged")));
         ensure!(
             errors.is_empty(),
@@ -253,7 +253,7 @@ impl PodSecurity {
         Ok(Self { defaults, exemptions })
     }
 
-    /// For which reason, in the words of the audit.
+    /// Returns the reason for an exemption, as the audit annotation has it.
     pub fn exempts(&self, namespace: &str, user: &str, runtime_class: Option<&str>) -> Option<&'static str> {
         let Exemptions { usernames, runtime_classes, namespaces } = &self.exemptions;
         let all = [

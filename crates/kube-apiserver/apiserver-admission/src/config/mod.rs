@@ -1,4 +1,4 @@
-//! The plugins by upstream's names, and which of them are on.
+//! The admission plugins by their upstream names, and the flags that enable them.
 
 pub(crate) mod event_limits;
 mod file;

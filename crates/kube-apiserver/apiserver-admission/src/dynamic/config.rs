@@ -1,4 +1,4 @@
-//! Every webhook and policy there is, made ready once per change and shared by all requests.
+//! All webhooks and policies, compiled once per change and shared by all requests.
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ use super::webhook::Webhook;
 use crate::config::PluginName;
 use crate::metrics::Step;
 
-/// Where configurations are kept.
+/// The storage paths of the configuration objects.
 const SOURCES: [&str; 6] = [
     "mutatingwebhookconfigurations",
     "validatingwebhookconfigurations",
@@ -43,7 +43,7 @@ struct Revisions {
     manifests: u64,
 }
 
-/// All of one moment, in the order in which they are asked.
+/// A snapshot of all webhooks and policies, in the order in which they run.
 #[derive(Default)]
 pub struct Prepared {
     /// `None` before the first preparation.
@@ -52,7 +52,7 @@ pub struct Prepared {
     pub validating: Vec<Webhook>,
     pub mutating_policies: Vec<Bound<Mutation>>,
     pub validating_policies: Vec<Bound<Validation>>,
-    /// Compiled already.
+    /// The compiled policies, for reuse by the next snapshot.
     known: (Known<Mutation>, Known<Validation>),
 }
 
@@ -64,7 +64,7 @@ impl DynamicConfig {
         Some(Self { sources, manifests, prepared: ArcSwap::default(), preparing: Mutex::new(()) })
     }
 
-    /// What the caches hold now, and at least what this server itself has written.
+    /// Returns the snapshot of the current caches, which includes this server's own writes.
     pub async fn current(&self, caches: &Caches) -> Result<Arc<Prepared>, ApiError> {
         for source in &self.sources {
             caches.own_writes(source).await?;
@@ -146,7 +146,7 @@ impl Prepared {
     }
 }
 
-/// The configurations by name, each one's webhooks in their order.
+/// Prepares the webhooks, ordered by the name of their configuration and then as it lists them.
 fn ready(cache: &Cache, webhooks: impl Fn(&Entry) -> Result<Vec<MutatingWebhook>, serde_json::Error>) -> Vec<Webhook> {
     let of_entry = |entry: &Arc<Entry>| {
         let hooks = webhooks(entry).unwrap_or_else(|error| {

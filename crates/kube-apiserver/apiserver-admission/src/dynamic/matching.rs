@@ -1,4 +1,4 @@
-//! Whether a webhook or a policy is about a write: pure, over what its configuration says.
+//! Decides whether a webhook or policy matches a write. These are pure functions of its configuration.
 
 use api::selector::Selector;
 use k8s_openapi::api::admissionregistration::v1::{
@@ -14,11 +14,11 @@ pub struct Gvr {
     pub resource: String,
 }
 
-/// What is asked for, as far as rules look at it.
+/// The attributes of a request that rules match on.
 #[derive(Clone, Copy, Debug)]
 pub struct RuleAttributes<'a> {
     pub operation: &'a str,
-    /// In the version of the request, then in the others that its objects have.
+    /// The resource in the version of the request, then in its other versions.
     pub resources: &'a [Gvr],
     pub subresource: &'a str,
     pub namespace: &'a str,
@@ -34,10 +34,10 @@ impl RuleAttributes<'_> {
 
 #[derive(Clone, Debug)]
 pub struct Criteria {
-    /// `None`: everything.
+    /// `None` matches everything.
     rules: Option<Vec<NamedRuleWithOperations>>,
     excluded: Vec<NamedRuleWithOperations>,
-    /// Rules that name one version of a resource mean all.
+    /// `matchPolicy: Equivalent`: a rule that names one version of a resource matches all of them.
     equivalent: bool,
     pub namespaces: Selector,
     pub objects: Selector,
@@ -64,7 +64,7 @@ impl Criteria {
         }
     }
 
-    /// In which of the resource's versions the rules are about what is asked.
+    /// Returns the index of the version in which the rules match the request, if they do.
     pub fn version(&self, asked: &RuleAttributes<'_>) -> Option<usize> {
         if self.first(&self.excluded, asked).is_some() {
             return None;
@@ -75,7 +75,7 @@ impl Criteria {
         }
     }
 
-    /// The version of the request wins; among the others the first rule that fits.
+    /// Prefers the version of the request. Otherwise the first matching rule decides.
     fn first(&self, rules: &[NamedRuleWithOperations], asked: &RuleAttributes<'_>) -> Option<usize> {
         let (own, others) = asked.resources.split_first()?;
         if rules.iter().any(|rule| covers(rule, asked, own)) {
@@ -87,7 +87,8 @@ impl Criteria {
     }
 }
 
-/// One that cannot be read, which nobody could have written here, selects everything: better asked too often than never.
+/// An invalid selector, which this server would have rejected, selects everything. Matching too much is safer than
+/// skipping admission.
 fn selector(given: &Option<LabelSelector>) -> Selector {
     let given = given.as_ref().map(|given| Selector::from_label_selector(Some(given)));
     given.and_then(Result::ok).unwrap_or_else(Selector::everything)

@@ -88,7 +88,7 @@ pub struct DynamicAdmission<'a> {
 }
 
 impl<'a> DynamicAdmission<'a> {
-    /// `None` when there is nobody to ask, or nothing to ask about.
+    /// Returns `None` if there are no webhooks or policies, or if they do not apply to this write.
     pub async fn of(
         api: &'a dyn DynamicContext,
         attributes: Attributes<'a>,
@@ -99,7 +99,7 @@ impl<'a> DynamicAdmission<'a> {
         };
         let Some(prepared) = anybody(api).await? else { return Ok(None) };
         let info = &request.info;
-        // What a request leads to elsewhere, such as the pod of an eviction, was asked for by that request's name.
+        // A side effect of a request, such as deleting the pod of an eviction, was already admitted as that request.
         let named = info.subresource == attributes.subresource && info.subresource != Sub::Binding.name();
         let kind = api.catalog().find(&info.group, &info.version, &info.resource).cloned();
         let same = |kind: &Arc<Kind>| kind.storage_path == attributes.kind.storage_path;
@@ -116,7 +116,7 @@ impl<'a> DynamicAdmission<'a> {
         Ok(Some(Self { prepared, subject, attributes, rounds: Reinvocation::default() }))
     }
 
-    /// An object as it is kept, as the client's version has it.
+    /// Converts a stored object to the version of the request.
     async fn shown(&self, kept: Option<&Value>) -> Result<Option<Value>, ApiError> {
         let Some(kept) = kept else { return Ok(None) };
         match self.subject.spoken {
@@ -151,14 +151,14 @@ impl<'a> DynamicAdmission<'a> {
             None => conversion::turned(self.subject.api, &self.subject.kinds[0], kind, object).await?,
         };
         kind.strategy.default(&mut new).map_err(|e| validation::misfit(&kind.row, &e))?;
-        // Nobody moves an object on its way.
+        // A mutation may not move the object to another namespace.
         validation::settle_namespace(kind, &mut new, meta::namespace(kept))?;
         keep_readable(self.attributes.writer, kept, &mut new);
         *kept = new;
         Ok(true)
     }
 
-    /// Asks those again who may want to know what has changed since.
+    /// Runs the second round, for webhooks and policies with `reinvocationPolicy: IfNeeded`.
     pub async fn mutate_again(&mut self, kept: &mut Value, changed_here: bool) -> Result<(), ApiError> {
         if changed_here {
             self.rounds.changed();
@@ -171,7 +171,7 @@ impl<'a> DynamicAdmission<'a> {
         validate(&self.prepared, &self.subject, &self.objects(kept, &[Step::Validate]).await?).await
     }
 
-    /// Asks everybody about a deletion, which nobody can change.
+    /// Runs mutating and validating webhooks and policies for a deletion. None of them can change it.
     pub async fn delete(&mut self) -> Result<(), ApiError> {
         let mut objects = self.objects(None, &[Step::Admit, Step::Validate]).await?;
         mutate(&self.prepared, &self.subject, &mut objects, &mut self.rounds).await?;
@@ -179,13 +179,13 @@ impl<'a> DynamicAdmission<'a> {
     }
 }
 
-/// Whom there is to ask; mostly nobody, which is found out for next to nothing.
+/// Returns the webhooks and policies, or `None` if there are none. That common case is very cheap.
 async fn anybody(api: &dyn DynamicContext) -> Result<Option<Arc<Prepared>>, ApiError> {
     let prepared = api.dynamic_config().current(api.caches()).await?;
     if prepared.is_empty() {
         return Ok(None);
     }
-    // Namespaces are selected by the labels that they have now.
+    // Namespace selectors must see the latest labels.
     api.caches().own_writes(api.cached("namespaces")).await?;
     Ok(Some(prepared))
 }
@@ -200,8 +200,8 @@ pub async fn has_transient_rules(call: &TransientRequest<'_>, object: &Value) ->
     Ok([Step::Admit, Step::Validate].into_iter().any(|step| prepared.has_rule_for(&subject.asked(), step)))
 }
 
-/// Asks about an object that is kept nowhere: a binding, an eviction, the options of a stream. Comes back as it may have
-/// been changed.
+/// Admits an object that is not stored, such as a binding, an eviction or the options of a stream. Returns it as
+/// mutated.
 pub async fn ask(
     call: &TransientRequest<'_>,
     operation: Operation,
@@ -213,7 +213,7 @@ pub async fn ask(
     Ok(object)
 }
 
-/// The first half of that.
+/// The mutating phase of [`ask`].
 pub async fn ask_for_changes(
     call: &TransientRequest<'_>,
     operation: Operation,
@@ -233,7 +233,7 @@ pub async fn ask_for_changes(
     Ok(objects.object.expect("a webhook changes an object and never takes it away"))
 }
 
-/// The second half.
+/// The validating phase of [`ask`].
 pub async fn ask_for_verdict(
     call: &TransientRequest<'_>,
     operation: Operation,
@@ -254,7 +254,7 @@ fn passing<'a>(call: &TransientRequest<'a>, operation: Operation, object: &Value
     subject
 }
 
-/// One after the other, each on what the last has left; policies first.
+/// Runs mutating policies, then mutating webhooks, one at a time. Each sees the result of the previous one.
 async fn mutate(
     prepared: &Prepared,
     subject: &Subject<'_>,
@@ -278,7 +278,7 @@ async fn mutate(
     Ok(run(api, PluginName::MutatingAdmissionWebhook, Step::Admit, operation, hooks).await? || by_policies)
 }
 
-/// Policies, then all webhooks at once; the first refusal counts.
+/// Runs validating policies, then all validating webhooks concurrently. The first denial is returned.
 async fn validate(prepared: &Prepared, subject: &Subject<'_>, objects: &Objects) -> Result<(), ApiError> {
     let (api, operation) = (subject.api, subject.operation);
     let policies = policies::validate(&prepared.validating_policies, subject, objects);
@@ -295,7 +295,7 @@ async fn validate(prepared: &Prepared, subject: &Subject<'_>, objects: &Objects)
     run(api, PluginName::ValidatingAdmissionWebhook, Step::Validate, operation, hooks).await
 }
 
-/// Webhooks may change the owners of fields, but not into nonsense.
+/// Restores `managedFields`, with a warning, if a webhook has made them invalid.
 pub fn keep_readable(writer: &Writer<'_>, before: &Value, mutated: &mut Value) {
     let owners = &before["metadata"]["managedFields"];
     if *owners == mutated["metadata"]["managedFields"] {

@@ -1,4 +1,4 @@
-//! The parameters that a policy is used with: objects of any kind, found by what a binding says.
+//! The parameters of an admission policy: objects of any kind, selected by the binding's `paramRef`.
 
 use std::sync::Arc;
 
@@ -22,8 +22,8 @@ pub fn kind(api: &dyn Listers, named: &ParamKind) -> Result<Arc<Kind>, String> {
     found.cloned().ok_or_else(unknown)
 }
 
-/// One use of the policy per parameter; the error says what is wrong with the binding. Without parameters there is one use,
-/// with `null`.
+/// Returns the parameters, for each of which the policy is evaluated once. A policy without parameters gets one `null`.
+/// The error describes a misconfigured binding.
 pub async fn collect(
     subject: &Subject<'_>,
     kind: Option<&Kind>,
@@ -59,7 +59,7 @@ pub async fn collect(
     conversion::all_served(api, kind, found).await.map_err(|error| error.to_string())
 }
 
-/// Where to look; parameters that have a namespace are by default those of the object's own.
+/// Returns the namespace to search. For a namespaced parameter kind, it defaults to that of the admitted object.
 fn namespace<'a>(namespaced: bool, reference: &'a ParamRef, own: &'a str) -> Result<&'a str, String> {
     let given = reference.namespace.as_deref().unwrap_or_default();
     match (namespaced, given, own) {

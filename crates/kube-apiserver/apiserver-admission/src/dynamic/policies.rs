@@ -1,4 +1,4 @@
-//! Putting policies to use on a write.
+//! Evaluates admission policies for a write.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
@@ -21,19 +21,19 @@ use super::reinvocation::Reinvocation;
 use super::subject::{Objects, Subject};
 
 const FAILURES: &str = "validation.policy.admission.k8s.io/validation_failure";
-/// As upstream.
+/// Upstream's limit.
 const MAX_FAILURES: usize = 50;
 
-/// Why a write is refused, and by the reason of which rule.
+/// A failed validation, with the message and reason of its rule.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Finding {
     pub message: String,
     pub reason: Option<String>,
-    /// It refuses also where the binding only warns.
+    /// Whether it denies the request even if the binding only warns.
     pub is_fatal: bool,
-    /// The rule has no answer.
+    /// Whether the expression could not be evaluated.
     pub is_error: bool,
-    /// The place of the rule.
+    /// The index of the rule in the policy.
     pub index: usize,
 }
 
@@ -43,7 +43,7 @@ impl Finding {
     }
 }
 
-/// What the policies have to tell the audit of one write.
+/// The audit annotations that policies produce for one write.
 #[derive(Default)]
 struct Notes {
     /// A policy that is used several times may have several values for a key.
@@ -70,23 +70,23 @@ impl Notes {
     }
 }
 
-/// One policy by one binding with one parameter.
+/// One evaluation of a policy, with one binding and one parameter.
 struct Use<'a, R> {
     body: &'a Body<R>,
     binding: &'a Binding,
     param: Value,
     version: usize,
-    /// As long as the object stays as it is.
+    /// Identifies the evaluation for reinvocation. It is stable while the parameter object is unchanged.
     id: String,
 }
 
-/// What keeps a policy from being used, by one of its bindings or by any.
+/// A configuration error that prevents evaluating a policy, for one binding or for all.
 struct Failure<'a> {
     binding: Option<&'a Binding>,
     why: String,
 }
 
-/// The uses that concern a write. A binding that cannot be used leaves the others alone.
+/// Returns the evaluations that apply to a write. A misconfigured binding does not affect the others.
 async fn uses<'a, R>(
     bound: &'a Bound<R>,
     subject: &Subject<'_>,
@@ -94,7 +94,7 @@ async fn uses<'a, R>(
 ) -> Vec<Result<Use<'a, R>, Failure<'a>>> {
     let row = &subject.kinds[0].row;
     let is_policy = row.group == super::GROUP && !row.plural.ends_with("webhookconfigurations");
-    // No policy can keep anybody from being authenticated or authorized.
+    // Policies never apply to authentication and authorization reviews.
     if (is_policy && !bound.is_static) || matches!(&*row.group, "authentication.k8s.io" | "authorization.k8s.io") {
         return Vec::new();
     }
@@ -129,7 +129,7 @@ async fn uses<'a, R>(
     found
 }
 
-/// None, when the binding is not about the write.
+/// Returns the binding's parameters, or none if the binding does not match the write.
 async fn params_of(
     binding: &Binding,
     param_kind: Option<&Kind>,
@@ -162,7 +162,7 @@ impl<R> Use<'_, R> {
     }
 }
 
-/// Holds a write against every policy; warnings are told, the first refusal counts.
+/// Evaluates all validating policies. Warnings go to the client, and the first denial is returned.
 pub fn validate<'a>(
     policies: &'a [Bound<Validation>],
     subject: &'a Subject<'a>,
@@ -241,7 +241,7 @@ async fn judge(
     judged.unwrap_or_else(|why| if policy.ignores_failure { Vec::new() } else { vec![Finding::of(why)] })
 }
 
-/// The rules that are broken, or have no answer.
+/// Returns the validations that are false or cannot be evaluated.
 fn findings(rules: &[Validation], variables: &Variables, ignores_failure: bool) -> Vec<Finding> {
     let check = |rule: &Validation| match rule.expression.holds(variables) {
         Ok(true) => None,
@@ -284,7 +284,7 @@ pub fn mutate<'a>(
     rounds: &'a mut Reinvocation,
 ) -> BoxFuture<'a, Result<bool, ApiError>> {
     Box::pin(async move {
-        // Not even a policy for `*` is about deletions, so none can fail one.
+        // Mutating policies never match deletions, even with the operation `*`.
         if objects.object.is_none() {
             return Ok(false);
         }
@@ -369,7 +369,7 @@ async fn apply(
     Ok(if before == objects.object { outcome } else { Outcome::Changed })
 }
 
-/// In the version that the policy is about.
+/// Applies one mutation, in the version that the policy matched.
 async fn mutated(
     mutation: &Mutation,
     of: &Use<'_, Mutation>,
@@ -388,7 +388,7 @@ async fn mutated(
     schema::apply::overlay(&shown, &made, node).map_err(|why| format!("error applying patch: {why}"))
 }
 
-/// A test that fails leaves the object as it is.
+/// Applies a JSON patch. A failed `test` operation leaves the object unchanged.
 fn patched(object: Value, operations: Value) -> Result<Value, String> {
     let patch: json_patch::Patch = serde_json::from_value(operations).map_err(|e| format!("JSON Patch: {e}"))?;
     let mut new = object.clone();

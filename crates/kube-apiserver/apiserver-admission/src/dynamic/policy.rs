@@ -1,4 +1,4 @@
-//! Admission policies made ready: a policy is compiled once per generation, and knows its bindings.
+//! Compiled admission policies and their bindings. A policy is compiled once per generation.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -14,12 +14,13 @@ use schema::cel::{Expression, Scope};
 
 use super::matching::Criteria;
 
-/// What a policy asks of objects, or does to them.
+/// A validating or mutating policy, whose rules have the type `R`.
 pub struct Policy<R> {
     pub name: String,
     pub ignores_failure: bool,
     pub criteria: Criteria,
-    /// The error is why it cannot be used; who it is about is refused, if it fails closed.
+    /// The compiled policy, or why it is invalid. An invalid policy that fails closed denies the requests that it
+    /// matches.
     pub body: Result<Body<R>, String>,
 }
 
@@ -28,7 +29,7 @@ pub struct Body<R> {
     pub conditions: Vec<Expression>,
     pub variables: Vec<(String, Expression)>,
     pub rules: Vec<R>,
-    /// For the audit, with their keys.
+    /// The audit annotations, by key.
     pub annotations: Vec<(String, Expression)>,
     pub again: bool,
 }
@@ -48,16 +49,16 @@ pub enum Mutation {
 #[derive(Clone)]
 pub struct Binding {
     pub name: String,
-    /// `None`: everything that the policy is about.
+    /// `None` matches everything that the policy matches.
     pub criteria: Option<Criteria>,
     pub param_ref: Option<ParamRef>,
     pub denies: bool,
     pub warns: bool,
-    /// As they are listed.
+    /// The `validationActions`, in their listed order.
     pub actions: Vec<String>,
 }
 
-/// A policy and where it is put to use.
+/// A policy with its bindings.
 pub struct Bound<R> {
     pub policy: Arc<Policy<R>>,
     pub bindings: Vec<Binding>,
@@ -71,21 +72,21 @@ impl<R> Clone for Bound<R> {
     }
 }
 
-/// The policies that are known already, by their uid and generation.
+/// Compiled policies by their UID and generation.
 pub type Known<R> = HashMap<(String, i64), Arc<Policy<R>>>;
 
-/// A kind of policy, as the caches hold it.
+/// A kind of policy, validating or mutating, and how its cached objects are compiled.
 pub trait Sort: Sized {
     type Policy: serde::de::DeserializeOwned;
     type Binding: serde::de::DeserializeOwned;
 
     fn metadata(policy: &Self::Policy) -> &ObjectMeta;
     fn policy(policy: Self::Policy) -> Policy<Self>;
-    /// With the name of its policy.
+    /// Converts a binding, and returns it with the name of its policy.
     fn binding(binding: Self::Binding) -> (String, Binding);
 }
 
-/// All policies that are bound, by name; and those that may be asked for again after the next change.
+/// Returns the policies that have a binding, ordered by name, and the compiled policies to reuse after the next change.
 pub fn ready<R: Sort>(policies: &Cache, bindings: &Cache, known: &Known<R>) -> (Vec<Bound<R>>, Known<R>) {
     let mut bound: HashMap<String, Vec<Binding>> = HashMap::new();
     for entry in bindings.all() {
@@ -119,7 +120,7 @@ pub fn ready<R: Sort>(policies: &Cache, bindings: &Cache, known: &Known<R>) -> (
     (found, now_known)
 }
 
-/// What both sorts of policy have.
+/// The fields that validating and mutating policies share.
 struct Common {
     param_kind: Option<ParamKind>,
     conditions: Option<Vec<MatchCondition>>,

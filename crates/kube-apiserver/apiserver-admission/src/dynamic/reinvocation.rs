@@ -1,9 +1,9 @@
-//! Who is asked a second time: what others have changed since may concern it.
+//! Tracks which mutating webhooks and policies must run again because a later one has changed the object.
 
 use std::collections::HashSet;
 
-/// The first round asks everybody. The second asks those who want it (`reinvocationPolicy: IfNeeded`) and were asked
-/// before somebody else changed the object.
+/// The first round runs all of them. The second runs those with `reinvocationPolicy: IfNeeded` that ran before another
+/// one changed the object.
 #[derive(Debug, Default)]
 pub struct Reinvocation {
     second: bool,
@@ -12,7 +12,7 @@ pub struct Reinvocation {
 }
 
 impl Reinvocation {
-    /// From 0.
+    /// Returns the number of the round, counting from 0.
     pub fn number(&self) -> usize {
         self.second.into()
     }
@@ -21,7 +21,7 @@ impl Reinvocation {
         !self.second || self.due.contains(id)
     }
 
-    /// Somebody was asked, and has changed the object or not.
+    /// Records an invocation, and whether it changed the object.
     pub fn note(&mut self, id: &str, again: bool, changed: bool) {
         if changed {
             self.changed();
@@ -31,7 +31,7 @@ impl Reinvocation {
         }
     }
 
-    /// The object is not as those saw it who were asked.
+    /// Records that the object has changed since the invocations so far.
     pub fn changed(&mut self) {
         self.due.extend(self.asked.drain());
     }

@@ -1,4 +1,4 @@
-//! AdmissionReview: the question to a webhook, and what may be read from its answer.
+//! AdmissionReview: the request to a webhook, and the decoding of its response.
 
 use api::ApiError;
 use base64::Engine as _;
@@ -13,7 +13,7 @@ pub enum Version {
 }
 
 impl Version {
-    /// The first that a webhook lists and this server speaks.
+    /// Returns the first of a webhook's versions that this server supports.
     pub fn of(listed: &[String]) -> Option<Self> {
         listed.iter().find_map(|version| match version.as_str() {
             "v1" => Some(Self::V1),
@@ -42,7 +42,8 @@ struct Review {
     response: Option<Response>,
 }
 
-/// Go reads a null as nothing. Were it an error here, a webhook that may fail would have its refusal ignored.
+/// Null is accepted for every field, as in Go. If it were an error, the denial of a webhook with `failurePolicy:
+/// Ignore` would be ignored.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 struct Response {
@@ -59,13 +60,13 @@ struct Response {
 pub struct Answer {
     pub allowed: bool,
     pub status: Option<Status>,
-    /// Operations that may yet turn out to be none; a refusal has none.
+    /// The patch operations, not validated yet. Empty for a denial.
     pub patch: Vec<Map<String, Value>>,
     pub warnings: Vec<String>,
     pub audit_annotations: Map<String, Value>,
 }
 
-/// Reads the answer to the request `uid`; the error is what is wrong with it.
+/// Decodes and validates the response to the request `uid`.
 pub fn decode(bytes: &[u8], version: Version, uid: &str, mutating: bool) -> Result<Answer, String> {
     let review: Review = serde_json::from_slice(bytes).map_err(|e| format!("json parse error: {e}"))?;
     let response = review.response.ok_or("webhook response was absent")?;
@@ -104,7 +105,7 @@ pub fn decode(bytes: &[u8], version: Version, uid: &str, mutating: bool) -> Resu
     })
 }
 
-/// What fits a Status. The verdict stands without the rest, such as a `kind` that is empty.
+/// Keeps the fields that are valid in a Status. Invalid ones, such as an empty `kind`, do not affect the verdict.
 fn status(mut fields: Map<String, Value>) -> Status {
     fields.retain(|name, value| serde_json::from_value::<Status>(json!({name.as_str(): value})).is_ok());
     serde_json::from_value(fields.into()).unwrap_or_default()
@@ -117,7 +118,7 @@ fn operations(patch: &str) -> Result<Vec<Map<String, Value>>, String> {
     serde_json::from_slice(&bytes).map(Option::unwrap_or_default).map_err(|e| format!("response.patch: {e}"))
 }
 
-/// What the client is told of a webhook that says no.
+/// Returns the client's error for a webhook's denial.
 pub fn denied(webhook: &str, status: Option<Status>) -> ApiError {
     let mut status = status.unwrap_or_default();
     status.code = Some(status.code.filter(|code| *code >= 400).unwrap_or(400));

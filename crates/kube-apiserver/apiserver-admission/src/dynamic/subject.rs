@@ -1,4 +1,4 @@
-//! What webhooks and policies are asked about: a write as its client made it, in the client's version.
+//! The write that webhooks and policies see: the client's request, in the client's API version.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -47,7 +47,7 @@ pub struct Subject<'a> {
     decisions: Decisions,
 }
 
-/// Before and after, in the version of the request.
+/// The new and the old object, in the version of the request.
 #[derive(Clone, Debug, Default)]
 pub struct Objects {
     pub object: Option<Value>,
@@ -74,7 +74,7 @@ impl<'a> Subject<'a> {
         let spoken = spoken.filter(|(group, _, kind)| (group, kind) != (&row.group, &row.kind));
         let spoken = spoken.map(|(group, version, kind)| Resource { group, version, kind, ..(**row).clone() });
         let name = if request.info.name.is_empty() { meta::name(named) } else { &request.info.name };
-        // A Namespace is in itself.
+        // A Namespace counts as its own namespace.
         let itself = kinds[0].is("", "namespaces");
         let namespace = if itself { name } else { &request.info.namespace };
         // Policies recognize a collection delete by its empty name. Each object's name is in `oldObject`.
@@ -104,11 +104,11 @@ impl<'a> Subject<'a> {
         }
     }
 
-    /// In which version the criteria are about this, if they are.
+    /// Returns the index of the version in which the criteria match this write, if they do.
     pub fn fits(&self, criteria: &Criteria, objects: &Objects) -> Result<Option<usize>, ApiError> {
         let Some(version) = criteria.version(&self.asked()) else { return Ok(None) };
         let labelled = |object: &Value| criteria.objects.matches_by(|key| meta::label(object, key));
-        // The options of a stream cannot have labels, and so do not lack any either.
+        // The options of a stream cannot have labels, so no object selector matches them.
         let selected =
             self.operation != Operation::Connect && [&objects.object, &objects.old].into_iter().flatten().any(labelled);
         if !criteria.objects.is_everything() && !selected {
@@ -133,7 +133,7 @@ impl<'a> Subject<'a> {
         self.api.cached("namespaces").get(&self.namespace)
     }
 
-    /// An object of the request's version in another.
+    /// Converts an object from the request's version to the version with this index.
     pub async fn shown(&self, object: &Value, version: usize) -> Result<Value, ApiError> {
         if version == 0 || self.spoken.is_some() {
             return Ok(object.clone());
@@ -141,7 +141,7 @@ impl<'a> Subject<'a> {
         conversion::turned(self.api, &self.kinds[0], &self.kinds[version], object.clone()).await
     }
 
-    /// The same for one that there may not be.
+    /// Like [`Self::shown`], and returns null for a missing object.
     pub async fn shown_or_null(&self, object: Option<&Value>, version: usize) -> Result<Value, ApiError> {
         match object {
             Some(object) => self.shown(object, version).await,
@@ -163,7 +163,8 @@ impl<'a> Subject<'a> {
         if version == 0 { Ok(object) } else { conversion::turned(self.api, kind, &self.kinds[0], object).await }
     }
 
-    /// A policy may not patch into a built-in kind what its type has no room for. Custom resources are pruned instead.
+    /// Rejects fields that a policy has patched into a built-in kind but its schema lacks. Custom resources are pruned
+    /// instead.
     pub fn check_patched(&self, object: &Value, version: usize) -> Result<(), ApiError> {
         let form = match &self.spoken {
             Some(row) => Form::builtin(row),
@@ -173,7 +174,7 @@ impl<'a> Subject<'a> {
         form.decode_value(object, FieldValidation::Strict).map(drop).map_err(|error| ApiError::internal(error.cause()))
     }
 
-    /// By which a configuration is laid over an object.
+    /// Returns the schema with which an apply configuration is merged into the object.
     pub fn node(&self, version: usize) -> Option<&Node> {
         match &self.spoken {
             Some(row) => Schemas::builtin().kind(&row.group, &row.version, &row.kind),
@@ -263,7 +264,7 @@ impl<'a> Subject<'a> {
             }
             let account = check.service_account.as_ref().map(|(namespace, name)| {
                 let mut account = User::service_account(namespace, name);
-                // Nobody has authenticated as it.
+                // This user is synthesized, and has not authenticated.
                 account.groups.retain(|group| group != AUTHENTICATED);
                 account
             });

@@ -1,5 +1,5 @@
-//! What the expressions of a policy get wrong about the kinds that it is for. It is told in the policy's status and refuses
-//! nothing: `status.typeChecking` is there once a generation has been looked at.
+//! Type-checks the expressions of a policy against the kinds that it matches. The results are warnings in
+//! `status.typeChecking`, which is set once a generation has been checked. They reject nothing.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::GROUP;
 
-/// As upstream: a policy for more kinds is checked against the first.
+/// As in upstream, only this many of the matched kinds are checked.
 const MAX_KINDS: usize = 10;
 
 pub fn settle(catalog: &Catalog, kind: &Kind, policy: &mut Value) {
@@ -29,7 +29,7 @@ pub fn settle(catalog: &Catalog, kind: &Kind, policy: &mut Value) {
     policy["status"]["typeChecking"] = checking;
 }
 
-/// What a policy's names stand for when it is about one kind.
+/// The types of a policy's variables for one matched kind.
 struct About<'n> {
     kind: String,
     models: Models<'n>,
@@ -77,7 +77,7 @@ fn about<'n>(kind: &'n Kind, params: Option<&'n Kind>) -> Option<About<'n>> {
     Some(About { kind: format!("{}/{}, Kind={}", row.group, row.version, row.kind), models })
 }
 
-/// The kinds that a policy names; what stands for any number of them is left out.
+/// Returns the kinds that a policy names explicitly. Wildcards are skipped.
 fn matched(catalog: &Catalog, constraints: &Value) -> Vec<Arc<Kind>> {
     let mut kinds: Vec<Arc<Kind>> = Vec::new();
     for rule in items(&constraints["resourceRules"]) {

@@ -1,4 +1,4 @@
-//! A webhook made ready, and asking it.
+//! A compiled admission webhook, and calls to it.
 
 use std::time::{Duration, Instant};
 
@@ -19,17 +19,17 @@ use crate::metrics::{Step, WebhookOutcome};
 const DEFAULT_TIMEOUT_SECONDS: i32 = 10;
 
 pub struct Webhook {
-    /// Unlike its name, no other webhook's.
+    /// Unique among all webhooks, unlike the name.
     pub id: String,
     pub name: String,
-    /// It is asked again when others have changed the object since.
+    /// Whether it has `reinvocationPolicy: IfNeeded`.
     pub again: bool,
     pub criteria: Criteria,
-    /// The error is why they cannot be evaluated, and counts as their answer.
+    /// The `matchConditions`. A compile error counts as their evaluation error.
     conditions: Result<Vec<Expression>, String>,
-    /// The error is why it cannot be asked.
+    /// The endpoint, or why it cannot be called.
     endpoint: Result<Endpoint, String>,
-    /// `None`: it speaks none that this server does.
+    /// `None` if it supports no AdmissionReview version that this server does.
     version: Option<review::Version>,
     timeout: Duration,
     ignores_failure: bool,
@@ -42,9 +42,9 @@ pub struct Webhook {
 #[derive(Clone, Copy)]
 pub struct Invocation {
     pub round: usize,
-    /// Its place among all webhooks of its kind.
+    /// Its index among all mutating, or all validating, webhooks.
     pub index: usize,
-    /// Of the object, as it is asked.
+    /// The index of the API version in which the object is sent.
     pub version: usize,
 }
 
@@ -59,7 +59,7 @@ impl Invocation {
     }
 }
 
-/// What a webhook that was asked led to, other than an answer.
+/// A call that produced no usable response.
 enum Failure {
     Call(String),
     Refused(ApiError),
@@ -90,7 +90,7 @@ impl Webhook {
         Self { id: format!("{}/manifest", webhook.id), is_static: true, ..webhook }
     }
 
-    /// In which version it wants to be asked, if it does.
+    /// Returns the index of the version in which the webhook matches the write, if it does.
     pub async fn wants(&self, subject: &Subject<'_>, objects: &Objects) -> Result<Option<usize>, ApiError> {
         let kind = &subject.kinds[0];
         if (kind.row.group == super::GROUP && !self.is_static) || is_excluded_from_webhooks(kind) {
@@ -114,12 +114,12 @@ impl Webhook {
         }
     }
 
-    /// Asks for a verdict.
+    /// Calls a validating webhook.
     pub async fn validate(&self, subject: &Subject<'_>, objects: &Objects, turn: Invocation) -> Result<(), ApiError> {
         self.answer(subject, objects, turn, false).await.map(drop)
     }
 
-    /// Asks for changes; true when there were some.
+    /// Calls a mutating webhook, and returns whether it changed the object.
     pub async fn mutate(
         &self,
         subject: &Subject<'_>,
@@ -153,7 +153,7 @@ impl Webhook {
         Ok(changed)
     }
 
-    /// `None`: it failed, and may.
+    /// Calls the webhook. Returns `None` if the call failed and its failure policy is `Ignore`.
     async fn answer(
         &self,
         subject: &Subject<'_>,

@@ -1,4 +1,4 @@
-//! Admission: its two steps, each plugin, each webhook and each policy.
+//! Admission metrics: for each of the two steps, and for each plugin, webhook and policy.
 
 pub mod pod_security;
 
@@ -24,13 +24,13 @@ pub enum Step {
     Validate,
 }
 
-/// What came of asking a webhook.
+/// The outcome of a webhook call.
 #[derive(Clone, Copy, Debug)]
 pub enum WebhookOutcome {
     Allowed,
-    /// With this code.
+    /// Denied, with this HTTP code.
     Refused(u16),
-    /// It could not be asked, and the write goes on without it or not.
+    /// The call failed. `is_ignored` says whether the write continued.
     Failed {
         is_ignored: bool,
     },
@@ -39,10 +39,10 @@ pub enum WebhookOutcome {
 pub struct AdmissionMetrics {
     steps: Histograms<3>,
     plugins: Histograms<4>,
-    /// Those of them that tell of no refusal, by plugin, step and operation: every write counts into twenty.
+    /// Caches the series for admitted requests by plugin, step and operation, because every write updates about twenty.
     passed: Vec<[[OnceLock<Histogram>; 4]; 2]>,
     webhooks: Histograms<4>,
-    // Upstream's names of these two do not end as a counter's must here.
+    // These two are gauges because upstream's names lack the `_total` suffix that the encoder gives to counters.
     rejections: Gauges<5>,
     passed_over: Gauges<2>,
     checks: Counters<4>,
@@ -144,7 +144,7 @@ impl AdmissionMetrics {
         series.observe(begun.elapsed().as_secs_f64());
     }
 
-    /// A rule of a policy is broken or has no answer; `action` is `Deny`, `Warn` or `Audit`.
+    /// Counts a validation that is false or cannot be evaluated. `action` is `Deny`, `Warn` or `Audit`.
     pub fn finding(&self, policy: &str, binding: &str, is_error: bool, action: &str, begun: Instant) {
         let error = if is_error { "invalid_error" } else { "no_error" };
         let values =

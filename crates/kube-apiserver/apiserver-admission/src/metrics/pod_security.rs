@@ -1,11 +1,11 @@
-//! What PodSecurity makes of pods and their templates.
+//! Metrics of the PodSecurity plugin.
 
 use api::table::Text;
 use apiserver_model::metrics::{Counters, plain};
 use prometheus_client::registry::Registry;
 use registry::pod_security::{Level, Standard, Version};
 
-/// Its operation, `pod` or `controller`, and its subresource.
+/// The labels of a write: its operation, `pod` or `controller`, and its subresource.
 type Write = [&'static str; 3];
 
 pub struct PodSecurityMetrics {
@@ -37,7 +37,7 @@ impl PodSecurityMetrics {
     }
 
     pub fn evaluated(&self, write: Write, mode: &'static str, standard: Standard, is_met: bool) {
-        // Later versions share a series: a label may name any.
+        // Future versions share one series, because a namespace label can name any version.
         let own_minor = u64::from(daemon::emulation::reported().minor());
         let version: Text = match (standard.level, standard.version) {
             (Level::Privileged, _) | (_, Version::Latest) => "latest".into(),

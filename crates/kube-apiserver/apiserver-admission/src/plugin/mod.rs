@@ -72,7 +72,7 @@ pub struct Attributes<'a> {
 }
 
 impl Attributes<'_> {
-    /// A write of the main resource of a kind of the legacy group.
+    /// Returns whether this is `operation` on the core resource `plural`, and not on a subresource.
     pub(crate) fn is(&self, operation: Operation, plural: &str) -> bool {
         self.operation == operation && self.subresource.is_empty() && self.kind.is("", plural)
     }
@@ -98,12 +98,12 @@ impl Attributes<'_> {
         self.flags.is_enabled(plugin)
     }
 
-    /// The pod as it was, if this write resizes it.
+    /// Returns the old pod, if this write resizes it.
     pub(crate) fn resized(&self, pod: &Value) -> Option<&Value> {
         self.old.filter(|old| self.subresource == "resize" && self.kind.is("", "pods") && old["spec"] != pod["spec"])
     }
 
-    /// None while the pod is not bound; a node that is gone is a refusal.
+    /// Returns the pod's node, or `None` if it is not bound. Fails if the node does not exist.
     pub(crate) async fn node_of(&self, pod: &Value) -> Result<Option<Node>, ApiError> {
         let Some(name) = pod["spec"]["nodeName"].as_str().filter(|name| !name.is_empty()) else { return Ok(None) };
         let nodes = self.listers.cached("minions");
@@ -136,7 +136,7 @@ impl<P: Deref<Target: PluginRuntime> + Send + Sync> PluginRuntime for P {
     }
 }
 
-/// Does and times a plugin's work, unless it is off.
+/// Runs and times a plugin's work, unless the plugin is disabled.
 pub(crate) async fn run<T: Default>(
     api: &dyn PluginRuntime,
     plugin: PluginName,

@@ -1,4 +1,5 @@
-//! Admin access reaches devices that others are using, so only namespaces that are labelled for it may claim it.
+//! Admin access reaches devices that other claims are using, so only namespaces with the admin access label may request
+//! it.
 
 use api::field::{Error, Path};
 use api::{ApiError, ErrorList, meta};
@@ -19,7 +20,7 @@ impl Plugin for AdminAccess {
 
     async fn validate(a: &Attributes<'_>, object: &Value) -> Result<(), ApiError> {
         let Some(path) = gained(a, object) else { return Ok(()) };
-        // The label may have been given or taken a moment ago, through another server.
+        // The label may just have been added or removed through another server.
         a.listers.caches().fresh().await?;
         let namespace = a.listers.cached("namespaces").get(meta::namespace(object));
         if namespace.is_some_and(|namespace| namespace.value()["metadata"]["labels"][LABEL] == "true") {
@@ -31,7 +32,8 @@ impl Plugin for AdminAccess {
     }
 }
 
-/// Where this write brings admin access in. Specs and allocations never change, so what has it keeps it.
+/// Returns the field with which this write adds admin access. Specs and allocations are immutable, so existing admin
+/// access is not checked again.
 fn gained(a: &Attributes<'_>, object: &Value) -> Option<Path> {
     let is_claim = a.kind.is(GROUP, "resourceclaims");
     match a.operation {

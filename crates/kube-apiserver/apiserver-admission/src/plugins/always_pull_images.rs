@@ -1,4 +1,4 @@
-//! AlwaysPullImages: nobody uses an image that is on a node without being allowed to pull it.
+//! AlwaysPullImages: keeps pods from using an image that is cached on a node without the credentials to pull it.
 
 use std::collections::HashSet;
 
@@ -10,7 +10,7 @@ use crate::config::PluginName;
 use crate::operation::Operation;
 use crate::plugin::{Attributes, Plugin};
 
-/// A list in the spec; within an item, where the image is named and where its policy.
+/// A list in the pod spec, and the pointers to the image and the pull policy in its items.
 const PLACES: [(&str, &str, &str); 4] = [
     ("initContainers", "/image", "/imagePullPolicy"),
     ("containers", "/image", "/imagePullPolicy"),
@@ -31,7 +31,7 @@ impl Plugin for AlwaysPullImages {
         Ok(())
     }
 
-    /// A webhook may have changed it since.
+    /// Checks the policy again, because a webhook may have changed it.
     async fn validate(a: &Attributes<'_>, pod: &Value) -> Result<(), ApiError> {
         let Some((list, nth, policy)) = lax(a, pod).into_iter().next() else { return Ok(()) };
         let (field, given) = (policy.replace('/', "."), pod["spec"][list][nth].pointer(policy).unwrap_or(&Value::Null));
@@ -42,7 +42,7 @@ impl Plugin for AlwaysPullImages {
     }
 }
 
-/// Where the pod has an image that it has not had before, with another policy.
+/// Returns the places where the pod has a new image with a pull policy other than `Always`.
 fn lax(a: &Attributes<'_>, pod: &Value) -> Vec<(&'static str, usize, &'static str)> {
     if !a.kind.is("", "pods")
         || a.operation == Operation::Delete

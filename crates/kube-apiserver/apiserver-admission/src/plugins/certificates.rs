@@ -1,5 +1,5 @@
-//! Who asks for a certificate, and who may approve and sign it: CertificateApproval, CertificateSigning and
-//! CertificateSubjectRestriction.
+//! Records who requests a certificate, and checks who may approve and sign it: CertificateApproval, CertificateSigning
+//! and CertificateSubjectRestriction.
 
 use api::{ApiError, meta};
 use apiserver_model::authz;
@@ -23,7 +23,7 @@ pub struct Certificates;
 impl Plugin for Certificates {
     const NAME: Option<PluginName> = None;
 
-    /// A request is its creator's.
+    /// Sets the requester of a new CSR to the user who creates it.
     async fn admit(a: &Attributes<'_>, request: &mut Value) -> Result<(), ApiError> {
         if !is_request(a, "") || a.operation != Operation::Create {
             return Ok(());
@@ -72,7 +72,7 @@ fn is_request(a: &Attributes<'_>, subresource: &str) -> bool {
     a.subresource == subresource && a.kind.is(GROUP, "certificatesigningrequests")
 }
 
-/// A signer's work is the certificate, or that there will be none.
+/// Returns whether the update is a signer's: it changes the certificate, or the conditions that report a failure.
 fn is_signed(old: &Value, new: &Value) -> bool {
     ["certificate", "conditions"].iter().any(|field| old["status"][field] != new["status"][field])
 }
@@ -94,7 +94,7 @@ fn permitted(a: &Attributes<'_>, request: &Value, signer: &str, verb: &str) -> R
     Err(a.refuse(meta::name(request), &why))
 }
 
-/// Whether that holds of whom a certificate is asked for.
+/// Returns whether the subject of the requested certificate passes a test.
 pub fn subject_is(
     a: &Attributes<'_>,
     request: &Value,
@@ -108,10 +108,10 @@ pub fn subject_is(
     Ok(holds(&parsed.certification_request_info.subject))
 }
 
-/// Nobody becomes an administrator by a request.
+/// Rejects a client certificate request for the group `system:masters`.
 fn subject(a: &Attributes<'_>, request: &Value) -> Result<(), ApiError> {
     let refuse = |why: &str| Err(a.refuse(meta::name(request), why));
-    // In any of the string types of ASN.1, some of which have several bytes for a letter.
+    // Ignore zero bytes, because some ASN.1 string types use several bytes per character.
     let is_masters = |group: &[u8]| group.iter().filter(|byte| **byte != 0).eq(MASTERS.as_bytes());
     if subject_is(a, request, |subject| subject.iter_organization().any(|group| is_masters(group.as_slice())))? {
         return refuse(&format!("use of {CLIENT_SIGNER} signer with {MASTERS} group is not allowed"));

@@ -1,4 +1,4 @@
-//! PersistentVolumeClaimResize: a claim grows only if its class says that its volumes can.
+//! PersistentVolumeClaimResize: a PVC may grow only if its StorageClass allows volume expansion.
 
 use api::quantity::Quantity;
 use api::{ApiError, meta};

@@ -1,5 +1,6 @@
-//! The status of a ResourceClaim has two kinds of writers, and the right to `/status` is not enough for either: who
-//! allocates needs `resourceclaims/binding`, who reports on devices `resourceclaims/driver` with their driver's name.
+//! Authorizes the two kinds of writers of a ResourceClaim's status. Permission for `/status` is not enough for either:
+//! allocating needs `resourceclaims/binding`, and reporting on devices needs `resourceclaims/driver` with the driver's
+//! name.
 
 use std::collections::BTreeSet;
 
@@ -29,7 +30,7 @@ impl Plugin for ResourceClaimStatus {
         if ["allocation", "reservedFor"].iter().any(|field| !is_same(&now[field], &before[field])) {
             binding(a, verb, &mut errors);
         }
-        // Reports go with the allocation, whoever made them.
+        // Removing the allocation also removes the device statuses of all drivers, which needs no further permission.
         if !now["allocation"].is_null() {
             for name in changed_drivers(&now["devices"], &before["devices"]) {
                 driver(a, verb, claim, name, &mut errors);
@@ -43,7 +44,7 @@ impl Plugin for ResourceClaimStatus {
     }
 }
 
-/// Devices belong to no namespace, so a right within one does not count.
+/// Devices are not namespaced, so this needs a cluster-wide permission.
 fn binding(a: &Attributes<'_>, verb: &str, errors: &mut ErrorList) {
     if let Err(refusal) = ask(a, verb, "binding", "", "") {
         let why = format!(
@@ -76,13 +77,13 @@ fn ask(a: &Attributes<'_>, verb: &str, subresource: &str, namespace: &str, name:
     a.authorizer.authorize(a.writer.user, &authz::Attributes { subresource: subresource.to_owned(), ..claims })
 }
 
-/// Whether an allocation names this one node, as the scheduler writes that.
+/// Returns whether the allocation selects only this node, in the form that the scheduler writes.
 fn is_on_node(allocation: &Value, node: &str) -> bool {
     let terms = json!([{"matchFields": [{"key": "metadata.name", "operator": "In", "values": [node]}]}]);
     is_same(&allocation["nodeSelector"]["nodeSelectorTerms"], &terms)
 }
 
-/// Those with a report that is added, changed or removed.
+/// Returns the drivers whose device statuses are added, changed or removed.
 fn changed_drivers<'a>(now: &'a Value, before: &'a Value) -> BTreeSet<&'a str> {
     let only_in =
         |one: &'a Value, other: &'a Value| items(one).filter(move |own| !items(other).any(|its| is_same(own, its)));
@@ -92,7 +93,7 @@ fn changed_drivers<'a>(now: &'a Value, before: &'a Value) -> BTreeSet<&'a str> {
         .collect()
 }
 
-/// A client that sends back what it has read may write an empty list as none.
+/// Compares two values, treating an empty list as absent, because a client may send one back as the other.
 fn is_same(one: &Value, other: &Value) -> bool {
     match (one, other) {
         (Value::Object(a), Value::Object(b)) => {

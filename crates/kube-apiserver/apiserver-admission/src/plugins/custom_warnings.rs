@@ -1,4 +1,4 @@
-//! What the writer of a custom resource is warned of, given what the object was before.
+//! Warnings for a write of a custom resource, which depend on the old object.
 
 use api::meta;
 use api::objectmeta::STANDARD_FINALIZERS;

@@ -1,4 +1,4 @@
-//! NodeDeclaredFeatureValidator: a pod is not changed in a way that its kubelet, being older, would pass over.
+//! NodeDeclaredFeatureValidator: rejects pod updates that an older kubelet would silently ignore.
 
 use api::{ApiError, meta, node_features};
 use serde_json::Value;

@@ -1,5 +1,5 @@
-//! DefaultStorageClass and DefaultIngressClass: who does not name a class gets the one that its annotation makes the
-//! default.
+//! DefaultStorageClass and DefaultIngressClass: a PVC or Ingress that names no class gets the one that is annotated as
+//! the default.
 
 use std::cmp::Reverse;
 
@@ -10,18 +10,18 @@ use crate::config::PluginName;
 use crate::operation::Operation;
 use crate::plugin::{Attributes, Plugin};
 
-/// Of one plugin.
+/// The settings of one of the two plugins.
 struct Rule {
     plugin: PluginName,
     group: &'static str,
     plural: &'static str,
-    /// Which classes there are.
+    /// The storage path of the classes.
     classes: &'static str,
-    /// `true` on a class makes it the default.
+    /// The annotations that make a class the default if they are `true`.
     marks: &'static [&'static str],
-    /// Of the object's spec.
+    /// The field of the object's spec that names the class.
     field: &'static str,
-    /// Where older clients name the class.
+    /// The annotation in which older clients name the class.
     annotation: &'static str,
 }
 
@@ -72,12 +72,12 @@ impl Plugin for DefaultClasses {
     }
 }
 
-/// The empty name is one, too: no class at all is wanted.
+/// An empty name counts too: it explicitly requests no class.
 fn names_class(rule: &Rule, object: &Value) -> bool {
     !object["spec"][rule.field].is_null() || meta::annotation(object, rule.annotation).is_some()
 }
 
-/// Of several defaults the newest counts, and of those the first by name.
+/// If there are several defaults, the newest wins, and then the first by name.
 fn default_of<'a>(rule: &Rule, classes: &'a [Value]) -> Option<&'a str> {
     let marked = |class: &&Value| rule.marks.iter().any(|mark| meta::annotation(class, mark) == Some("true"));
     let first = |class: &&Value| (Reverse(meta::creation_timestamp(class)), meta::name(class).to_owned());

@@ -1,5 +1,5 @@
-//! DefaultTolerationSeconds: a pod stays for a while on a node that has become unreachable or not ready, unless it
-//! says otherwise.
+//! DefaultTolerationSeconds: lets a pod stay on an unreachable or not-ready node for a limited time, unless it has its
+//! own tolerations.
 
 use api::ApiError;
 use serde_json::{Value, json};
@@ -17,7 +17,7 @@ impl Plugin for DefaultTolerationSeconds {
     const NAME: Option<PluginName> = Some(PluginName::DefaultTolerationSeconds);
 
     async fn admit(a: &Attributes<'_>, object: &mut Value) -> Result<(), ApiError> {
-        // On update too: a manifest that is applied again does not carry what was added here.
+        // Also on update, because a manifest that is applied again lacks the tolerations added here.
         if a.is(Operation::Create, "pods") || a.is(Operation::Update, "pods") {
             let flags = &a.flags;
             add(object, [flags.default_not_ready_toleration_seconds, flags.default_unreachable_toleration_seconds]);

@@ -1,4 +1,5 @@
-//! DenyServiceExternalIPs: who may make a Service could draw the traffic of any address to it. Those that are there may stay.
+//! DenyServiceExternalIPs: with `externalIPs`, any user who can create a Service could intercept the traffic to any
+//! address. Existing external IPs may stay.
 
 use std::collections::HashSet;
 

@@ -1,4 +1,5 @@
-//! EventRateLimit: so many Events a second, of all or of each namespace, user, or source and object. Each server counts its own.
+//! EventRateLimit: limits Events per second for the server, or per namespace, user, or source and object. Each API
+//! server counts separately.
 
 use std::time::Instant;
 
@@ -24,7 +25,7 @@ impl Plugin for EventRateLimit {
         if !is_event || a.operation == Operation::Delete || a.writer.dry_run {
             return Ok(());
         }
-        // All count it, also when one has refused.
+        // Every limit counts the Event, even after one has rejected it.
         let mut verdict = Ok(());
         for limit in &a.flags.settings.event_limits {
             let key = match limit.r#type {

@@ -1,4 +1,4 @@
-//! LimitRanger: the LimitRanges of a namespace give its pods defaults, and bound pods and claims.
+//! LimitRanger: the LimitRanges of a namespace set default resources for its pods, and limit its pods and PVCs.
 
 use api::{ApiError, meta};
 use k8s_openapi::api::core::v1::{LimitRange, Pod};
@@ -49,7 +49,7 @@ pub async fn apply_defaults(a: &Attributes<'_>, object: &mut Value) -> Result<bo
     Ok(changed)
 }
 
-/// A pod's resources change when it is made and when it is resized, and never else.
+/// Returns whether this creates or resizes a pod. Its resources cannot change otherwise.
 fn is_pod(a: &Attributes<'_>) -> bool {
     let resized = a.operation == Operation::Update && a.subresource == "resize";
     a.is(Operation::Create, "pods") || (resized && a.kind.is("", "pods"))

@@ -1,5 +1,5 @@
-//! The validating half of ServiceAccount: a mirror pod has neither account nor Secrets, and an account may keep its pods to
-//! the Secrets that it lists.
+//! The validating phase of the ServiceAccount plugin. A mirror pod may have no ServiceAccount or Secrets, and a
+//! ServiceAccount can restrict its pods to the Secrets that it lists.
 
 use std::collections::HashSet;
 
@@ -32,7 +32,7 @@ pub fn check(a: &Attributes<'_>, pod: &Value) -> Result<(), ApiError> {
     if meta::annotation(&account, ENFORCE).and_then(gosyntax::boolean) != Some(true) {
         return Ok(());
     }
-    // Debugging adds nothing but ephemeral containers.
+    // An update here can only add ephemeral containers.
     let used = if is_new { uses(spec) } else { in_environment(&spec["ephemeralContainers"], "ephemeral container") };
     let named = |list: &'static str| items(&account[list]).map(move |own| (list, &own["name"]));
     let listed: HashSet<_> = named("secrets").chain(named("imagePullSecrets")).collect();
@@ -44,7 +44,7 @@ pub fn check(a: &Attributes<'_>, pod: &Value) -> Result<(), ApiError> {
     }
 }
 
-/// Each place that may name a Secret: in words, the account's list for it, and the name or null.
+/// Returns each place that can name a Secret: its description, the ServiceAccount's list for it, and the name or null.
 fn uses(spec: &Value) -> Vec<(String, &'static str, &Value)> {
     let mut found = Vec::new();
     for volume in items(&spec["volumes"]) {

@@ -1,5 +1,5 @@
-//! NamespaceLifecycle: nothing is created in a namespace that is missing or on its way out, and the namespaces that a
-//! cluster cannot do without are not deleted.
+//! NamespaceLifecycle: rejects creating objects in a missing or terminating namespace, and deleting the system
+//! namespaces.
 
 use api::{ApiError, meta};
 use apiserver_storage::cache::Entry;
@@ -31,7 +31,7 @@ impl Plugin for NamespaceLifecycle {
     }
 }
 
-/// The revision at which the namespace of a new object takes it; `None` for one that needs none.
+/// Returns the revision at which the namespace of a new object is active, or `None` if the object needs no namespace.
 pub async fn open_at(a: &Attributes<'_>, object: &Value) -> Result<Option<u64>, ApiError> {
     let namespace = meta::namespace(object);
     if a.operation != Operation::Create || namespace.is_empty() || is_access_review(a) {
@@ -49,7 +49,7 @@ fn is_going(namespace: &Entry) -> bool {
     namespace["status"]["phase"] == "Terminating" || meta::is_deleting(&namespace)
 }
 
-/// Whether someone may do something can be asked for any namespace.
+/// Access reviews are allowed in any namespace.
 fn is_access_review(a: &Attributes<'_>) -> bool {
     a.kind.is("authorization.k8s.io", "localsubjectaccessreviews")
 }

@@ -1,4 +1,4 @@
-//! NodeRestriction: a kubelet writes its own node, the pods bound to it and its own lease, and nothing else.
+//! NodeRestriction: a kubelet may write only its own Node, the pods bound to it, and its own Lease.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,9 +13,9 @@ use crate::plugin::{Attributes, Plugin};
 const LEASE_NAMESPACE: &str = "kube-node-lease";
 pub const MIRROR: &str = "kubernetes.io/config.mirror";
 const SIGNERS: [&str; 2] = ["kubernetes.io/kube-apiserver-client-kubelet", "kubernetes.io/kubelet-serving"];
-/// Of a claim's status, what tells how its volume grows.
+/// The fields of a PVC's status that report a volume expansion.
 const RESIZING: [&str; 4] = ["capacity", "conditions", "allocatedResources", "allocatedResourceStatuses"];
-/// What a kubelet says of its node, beside what is below its own domains.
+/// The labels that a kubelet may set on its Node, besides those in its own domains.
 const OWN_LABELS: &[&str] = &[
     "beta.kubernetes.io/arch",
     "beta.kubernetes.io/instance-type",
@@ -98,7 +98,7 @@ fn check_node(a: &Attributes<'_>, object: &Value, node: &str) -> Result<(), ApiE
         return refuse_labels(a, name, &BTreeMap::new(), &meta::labels(object), "set the following labels");
     }
     let Some(old) = a.old.filter(|_| a.operation == Operation::Update) else { return Ok(()) };
-    // With an owner that is gone a node would be collected, and could come back without its taints.
+    // With a nonexistent owner, the Node would be garbage collected and could register again without its taints.
     for (part, field) in [("spec", "taints"), ("metadata", "ownerReferences")] {
         if old[part][field] != object[part][field] {
             return Err(a.refuse(name, &format!("node {node:?} is not allowed to modify {field}")));
@@ -123,8 +123,8 @@ fn refuse_labels(
     Err(a.refuse(name, &format!("is not allowed to {what}: {}", restricted.join(", "))))
 }
 
-/// Labels that a node may not give to itself: those by which workloads are kept away from it, and those of Kubernetes that
-/// are not a kubelet's.
+/// Returns whether a kubelet may not set this label: those reserved for node isolation, and Kubernetes labels that are
+/// not the kubelet's.
 fn is_restricted(label: &str) -> bool {
     let prefix = label.split_once('/').map_or("", |(prefix, _)| prefix);
     let within = |domain: &str| prefix == domain || prefix.strip_suffix(domain).is_some_and(|rest| rest.ends_with('.'));
@@ -146,7 +146,7 @@ fn check_pod(a: &Attributes<'_>, object: &Value, node: &str) -> Result<(), ApiEr
     }
 }
 
-/// A kubelet shows its static pods, as what they are: its own, and without a claim on anything of the cluster's.
+/// A kubelet may create only mirror pods that are bound to its own node and refer to no API objects.
 fn check_mirror(a: &Attributes<'_>, object: &Value, node: &str) -> Result<(), ApiError> {
     let name = meta::name(object);
     if meta::annotation(object, MIRROR).is_none() {
@@ -180,7 +180,7 @@ fn check_mirror(a: &Attributes<'_>, object: &Value, node: &str) -> Result<(), Ap
     }
 }
 
-/// What of the cluster's a pod would get to see.
+/// Returns a kind of API object that the pod refers to, if any.
 pub fn referenced(spec: &Value) -> Option<&'static str> {
     let all = |field: &'static str| spec[field].as_array().into_iter().flatten();
     let containers = || ["initContainers", "containers", "ephemeralContainers"].into_iter().flat_map(all);
@@ -266,7 +266,7 @@ fn check_bound(a: &Attributes<'_>, object: &Value, node: &str) -> Result<(), Api
     if bound == node {
         return Ok(());
     }
-    // An eviction comes here as the deletion that it leads to.
+    // An eviction arrives here as the deletion that it causes.
     if a.writer.request.is_some_and(|request| request.info.subresource == "eviction") {
         let why = format!("node {node} can only evict pods with spec.nodeName set to itself");
         return Err(a.refuse(meta::name(object), &why));

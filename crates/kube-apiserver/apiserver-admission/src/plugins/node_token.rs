@@ -1,5 +1,5 @@
-//! The part of NodeRestriction about tokens: a kubelet gets one for a pod that it runs, and for an audience that this pod
-//! asks for (KEP-4412). Whose the pod is, is seen where the token is bound.
+//! The part of NodeRestriction about tokens: a kubelet may request one only for a pod that it runs, and for an audience
+//! that this pod uses (KEP-4412). The token subresource checks the pod's node.
 
 use api::{ApiError, meta};
 use apiserver_model::authz;
@@ -10,7 +10,7 @@ use skim::{Fields, Skim};
 use super::items;
 use crate::plugin::Attributes;
 
-/// By which a role allows further audiences, named as resources.
+/// The verb with which a role allows further audiences, which it names as resources.
 const VERB: &str = "request-serviceaccounts-token-audience";
 
 pub fn check(a: &Attributes<'_>, namespace: &str, account: &str, token: &Value) -> Result<(), ApiError> {

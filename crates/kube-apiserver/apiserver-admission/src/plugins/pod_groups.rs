@@ -1,5 +1,5 @@
-//! PodGroupProtection: a PodGroup is held while it has pods. PodGroupWorkloadExists: the template that it is made from is there.
-//! https://kubernetes.io/docs/concepts/workloads/podgroup-api/lifecycle/
+//! PodGroupProtection keeps a PodGroup from being deleted while it has pods. PodGroupWorkloadExists requires its
+//! template to exist. https://kubernetes.io/docs/concepts/workloads/podgroup-api/lifecycle/
 
 use api::{ApiError, meta};
 use serde_json::Value;
@@ -38,7 +38,7 @@ impl Plugin for PodGroupWorkloadExists {
         let Some(reference) = reference.filter(|reference| reference.is_object()) else { return Ok(()) };
         let [name, template] =
             ["workloadName", "podGroupTemplateName"].map(|of| reference[of].as_str().unwrap_or_default());
-        // It may have been made a moment ago, through another server.
+        // The Workload may just have been created through another server.
         a.listers.caches().fresh().await?;
         let key = format!("{}/{name}", meta::namespace(group));
         let why = match a.listers.caches().get("workloads").and_then(|all| all.get(&key)).map(|found| found.value()) {

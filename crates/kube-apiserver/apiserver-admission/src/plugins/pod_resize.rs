@@ -1,4 +1,4 @@
-//! PodResizeValidator: a resize that its node could never carry out is refused, not left pending.
+//! PodResizeValidator: rejects a resize that the node could never perform, instead of leaving it pending.
 
 use api::quantity::Quantity;
 use api::{ApiError, meta};
@@ -28,7 +28,7 @@ impl Plugin for PodResizeValidator {
             (_, Some(why)) => ("NodeCapacity", why),
             _ => return Ok(()),
         };
-        // Autoscalers go by the cause.
+        // Autoscalers read the cause.
         let cause = StatusCause { reason: Some(reason.to_owned()), ..StatusCause::default() };
         Err(a.refuse(meta::name(pod), &why).with_causes(vec![cause]))
     }
@@ -40,7 +40,7 @@ fn other_system(node: &Node) -> Option<String> {
     Some(format!("pod resize is only supported on linux nodes, node {name:?} is {system:?}"))
 }
 
-/// What the node lacks even without other pods; those may go.
+/// Describes the resources that the node lacks even when empty. Other pods are ignored, because they may terminate.
 fn shortage(pod: &Pod, node: &Node) -> Option<String> {
     let mut requests = pod_amounts::of(pod, Count::Asked).requests;
     requests.add(&Amounts::of(pod.spec.as_ref()?.overhead.as_ref()));

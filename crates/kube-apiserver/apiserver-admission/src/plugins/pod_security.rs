@@ -1,5 +1,5 @@
-//! PodSecurity: pods meet the standard that their namespace's labels ask for. Whoever makes a workload is warned when its
-//! pods will not.
+//! PodSecurity: pods must meet the standard that their namespace's labels select. A workload whose pods would not meet
+//! it gets a warning.
 
 use api::{ApiError, meta};
 use apiserver_model::blocking::apart;
@@ -13,7 +13,7 @@ use crate::config::PluginName;
 use crate::operation::Operation;
 use crate::plugin::{Attributes, Plugin};
 
-/// Where the pods of workloads are described.
+/// The workload resources, each with the pointer to its pod template.
 pub(super) const TEMPLATES: [(&str, &str, &str); 8] = [
     ("", "replicationcontrollers", "/spec/template"),
     ("", "podtemplates", "/template"),
@@ -51,7 +51,7 @@ impl Plugin for PodSecurity {
     }
 }
 
-/// The policy of the object's namespace; none for a pod that is exempt.
+/// Returns the policy of the object's namespace, or `None` if the pod is exempt.
 fn policy(a: &Attributes<'_>, object: &Value, pod: &Value) -> Option<Policy> {
     let (settings, name) = (&a.flags.settings.pod_security, meta::namespace(object));
     if let Some(why) = settings.exempts(name, &a.writer.user.name, pod["spec"]["runtimeClassName"].as_str()) {
@@ -95,7 +95,7 @@ fn check_pod(a: &Attributes<'_>, pod: &Value) -> Result<(), ApiError> {
     Err(a.refuse(meta::name(pod), &format!("violates PodSecurity \"{}\": {found}", policy.enforce)))
 }
 
-/// Tells the audit and the client.
+/// Reports violations of the audit and warn modes.
 fn advise(a: &Attributes<'_>, policy: Policy, pod: &mut LazyPod<'_>) -> Result<(), ApiError> {
     let mut words = |mode: &'static str, standard: Standard| {
         let found = pod.findings(effective(a, standard))?;
@@ -137,7 +137,8 @@ impl<'a> LazyPod<'a> {
     }
 }
 
-/// Of what the checks look at, an update can only change images and add ephemeral containers.
+/// Returns whether the write affects the checks. An update can do so only by changing images or adding ephemeral
+/// containers.
 fn changes_pod(a: &Attributes<'_>, pod: &Value) -> bool {
     let images = |pod: &Value| {
         let lists = ["initContainers", "containers", "ephemeralContainers"];
@@ -150,7 +151,8 @@ fn changes_pod(a: &Attributes<'_>, pod: &Value) -> bool {
     }
 }
 
-/// New labels have to make sense. Pods that are there already stay, and whoever asks for more than they meet is told.
+/// Validates a namespace's labels. Existing pods are not evicted, but the client is warned if they violate a stricter
+/// level.
 fn check_namespace(a: &Attributes<'_>, namespace: &Value) -> Result<(), ApiError> {
     let settings = &a.flags.settings.pod_security;
     let read = |namespace: &Value| settings.defaults.under(|key| meta::label(namespace, key));
@@ -187,7 +189,7 @@ fn warn_of_exemption(a: &Attributes<'_>, namespace: &Value, policy: Policy) {
     }
 }
 
-/// One pod is decoded at a time.
+/// Warns about the existing pods that violate `enforce`, decoding one at a time.
 fn warn_of_pods(a: &Attributes<'_>, namespace: &str, enforce: Standard) {
     let settings = &a.flags.settings.pod_security;
     let counts = |pod: &Pod| {
@@ -199,6 +201,6 @@ fn warn_of_pods(a: &Attributes<'_>, namespace: &str, enforce: Standard) {
         |error| a.writer.warn(format!("an existing pod in namespace {namespace:?} was not checked: {error}"));
     let pods = entries.iter().filter_map(|entry| entry.typed::<Pod>().map_err(unchecked).ok()).filter(counts);
     let server = a.listers.builtin().features.version();
-    let warnings = apart(|| pod_security::warnings_at(server, namespace, enforce, pods));
+    let warnings = apart(|| pod_security::warnings(server, namespace, enforce, pods));
     warnings.into_iter().for_each(|warning| a.writer.warn(warning));
 }

@@ -34,7 +34,7 @@ impl Plugin for PolicyParameters {
         } else {
             let policy = a.listers.cached(policies).get(text(&object["spec"], "policyName")).map(|entry| entry.value());
             let kind = policy.and_then(|policy| policy["spec"].get("paramKind").cloned());
-            // The policy may yet be given any kind.
+            // The policy may later be given any parameter kind.
             let kind = kind.unwrap_or_else(|| json!({"apiVersion": "*/*", "kind": ALL}));
             ("paramRef", kind, of_reference(&object["spec"]["paramRef"]))
         };
@@ -67,7 +67,7 @@ fn may_read(a: &Attributes<'_>, kind: &Value, [verb, namespace, name]: [&str; 3]
     let (group, number) = version.split_once('/').unwrap_or(("", version));
     let catalog = a.listers.catalog();
     let row = catalog.table.by_kind(group, number, text(kind, "kind"));
-    // A kind that is yet to come may be any of its group.
+    // A kind that is not served yet could become any resource of its group.
     let resource = row.map_or(ALL, |row| &*row.plural);
     let asked = authz::Attributes::resource(verb, group, resource, namespace, name).in_version(number);
     a.authorizer.decide(a.writer.user, &asked).allowed

@@ -1,4 +1,4 @@
-//! Priority: a pod's priority class becomes its priority.
+//! Priority: sets a pod's priority from its PriorityClass.
 
 use api::{ApiError, meta};
 use serde_json::Value;
@@ -7,7 +7,7 @@ use crate::config::PluginName;
 use crate::operation::Operation;
 use crate::plugin::{Attributes, Plugin};
 
-/// Without them no pod of the system's could be made.
+/// The built-in classes, without which system pods could not be created.
 const OF_THE_SYSTEM: [&str; 2] = ["system-cluster-critical", "system-node-critical"];
 const LOWER_PRIORITY: &str = "PreemptLowerPriority";
 
@@ -69,7 +69,7 @@ impl Plugin for Priority {
     }
 }
 
-/// The manifest that made a pod may replace it, though it lacks what was added here.
+/// Restores the fields added here, so that the pod's original manifest can replace it.
 fn keep(pod: &mut Value, old: &Value) {
     let Some(spec) = pod.get_mut("spec").and_then(Value::as_object_mut) else { return };
     for field in ["priority", "preemptionPolicy"] {
@@ -79,7 +79,7 @@ fn keep(pod: &mut Value, old: &Value) {
     }
 }
 
-/// Sets what the class says; a pod that already says something else is refused.
+/// Sets a field from the PriorityClass. Rejects a pod that already has a different value.
 fn set(a: &Attributes<'_>, pod: &mut Value, field: &str, what: &str, value: Value, why: &str) -> Result<(), ApiError> {
     let given = &pod["spec"][field];
     if !given.is_null() && *given != value {

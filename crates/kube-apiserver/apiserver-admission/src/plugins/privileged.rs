@@ -1,4 +1,4 @@
-//! Privileged containers, where `--allow-privileged` does not let them be.
+//! Rejects privileged containers unless `--allow-privileged` is set.
 
 use api::field::{Error, Path};
 use api::{ApiError, ErrorList, meta};

@@ -43,7 +43,7 @@ fn apply(class: &Value, spec: &mut Value) -> Result<(), String> {
     Ok(())
 }
 
-/// The class alone says what a pod costs beside its containers.
+/// Sets the pod's overhead. Only the RuntimeClass may define it.
 fn overhead(of_class: &Value, spec: &mut Value) -> Result<(), String> {
     let given = spec.get("overhead").filter(|v| v.as_object().is_some_and(|o| !o.is_empty()));
     match (given, of_class.is_null()) {
@@ -60,7 +60,7 @@ fn overhead(of_class: &Value, spec: &mut Value) -> Result<(), String> {
     Ok(())
 }
 
-/// `1Ki` and `1024` are the same.
+/// Parses the quantities, so that `1Ki` and `1024` compare equal.
 fn amounts(list: &Value) -> Amounts {
     Amounts::of(ResourceList::deserialize(list).ok().as_ref())
 }
@@ -83,7 +83,7 @@ fn node_selector(of_class: &Value, spec: &mut Value) -> Result<(), String> {
     Ok(())
 }
 
-/// Whether one toleration tolerates all that another does, for as long.
+/// Returns whether `one` tolerates every taint that `other` does, for at least as long.
 fn covers(one: &Value, other: &Value) -> bool {
     let text = |of: &'_ Value, field: &str| of[field].as_str().unwrap_or_default().to_owned();
     let same = |field: &str| text(one, field) == text(other, field);

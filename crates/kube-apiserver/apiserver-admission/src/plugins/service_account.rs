@@ -1,4 +1,5 @@
-//! ServiceAccount: a pod runs as some account, and gets a token of it mounted unless it or the account declines.
+//! ServiceAccount: gives every pod a ServiceAccount, and mounts its token unless the pod or the ServiceAccount opts
+//! out.
 
 use std::time::Duration;
 
@@ -14,9 +15,9 @@ use crate::plugin::{Attributes, Plugin};
 const DEFAULT: &str = "default";
 const MOUNT_PATH: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 const MIRROR: &str = "kubernetes.io/config.mirror";
-/// The extra seven seconds tell tokens of this volume from others.
+/// The extra seven seconds distinguish the tokens of this volume from others.
 const TOKEN_SECONDS: i64 = 3607;
-/// The controller may still be making the default account of a new namespace.
+/// How long to wait for the controller to create the default ServiceAccount of a new namespace.
 const DEFAULT_WAIT: Duration = Duration::from_secs(2);
 
 /// Sets a pod's ServiceAccount, mounts its token and enforces its mountable Secrets.
@@ -123,7 +124,7 @@ fn push(list: &mut Value, item: Value) {
 fn existing_volume(pod: &Value) -> Option<String> {
     let volumes = pod["spec"].get("volumes")?.as_array()?;
     let names = volumes.iter().filter_map(|v| v["name"].as_str());
-    // It has not been validated yet, and a long one would be copied into every container.
+    // The name has not been validated yet, and a long one would be copied into every container.
     names
         .into_iter()
         .find(|n| n.starts_with("kube-api-access-") && names::dns_1123_label(n).is_empty())

@@ -1,5 +1,5 @@
-//! StorageObjectInUseProtection: volumes, claims and classes of attributes are held until their
-//! controllers find that nobody uses them.
+//! StorageObjectInUseProtection: adds finalizers that keep PVs, PVCs and VolumeAttributesClasses until their
+//! controllers find them unused.
 
 use api::{ApiError, meta};
 use serde_json::Value;

@@ -1,5 +1,5 @@
-//! PodTopologyLabels: a pod is labelled with the zone and region of its node, which it can then read by the downward API
-//! without a right to nodes.
+//! PodTopologyLabels: copies a node's zone and region labels to its pods, which can read them through the downward API
+//! without access to Nodes.
 
 use api::ApiError;
 use apiserver_storage::listers::Listers;
@@ -17,7 +17,7 @@ pub struct PodTopologyLabels;
 impl Plugin for PodTopologyLabels {
     const NAME: Option<PluginName> = Some(PluginName::PodTopologyLabels);
 
-    /// A pod that is made with its node.
+    /// Labels a pod that is created with `spec.nodeName` set.
     async fn admit(a: &Attributes<'_>, pod: &mut Value) -> Result<(), ApiError> {
         if !a.is(Operation::Create, "pods") {
             return Ok(());
@@ -27,7 +27,7 @@ impl Plugin for PodTopologyLabels {
     }
 }
 
-/// The labels of a Binding become its pod's.
+/// Labels a Binding, whose labels are copied to its pod.
 pub async fn admit_binding(listers: &dyn Listers, binding: &mut Value) -> Result<(), ApiError> {
     let target = binding["target"].clone();
     match target["name"].as_str().filter(|_| target["kind"] == "Node") {

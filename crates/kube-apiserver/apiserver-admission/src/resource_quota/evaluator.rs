@@ -1,11 +1,11 @@
-//! The quotas of a namespace are written by one request at a time, for all that wait.
+//! Batches quota updates: one request at a time writes the quotas of a namespace, on behalf of all that are waiting.
 //!
-//! A quota's status is swapped before the object is written, so that two API servers cannot give the same room away
-//! twice. Requests that come while a swap is under way are judged together afterwards, in the order in which they came,
-//! and share the next one. Whoever gets the turn first answers for all:
+//! A quota's status is updated by compare-and-swap before the object is written, so that two API servers cannot grant
+//! the same capacity twice. Requests that arrive during an update are then evaluated together, in arrival order, and
+//! share the next one. The first of them to get the lock handles the batch:
 //!
 //! ```text
-//! a asks, has the turn, swaps     b, c and d ask     b has the turn, swaps for b, c and d     c and d are answered
+//! a locks and writes     b, c and d queue     b locks and writes for b, c and d     c and d get their results
 //! ```
 
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -64,12 +64,12 @@ struct PendingCharge {
 
 #[derive(Clone, Debug)]
 pub enum Refusal {
-    /// A quota has no room, or the object does not say how much it wants.
+    /// A quota would be exceeded, or the object does not specify a resource that the quota tracks.
     Exceeded(String),
     Failed(ApiError),
 }
 
-/// What a write was charged. It stands unless it is given back.
+/// The quota usage charged for a write. It stays charged unless it is released.
 #[derive(Debug, Default)]
 pub struct Charge(Vec<(Arc<Quota>, Amounts)>);
 
@@ -105,7 +105,7 @@ impl QuotaEvaluator {
                 biased;
                 answer = &mut answered => match answer {
                     Ok(answer) => return answer,
-                    // Whoever was to answer went away in the middle.
+                    // The request that was evaluating the batch has been cancelled.
                     Err(_) => continue,
                 },
                 turn = shard.turn.lock() => turn,
@@ -126,7 +126,7 @@ impl QuotaEvaluator {
 }
 
 impl Shard {
-    /// All who wait for a namespace and are still there.
+    /// Takes the pending charges of a namespace whose requests are still waiting.
     fn take(&self, namespace: &str) -> Vec<PendingCharge> {
         let mut waiting = self.waiting.lock();
         let (taken, left) = std::mem::take(&mut *waiting).into_iter().partition(|asked| &*asked.namespace == namespace);
@@ -137,7 +137,8 @@ impl Shard {
 }
 
 impl Charge {
-    /// Of charges that were written together, only the first to be given back would still find its revision.
+    /// Merges charges to release them in one write. Released separately, only the first would still find the quota at
+    /// its revision.
     fn join(&mut self, other: Self) {
         for (quota, added) in other.0 {
             match self.0.iter_mut().find(|(own, _)| Arc::ptr_eq(own, &quota)) {
@@ -147,8 +148,8 @@ impl Charge {
         }
     }
 
-    /// The write did not happen. A quota that has changed since may have been counted anew, without this charge: it is
-    /// left alone, and the controller puts it right.
+    /// Releases the charge of a write that did not happen. A quota that has changed since may have been recalculated
+    /// without this charge, so it is left to the controller to correct.
     pub async fn give_back(self, api: &dyn QuotaStorage) {
         for (charged, added) in self.0 {
             let mut typed = charged.typed.clone();
@@ -184,7 +185,7 @@ impl Quota {
     }
 }
 
-/// A request under judgement: what it adds to each quota, and what has been written of that.
+/// A request being evaluated: what it adds to each quota, and how much of that has been written.
 struct Case {
     asked: PendingCharge,
     verdict: Result<Vec<Amounts>, Refusal>,
@@ -197,7 +198,7 @@ impl Case {
     }
 }
 
-/// Judges all, writes what they cost, and answers them.
+/// Evaluates a batch, writes its usage, and responds to each request.
 async fn settle(api: &dyn QuotaStorage, namespace: &str, asked: Vec<PendingCharge>) {
     if asked.is_empty() {
         return;
@@ -215,7 +216,7 @@ async fn settle(api: &dyn QuotaStorage, namespace: &str, asked: Vec<PendingCharg
     for case in cases {
         let charge = Charge(case.written);
         match case.verdict {
-            // Whoever asked may have gone.
+            // The request may have been cancelled, which leaves its charge unused.
             Ok(_) => {
                 case.asked.answer.send(Ok(charge)).err().and_then(Result::ok).into_iter().for_each(|c| unused.join(c))
             }
@@ -231,7 +232,7 @@ async fn settle(api: &dyn QuotaStorage, namespace: &str, asked: Vec<PendingCharg
 
 type Verdicts = Vec<Result<Vec<Amounts>, Refusal>>;
 
-/// The cache may lag behind, so it never has the last word against anyone.
+/// Evaluates a batch against the cached quotas. The cache may lag, so a denial is confirmed against the store.
 async fn judged(
     api: &dyn QuotaStorage,
     namespace: &str,
@@ -255,7 +256,7 @@ async fn judged(
     Ok((live, verdicts))
 }
 
-/// In turn; each finds what those before it have left.
+/// Evaluates the requests in order. Each sees the usage of those before it.
 fn judge(quotas: &[Quota], asked: &[PendingCharge]) -> Verdicts {
     let mut running: Vec<ResourceQuota> = quotas.iter().map(|q| q.typed.clone()).collect();
     let mut one = |asked: &PendingCharge| -> Result<Vec<Amounts>, Refusal> {
@@ -269,7 +270,7 @@ fn judge(quotas: &[Quota], asked: &[PendingCharge]) -> Verdicts {
     asked.iter().map(&mut one).collect()
 }
 
-/// Writes one quota for all. When somebody else has changed it, those who still fit stay.
+/// Writes one quota for the whole batch. After a conflict, it keeps the requests that still fit.
 async fn write_one(api: &dyn QuotaStorage, quota: &mut Quota, at: usize, cases: &mut [Case]) {
     loop {
         let mut typed = quota.typed.clone();
@@ -297,7 +298,7 @@ async fn write_one(api: &dyn QuotaStorage, quota: &mut Quota, at: usize, cases: 
                 *quota = newer;
                 judge_again(&quota.typed, at, cases);
             }
-            // Deleted meanwhile: it limits nobody.
+            // The quota has been deleted, so it no longer applies.
             Ok(Err(None)) => return,
             Err(error) => {
                 for case in cases.iter_mut().filter(|case| case.part(at).is_some()) {

@@ -1,4 +1,4 @@
-//! ResourceQuota: what is made or changed is charged to the quotas of its namespace.
+//! ResourceQuota: charges creates and updates to the quotas of their namespace.
 
 pub mod evaluator;
 
@@ -13,7 +13,7 @@ use self::evaluator::{Charge, QuotaEvaluator, QuotaStorage, Refusal};
 use crate::operation::Operation;
 use crate::plugin::Attributes;
 
-/// Costs next to nothing where no quota counts such objects, and no write where the counts stay as they are.
+/// Charges a write. This is very cheap if no quota counts such objects, and writes nothing if the usage is unchanged.
 pub async fn charge(
     evaluator: &QuotaEvaluator,
     storage: &dyn QuotaStorage,
@@ -46,7 +46,7 @@ pub async fn charge(
     if quota::admit(&quotas, &demand, now).is_ok_and(|added| added.iter().all(|amounts| amounts.is_empty())) {
         return Ok(Charge::default());
     }
-    // Else every write would carry room for it, and copy that from call to call.
+    // Boxed, or the future of every write would reserve space for it and copy that between calls.
     let charged = Box::pin(evaluator.charge(storage, namespace, demand, now, a.writer.dry_run)).await;
     charged.map_err(|refusal| match refusal {
         Refusal::Exceeded(why) => a.refuse(meta::name(object), &why),
@@ -68,7 +68,8 @@ fn subject(a: &Attributes<'_>, resource: &str, object: &Value) -> Result<Subject
     Ok(subject)
 }
 
-/// All that is made counts, except for what is not kept and events. Few changes can cost anything.
+/// Returns whether the write can use quota. All creates can, except of Events and objects that are not stored. Few
+/// updates can.
 fn may_count(a: &Attributes<'_>, object: &Value) -> bool {
     let deadline = |pod: &Value| pod.pointer("/spec/activeDeadlineSeconds").is_some_and(Value::is_number);
     let is = |plural: &str| a.kind.is("", plural);

@@ -1,5 +1,5 @@
-//! `abcdef.0123456789abcdef`: a token that is a Secret in `kube-system`, by which a new node asks for its certificate.
-//! https://kubernetes.io/docs/reference/access-authn-authz/bootstrap-tokens/
+//! Bootstrap tokens, such as `abcdef.0123456789abcdef`: Secrets in `kube-system` with which a new node requests its
+//! certificate. https://kubernetes.io/docs/reference/access-authn-authz/bootstrap-tokens/
 
 use apiserver_model::user::User;
 use apiserver_storage::cache::Caches;
@@ -30,10 +30,10 @@ impl Token<'_> {
         let key = format!("kube-system/bootstrap-token-{}", self.id);
         let known =
             || secrets.get(&key).and_then(|secret| self.check(&secret.value(), Timestamp::now())).ok_or(Error::Foreign);
-        // Who makes one up costs the store nothing.
+        // Check the cache first, so that a made-up token causes no request to the store.
         drop(caches.own_writes(secrets).await);
         known()?;
-        // It may have been revoked a moment ago, at another server.
+        // The token may just have been revoked through another server.
         caches.fresh().await.map_err(|error| Error::Refused(error.to_string()))?;
         known()
     }
@@ -48,7 +48,7 @@ impl Token<'_> {
         let holds = secret["type"] == "bootstrap.kubernetes.io/token"
             && !api::meta::is_deleting(secret)
             && text("token-id") == self.id
-            // How long it takes to compare digests tells nothing of the secret.
+            // Comparing digests keeps the timing from revealing the secret.
             && Sha256::digest(text("token-secret")) == Sha256::digest(self.secret)
             && text("usage-bootstrap-authentication") == "true"
             && (end.is_empty() || api::meta::deadline(&end).is_some_and(|end| now < end))

@@ -1,4 +1,5 @@
-//! A node whose certificate has expired is somebody else, who may ask for a new one (docs/design/security.md).
+//! Authenticates a node whose certificate has expired as a separate user, which may only request a new one
+//! (docs/design/security.md).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,16 +23,17 @@ pub async fn confirmed_node(api: &dyn Listers, user: &User, expired_at: u64) -> 
     node(api, user, expired_at)
 }
 
-/// `expired_at` is in seconds since 1970. Nobody, unless that certificate was the node's last.
+/// Returns the restricted user, or `None` unless this was the node's last certificate. `expired_at` is in Unix seconds.
 pub fn node(api: &dyn Listers, user: &User, expired_at: u64) -> Option<User> {
     let node = user.node_name()?;
     api.cached("minions").get(node)?;
     let lease = leases(api).cached("kube-node-lease", node)?.outline();
     let heard: Timestamp = lease["spec"]["renewTime"].as_str()?.parse().ok()?;
-    // One that has been heard of since had another certificate, so this one is in other hands.
+    // A node that has renewed its Lease since the expiry had a newer certificate, so someone else holds this one.
     (heard.as_second() <= expired_at.try_into().ok()?).then(|| User {
         name: format!("coxswain:expired-node:{node}"),
-        // In the second it has nothing of what all users have, be it by default or by somebody's binding.
+        // `system:unauthenticated` keeps it out of `system:authenticated`, and so from all permissions bound to that
+        // group.
         groups: vec!["coxswain:expired-nodes".to_owned(), UNAUTHENTICATED.to_owned()],
         extra: [("coxswain.io/expired-at".to_owned(), vec![expired_at.to_string()])].into(),
         ..User::default()

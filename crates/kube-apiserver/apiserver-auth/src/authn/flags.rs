@@ -1,4 +1,4 @@
-//! The flags of authentication, with upstream's names. Those of OpenID Connect say what a configuration file could say.
+//! The authentication flags, with upstream's names. The `--oidc-*` flags are an alternative to the configuration file.
 
 use std::path::PathBuf;
 use std::sync::Arc;

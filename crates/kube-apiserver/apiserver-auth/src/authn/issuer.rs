@@ -1,5 +1,5 @@
-//! An issuer of JSON web tokens, whose keys are found by OpenID Connect's discovery: when its first token comes, when one
-//! comes of a key that is not known, and when they are an hour old.
+//! A JWT issuer, whose keys are fetched through OIDC discovery. They are fetched for its first token, for a token with
+//! an unknown key, and when they are an hour old.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
@@ -24,11 +24,11 @@ use super::mapping::{self, Mapping};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 const KEYS_HOLD: Duration = Duration::from_secs(3600);
-/// Anybody can make up the id of a key; the issuer is not asked more often for that.
+/// The minimum interval between fetches, because any client can send made-up key IDs.
 const ASK_AGAIN: Duration = Duration::from_secs(2);
-/// Of a token that is not valid yet, as upstream.
+/// The leeway for a token that is not valid yet, as in upstream.
 const LEEWAY_SECONDS: u64 = 300;
-/// None whose key would be the public one.
+/// Only asymmetric algorithms: with HMAC, the public key would serve as the secret.
 const ALGORITHMS: [&str; 8] = ["RS256", "RS384", "RS512", "ES256", "ES384", "PS256", "PS384", "PS512"];
 
 #[derive(Deserialize)]
@@ -63,13 +63,13 @@ pub struct Issuer {
     source: Arc<Source>,
 }
 
-/// Where keys come from, and those that have come.
+/// An issuer's key endpoint, and the keys fetched from it.
 struct Source {
     issuer: String,
     discovery: String,
     remote: Remote,
     keys: ArcSwap<Keys>,
-    /// When the issuer was last asked.
+    /// When the keys were last requested.
     asked: Arc<tokio::sync::Mutex<Option<Instant>>>,
     last_fetches: Mutex<LastFetches>,
     /// The CA and the egress selector.
@@ -106,7 +106,7 @@ impl Earlier {
 /// When an issuer's keys were last fetched.
 #[derive(Clone, Default)]
 pub struct LastFetches {
-    /// With the hash of the key set.
+    /// The time of the last success, and the hash of that key set.
     pub success: Option<(Timestamp, String)>,
     pub failure: Option<Timestamp>,
 }
@@ -117,14 +117,14 @@ struct Keys {
     fetched: Option<Instant>,
 }
 
-/// Who a token says has made it.
+/// Returns the `iss` claim of a token, without verifying it.
 pub fn named_by(token: &str) -> Option<String> {
     let claims = base64::prelude::BASE64_URL_SAFE_NO_PAD.decode(token.split('.').nth(1)?).ok()?;
     serde_json::from_slice::<Value>(&claims).ok()?["iss"].as_str().map(str::to_owned)
 }
 
 impl Issuer {
-    /// Without `algorithms`, all are taken. `own` are the issuers of service account tokens.
+    /// An empty `algorithms` accepts all supported ones. `own` are the issuers of ServiceAccount tokens.
     pub fn new(
         given: JwtAuthenticator,
         algorithms: &[String],
@@ -199,7 +199,7 @@ impl Issuer {
         if !self.algorithms.contains(&header.alg) {
             return Err(format!("signing algorithm {:?} is not allowed", header.alg));
         }
-        // RFC 7515, section 4.1.11; no extension is known here.
+        // No critical extension is supported (RFC 7515, section 4.1.11).
         if header.crit.is_some() {
             return Err("the JWT header \"crit\" is not supported".to_owned());
         }
@@ -209,20 +209,20 @@ impl Issuer {
         if let Some(verdict) = self.by_known_keys(token, &header) {
             return verdict;
         }
-        // A new key may have the id of an old one, or none.
+        // A rotated key may have the ID of an old one, or no ID.
         self.source.refresh();
         drop(self.source.asked.lock().await);
         self.by_known_keys(token, &header).ok_or("signature matches none of the issuer's keys")?
     }
 
-    /// `None` if none of them has signed it.
+    /// Verifies a token with the cached keys. Returns `None` if none of them has signed it.
     fn by_known_keys(&self, token: &str, header: &Header) -> Option<Result<Value, String>> {
         let mut validation = Validation::new(header.alg);
         validation.set_issuer(&[&self.url]);
         validation.set_audience(&self.audiences);
         validation.set_required_spec_claims(&["exp", "iss", "aud"]);
         (validation.validate_nbf, validation.leeway) = (true, LEEWAY_SECONDS);
-        // There is no leeway for its end.
+        // This cancels the leeway for the expiry.
         validation.reject_tokens_expiring_in_less_than = LEEWAY_SECONDS;
         let keys = self.source.keys.load_full();
         for (_, key) in keys.all.iter().filter(|(id, _)| header.kid.is_none() || *id == header.kid) {
@@ -252,7 +252,7 @@ fn dialer(selector: &str, egress: &Egress) -> anyhow::Result<Dialer> {
     egress.configured(network).with_context(|| format!("{selector} is not in --egress-selector-config-file"))
 }
 
-/// These are looked at only when the signature holds.
+/// Returns whether the error is about the claims, which are checked only after the signature has been verified.
 fn is_of_claims(fault: &ErrorKind) -> bool {
     matches!(
         fault,
@@ -265,8 +265,8 @@ fn is_of_claims(fault: &ErrorKind) -> bool {
 }
 
 impl Source {
-    /// Holds `asked` until it is done, in a task of its own: who has caused it may hang up, and others wait for it. An issuer
-    /// that does not answer keeps the keys that it had.
+    /// Fetches the keys while holding `asked`. It runs in its own task, because the triggering request may be cancelled
+    /// while others wait. If the fetch fails, the previous keys are kept.
     fn refresh(self: &Arc<Self>) {
         let free = self.asked.clone().try_lock_owned().ok();
         let Some(mut asked) = free.filter(|asked| asked.is_none_or(|at| at.elapsed() > ASK_AGAIN)) else { return };

@@ -1,5 +1,5 @@
-//! Tokens kept in Secrets of type `kubernetes.io/service-account-token`. They name no audience and have no end: one
-//! holds for as long as its Secret carries it and its account is there.
+//! Tokens stored in Secrets of type `kubernetes.io/service-account-token`. They have no audience and no expiry. One is
+//! valid while its Secret contains it and its ServiceAccount exists.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +13,7 @@ use tokio::sync::Notify;
 use super::service_account::{Error, PREFIX};
 
 pub const ISSUER: &str = "kubernetes/serviceaccount";
-/// Somebody has withdrawn the token without removing the Secret.
+/// The label that invalidates a token whose Secret still exists.
 const INVALID_SINCE: &str = "kubernetes.io/legacy-token-invalid-since";
 /// The label with the UTC date on which a token was last used.
 pub const LAST_USED: &str = "kubernetes.io/legacy-token-last-used";
@@ -62,7 +62,7 @@ pub struct Claims {
     pub account_uid: String,
 }
 
-/// Whether the token says to be such a one; nothing of it is verified yet.
+/// Returns whether the token claims the legacy issuer, without verifying it.
 pub fn is_claimed(token: &str) -> bool {
     #[derive(Deserialize)]
     struct Issuer {
@@ -73,7 +73,7 @@ pub fn is_claimed(token: &str) -> bool {
     issuer.is_some_and(|issuer| issuer.iss == ISSUER)
 }
 
-/// Checks a token whose signature holds against the objects that it names.
+/// Checks a token with a verified signature against its Secret and ServiceAccount.
 pub fn check(claims: &Claims, token: &str, secret: Option<&Value>, account: Option<&Value>) -> Result<(), Error> {
     let Claims { namespace, account: name, .. } = claims;
     let subject = format!("{PREFIX}{namespace}:{name}");

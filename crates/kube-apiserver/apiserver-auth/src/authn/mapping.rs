@@ -1,4 +1,4 @@
-//! From the claims of a token that is verified to a user: by their names, or by expressions.
+//! Maps the claims of a verified token to a user, by claim names or CEL expressions.
 
 use anyhow::{Context as _, bail, ensure};
 use apiserver_model::match_conditions;
@@ -69,7 +69,7 @@ fn compile(text: &str, name: &'static str, wanted: ResultType) -> anyhow::Result
     Ok(match_conditions::about(name, definition, text, wanted)?)
 }
 
-/// Upstream's expressions have every number of a token as a double.
+/// Converts all numbers to doubles, which is how upstream's expressions see them.
 fn with_doubles(claims: &Value) -> Value {
     match claims {
         Value::Number(number) => number.as_f64().into(),
@@ -79,7 +79,8 @@ fn with_doubles(claims: &Value) -> Value {
     }
 }
 
-/// At many issuers anybody can enter any address.
+/// Requires `email_verified` to be checked if the user name uses `email`, because many issuers let users enter any
+/// address.
 fn check_email(given: &Claims, rules: &[Rule]) -> anyhow::Result<()> {
     let Some(name) = given.username.expression.as_ref().filter(|text| selects(text, "email")) else { return Ok(()) };
     let extra = given.extra.iter().map(|extra| &extra.value_expression);
@@ -99,7 +100,7 @@ fn selects(expression: &str, claim: &str) -> bool {
 }
 
 impl Source {
-    /// Without a prefix, an issuer could name anybody; that must be said.
+    /// The prefix must be explicit, because without one the issuer can claim to be any user.
     fn new(given: ClaimOrExpression, needs_prefix: bool, wanted: ResultType) -> anyhow::Result<Self> {
         match given {
             ClaimOrExpression { claim: Some(name), prefix, expression: None } => {
@@ -117,7 +118,7 @@ impl Source {
         }
     }
 
-    /// With the prefix that it is to get.
+    /// Returns the value, and the prefix to add to it.
     fn value(&self, claims: &Value, with: &Variables) -> Result<(Value, &str), String> {
         Ok(match self {
             Self::Claim { name, prefix } => (claims[name].clone(), prefix.as_str()),
@@ -172,7 +173,7 @@ impl Mapping {
         check_email(&given, &of_claims)?;
         let mut extra: Vec<(String, Source)> = Vec::new();
         for Extra { key, value_expression } in given.extra {
-            // What is there binds an account to a node, among other things.
+            // Keys in these domains carry privileges, such as binding a ServiceAccount to a node.
             let is_reserved =
                 |domain: &str| [".kubernetes.io", ".k8s.io"].iter().any(|own| format!(".{domain}").ends_with(own));
             let fits = key.split_once('/').is_some_and(|(domain, _)| !is_reserved(domain)) && key == key.to_lowercase();

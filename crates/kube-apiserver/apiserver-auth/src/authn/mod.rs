@@ -1,5 +1,5 @@
-//! Who is asking. A client certificate or a bearer token names a user; nothing names the anonymous user, whom RBAC
-//! then mostly refuses. Credentials that are there and wrong are a 401, never anonymous.
+//! Authentication. A client certificate or a bearer token identifies a user. A request with neither is anonymous, and
+//! RBAC denies most of those. Invalid credentials result in 401, never in the anonymous user.
 
 mod bootstrap_token;
 pub mod expired;
@@ -31,21 +31,21 @@ use self::structured::Structured;
 
 pub use self::flags::Flags;
 
-/// What a connection's client certificate says.
+/// The result of checking a connection's client certificate.
 #[derive(Clone, Copy, Debug)]
 pub enum Certified<'a> {
-    /// There is none, or it names nobody.
+    /// There is no certificate, or it names no user.
     Nobody,
     User(&'a User),
-    /// It is not believed, or not any more.
+    /// The certificate is not trusted, or no longer is.
     Refused,
 }
 
-/// Every way to know a user by a token.
+/// All configured ways to authenticate a bearer token.
 pub struct Authenticator {
     tokens: Arc<Tokens>,
     token_file: Option<token_file::TokenFile>,
-    /// Where bootstrap tokens are, if they count.
+    /// The caches with the Secrets of bootstrap tokens, if those are enabled.
     bootstrap: Option<Arc<Caches>>,
     structured: Arc<Reloadable<Structured>>,
     webhook: Option<webhook::Webhook>,
@@ -78,7 +78,7 @@ impl Authenticator {
         }
     }
 
-    /// Names the user of a request for this path.
+    /// Authenticates a request for `path`.
     pub async fn request(&self, certificate: Certified<'_>, headers: &HeaderMap, path: &str) -> Result<User, ApiError> {
         let user = match (certificate, bearer(headers)) {
             (Certified::User(user), _) => user.clone(),
@@ -104,7 +104,7 @@ impl Authenticator {
         }
     }
 
-    /// `audiences`: those that the asker serves; empty means the API server's own.
+    /// Authenticates a bearer token for any of `audiences`, or for the API server's own if that is empty.
     pub async fn token(&self, token: &str, audiences: &[String]) -> Result<Authenticated, Error> {
         if token.len() > MAX_TOKEN {
             return Err(Error::Foreign);
@@ -132,20 +132,20 @@ impl Authenticator {
         }
     }
 
-    /// A token that says nothing of the cluster's audiences is for the API server, and for nobody else.
+    /// Treats a token that has no cluster audiences as valid only for the API server.
     fn for_the_api(&self, user: User, audiences: &[String]) -> Result<Authenticated, Error> {
         Ok(Authenticated { user, audiences: self.tokens.common(self.tokens.audiences(), audiences)? })
     }
 }
 
-/// The token of `Authorization: Bearer`, where `http::websocket` puts those that browsers send, too.
+/// Returns the token of `Authorization: Bearer`. The token in a WebSocket subprotocol has been moved there too.
 fn bearer(headers: &HeaderMap) -> Option<&str> {
     let value = headers.get(header::AUTHORIZATION)?.to_str().ok()?;
     let (scheme, token) = value.split_once(' ')?;
     (scheme.eq_ignore_ascii_case("bearer") && !token.trim().is_empty()).then(|| token.trim())
 }
 
-/// A name in a header need not be ASCII; to pass over it would be to act as somebody else.
+/// Decodes a header lossily. A name need not be ASCII, and skipping it would run the request as a different user.
 fn header_text(value: &http::HeaderValue) -> String {
     String::from_utf8_lossy(value.as_bytes()).into_owned()
 }

@@ -1,5 +1,5 @@
-//! Front proxies: who shows a certificate of their authority says in headers for whom he asks, as this server does towards
-//! the API servers behind it.
+//! Front proxy authentication. A client with a certificate from the front proxy CA names the user in request headers,
+//! as this server does for aggregated API servers.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use rustls_pki_types::CertificateDer;
 use super::x509;
 
 #[derive(Clone, Debug, clap::Args)]
-// Its name is that of the flags it is part of.
+// clap's default group ID would collide with that of the enclosing `Flags`.
 #[group(skip)]
 pub struct Flags {
     /// CA file used to verify the client certificates of front proxies, which pass the user in request headers
@@ -38,7 +38,7 @@ pub struct Flags {
     pub requestheader_extra_headers_prefix: Vec<String>,
 }
 
-/// Whom to believe, and what the headers are called.
+/// The trusted proxies, and the names of their headers.
 #[derive(Clone, Debug)]
 pub struct Rules {
     pub ca: PathBuf,
@@ -66,7 +66,7 @@ impl Flags {
 }
 
 impl Rules {
-    /// `None`: nobody is named, and the proxy asks for itself.
+    /// Returns the user in the headers, or `None` if the proxy makes the request as itself.
     fn named(&self, headers: &HeaderMap) -> Option<User> {
         let first = |names: &[String]| {
             let values = names.iter().filter_map(|name| str::from_utf8(headers.get(name)?.as_bytes()).ok());
@@ -101,14 +101,14 @@ impl FrontProxies {
         Ok(Self { trust: ClientTrust::load(&rules.ca)?, rules })
     }
 
-    /// What the client of a connection shows; `None` when it cannot be a front proxy's.
+    /// Returns a connection's client certificate, or `None` if it cannot belong to a front proxy.
     pub fn shown(&self, chain: Option<&[CertificateDer<'_>]>) -> Option<PeerCertificates> {
         let name = x509::user(chain?.first()?)?.name;
         let allowed = self.rules.allowed.is_empty() || self.rules.allowed.contains(&name);
         allowed.then(|| PeerCertificates::new(self.trust.clone(), chain))
     }
 
-    /// For whom a front proxy asks.
+    /// Returns the user on whose behalf a trusted front proxy makes the request.
     pub fn user(&self, shown: &PeerCertificates, headers: &HeaderMap) -> Option<User> {
         self.rules.named(headers).filter(|_| shown.is_trusted())
     }

@@ -1,4 +1,4 @@
-//! `AuthenticationConfiguration` (KEP-3331, KEP-4633): issuers of JSON web tokens, and the paths that anybody may ask for.
+//! `AuthenticationConfiguration` (KEP-3331, KEP-4633): JWT issuers, and the paths that allow anonymous requests.
 
 use std::path::Path;
 use std::sync::OnceLock;
@@ -52,7 +52,7 @@ impl Configuration for Structured {
     }
 }
 
-/// What the flags say. A file may have the parts that they leave out.
+/// The settings from flags. The file may set those that the flags do not.
 pub struct FlagSettings {
     /// `--oidc-*`, as an entry of `jwt`.
     pub oidc: Option<Value>,
@@ -64,7 +64,8 @@ pub struct FlagSettings {
 }
 
 impl Structured {
-    /// What anybody may ask for stays as it was first read: a file that has lost that part would open the server.
+    /// Returns the function that reads the file. The anonymous settings are not reloaded, because a file that lost them
+    /// would open the server to anonymous requests.
     pub fn reader(flags: FlagSettings) -> impl Fn(&Path) -> anyhow::Result<Self> {
         let (first, earlier) = (OnceLock::new(), issuer::Earlier::default());
         move |path| {

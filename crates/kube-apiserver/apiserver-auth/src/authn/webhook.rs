@@ -1,4 +1,4 @@
-//! Tokens that somebody else knows: they are sent there in a TokenReview.
+//! The token authentication webhook, which receives TokenReviews.
 
 use std::path::Path;
 use std::time::Duration;

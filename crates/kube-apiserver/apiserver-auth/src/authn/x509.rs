@@ -8,7 +8,7 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 /// 1.3.6.1.4.1.57683.2, the attribute of a subject that is a user's uid.
 const UID: &[u8] = b"\x2b\x06\x01\x04\x01\x83\xc2\x53\x02";
 
-/// `None` for a certificate that names nobody. Whether it is believed is another question.
+/// Returns the user that a certificate names, if any. It does not verify the certificate.
 pub fn user(certificate: &CertificateDer<'_>) -> Option<User> {
     let (_, parsed) = X509Certificate::from_der(certificate).ok()?;
     let subject = parsed.subject();

@@ -1,5 +1,5 @@
-//! Who is asked, in which order: by `--authorization-mode`, or by an `AuthorizationConfiguration` (KEP-3221). The first who
-//! allows or denies decides.
+//! The chain of authorizers, from `--authorization-mode` or an `AuthorizationConfiguration` (KEP-3221). The first that
+//! allows or denies a request decides.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};

@@ -1,5 +1,5 @@
-//! Nobody grants what they do not have: who writes a role must hold its rules (or the verb `escalate`), who writes a
-//! binding must hold the role's rules (or the verb `bind` on it).
+//! Prevents privilege escalation. Writing a role requires holding its rules, or the verb `escalate`. Writing a binding
+//! requires holding the role's rules, or the verb `bind` on it.
 
 use api::{ApiError, meta};
 use apiserver_model::authz::Attributes;
@@ -14,12 +14,13 @@ use serde_json::{Value, json};
 use super::{Authorizer, rules};
 
 const GROUP: &str = "rbac.authorization.k8s.io";
-/// So many single permissions are compared, and so many of the missing ones named.
+/// Limits on the single permissions that are compared, and on the missing ones that an error lists.
 const MAX_COMPARED: usize = 100_000;
 const MAX_NAMED: usize = 1_000;
-/// Each of them has its own copy of its words.
+/// The limit on one string of a rule, because each single permission has its own copy.
 const MAX_WORD: usize = 1_024;
-/// Each may be compared with every word of the rules that the user holds, and he can give himself many.
+/// The limit on comparisons. Each permission may be compared with every string in the user's rules, and users can grant
+/// themselves many.
 const MAX_PAIRS: usize = 1_000_000_000;
 
 pub fn check(
@@ -92,14 +93,16 @@ fn held(user: &User, owned: &[PolicyRule], wanted: &[PolicyRule]) -> Result<(), 
     ))
 }
 
-/// A selector may gather any role that there is or will be.
+/// Returns whether the user has all permissions. An aggregation rule needs that, because it can select any present or
+/// future role.
 fn may_do_everything(authorizer: &Authorizer, user: &User) -> bool {
     let everything = json!({"rules": [{"verbs": ["*"], "apiGroups": ["*"], "resources": ["*"]},
         {"verbs": ["*"], "nonResourceURLs": ["*"]}]});
     missing(&authorizer.rules_for(user, ""), &rules_of(&everything)).is_empty()
 }
 
-/// Owners and finalizers grant nothing. By labels a role is gathered into others, by an annotation kept from being repaired.
+/// Returns whether an update changes nothing that grants permissions. Owners and finalizers do not. Labels do, through
+/// aggregation, and an annotation can turn off reconciliation.
 fn unchanged(old: &Value, new: &Value) -> bool {
     ["rules", "aggregationRule", "roleRef", "subjects"].iter().all(|field| old[field] == new[field])
         && meta::labels(old) == meta::labels(new)
@@ -111,7 +114,7 @@ fn rules_of(role: &Value) -> Vec<PolicyRule> {
     rules.filter_map(|rule| PolicyRule::deserialize(rule).ok()).collect()
 }
 
-/// The wanted rules that are not covered, in words, those of one place joined.
+/// Formats the `wanted` rules that are not covered, merging those with the same target.
 fn missing(owned: &[PolicyRule], wanted: &[PolicyRule]) -> Vec<String> {
     let uncovered: Vec<PolicyRule> =
         wanted.iter().flat_map(rules::atoms).filter(|atom| !rules::covers(owned, atom)).take(MAX_NAMED).collect();

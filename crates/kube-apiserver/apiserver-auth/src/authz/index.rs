@@ -1,5 +1,5 @@
-//! RBAC objects turned round: from a user or group to the rules it has. When an RBAC object changes, the part of
-//! its namespace is made anew; objects that did not change are not decoded again.
+//! An index from users and groups to their RBAC rules. When an RBAC object changes, only its namespace is rebuilt, and
+//! unchanged objects are not decoded again.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -30,7 +30,7 @@ impl Sources {
 /// By name: a decoded object and the revision it was decoded at.
 type Decoded<T> = HashMap<Box<str>, (u64, Arc<T>)>;
 
-/// Of a Role or a ClusterRole.
+/// The rules of a Role or a ClusterRole.
 #[derive(Deserialize)]
 struct Role {
     rules: Option<Vec<PolicyRule>>,
@@ -63,7 +63,7 @@ impl Grant {
         format!("{kind} {name:?} of {} {:?} to {}", role.kind, role.name, to.unwrap_or_default())
     }
 
-    /// The subject in words, if it stands for the user.
+    /// Formats the subject, if it matches the user.
     fn naming(&self, subject: &Subject, user: &User) -> Option<String> {
         let Subject { kind, name, .. } = subject;
         if kind == "ServiceAccount" {
@@ -85,7 +85,7 @@ impl Grant {
     }
 }
 
-/// The roles and bindings of a namespace, or those of none.
+/// The roles and bindings of one namespace, or the cluster-scoped ones.
 #[derive(Debug, Default)]
 struct Scope {
     roles: Decoded<Vec<PolicyRule>>,
@@ -102,7 +102,7 @@ pub struct Index {
 }
 
 impl Index {
-    /// `versions` were read before.
+    /// Returns the index of the current objects. The caller must have read `versions` before this call.
     pub fn rebuild(&self, sources: &Sources, versions: [u64; 4]) -> Self {
         let (mut next, [roles, cluster_roles, bindings, cluster_bindings]) =
             (Self { versions, ..self.clone() }, self.versions);
@@ -142,7 +142,7 @@ impl Index {
         self.role(&grant.binding.role_ref.kind, &grant.namespace, &grant.binding.role_ref.name)
     }
 
-    /// What a user has cluster-wide and in a namespace.
+    /// Returns the user's grants, cluster-wide and in `namespace`.
     pub fn grants<'a>(&'a self, user: &'a User, namespace: &str) -> impl Iterator<Item = &'a Arc<Grant>> {
         let within = self.namespaced.get(namespace);
         std::iter::once(&self.cluster).chain(within).flat_map(move |scope| scope.of(user))

@@ -1,5 +1,5 @@
-//! May this user do this? By default, kubelets by what runs on their node and everybody by roles, evaluated from the
-//! watch cache. Flags can select other authorizers.
+//! Authorization. By default, kubelets are authorized by the pods on their node and all users by RBAC, both evaluated
+//! from the watch cache. Flags can select other authorizers.
 
 mod abac;
 pub mod bootstrap;
@@ -77,7 +77,7 @@ impl Authorizer {
         Ok(Self { sources, index: ArcSwap::default(), rebuilding: Mutex::new(()), nodes, links })
     }
 
-    /// The index of what the caches hold now; a change of any RBAC object makes the next question rebuild it.
+    /// Returns the RBAC index, rebuilding it first if any RBAC object has changed.
     fn current(&self) -> Arc<Index> {
         let versions = self.sources.versions();
         let index = self.index.load_full();
@@ -99,12 +99,12 @@ impl Authorizer {
         decide(&self.links.get().0, &self.current(), &self.nodes, user, asked).await
     }
 
-    /// For the rare questions in the midst of a write: a webhook is waited for on this thread.
+    /// Decides synchronously, for the rare checks within a write. It blocks this thread while a webhook is called.
     pub fn decide(&self, user: &User, asked: &Attributes) -> Decision {
         wait(self.ask(user, asked))
     }
 
-    /// The same, to be asked later and elsewhere: by the roles that hold now.
+    /// Returns a function that decides later or on another thread, by the roles as they are now.
     pub fn decider(&self) -> impl Fn(&User, &Attributes) -> Decision + Send + Sync + use<> {
         let (links, index, nodes) = (self.links.get(), self.current(), self.nodes.clone());
         move |user, asked| wait(decide(&links.0, &index, &nodes, user, asked))
@@ -188,9 +188,9 @@ async fn decide(links: &[Entry], index: &Index, nodes: &Nodes, user: &User, aske
     Decision::of(false, reasons.join("\n"))
 }
 
-/// Without a webhook, or with its answer at hand, there is nothing to wait for.
+/// Blocks on a decision. It is ready at once if there is no webhook, or if its response is cached.
 fn wait(decision: impl Future<Output = Decision>) -> Decision {
-    /// Each takes a thread, and the answers need some to arrive on.
+    /// Each waiter blocks a thread, and some threads must remain to receive the responses.
     static WAITING: Semaphore = Semaphore::const_new(64);
     let mut decision = std::pin::pin!(decision);
     match (decision.as_mut().now_or_never(), WAITING.try_acquire()) {

@@ -1,5 +1,6 @@
-//! What a kubelet may do beside what roles give it: upstream's node authorizer. It reads what the pods on its node refer to,
-//! and writes its own objects; that these are its own is for the admission plugin NodeRestriction to see, which knows them.
+//! The Node authorizer, which gives kubelets permissions in addition to RBAC. A kubelet may read the objects that its
+//! pods refer to, and write its own objects. The NodeRestriction admission plugin, which sees the objects, checks that
+//! they are its own.
 
 mod indexes;
 mod references;
@@ -28,9 +29,9 @@ pub struct Nodes {
     certificate_requests: Option<Arc<Cache>>,
     references: PodReferences,
     volumes_by_claim: Mutex<VolumesByClaim>,
-    /// Where a pod's node is in the fields of its entries.
+    /// The index of `spec.nodeName` in the selectable fields of a pod.
     node_field: usize,
-    /// What all nodes may do alike.
+    /// The rules that apply to all nodes.
     rules: Vec<PolicyRule>,
 }
 
@@ -56,7 +57,7 @@ impl Nodes {
         })
     }
 
-    /// Whether a node may; if not, why, in upstream's words. Roles may allow it still.
+    /// Returns upstream's reason if the node is not allowed. RBAC may still allow the request.
     pub fn decide(&self, node: &str, asked: &Attributes) -> Result<(), String> {
         let verb = &*asked.verb;
         let reads = matches!(verb, "get" | "list" | "watch");
@@ -185,7 +186,7 @@ impl Nodes {
 
     /// Whether a pod on the node refers to the object.
     fn is_used(&self, node: &str, namespace: &str, resource: &str, name: &str) -> bool {
-        // That would select the pods of all.
+        // An empty namespace would select the pods of all namespaces.
         if namespace.is_empty() {
             return false;
         }

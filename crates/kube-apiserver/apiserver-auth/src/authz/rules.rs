@@ -76,7 +76,7 @@ pub fn atoms(rule: &PolicyRule) -> Vec<PolicyRule> {
     out
 }
 
-/// How many atoms there would be; a kilobyte of a rule can stand for millions.
+/// Counts the atoms without creating them. A rule of one kilobyte can expand to millions.
 pub fn count_atoms(rule: &PolicyRule) -> usize {
     let length = |list: &Option<Vec<String>>| some(list.as_ref()).len();
     let factors = [length(&rule.api_groups), length(&rule.resources), length(&rule.resource_names)];

@@ -1,4 +1,5 @@
-//! An authorizer elsewhere, which is sent SubjectAccessReviews. What it has answered is forgotten with its configuration.
+//! The webhook authorizer, which sends SubjectAccessReviews. Its cached responses are dropped when its configuration
+//! changes.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -18,7 +19,7 @@ use super::metrics::ChainMetrics;
 
 /// The reason of a decision for which the webhook gave no answer.
 pub(super) const FAILED: &str = "an authorization webhook has failed";
-/// Upstream's.
+/// Upstream's limit.
 const MAX_TIMEOUT: Duration = Duration::from_secs(30);
 const AUTHORIZED_TTL: Duration = Duration::from_secs(300);
 const UNAUTHORIZED_TTL: Duration = Duration::from_secs(30);
@@ -65,7 +66,7 @@ pub struct Webhook {
     remote: Remote,
     timeout: Duration,
     version: String,
-    /// Of answers that allow, and of others.
+    /// The cache TTLs of responses that allow, and of all others.
     lives: [Duration; 2],
     on_failure: FailurePolicy,
     conditions: Vec<Expression>,
@@ -125,7 +126,7 @@ impl Webhook {
         }
     }
 
-    /// Null when it is not to be asked.
+    /// Returns the status of the review, or null if the match conditions exclude the request.
     async fn status(&self, mut spec: Value, name: &str, metrics: &ChainMetrics) -> Result<Value, String> {
         if !self.matches(&spec).inspect_err(|_| metrics.not_matched(name, true))? {
             metrics.not_matched(name, false);
@@ -176,7 +177,8 @@ fn spec(user: &User, asked: &Attributes) -> Value {
     spec
 }
 
-/// A webhook gets no text to parse. What cannot be told is left out, so more is asked for than will be served (KEP-4601).
+/// Returns a selector as parsed requirements, since webhooks are not sent raw selectors. Unknown requirements are
+/// omitted, so the review covers more than will be served (KEP-4601).
 fn requirements(selector: &Value, parse: fn(&str) -> Vec<Value>) -> Vec<Value> {
     match selector["rawSelector"].as_str().filter(|raw| !raw.is_empty()) {
         Some(raw) => parse(raw),

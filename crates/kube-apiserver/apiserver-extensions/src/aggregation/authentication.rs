@@ -1,5 +1,5 @@
-//! How the API servers behind this one tell who asks: a ConfigMap has the authorities of clients and of front proxies, and the
-//! names of the headers. Several API servers add theirs to it.
+//! Maintains the `extension-apiserver-authentication` ConfigMap, by which aggregated API servers authenticate requests.
+//! It has the client and front proxy CAs and the header names. Each API server merges its own into it.
 
 use std::path::Path;
 use std::time::Duration;
@@ -17,7 +17,7 @@ const NAMESPACE: &str = "kube-system";
 const NAME: &str = "extension-apiserver-authentication";
 const RETRY: Duration = Duration::from_secs(1);
 
-/// Keeps it as it should be while authorities change, and when somebody takes it away.
+/// Reconciles the ConfigMap when the CAs change or it is deleted.
 pub async fn keep(api: &dyn WriteContext, client_ca: &Path, rules: Option<&Rules>, stop: CancellationToken) {
     let (maps, key) = (api.cached("configmaps"), format!("{NAMESPACE}/{NAME}"));
     let files = [Some(client_ca), rules.map(|rules| rules.ca.as_path())];
@@ -69,7 +69,7 @@ async fn publish(
     .await
 }
 
-/// By key, each a list: of certificates as PEM, or of texts.
+/// The values of the ConfigMap by key. Each is a list of PEM certificates or of strings.
 type Lists = Vec<(&'static str, Vec<String>)>;
 
 fn ours(clients: &Path, rules: Option<&Rules>) -> std::io::Result<Lists> {
@@ -82,7 +82,7 @@ fn ours(clients: &Path, rules: Option<&Rules>) -> std::io::Result<Lists> {
             ("requestheader-group-headers", rules.groups.clone()),
             ("requestheader-extra-headers-prefix", rules.extra.clone()),
         ]);
-        // Upstream's servers would take an empty one away again.
+        // Upstream's servers would remove an empty list again.
         lists.extend((!rules.uid.is_empty()).then(|| ("requestheader-uid-headers", rules.uid.clone())));
     }
     Ok(lists)
@@ -91,13 +91,14 @@ fn ours(clients: &Path, rules: Option<&Rules>) -> std::io::Result<Lists> {
 const BEGIN: &str = "-----BEGIN CERTIFICATE-----";
 const END: &str = "-----END CERTIFICATE-----";
 
-/// The certificates of a bundle, which may hold a key, too. Each ends its line, so that they can be joined and found again.
+/// Returns the certificates of a PEM bundle, without any key in it. Each ends with a newline, so that they can be
+/// joined and split again.
 fn blocks(bundle: &str) -> Vec<String> {
     let insides = bundle.split(BEGIN).skip(1).filter_map(|block| Some(block.split_once(END)?.0));
     insides.map(|inside| format!("{BEGIN}{}{END}\n", inside.replace('\r', ""))).collect()
 }
 
-/// What is there, with what this server adds. An authority goes once it has expired.
+/// Merges this server's values into the existing data. Expired CAs are removed.
 fn merged(there: &Value, ours: &Lists) -> Value {
     let mut data: Map<String, Value> = there.as_object().cloned().unwrap_or_default();
     for (key, own) in ours {

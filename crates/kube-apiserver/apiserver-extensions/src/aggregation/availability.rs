@@ -1,4 +1,4 @@
-//! Whether the service behind an APIService can be asked at all, and how it is told.
+//! Checks whether the Service of an APIService can be reached, and sets its Available condition.
 
 use api::meta;
 use jiff::Timestamp;
@@ -14,7 +14,7 @@ pub struct Reference {
     pub port: u16,
 }
 
-/// What the condition says.
+/// The status, reason and message of the Available condition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
     pub available: bool,
@@ -32,7 +32,8 @@ impl Finding {
     }
 }
 
-/// What stands in the way of asking. Only of a service with an address of the cluster is more known than that it is there.
+/// Returns why the Service cannot be reached, if that is evident from the cached objects. Ports and endpoints are
+/// checked only for a ClusterIP Service.
 pub fn obstacle(reference: &Reference, service: Option<&Value>, slices: &[Value]) -> Option<Finding> {
     let named = format!("service/{} in {:?}", reference.name, reference.namespace);
     let Some(service) = service else {
@@ -70,7 +71,7 @@ pub fn is_available(object: &Value) -> bool {
     condition(object).is_some_and(|condition| condition["status"] == "True")
 }
 
-/// Whether the object tells this already.
+/// Returns whether the APIService already has this condition.
 pub fn is_told(object: &Value, finding: &Finding) -> bool {
     condition(object).is_some_and(|told| {
         is_available(object) == finding.available
@@ -79,7 +80,7 @@ pub fn is_told(object: &Value, finding: &Finding) -> bool {
     })
 }
 
-/// The object with the condition; its time is that of the last change between available and not.
+/// Returns the APIService with the condition. The transition time changes only with the status.
 pub fn tell(object: &Value, finding: &Finding, now: Timestamp) -> Value {
     let status = if finding.available { "True" } else { "False" };
     let before = condition(object).filter(|before| before["status"] == status);

@@ -1,4 +1,4 @@
-//! What others serve, put among what this server says of itself.
+//! Merges the resources of aggregated API servers into this server's discovery documents.
 
 use std::cmp::Reverse;
 
@@ -8,25 +8,25 @@ use super::Versions;
 use super::remote::Remote;
 use crate::crd::age;
 
-/// Where a server lists the resources of a version.
+/// Returns the discovery path of a group version.
 pub fn path(group: &str, version: &str) -> String {
     if group.is_empty() { format!("/api/{version}") } else { format!("/apis/{group}/{version}") }
 }
 
-/// Where a server's index of OpenAPI v3 says that the document of a version is.
+/// Returns the URL of a group version's document in a server's OpenAPI v3 index.
 pub fn document(index: &Value, group: &str, version: &str) -> Option<String> {
     let path = path(group, version);
     index["paths"][path.trim_start_matches('/')]["serverRelativeURL"].as_str().map(str::to_owned)
 }
 
-/// An APIResourceList as aggregated discovery has it: subresources stand below their resources.
+/// Converts an APIResourceList to aggregated discovery, which nests subresources under their resources.
 pub fn resources(list: &Value, group: &str, version: &str) -> Vec<Value> {
     let mut found: Vec<Value> = Vec::new();
     for listed in list["resources"].as_array().into_iter().flatten() {
         let name = listed["name"].as_str().unwrap_or_default();
         let (resource, sub) = name.split_once('/').map_or((name, None), |(resource, sub)| (resource, Some(sub)));
         let at = found.iter().position(|known| known["resource"] == resource).unwrap_or_else(|| {
-            // Adapters of metrics list only subresources.
+            // Metrics adapters list only subresources.
             let none = json!({"group": "", "version": "", "kind": ""});
             found.push(
                 json!({"resource": resource, "responseKind": none, "scope": scope(listed), "singularResource": ""}),
@@ -137,7 +137,7 @@ impl Form {
     }
 }
 
-/// Adds what others serve to the groups of a list, and puts all in the order of their priorities.
+/// Adds the aggregated APIs to a list of groups, and sorts all groups by priority.
 pub fn merge(groups: &mut Vec<Value>, form: Form, versions: &Versions) {
     for remote in versions.remotes().filter(|remote| !remote.group.is_empty()) {
         let at = groups.iter().position(|group| form.name(group) == remote.group).unwrap_or_else(|| {
@@ -169,7 +169,7 @@ pub fn merge(groups: &mut Vec<Value>, form: Form, versions: &Versions) {
     });
 }
 
-/// Adds the documents of others to the index of OpenAPI v3.
+/// Adds the documents of aggregated APIs to the OpenAPI v3 index.
 pub fn merge_index(index: &mut Value, versions: &Versions) {
     for remote in versions.remotes() {
         let (known, path) = (remote.known(), path(&remote.group, &remote.version));

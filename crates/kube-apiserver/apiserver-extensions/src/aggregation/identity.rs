@@ -1,4 +1,4 @@
-//! Who asks, in the headers that another API server believes when they come with the certificate of a front proxy.
+//! Passes the user to another API server in front proxy headers, which it trusts because of this server's certificate.
 
 use api::ApiError;
 use apiserver_auth::authn::request_header::Rules;
@@ -7,7 +7,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, header};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 
 const PREFIX: &str = "x-remote-";
-/// What cannot stand in the name of a header, and the escape itself.
+/// The characters that are not allowed in a header name, and the escape character.
 const ESCAPED: &AsciiSet = &CONTROLS
     .add(b' ')
     .add(b'"')
@@ -29,7 +29,8 @@ const ESCAPED: &AsciiSet = &CONTROLS
     .add(b'{')
     .add(b'}');
 
-/// Takes away what the client has said there, or in the headers that flags name; whom it is passed on to might believe it.
+/// Removes front proxy headers that the client has sent, including those that flags name, because the backend might
+/// trust them.
 pub fn forget(headers: &mut HeaderMap, rules: Option<&Rules>) {
     let is_believed = |name: &str| name.starts_with(PREFIX) || rules.is_some_and(|rules| is_named(name, rules));
     let said: Vec<HeaderName> = headers.keys().filter(|name| is_believed(name.as_str())).cloned().collect();
@@ -41,13 +42,13 @@ fn is_named(header: &str, rules: &Rules) -> bool {
         || rules.extra.iter().any(|prefix| header.starts_with(&prefix.to_lowercase()))
 }
 
-/// Puts the user in the place of whatever the client has said there.
+/// Sets the headers for `user`, replacing any that the client has sent.
 pub fn put(headers: &mut HeaderMap, user: &User) -> Result<(), ApiError> {
     // Without a name in the headers, the request would be made as the front proxy.
     if user.name.is_empty() {
         return Err(ApiError::unauthorized());
     }
-    // What `Connection` names ends with the next hop, and the client has no say in whether these do.
+    // Headers named in `Connection` are dropped at the next hop, so the client must not be able to name these.
     if headers.remove(header::CONNECTION).is_some() && headers.contains_key(header::UPGRADE) {
         headers.insert(header::CONNECTION, HeaderValue::from_static("Upgrade"));
     }

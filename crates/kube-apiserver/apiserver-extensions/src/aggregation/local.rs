@@ -1,5 +1,5 @@
-//! The APIServices of what this server serves itself: one for each version of each group. Those of built-in groups are made
-//! right at every start and left alone until the next; those of custom resources follow their definitions.
+//! The APIServices of the group versions that this server serves itself. Those of built-in groups are reconciled only
+//! at startup. Those of custom resources follow their CRDs.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,12 +13,12 @@ const MANAGED: &str = "kube-aggregator.kubernetes.io/automanaged";
 const AT_START: &str = "onstart";
 const ALWAYS: &str = "true";
 
-/// What there should be, by name.
+/// The desired APIServices, by name.
 pub type Wanted = BTreeMap<String, Value>;
 
 #[derive(Debug, PartialEq)]
 pub enum Step {
-    /// Made, or brought to this spec.
+    /// Creates the APIService, or updates it to this spec.
     Ensure(Value),
     Remove(String),
 }
@@ -70,7 +70,8 @@ fn object(group: &str, version: &str, priority: Priority, managed: &str) -> Valu
     })
 }
 
-/// What is to be done. One without the label is its maker's alone.
+/// Returns the writes that are needed. APIServices without the auto-managed label belong to their creators and are left
+/// alone.
 pub fn plan(builtin: &Wanted, custom: &Wanted, there: &[APIService], at_start: bool) -> Vec<Step> {
     let managed = |service: &APIService| {
         let label = service.metadata.labels.as_ref().and_then(|labels| labels.get(MANAGED)).cloned();
@@ -102,7 +103,7 @@ pub fn plan(builtin: &Wanted, custom: &Wanted, there: &[APIService], at_start: b
     steps
 }
 
-/// What is there, as it should be.
+/// Returns the existing APIService, updated to the desired one.
 pub fn corrected(old: &Value, wanted: &Value) -> Value {
     let mut new = old.clone();
     new["spec"] = wanted["spec"].clone();
@@ -110,7 +111,7 @@ pub fn corrected(old: &Value, wanted: &Value) -> Value {
     new
 }
 
-/// One that was remote before says what was found then.
+/// Returns whether a local APIService lacks the `Local` condition, as one that used to be remote does.
 pub fn is_mistold(service: &APIService) -> bool {
     let is_local = service.spec.as_ref().is_some_and(|spec| spec.service.is_none());
     let conditions = service.status.iter().flat_map(|status| status.conditions.iter().flatten());

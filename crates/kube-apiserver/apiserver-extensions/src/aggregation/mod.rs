@@ -1,5 +1,5 @@
-//! Versions of API groups that other servers serve, behind this one: an APIService names a service, and what is asked for
-//! the version goes there. What this server serves itself has APIServices, too, which it keeps.
+//! API aggregation. An APIService names the Service that serves a group version, and requests for that version are
+//! proxied to it. This module also maintains the APIServices of the versions that are served locally.
 
 pub mod authentication;
 mod availability;
@@ -114,7 +114,7 @@ struct Controller {
     services: ApiServices,
     /// The revision of their cache, read before `services`.
     services_revision: Option<u64>,
-    /// Until everything was put right once.
+    /// True until the first successful reconciliation.
     at_start: bool,
     /// Whether `services` and `custom` have been reconciled since they last changed.
     is_settled: bool,
@@ -166,7 +166,7 @@ impl Controller {
         Ok(())
     }
 
-    /// One task for each other server, as long as its APIService stays as it is.
+    /// Runs one task for each remote server, and restarts it when the APIService changes.
     fn follow(&mut self) {
         while self.tasks.try_join_next().is_some() {}
         let versions = self.api.aggregated().versions();

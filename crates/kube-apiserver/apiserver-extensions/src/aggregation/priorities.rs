@@ -1,16 +1,16 @@
-//! In which order groups and their versions are listed: clients take the first that has what they look for.
+//! The order of groups and versions in discovery. Clients use the first one that has the resource they look for.
 
-/// Higher comes first, groups before versions.
+/// Higher priorities come first. Groups are ordered before their versions are.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Priority {
     pub group: i32,
     pub version: i32,
 }
 
-/// Of groups that came with a CustomResourceDefinition.
+/// The priority of groups defined by CRDs.
 pub const CUSTOM: Priority = Priority { group: 1000, version: 100 };
 
-/// Of what is built in, as upstream has it: group, version, and how high both come.
+/// Upstream's priorities of the built-in APIs: group, version, group priority and version priority.
 const BUILTIN: &[(&str, &str, i32, i32)] = &[
     ("", "v1", 18_000, 1),
     ("apps", "v1", 17_800, 15),
@@ -40,8 +40,8 @@ const BUILTIN: &[(&str, &str, i32, i32)] = &[
     ("storagemigration.k8s.io", "v1beta1", 15_800, 9),
 ];
 
-/// What a version has without an APIService that says otherwise. The group of the APIServices themselves, which has none,
-/// comes before all.
+/// Returns the priority of a version whose APIService sets no other. The group of APIServices has no APIService itself,
+/// and comes first.
 pub fn default(group: &str, version: &str) -> Priority {
     if group == super::GROUP {
         return Priority { group: i32::MAX, version: 1 };

@@ -1,4 +1,4 @@
-//! Passing a request on to the API server that serves it.
+//! Proxies a request to the aggregated API server that serves it.
 
 use std::sync::Arc;
 
@@ -15,11 +15,11 @@ use super::identity;
 use super::remote::Remote;
 use crate::etag;
 
-/// Endpoints, for one request.
+/// The most endpoints that are tried for one request.
 pub(super) const MAX_TRIES: usize = 3;
 const REDIRECTED: &str = "the backend attempted to redirect this request, which is not permitted";
 
-/// Upstream's words, as plain text.
+/// Returns a 503 with upstream's plain text message.
 fn unavailable(why: &str) -> Reply {
     refused(StatusCode::SERVICE_UNAVAILABLE, why)
 }
@@ -29,7 +29,7 @@ fn refused(code: StatusCode, why: &str) -> Reply {
     Reply::text(code, format!("{why}\n")).with(header::X_CONTENT_TYPE_OPTIONS, no_sniffing)
 }
 
-/// Who asks has been authorized here, and will be there.
+/// Proxies a request that this server has authorized. The aggregated server authorizes it again.
 pub async fn forward(
     listers: &dyn Listers,
     backend: &Backend,
@@ -61,7 +61,7 @@ pub(super) async fn relay(backend: &Backend, places: &[Destination], request: &m
     request.headers.insert("audit-id", request.audit_id.clone());
     let answered = pass_on(backend, places, request).await;
     let mut reply = match answered {
-        // Clients would follow with their credentials.
+        // Reject redirects, because clients would follow them with their credentials.
         Ok(reply) if redirects(&reply) => {
             return Ok(refused(StatusCode::BAD_GATEWAY, REDIRECTED));
         }
@@ -71,12 +71,12 @@ pub(super) async fn relay(backend: &Backend, places: &[Destination], request: &m
         }
         Err(error) => return Err(error),
     };
-    // This server says these itself.
+    // This server sets these headers itself.
     reply.headers.retain(|(name, _)| name != "audit-id" && *name != header::CACHE_CONTROL);
     Ok(reply)
 }
 
-/// An endpoint may have gone a moment ago. What only reads is then asked of the next.
+/// Sends the request. An endpoint may just have gone away, so reads are retried on the next one.
 async fn pass_on(backend: &Backend, places: &[Destination], request: &mut Request) -> Result<Reply, ApiError> {
     let path = request.uri.path_and_query().map_or("/", |path| path.as_str()).to_owned();
     let (last, others) = places.split_last().expect("a service without endpoints is an error");
@@ -94,7 +94,7 @@ async fn pass_on(backend: &Backend, places: &[Destination], request: &mut Reques
     proxy::stream(backend, last, method, &path, request, body).await.map(proxy::reply)
 }
 
-/// The other server must not read the path otherwise than it was authorized here.
+/// Rejects paths that the other server could parse differently from how they were authorized here.
 pub(super) fn check_path(info: &RequestInfo) -> Result<(), ApiError> {
     let named = [&info.namespace, &info.resource, &info.name, &info.subresource];
     let mut steps = named.into_iter().chain(&info.rest).flat_map(|step| step.split('/'));

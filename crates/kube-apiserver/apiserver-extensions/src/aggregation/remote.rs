@@ -1,4 +1,4 @@
-//! Another API server that serves a version of a group, as its APIService describes it.
+//! An aggregated API server that serves one group version, as its APIService describes it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,35 +17,35 @@ use serde_json::Value;
 use super::availability::Reference;
 
 pub struct Remote {
-    /// Of the APIService.
+    /// The name of the APIService.
     pub name: String,
     pub group: String,
     pub version: String,
     pub service: Reference,
     described: (Option<String>, APIServiceSpec),
-    /// Whom to believe, and as whom; the error is what is wrong with the description.
+    /// The TLS configuration and the expected server name, or why the APIService does not yield them.
     trust: Result<(Arc<ClientConfig>, ServerName<'static>), String>,
     known: ArcSwap<RemoteState>,
     /// Whether the last attempt to read its resources succeeded. That does not depend on the availability check.
     is_current: AtomicBool,
 }
 
-/// What was last heard of it.
+/// The last known state of an aggregated API server.
 #[derive(Clone, Debug, Default)]
 pub struct RemoteState {
     pub available: bool,
-    /// Its resources in the form of aggregated discovery; they are remembered while it is silent.
+    /// Its resources, in the form of aggregated discovery. They are kept while it is unreachable.
     pub resources: Option<Vec<Value>>,
-    /// Where its OpenAPI v3 document is.
+    /// The URL of its OpenAPI v3 document.
     pub openapi: Option<String>,
-    /// Its part of the one document of v2.
+    /// Its part of the merged OpenAPI v2 document.
     pub openapi_v2: Option<Arc<AggregatedSpec>>,
-    /// The same as v3, if it has none of its own.
+    /// That part converted to v3, if the server has no v3 document.
     pub converted: Option<Document>,
 }
 
 impl Remote {
-    /// `None`: this server serves the version itself.
+    /// Returns `None` for a local APIService.
     pub fn new(object: &APIService, available: bool, identity: Option<Arc<ReloadingCert>>) -> Option<Self> {
         let spec = object.spec.clone()?;
         let service = spec.service.as_ref()?;
@@ -66,7 +66,7 @@ impl Remote {
         })
     }
 
-    /// Whether an APIService still says what this was made from.
+    /// Returns whether the APIService has the same UID and spec as when this was created.
     pub fn is_of(&self, object: &APIService) -> bool {
         self.described.0 == object.metadata.uid && Some(&self.described.1) == object.spec.as_ref()
     }

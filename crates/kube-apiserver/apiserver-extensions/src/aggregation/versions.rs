@@ -1,4 +1,4 @@
-//! Who serves which version of which group, and how high each stands.
+//! The routing table of aggregation: the server and the priority of each group version.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use super::remote::Remote;
 
 type GroupVersion = (String, String);
 
-/// All of one moment.
+/// A snapshot of the routing table.
 #[derive(Default)]
 pub struct Versions {
     priorities: HashMap<GroupVersion, Priority>,
@@ -27,7 +27,7 @@ pub struct Versions {
 }
 
 impl Versions {
-    /// From the APIServices and whether they are said to be available. What has not changed is taken from `before`.
+    /// Builds the table from the APIServices and their availability. Unchanged servers are reused from `before`.
     pub fn of<'a>(
         objects: impl Iterator<Item = (&'a APIService, bool)>,
         before: &Self,
@@ -72,7 +72,7 @@ impl Versions {
     }
 }
 
-/// What is known now, and as whom this server shows itself to others.
+/// The current routing table, and this server's front proxy certificate.
 pub struct Aggregated {
     versions: ArcSwap<Versions>,
     pub(super) discovery: Mutex<Arc<Discovery>>,
@@ -89,12 +89,12 @@ impl Aggregated {
         self.versions.load_full()
     }
 
-    /// The other server that a request is for.
+    /// Returns the aggregated API server that serves a request, if any.
     pub fn find(&self, info: &RequestInfo) -> Option<Arc<Remote>> {
         self.versions.load().find(info).cloned()
     }
 
-    /// Takes in the APIServices as they are in the cache.
+    /// Rebuilds the table from the cached APIServices.
     pub fn refresh(&self, api: &dyn Listers) {
         let mut services = ApiServices::default();
         services.update(&api.cached(PATH).all());

@@ -1,5 +1,5 @@
-//! Follows one other API server: whether it can be reached, and what it serves. Its service and the endpoints behind it tell
-//! by themselves when they change; that it answers must be asked.
+//! Monitors one aggregated API server: its availability, and the resources that it serves. Changes of its Service and
+//! endpoints are watched. Whether it responds has to be polled.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,12 +25,12 @@ use super::remote::{Remote, RemoteState};
 use super::{AggregationContext, GROUP, PATH, PLURAL, discovery, identity, proxy};
 
 const INTERVAL: Duration = Duration::from_secs(30);
-/// Of one that does not answer; doubled each time, up to the interval.
+/// The first retry delay for a server that does not respond. It doubles up to the polling interval.
 const RETRY: Duration = Duration::from_millis(250);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
-/// Behind a service there may be several, of which one is enough.
+/// A Service may have several endpoints, and one that responds is enough.
 const ATTEMPTS: usize = 3;
-/// Documents of other servers, which are held in memory, are no larger.
+/// The size limit of another server's documents, which are held in memory.
 const MAX_DOCUMENT: usize = 16 << 20;
 
 /// Runs until it is aborted.
@@ -42,7 +42,7 @@ pub async fn run(api: Arc<dyn AggregationContext>, remote: Arc<Remote>) {
         services.borrow_and_update();
         slices.borrow_and_update();
         let ground = ground(&*api, &remote);
-        // Other services change, too.
+        // Changes of other Services wake this task too.
         if last.as_ref() != Some(&ground) || Instant::now() >= due {
             let (finding, has_answered) = match &ground.0 {
                 Some(obstacle) => (silent(&remote, obstacle.clone()), false),
@@ -68,7 +68,7 @@ pub async fn run(api: Arc<dyn AggregationContext>, remote: Arc<Remote>) {
     }
 }
 
-/// What stands in the way of asking, and where there is somebody to ask.
+/// Returns why the Service cannot be reached, if it cannot, and its endpoints.
 fn ground(api: &dyn AggregationContext, remote: &Remote) -> (Option<Finding>, Vec<ServiceAddress>) {
     let of = &remote.service;
     let service = api.cached("services/specs").get(&format!("{}/{}", of.namespace, of.name)).map(|entry| entry.value());
@@ -82,7 +82,7 @@ fn silent(remote: &Remote, finding: Finding) -> Finding {
     finding
 }
 
-/// With whether every question had its answer.
+/// Checks the server and fetches its documents. Also returns whether all requests were answered.
 async fn ask(api: &dyn AggregationContext, remote: &Remote) -> (Finding, bool) {
     let mut failure = Unfetched::Failed(String::new());
     for _ in 0..ATTEMPTS {
@@ -97,7 +97,7 @@ async fn ask(api: &dyn AggregationContext, remote: &Remote) -> (Finding, bool) {
                     // A server that has just started may take long to make its documents.
                     Err(Unfetched::ServerError(_) | Unfetched::Failed(_)) => (known.openapi.clone(), false),
                 };
-                // It is large: the same resources and the same hash of v3 are taken for the same document.
+                // The v2 document is large, so it is assumed unchanged if the resources and the v3 hash are.
                 let is_same = known.available && known.resources == resources && known.openapi == openapi;
                 let openapi_v2 = known.openapi_v2.clone().filter(|_| is_same);
                 let converted = known.converted.clone().filter(|_| openapi.is_none());
@@ -153,7 +153,7 @@ async fn learn_openapi_v2(api: &dyn AggregationContext, remote: &Remote) {
 
 #[derive(Debug, thiserror::Error)]
 enum Unfetched {
-    /// It has said that there is no such document for this server.
+    /// The server has responded that it has no such document, or denies access to it.
     #[error("{0}")]
     Refused(String),
     /// It responded with a 5xx status.
@@ -217,7 +217,7 @@ async fn get(
     let host = http::HeaderValue::try_from(to.authority()).map_err(|e| e.to_string())?;
     request.headers_mut().insert(header::HOST, host);
     request.headers_mut().insert(header::ACCEPT, http::HeaderValue::from_static(accept));
-    // Whoever serves there must let this one see what there is.
+    // Use `system:masters`, so that the other server always allows discovery.
     let user = User { name: "system:kube-aggregator".to_owned(), groups: vec![MASTERS.to_owned()], ..User::default() };
     identity::put(request.headers_mut(), &user).map_err(|e| e.to_string())?;
     let (head, body) = api.backend().send(to, request).await.map_err(|e| e.to_string())?.into_parts();

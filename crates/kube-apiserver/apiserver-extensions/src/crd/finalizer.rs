@@ -1,4 +1,4 @@
-//! A deleted definition waits for the objects of its kind to go.
+//! The CRD finalizer, which deletes all custom resources before their CRD is removed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,7 +25,7 @@ pub fn is_due(definition: &CustomResourceDefinition) -> bool {
     definition.metadata.deletion_timestamp.is_some() && finalizers.iter().any(|finalizer| finalizer == CLEANUP)
 }
 
-/// Deletes until nothing is left, then lets the definition go.
+/// Deletes the custom resources until none is left, then removes the finalizer.
 pub async fn run(api: Arc<dyn CrdContext>, definition: CustomResourceDefinition, defined: Option<Arc<CrdKinds>>) {
     while let Err(error) = attempt(&*api, &definition, defined.as_deref()).await {
         let name = definition.metadata.name.as_deref().unwrap_or_default();
@@ -65,21 +65,21 @@ fn noted(old: &Value, condition: (&str, &str, &str)) -> Value {
     new
 }
 
-/// Objects with finalizers go when their keepers let them.
+/// Deletes all objects, and waits for those with finalizers to be removed.
 async fn empty(
     api: &dyn CrdContext,
     definition: &CustomResourceDefinition,
     defined: &CrdKinds,
 ) -> Result<(), ApiError> {
     loop {
-        // The definition may have changed meanwhile, and its cache with it.
+        // The CRD may have changed meanwhile, which replaces its cache.
         let Some(cache) = api.caches().custom(&defined.stored.storage_path) else { return Ok(()) };
         let (kind, mut changed) = (cache.kind.clone(), cache.subscribe());
         if !is_there(api, definition) {
             return Ok(());
         }
         close(api, &kind);
-        // A write that came in just before is seen, too.
+        // This includes creates that were accepted just before the CRD began terminating.
         api.caches().fresh().await?;
         let left = cache.whole("")?;
         if cache.is_retired() {
@@ -103,13 +103,14 @@ async fn empty(
     }
 }
 
-/// Another server may have been faster, and the objects be those of a successor.
+/// Returns whether this CRD still exists. Another server may have finished first, and the objects may belong to a new
+/// CRD of the same name.
 fn is_there(api: &dyn CrdContext, CustomResourceDefinition { metadata, .. }: &CustomResourceDefinition) -> bool {
     let known = metadata.name.as_ref().and_then(|name| api.cached(PATH).get(name));
     known.is_some_and(|known| *known.uid == *metadata.uid.as_deref().unwrap_or_default())
 }
 
-/// Nothing new may come, in whichever version.
+/// Rejects further creates in all versions of the kind.
 pub fn close(api: &dyn CrdContext, kind: &Kind) {
     let catalog = api.catalog();
     let same = |row: &&Arc<Resource>| row.group == kind.row.group && row.plural == kind.row.plural;

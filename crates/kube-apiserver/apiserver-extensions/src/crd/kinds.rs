@@ -18,14 +18,14 @@ use apiserver_model::catalog::packed_schema::PackedSchema;
 use schema::custom::BadSchema;
 use schema::{Custom, Gvk};
 
-/// What a definition brings.
+/// The kinds that a CRD defines, one per version.
 pub struct CrdKinds {
-    /// The version that objects are kept in, whether it is served or not.
+    /// The storage version, whether or not it is served.
     pub stored: Arc<Kind>,
     pub served: Vec<Arc<Kind>>,
-    /// Webhooks, policies and managers of fields may still speak of these.
+    /// Webhooks, policies and `managedFields` may still refer to these versions.
     pub unserved: Vec<Arc<Kind>>,
-    /// Why some of the unserved versions go without their schemas.
+    /// The errors of unserved versions whose schemas could not be compiled.
     pub faults: Vec<Unusable>,
 }
 
@@ -136,7 +136,8 @@ fn compiled_kind(
     Ok(Kind::custom(row, Arc::new(custom), kept, converter))
 }
 
-/// Definitions that were made as v1beta1 prune nothing by default, and need no schema. Old clusters still have them.
+/// Turns off pruning in a schema. CRDs created as v1beta1 do not prune by default and need no schema, and old clusters
+/// still have them.
 fn preserve_all(schema: &mut JSONSchemaProps) {
     schema.x_kubernetes_preserve_unknown_fields = Some(true);
     schema.properties.iter_mut().flat_map(|all| all.values_mut()).for_each(preserve_all);
@@ -173,7 +174,8 @@ fn row(
     Ok(Resource {
         group: spec.group.clone().into(),
         version: version.name.clone().into(),
-        // These two cannot change, and a written status must not lead to the objects of another definition.
+        // Take these from the spec, where they are immutable. A forged status must not give access to another CRD's
+        // objects.
         kind: spec.names.kind.clone().into(),
         plural: spec.names.plural.clone().into(),
         singular: names.singular.clone().unwrap_or_else(|| names.kind.to_lowercase()).into(),
@@ -197,7 +199,8 @@ fn row(
     })
 }
 
-/// Of all versions, in one order: objects are selected by what is read from them in the version they are kept in.
+/// Returns the selectable fields of all versions in one order, because they are read from objects in the storage
+/// version.
 fn selectable(definition: &CustomResourceDefinition) -> Result<Vec<(Text, FieldGetter)>, BadPath> {
     let mut found: Vec<(Text, FieldGetter)> = Vec::new();
     let mut seen = BTreeSet::new();
@@ -226,12 +229,13 @@ fn deprecated(definition: &CustomResourceDefinition, version: &CustomResourceDef
     (version.deprecated == Some(true)).then(|| warning.unwrap_or_else(usual).into())
 }
 
-/// Groups by name; within one the newest stable version first, then beta and alpha, then what has no number.
+/// The discovery order: groups by name, and within a group the newest stable version, then beta, alpha and unnumbered
+/// ones.
 pub fn order(row: &Resource) -> (Text, Reverse<(u8, u64, u64)>, Text, Text) {
     (row.group.clone(), Reverse(age(&row.version)), row.version.clone(), row.plural.clone())
 }
 
-/// How mature a version is, and how new.
+/// Returns a version's stability and its numbers, for sorting.
 pub fn age(version: &str) -> (u8, u64, u64) {
     let parsed = || {
         let rest = version.strip_prefix('v')?;

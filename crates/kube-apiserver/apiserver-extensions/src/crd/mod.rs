@@ -1,5 +1,5 @@
-//! Keeps what is served in step with the CustomResourceDefinitions: their names are accepted, their kinds come into the
-//! catalog, and when one is deleted its objects go first.
+//! The CRD controller. It accepts the names of each CRD and adds its kinds to the catalog. When a CRD is deleted, it
+//! deletes the custom resources first.
 
 mod conditions;
 mod finalizer;
@@ -34,7 +34,7 @@ const RETRY: Duration = Duration::from_millis(500);
 
 /// The name and UID of a CRD. One that was written directly to the store may have no UID.
 type Key = (String, String);
-/// Which definition, and in which state of its spec.
+/// Identifies the kinds built from a CRD: its key, its generation, and whether its names are accepted.
 type Identity = (Key, i64, bool);
 
 /// Provides the dependencies of the CRD controller.
@@ -49,7 +49,7 @@ pub trait CrdContext: WriteContext {
     fn stop(&self) -> &CancellationToken;
 }
 
-/// Runs until stopped; `served` is told once everything that was defined before is served.
+/// Runs until stopped. Signals `served` once all CRDs that existed at the start are served.
 pub async fn keep(api: Arc<dyn CrdContext>, served: oneshot::Sender<()>, stop: CancellationToken) {
     let mut changed = api.cached(PATH).subscribe();
     let mut keeper = Controller {
@@ -65,7 +65,7 @@ pub async fn keep(api: Arc<dyn CrdContext>, served: oneshot::Sender<()>, stop: C
         changed.borrow_and_update();
         let settled = keeper.settle().await;
         if let Some(served) = served.take_if(|_| keeper.api.knows_customs()) {
-            // Whoever waited has gone with the server.
+            // The receiver is gone if the server is stopping.
             let _ = served.send(());
         }
         if let Err(error) = &settled {
@@ -122,7 +122,7 @@ impl Controller {
             self.is_published &= !plan.has_other_kinds;
             plans.push((name, plan));
         }
-        // Who is told that a kind is established finds it served.
+        // Publish first, so that a kind is served by the time a client sees it as established.
         self.publish().await?;
         for (name, plan) in &plans {
             let deleted = plan.definitions.iter().filter(|definition| definition.metadata.deletion_timestamp.is_some());
@@ -196,7 +196,7 @@ impl Group {
             let planned = names::plan(&definitions[at], &definitions, now);
             let (definition, has_plan) = (&mut definitions[at], planned.is_some());
             let seen = definition.status.clone();
-            // Those that follow find its names taken.
+            // Update the status here, so that the following CRDs see these names as taken.
             definition.status = planned.or(definition.status.take());
             let generation = (key(definition), definition.metadata.generation);
             let mut whole = None;
@@ -225,7 +225,7 @@ impl Group {
         Plan { definitions, changed, has_other_kinds }
     }
 
-    /// The same as before, if the definition is.
+    /// Returns the kinds of a CRD, reusing the previous ones if it is unchanged.
     fn of(
         &self,
         api: &dyn CrdContext,
@@ -280,7 +280,7 @@ fn key(CustomResourceDefinition { metadata, .. }: &CustomResourceDefinition) -> 
     (metadata.name.clone().unwrap_or_default(), metadata.uid.clone().unwrap_or_default())
 }
 
-/// Its names may be accepted later than they were asked for.
+/// Includes whether the names are accepted, because that can change without a new generation.
 fn identity(definition: &CustomResourceDefinition) -> Identity {
     let metadata = &definition.metadata;
     let accepted = names::is_true(definition.status.as_ref(), names::ACCEPTED);

@@ -1,4 +1,4 @@
-//! Whether a kind may be called what its definition says: within a group, names are taken once.
+//! Accepts or rejects the names of a CRD. Each name can be used only once in a group.
 
 use std::collections::BTreeSet;
 use std::slice::from_ref;
@@ -22,7 +22,7 @@ pub fn is_true(status: Option<&Status>, kind: &str) -> bool {
     conditions.iter().any(|condition| condition.type_ == kind && condition.status == "True")
 }
 
-/// The status as it should be; `None`: it is so already.
+/// Returns the status that the CRD should have, or `None` if it has it already.
 pub fn plan(definition: &CustomResourceDefinition, all: &[CustomResourceDefinition], now: Timestamp) -> Option<Status> {
     let before = definition.status.clone().unwrap_or_default();
     let wanted = &definition.spec.names;
@@ -39,7 +39,7 @@ pub fn plan(definition: &CustomResourceDefinition, all: &[CustomResourceDefiniti
         Some((reason, message)) => ("False", reason, message),
     };
     set_condition(conditions, ACCEPTED, accepted, now);
-    // Who is established once stays so.
+    // An established CRD stays established.
     if !is_true(Some(&before), ESTABLISHED) {
         let established = match conflict {
             None if unusable_bundle(definition).is_some() => {
@@ -56,7 +56,8 @@ pub fn plan(definition: &CustomResourceDefinition, all: &[CustomResourceDefiniti
     (after != before).then_some(after)
 }
 
-/// What it `had`, with those of the wanted names that are free; and why the last that is not cannot be had.
+/// Returns the names that it `had`, updated with the wanted ones that are free. Also returns the reason and message of
+/// the last conflict.
 fn take(wanted: &Names, mut had: Names, others: &[&Names]) -> (Names, Option<(&'static str, String)>) {
     let resources = others
         .iter()

@@ -24,17 +24,12 @@ const SUMMARY: Fields = Fields::Except(&[
 /// Cached CRDs, and their summaries in the same order.
 pub(super) type Members = (Vec<Handle>, Vec<CustomResourceDefinition>);
 
-/// In the order of the last entries. `None`: it does not decode, which has been logged.
+/// Each cached CRD with its summary, in the order of the last update. `None` marks a decoding error, which has been
+/// logged.
 #[derive(Default)]
 pub struct CrdSummaries(Vec<(Handle, Option<Box<CustomResourceDefinition>>)>);
 
 impl CrdSummaries {
-    /// Of these entries, in their order; all others are forgotten.
-    pub fn of(&mut self, entries: Vec<Arc<Entry>>) -> (Vec<Arc<Entry>>, Vec<CustomResourceDefinition>) {
-        self.update(entries.into_iter().map(Handle::from).collect());
-        self.iter().map(|(handle, summary)| (handle.entry(), summary.clone())).unzip()
-    }
-
     /// Replaces the entries, and returns the groups in which a CRD was added, changed or removed. It relies on the
     /// cache's order by name; entries in another order may be decoded again.
     pub(crate) fn update(&mut self, entries: Vec<Handle>) -> BTreeSet<String> {
@@ -111,7 +106,10 @@ mod tests {
     #[test]
     fn a_revision_is_decoded_once() {
         let mut synopses = CrdSummaries::default();
-        let mut spec = |entry: Arc<Entry>| synopses.of(vec![entry]).1.remove(0).spec;
+        let mut spec = |entry: Arc<Entry>| {
+            synopses.update(vec![entry.into()]);
+            synopses.iter().next().expect("one CRD").1.spec.clone()
+        };
         assert_eq!(spec(entry(1, "first")).versions[0].schema, None);
         assert_eq!(spec(entry(1, "not looked at")).group, "first");
         assert_eq!(spec(entry(2, "second")).group, "second");

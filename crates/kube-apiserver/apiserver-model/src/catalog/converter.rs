@@ -1,6 +1,6 @@
-//! Custom resources from one version to another, by the webhook that their definition names.
+//! Converts custom resources between versions with the conversion webhook of their CRD.
 //!
-//! Several objects go in one ConversionReview. Of their metadata the webhook decides labels and annotations only.
+//! One ConversionReview carries several objects. In their metadata, the webhook may change only labels and annotations.
 
 use std::time::Duration;
 
@@ -15,17 +15,17 @@ use serde_json::Value;
 use crate::webhook::{Endpoint, Users, WebhookTransport};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// Objects go together up to here: what comes back has to fit into one answer, and may be larger.
+/// The size up to which objects are batched. The converted objects may be larger, and must fit into one response.
 const MAX_REVIEW: usize = 1 << 20;
 
 pub struct Converter {
     endpoint: Endpoint,
-    /// The version of ConversionReview that both sides speak.
+    /// The ConversionReview version that both sides support.
     speaks: String,
 }
 
 impl Converter {
-    /// `None`: versions differ by nothing but their name. The error is what is wrong with the definition.
+    /// Returns `None` if the CRD has no conversion webhook, and an error if its configuration is invalid.
     pub fn of(definition: &CustomResourceDefinition) -> Result<Option<Self>, String> {
         let conversion = definition.spec.conversion.as_ref().filter(|conversion| conversion.strategy == "Webhook");
         let Some(webhook) = conversion.map(|conversion| conversion.webhook.as_ref()) else { return Ok(None) };
@@ -37,7 +37,8 @@ impl Converter {
         Ok(Some(Self { endpoint, speaks: format!("apiextensions.k8s.io/{speaks}") }))
     }
 
-    /// Brings objects to the version of `row`; there must be some, all of its kind and in other versions.
+    /// Converts objects to the version of `row`. There must be at least one, and all must be of its kind in other
+    /// versions.
     pub fn convert<'a>(
         &'a self,
         api: &'a dyn WebhookTransport,
@@ -82,7 +83,7 @@ impl Converter {
     }
 }
 
-/// What came of asking, in upstream's words.
+/// A failed conversion, with upstream's message.
 enum Failure {
     Failed(String),
     Returned(String),
@@ -100,7 +101,7 @@ impl Failure {
     }
 }
 
-/// As many of the first objects as go into one review, encoded; at least one.
+/// Encodes as many leading objects as fit into one review, and at least one.
 fn together(objects: &[Value]) -> Vec<String> {
     let mut size = 0;
     let fits = |text: &String| {
@@ -127,7 +128,7 @@ struct Response {
     result: Status,
 }
 
-/// The objects of the answer to the request `uid`; the error is what is wrong with it.
+/// Validates the response to the request `uid`, and returns its objects.
 fn read(answer: &[u8], speaks: &str, uid: &str) -> Result<Vec<Value>, String> {
     let review: Review = serde_json::from_slice(answer).map_err(|error| error.to_string())?;
     if (&*review.api_version, &*review.kind) != (speaks, "ConversionReview") {
@@ -137,7 +138,7 @@ fn read(answer: &[u8], speaks: &str, uid: &str) -> Result<Vec<Value>, String> {
         ));
     }
     let response = review.response.ok_or("no response provided")?;
-    // The first version of the protocol did not ask for it.
+    // v1beta1 does not require the UID in the response.
     if !speaks.ends_with("beta1") && response.uid != uid {
         return Err(format!("expected response.uid={uid:?}, got {:?}", response.uid));
     }
@@ -149,7 +150,7 @@ fn read(answer: &[u8], speaks: &str, uid: &str) -> Result<Vec<Value>, String> {
     Ok(response.converted_objects.unwrap_or_default())
 }
 
-/// The converted object with the metadata that it had; it must still be the same one.
+/// Checks that the converted object is still the same object, and restores its metadata.
 fn settle(before: &Value, mut after: Value, wanted: &str) -> Result<Value, String> {
     for (field, wanted) in [("apiVersion", wanted), ("kind", before["kind"].as_str().unwrap_or_default())] {
         let found = after[field].as_str().unwrap_or_default();
@@ -178,7 +179,7 @@ fn settle(before: &Value, mut after: Value, wanted: &str) -> Result<Value, Strin
     Ok(after)
 }
 
-/// Of labels or annotations that the webhook has changed; nobody validates them after it.
+/// Validates labels or annotations that the webhook has changed. No later step validates them.
 fn check(field: &str, given: &Value) -> Result<(), String> {
     let pairs =
         serde::Deserialize::deserialize(given).map_err(|_| format!("metadata.{field} must map strings to strings"))?;

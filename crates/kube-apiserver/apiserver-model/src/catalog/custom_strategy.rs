@@ -1,4 +1,4 @@
-//! The strategy of custom resources: their schema, and which half a write may change.
+//! The strategy of custom resources: schema validation, and whether a write may change the spec or the status.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ pub struct CustomStrategy {
     custom: Arc<Custom>,
     has_status: bool,
     scale: Option<ScalePaths>,
-    /// The definition is being deleted: nothing new may come.
+    /// Set while the CRD is terminating, when no objects may be created.
     closing: AtomicBool,
 }
 
@@ -42,7 +42,7 @@ impl CustomStrategy {
         if self.custom.is_quickly_valid(new, old) { ErrorList::new() } else { apart(|| self.custom.validate(new, old)) }
     }
 
-    /// With the faults of what `scale` reads, as far as that has changed: a Scale has to hold it.
+    /// Adds errors for changed fields that the scale subresource reads, whose values must fit into a Scale.
     fn and_scale(&self, mut errors: ErrorList, new: &Value, old: &Value) -> ErrorList {
         let Some(paths) = &self.scale else { return errors };
         let mut check = |path: &JsonPath, fault: fn(&Value, &str) -> Option<String>| {

@@ -296,24 +296,19 @@ pub struct Catalog {
 impl Catalog {
     /// Returns the catalog of the kinds that are served by default.
     pub fn builtin() -> Self {
-        Self::new(Table::builtin())
-    }
-
-    /// Returns the catalog of built-in kinds, with the rules of 1.36.
-    pub fn new(table: Table) -> Self {
-        Self::with_features(table, Features::DEFAULT)
+        Self::new(Table::builtin(), Features::DEFAULT)
     }
 
     /// Returns the catalog of the kinds that `features` serve without `--runtime-config`.
     pub fn of(features: Features) -> Self {
-        Self::with_features(
+        Self::new(
             Table::new(api::resources::all_in(features.version()).into_iter().chain(api::resources::gated(features))),
             features,
         )
     }
 
     /// Returns the catalog of built-in kinds, with the rules that `features` select.
-    pub fn with_features(table: Table, features: Features) -> Self {
+    pub fn new(table: Table, features: Features) -> Self {
         let (converted, own): (Vec<_>, Vec<_>) = table.rows().iter().partition(|row| row.conversion.is_some());
         let mut kinds: Vec<_> = own.into_iter().map(|row| Arc::new(Kind::new(row, features))).collect();
         for (row, conversion) in converted.into_iter().filter_map(|row| Some((row, row.conversion?))) {

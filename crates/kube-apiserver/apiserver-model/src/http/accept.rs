@@ -10,7 +10,7 @@ use super::query::Query;
 pub const META_V1: &str = "meta.k8s.io/v1";
 pub const META_V1_BETA1: &str = "meta.k8s.io/v1beta1";
 
-/// What this server can write.
+/// The media types that this server can produce.
 const MEDIA_TYPES: &[&str] = &["application/json", "application/yaml", protobuf::MEDIA_TYPE];
 const STREAM_TYPES: &[&str] = &["application/json;stream=watch", "application/vnd.kubernetes.protobuf;stream=watch"];
 
@@ -22,7 +22,7 @@ pub enum Encoding {
     Protobuf,
 }
 
-/// All but objects as they are come with their `apiVersion`.
+/// The type of the response. Every variant except `Object` holds its `apiVersion`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Shape {
     #[default]
@@ -33,7 +33,7 @@ pub enum Shape {
     MetadataList(&'static str),
 }
 
-/// What is asked for, as far as it narrows the choice.
+/// The properties of a request that limit which responses are possible.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Offer {
     pub is_custom: bool,
@@ -44,7 +44,7 @@ pub struct Offer {
 impl Offer {
     fn has(self, shape: Shape, encoding: Encoding) -> bool {
         match (shape, encoding) {
-            // The cells of a table are of any type, which protobuf has not.
+            // Table cells can have any type, which protobuf cannot express.
             (Shape::Table(_), Encoding::Protobuf) => false,
             (Shape::Object, Encoding::Protobuf) => !self.is_custom,
             _ => true,
@@ -102,7 +102,7 @@ fn choose(accept: &str, offer: Offer) -> Option<(Shape, Encoding)> {
         .map(|(_, shape, encoding)| (shape, encoding))
 }
 
-/// With its quality, and whether it names its type.
+/// Parses one clause of an Accept header. The first value is its quality, and whether its type is not a wildcard.
 fn clause(text: &str) -> Option<((f32, bool), Shape, Encoding)> {
     let mut parts = text.split(';').map(str::trim);
     let media = parts.next()?;

@@ -9,14 +9,14 @@ use http::{HeaderMap, header};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 
-/// What a body may be.
+/// The media types that are accepted in requests.
 const MEDIA_TYPES: &[&str] = &["application/json", "application/yaml", protobuf::MEDIA_TYPE];
 
 /// Upstream's bound: twice the largest etcd request.
 pub const MAX_BODY: usize = 3 << 20;
 
-/// How much of a body that is too large is read and thrown away: a client that is still sending when its stream is
-/// reset never sees the refusal.
+/// How much of an oversized body is read and discarded. A client that is still sending when its stream is reset never
+/// sees the error.
 const MAX_DRAINED: usize = 16 << 20;
 
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(2);
@@ -41,7 +41,7 @@ pub async fn read(mut body: Incoming) -> Result<Bytes, ApiError> {
     Ok(collected.freeze())
 }
 
-/// Reads a body that nobody wants, for a while, so that its sender comes to read the refusal.
+/// Reads and discards a body for a limited time, so that the client gets to read the error response.
 pub async fn discard(mut body: Incoming) {
     let reading = async {
         let mut length = 0;
@@ -77,7 +77,7 @@ pub fn encoding(headers: &HeaderMap) -> Result<Encoding, ApiError> {
     }
 }
 
-/// JSON as Go reads it: what is no UTF-8, such as a message that was cut in a character, is replaced.
+/// Replaces invalid UTF-8, as Go's JSON decoder does. It occurs in messages that were truncated within a character.
 pub fn as_text(bytes: Bytes) -> Bytes {
     let text = std::str::from_utf8(&bytes).map_or_else(|_| String::from_utf8_lossy(&bytes), Cow::from);
     match without_lone_surrogates(text) {
@@ -86,7 +86,7 @@ pub fn as_text(bytes: Bytes) -> Bytes {
     }
 }
 
-/// JavaScript and Python write half a pair as an escape, when a text was cut there.
+/// Replaces lone surrogate escapes, which JavaScript and Python write for a string that was truncated within a pair.
 fn without_lone_surrogates(mut json: Cow<'_, str>) -> Cow<'_, str> {
     const ESCAPE: usize = "\\u0000".len();
     let unit = |json: &str, at: usize| u16::from_str_radix(json.get(at..at + ESCAPE)?.strip_prefix("\\u")?, 16).ok();

@@ -11,7 +11,7 @@ use http_body::Frame;
 
 use super::reply::BoxError;
 
-/// Output handed on at once.
+/// The size of each block of output.
 const BLOCK: usize = 32 << 10;
 /// The start of a gzip member without a name or a time.
 pub(crate) const HEADER: [u8; 10] = [0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 0xff];
@@ -23,7 +23,7 @@ pub struct GzipBody<I> {
 
 impl<I: Iterator<Item = Bytes> + Unpin> GzipBody<I> {
     pub fn new(pieces: I) -> Self {
-        // The fastest level, as upstream uses: the network is rarely slower than the processor here.
+        // The fastest level, as in upstream: the network is rarely slower than the CPU here.
         Self { pieces, encoder: Some(GzEncoder::new(Vec::with_capacity(BLOCK), Compression::fast())) }
     }
 

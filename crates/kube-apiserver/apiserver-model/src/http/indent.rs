@@ -1,8 +1,8 @@
-//! JSON for people, made while it is sent: curl asks for it unasked, also of a list of everything.
+//! Pretty-prints JSON while it is streamed. curl gets this format by default, even for very large lists.
 
 use bytes::Bytes;
 
-/// Where in the text the next piece begins.
+/// The formatter's state between two chunks.
 #[derive(Default)]
 pub struct Indent {
     depth: usize,

@@ -1,5 +1,5 @@
-//! What a request asks for, read from its method and path alone: the verb, and for resource requests the group,
-//! version, resource, subresource, namespace and name. Authorization and routing both work on this.
+//! The attributes of a request, read from its method and path alone: the verb, and for resource requests the group,
+//! version, resource, subresource, namespace and name. Both authorization and routing use them.
 
 use api::selector::FieldSelector;
 use http::Method;
@@ -20,7 +20,7 @@ pub struct RequestInfo {
     pub name: String,
     /// What follows the subresource (`proxy/some/path`).
     pub rest: Vec<String>,
-    /// What a collection's field selector asks to be equal.
+    /// The fields that a collection's field selector requires to have a value, with those values.
     pub fields: Vec<(String, String)>,
     /// A collection's `fieldSelector` and `labelSelector`, as they were given.
     pub selectors: [String; 2],
@@ -100,7 +100,7 @@ impl RequestInfo {
         if self.group.is_empty() { self.version.clone() } else { format!("{}/{}", self.group, self.version) }
     }
 
-    /// Watches and streams have no deadline and no place in the inflight count.
+    /// Watches and streams have no deadline, and do not count as in-flight requests.
     pub fn is_long_running(&self) -> bool {
         self.verb == "watch" || matches!(self.subresource.as_str(), "log" | "exec" | "attach" | "portforward" | "proxy")
     }
@@ -117,7 +117,8 @@ fn verb(method: &Method) -> &'static str {
     }
 }
 
-/// By the grammar that the selection goes by: what is authorized must be what is served.
+/// Returns the equality terms of a field selector. It uses the parser that lists use, so that what is authorized is
+/// what is served.
 pub fn equal_fields(selector: &str) -> Vec<(String, String)> {
     let selector = FieldSelector::parse(selector).unwrap_or_default();
     let terms = selector.terms().iter().filter(|term| !term.negated);

@@ -1,4 +1,4 @@
-//! A body in pieces, one after the other: shared bytes, or such as are made just when they are sent.
+//! A body made of a sequence of chunks, which are shared bytes or are produced just before they are sent.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -9,22 +9,22 @@ use http_body::{Frame, SizeHint};
 use super::reply::{BoxError, Payload};
 use super::rope::Rope;
 
-/// What is no longer is written before it is sent, so that its length can be told.
+/// A body up to this size is buffered before it is sent, so that it gets a Content-Length.
 const SHORT: usize = 128 << 10;
 
 pub struct Parts {
     pieces: Box<dyn Iterator<Item = Bytes> + Send>,
-    /// Bytes still to come, if anybody knows.
+    /// The number of bytes remaining, if known.
     left: Option<u64>,
 }
 
 impl Parts {
-    /// Pieces that are so many bytes together.
+    /// Creates a body whose chunks total `length` bytes.
     pub fn sized(length: usize, pieces: impl Iterator<Item = Bytes> + Send + 'static) -> Self {
         Self { pieces: Box::new(pieces), left: Some(length as u64) }
     }
 
-    /// Pieces that nobody has measured.
+    /// Creates a payload from chunks of unknown total length.
     pub fn written(mut pieces: impl Iterator<Item = Bytes> + Send + 'static) -> Payload {
         let (mut begin, mut length) = (Vec::<Bytes>::new(), 0);
         while length <= SHORT {

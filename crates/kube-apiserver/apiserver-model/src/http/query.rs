@@ -14,7 +14,7 @@ impl Query {
         self.0.iter().find(|(k, _)| k == key).map(|(_, v)| v.as_str())
     }
 
-    /// A parameter that is there and not empty.
+    /// Returns a parameter if it is present and not empty.
     pub fn filled(&self, key: &str) -> Option<&str> {
         self.get(key).filter(|v| !v.is_empty())
     }
@@ -27,7 +27,7 @@ impl Query {
         self.0.iter()
     }
 
-    /// Booleans as upstream's conversion reads them: present counts, unless it says no.
+    /// Reads a boolean as upstream does: any value except `false` and `0` is true.
     pub fn truthy(&self, key: &str) -> bool {
         self.get(key).is_some_and(|v| !matches!(v.to_ascii_lowercase().as_str(), "false" | "0"))
     }

@@ -1,4 +1,4 @@
-//! The answer of a handler, and the one place that turns it (or its refusal) into an HTTP response.
+//! A handler's reply, and the only place that converts a reply or an error into an HTTP response.
 
 use api::ApiError;
 use bytes::Bytes;
@@ -19,7 +19,7 @@ use super::{wire, yaml};
 
 pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
 pub type Body = UnsyncBoxBody<Bytes, BoxError>;
-/// What clients are sent.
+/// The body type of HTTP responses.
 pub type Sent = UnsyncBoxBody<Rope, BoxError>;
 
 pub const JSON: &str = "application/json";
@@ -36,7 +36,7 @@ pub enum Payload {
     Stream(Body),
 }
 
-/// What a handler answers with.
+/// The successful result of a handler.
 pub struct Reply {
     pub code: StatusCode,
     pub content_type: HeaderValue,
@@ -67,7 +67,7 @@ impl Reply {
         Self::new(code, TEXT, Payload::Bytes(Bytes::from(text.into())))
     }
 
-    /// A path that no handler knows; upstream's mux says it in plain text.
+    /// The response for an unknown path, in plain text like that of upstream's mux.
     pub fn not_found() -> Self {
         Self::text(StatusCode::NOT_FOUND, "404 page not found\n")
     }
@@ -115,7 +115,7 @@ pub fn respond(
     match accept.encoding {
         _ if reply.content_type != JSON || is_compressed => {}
         Encoding::Json if accept.pretty => reply.payload = indented(reply.payload),
-        // A long table is not gathered to be written again: JSON is YAML.
+        // A long table is sent as JSON, which is valid YAML, to avoid buffering and re-encoding it.
         Encoding::Yaml if matches!(&reply.payload, Payload::Parts(parts) if parts.is_longer_than(GZIP_FROM)) => {
             reply.content_type = HeaderValue::from_static(YAML);
         }
@@ -140,7 +140,7 @@ pub fn respond(
             headers.append(header::WARNING, value);
         }
     }
-    // Who says how long an answer keeps, says it alone.
+    // A handler's Cache-Control header replaces the default one.
     if reply.headers.iter().any(|(name, _)| name == header::CACHE_CONTROL) {
         headers.remove(header::CACHE_CONTROL);
     }
@@ -155,7 +155,7 @@ pub fn respond(
     response
 }
 
-/// With the line break that Go's encoder puts behind a value. Lists have theirs.
+/// Appends the newline that Go's encoder writes after a value. Lists already end with one.
 fn as_line(payload: Payload) -> Payload {
     match payload {
         Payload::Bytes(json) if json.ends_with(b"}") => {
@@ -174,7 +174,8 @@ fn indented(payload: Payload) -> Payload {
     }
 }
 
-/// Decodes JSON and writes it again, if `encode` can. Lists of objects do not come here: they are in their encoding already.
+/// Decodes a JSON reply and re-encodes it, if `encode` can. Lists of objects are already in the right encoding and skip
+/// this.
 fn recode(reply: &mut Reply, content_type: &'static str, encode: fn(&Value) -> Option<Vec<u8>>) {
     let joined = match &mut reply.payload {
         Payload::Bytes(bytes) => bytes.clone(),
@@ -207,7 +208,7 @@ pub fn at_once(bytes: Bytes) -> Sent {
     Full::new(Rope::from(bytes)).map_err(|never| match never {}).boxed_unsync()
 }
 
-/// A body whose frames are single pieces, and whose length nobody knows.
+/// Wraps a streaming body of unknown length.
 fn sent(body: impl http_body::Body<Data = Bytes, Error = BoxError> + Send + 'static) -> Sent {
     body.map_frame(|frame| frame.map_data(Rope::from)).boxed_unsync()
 }

@@ -1,6 +1,6 @@
-//! Objects that wait to be sent to a reader who may never take them.
+//! Holds the objects of a response that a client may never read, and frees them at a deadline.
 //!
-//! A task has to take them away: nobody polls the body of a response whose client has stopped reading.
+//! A separate task has to free them, because the body of a response is not polled once its client stops reading.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ pub struct Revocable<T> {
 }
 
 impl<T: Send + 'static> Revocable<T> {
-    /// `due` is dropped when the loan ends, either way.
+    /// Holds `holder` until `due` completes. `due` is dropped when the value is revoked or dropped.
     pub fn until(due: impl Future<Output = ()> + Send + 'static, holder: T) -> Self {
         let lent = Arc::new(Mutex::new(Some(holder)));
         let shared = lent.clone();

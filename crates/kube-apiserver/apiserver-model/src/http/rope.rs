@@ -1,5 +1,5 @@
-//! What goes out of a body at once: shared bytes one after the other, written together and copied nowhere on the way. Frame by
-//! frame, a list would cost a frame and a record of TLS for each of its objects.
+//! A body frame made of several shared buffers, which are written together without copying. With one frame per object,
+//! a list would need an HTTP/2 frame and a TLS record for each.
 
 use std::collections::VecDeque;
 use std::io::IoSlice;
@@ -16,7 +16,7 @@ pub enum Rope {
 }
 
 impl Rope {
-    /// As many of the pieces as go well together; `None` when there are no more.
+    /// Takes as many chunks as fit into one frame. Returns `None` if none are left.
     pub fn gather(pieces: &mut impl Iterator<Item = Bytes>) -> Option<Self> {
         let mut parts = VecDeque::new();
         let mut left = 0;
@@ -32,7 +32,7 @@ impl Rope {
         (!parts.is_empty()).then_some(Self::Many { parts, left })
     }
 
-    /// Takes off the last byte, as a copy.
+    /// Removes the last byte and returns a copy of it.
     pub fn pop(&mut self) -> Option<Self> {
         let last = match self {
             Self::One(bytes) => bytes,

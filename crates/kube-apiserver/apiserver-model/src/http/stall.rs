@@ -1,7 +1,7 @@
-//! Ends the answer to a client who has stopped reading, and so frees what it was being sent.
+//! Aborts the response to a client that has stopped reading, which frees its data.
 //!
-//! Nobody polls the body of such an answer, so the body cannot end itself. It tells the task that sends it, and the task ends:
-//! in HTTP/2 that resets one stream, in HTTP/1.1 it closes the connection.
+//! The body of such a response is no longer polled, so it cannot end itself. Instead it sets a deadline for the task
+//! that sends it. Ending that task resets one stream in HTTP/2, and closes the connection in HTTP/1.1.
 
 use std::cell::Cell;
 use std::pin::{Pin, pin};
@@ -15,10 +15,11 @@ use tokio::time::{Instant, Sleep};
 use super::reply::{BoxError, Sent};
 use super::rope::Rope;
 
-/// HTTP/2 takes whatever it is handed, and then asks for more. In pieces, a large event is taken as fast as it is read.
+/// HTTP/2 buffers a frame of any size before it polls for the next. Splitting a large event paces it to the client's
+/// reads.
 const PIECE: usize = 64 << 10;
 
-/// So much of an answer may wait in the buffers of its connection for as long as that lives.
+/// This much of a response may stay in a connection's buffers for the connection's lifetime.
 pub const SHORT: usize = 32 << 10;
 
 tokio::task_local! {
@@ -28,13 +29,13 @@ tokio::task_local! {
 #[derive(Clone, Copy)]
 enum State {
     Reading,
-    /// The next frame is to be asked for within this time.
+    /// The next frame must be polled within this time.
     PendingFrame(Duration),
-    /// And the clock runs. Mostly it is asked for at once, and none is started.
+    /// The timer is running. Usually the next frame is polled at once, and no timer is started.
     Overdue,
 }
 
-/// A frame on its way; to be dropped when the next one is asked for.
+/// Marks a frame as being sent. Drop it when the next frame is polled.
 pub struct PendingFrame(());
 
 impl PendingFrame {
@@ -50,16 +51,17 @@ impl Drop for PendingFrame {
     }
 }
 
-/// Leaves the first piece of a frame, and returns the rest. The last piece may wait for ever, so it keeps no others alive.
+/// Truncates `frame` to its first piece and returns the rest. The last piece may stay buffered indefinitely, so it must
+/// not keep the others in memory.
 pub fn cut(frame: &mut Bytes) -> Option<Bytes> {
     let rest = (frame.len() > PIECE).then(|| frame.split_off(PIECE))?;
     Some(if rest.len() > PIECE { rest } else { Bytes::copy_from_slice(&rest) })
 }
 
-/// An answer that has to be sent in time, and holds something until it is.
+/// A response body that must be sent by a deadline, and that holds a value until it has been sent.
 ///
-/// What HTTP/2 has been handed last it keeps, with no task left to end it. So the last byte of a long frame comes apart: it
-/// is asked for at once, but taken only when the others have left.
+/// HTTP/2 keeps the last frame buffered after the sending task has ended, when nothing can abort it. So the last byte
+/// of a long frame is sent separately: it is polled at once, but accepted only when the bytes before it have been sent.
 pub struct DeadlineBody<T> {
     body: Sent,
     last_byte: Option<Rope>,
@@ -93,11 +95,11 @@ impl<T: Unpin> Body for DeadlineBody<T> {
 }
 
 fn tell(state: State) {
-    // Another task than the sender's has nothing to end.
+    // Outside a sending task, there is nothing to abort.
     let _ = STATE.try_with(|cell| cell.set(state));
 }
 
-/// Runs what sends answers, until it ends or a frame is not taken in time.
+/// Runs a task that sends responses, until it finishes or a frame misses its deadline.
 pub async fn bounded(task: impl Future) {
     let (mut task, mut clock) = (pin!(task), None::<Pin<Box<Sleep>>>);
     let watched = std::future::poll_fn(|cx| {
@@ -117,7 +119,7 @@ pub async fn bounded(task: impl Future) {
     STATE.scope(Cell::new(State::Reading), watched).await;
 }
 
-/// Gives each stream of HTTP/2 such a task.
+/// Runs each HTTP/2 stream in a [`bounded`] task.
 #[derive(Clone)]
 pub struct Executor(pub tokio::runtime::Handle);
 

@@ -17,7 +17,7 @@ pub fn read(bytes: &[u8]) -> Result<(Value, Option<String>), String> {
     let text = first_document(std::str::from_utf8(bytes).map_err(|error| error.to_string())?);
     daemon::indentation::check(text)?;
     let text = &yaml_scalars::normalize(text, OddDecimal::Float);
-    let words = |error: Error| daemon::config::yaml_fault(&error);
+    let words = |error: Error| daemon::config::yaml_error_message(&error);
     let (mut value, repeated) = match parse(text, DuplicateKeyPolicy::Error) {
         Err(error) if matches!(error.without_snippet(), Error::DuplicateMappingKey { .. }) => (
             parse(text, DuplicateKeyPolicy::LastWins).map_err(words)?,
@@ -29,7 +29,7 @@ pub fn read(bytes: &[u8]) -> Result<(Value, Option<String>), String> {
     Ok((value, repeated))
 }
 
-/// What is said of a repeated key, without the heading that it has in a refusal.
+/// Returns the duplicate key message without the heading that it has in an error.
 pub fn warning(repeated: &str) -> &str {
     repeated.trim_start_matches(ERRORS_HEADING).trim_start()
 }
@@ -45,7 +45,8 @@ pub fn duplicate_keys(yaml: &str) -> Option<String> {
     (!found.is_empty()).then(|| format!("{ERRORS_HEADING}\n  {}", found.join("\n  ")))
 }
 
-/// Upstream reads no further. YAML allows a line that begins with the marker nowhere else.
+/// Returns the first document, which is all that upstream reads. In YAML, a line that starts with the marker always
+/// separates documents.
 fn first_document(text: &str) -> &str {
     let (mut length, mut begun) = (0, false);
     for line in text.split_inclusive(['\n', '\r']) {
@@ -60,14 +61,14 @@ fn first_document(text: &str) -> &str {
     &text[..length]
 }
 
-/// Aliases are bounded by what they come to, not by how many there are of one anchor.
+/// Aliases are limited by their expanded size, not by their number per anchor.
 fn parse(text: &str, repeated: DuplicateKeyPolicy) -> Result<Value, Error> {
     let bounds = serde_saphyr::budget! { enforce_alias_anchor_ratio: false, max_nodes: MAX_NODES, max_total_scalar_bytes: 2 * MAX_BODY };
     let options = serde_saphyr::options! { legacy_octal_numbers: true, duplicate_keys: repeated, budget: bounds };
     serde_saphyr::from_str_with_options(text, options)
 }
 
-/// Texts of several lines are quoted: Go reads no block that begins with a tab.
+/// Multi-line strings are quoted, because Go cannot parse a block scalar that starts with a tab.
 pub fn write(value: &Value) -> Vec<u8> {
     let options = serde_saphyr::ser_options! { prefer_block_scalars: false };
     serde_saphyr::to_string_with_options(value, options).expect("all JSON is YAML").into_bytes()

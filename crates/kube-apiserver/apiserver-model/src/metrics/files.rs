@@ -1,4 +1,4 @@
-//! Which configuration files are in force, and which keys are used: what a rotation of keys waits for.
+//! Metrics of the configuration files in effect and the encryption keys in use. Key rotation relies on them.
 
 use std::sync::atomic::AtomicU64;
 
@@ -9,7 +9,7 @@ use sha2::{Digest as _, Sha256};
 use super::{Counters, Gauges, Labelled, plain};
 use crate::identity;
 
-/// As labels have it.
+/// Returns a digest in the format of metric labels.
 pub fn sha256(bytes: &[u8]) -> String {
     format!("sha256:{}", data_encoding::HEXLOWER.encode(&Sha256::digest(bytes)))
 }
@@ -77,7 +77,7 @@ impl Transformations {
         ))
     }
 
-    /// `way` is `to_storage` or `from_storage`; without a prefix nothing is encrypted.
+    /// Counts a transformation. `way` is `to_storage` or `from_storage`. An empty prefix means no encryption.
     pub fn note(&self, (group, plural): (&str, &str), way: &'static str, prefix: &str, is_done: bool) {
         let resource = if group.is_empty() { plural.to_owned() } else { format!("{plural}.{group}") };
         let status = if is_done { "OK" } else { "unknown-non-grpc" };

@@ -49,7 +49,7 @@ impl<const N: usize, M: EncodeMetric + TypedMetric> EncodeMetric for Series<N, M
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Labels<const N: usize>([(&'static str, Text); N]);
 
-// A write counts into thirty series, and a family's own hasher is slow for many short texts.
+// One write updates about thirty series, and the default hashing is slow for many short strings.
 impl<const N: usize> Hash for Labels<N> {
     fn hash<H: Hasher>(&self, state: &mut H) {
         let mut values = ahash::AHasher::default();
@@ -142,7 +142,7 @@ pub fn truth(value: bool) -> Text {
     if value { "true" } else { "false" }.into()
 }
 
-/// So many more while it lives.
+/// Adds to a gauge until it is dropped.
 pub struct GaugeGuard(Gauge, i64);
 
 impl GaugeGuard {

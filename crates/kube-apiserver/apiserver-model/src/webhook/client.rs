@@ -22,11 +22,11 @@ use crate::egress::{Dialer, Egress, Network};
 /// The network, the CA bundle, the expected server name and the user.
 type Key = (Network, String, String, Option<Uuid>);
 
-/// More clients than this are not kept; those that are in use are made again.
+/// The limit of the pool. Clients that are evicted but still needed are recreated.
 const MAX_CLIENTS: usize = 256;
-/// An answer may hold a patch that makes a whole object, in base64.
+/// A response may contain a base64-encoded patch as large as a whole object.
 const MAX_ANSWER: usize = 4 << 20;
-/// What a webhook says when it fails is quoted up to here.
+/// How much of a webhook's error response is quoted.
 const MAX_QUOTED: usize = 2048;
 
 #[derive(Default)]
@@ -128,12 +128,12 @@ fn decoded(ca: &str) -> Result<Vec<u8>, String> {
     base64::prelude::BASE64_STANDARD.decode(ca).map_err(|e| format!("caBundle: {e}"))
 }
 
-/// Whom a `caBundle` trusts; without one, the system's authorities are trusted.
+/// Returns a verifier for a `caBundle`, or for the system's CAs if it is empty.
 pub fn verifier(bundle: &[u8]) -> Result<Arc<Servers>, String> {
     Servers::new(trusted(bundle)?).map(Arc::new).map_err(|e| format!("caBundle: {e}"))
 }
 
-/// The certificates of a bundle, as PEM; the system's when it is empty.
+/// Parses a PEM bundle. Returns the system's CAs if it is empty.
 pub(super) fn trusted(bundle: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
     if bundle.is_empty() {
         let found = Some(outbound::system_roots()).filter(|roots| !roots.is_empty());

@@ -1,7 +1,7 @@
-//! Asking others over HTTPS: admission webhooks, and any other whom a configuration names by a URL or a service.
+//! HTTPS calls to admission webhooks, and to other servers that are configured by a URL or a Service.
 //!
-//! Connections are kept. Who answers is verified by the authorities of the configuration, or by the system's when it
-//! names none; for a service by the name `name.namespace.svc`, wherever it is reached.
+//! Connections are reused. The server's certificate is verified against the configured CAs, or the system's if there
+//! are none. A Service must have a certificate for `name.namespace.svc`, whichever endpoint is called.
 
 mod client;
 mod remote;
@@ -50,7 +50,7 @@ impl<P: Deref<Target: WebhookTransport> + Send + Sync> WebhookTransport for P {
     }
 }
 
-/// Where a webhook is, as `clientConfig` says it.
+/// A webhook's `clientConfig`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Endpoint {
@@ -69,23 +69,23 @@ struct Service {
     port: Option<u16>,
 }
 
-/// A call that led to no answer, in the words of Go's client.
+/// A failed call, with the error messages of Go's client.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("Post {url:?}: {cause}")]
     Call { url: String, cause: String },
-    /// There was one, but not a good one.
+    /// The webhook responded, but with an error or an invalid response.
     #[error("{0}")]
     Answer(String),
 }
 
-/// One place to send a request to.
+/// A resolved destination of a request.
 struct Address {
-    /// As it is shown, and as the `Host` header has it.
+    /// The URL for messages and for the `Host` header.
     url: String,
-    /// Where it is sent.
+    /// The URL to connect to.
     target: String,
-    /// Whose certificate is expected.
+    /// The server name that the certificate must have.
     name: String,
     network: Network,
 }
@@ -95,8 +95,8 @@ impl Endpoint {
         Self::deserialize(client_config)
     }
 
-    /// Sends a review and returns the answer's body. What is `left` of the client's time is only told to the webhook: by being
-    /// in a hurry, nobody must get past one whose failure is ignored.
+    /// Sends a review and returns the response body. `left`, the client's remaining time, is only reported to the
+    /// webhook. Otherwise a client could use a short timeout to bypass a webhook whose failures are ignored.
     pub async fn post(
         &self,
         api: &dyn WebhookTransport,
@@ -141,7 +141,7 @@ impl Endpoint {
     }
 }
 
-/// Of a URL, without its port and brackets.
+/// Returns the host of a URL, without its port and brackets.
 fn host(url: &str) -> &str {
     let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
     let authority = rest.split(['/', '?']).next().unwrap_or_default();

@@ -1,4 +1,4 @@
-//! A server that the API server's own configuration names: an issuer of tokens, or a webhook by its kubeconfig.
+//! A client of a server named in the API server's own configuration: a token issuer, or a webhook with a kubeconfig.
 
 use std::collections::HashMap;
 use std::path::Path;
@@ -17,7 +17,7 @@ use super::client::{fetch, routed, trusted};
 use crate::egress::Dialer;
 
 const MAX_ANSWER: usize = 1 << 20;
-/// Answers that are remembered; all are forgotten when there are more.
+/// The most cached responses. The cache is cleared when it exceeds this.
 const MAX_REMEMBERED: usize = 8192;
 
 pub struct Remote {
@@ -64,7 +64,7 @@ impl Remote {
         self
     }
 
-    /// An empty answer is null.
+    /// Posts a review and decodes the response. An empty response is null.
     pub async fn post(&self, json: impl Into<Bytes>) -> Result<Value, String> {
         let request = Request::post(&self.url).header(header::CONTENT_TYPE, "application/json");
         self.send(request, json.into()).await.map(parse).map_err(|why| format!("Post {:?}: {why}", shown(&self.url)))
@@ -98,12 +98,12 @@ fn parse(body: Bytes) -> Value {
     serde_json::from_slice(&body).unwrap_or_default()
 }
 
-/// What a webhook has answered, for a while. Questions are kept as digests: they may hold tokens.
+/// Caches webhook responses for a limited time. The keys are digests, because requests may contain tokens.
 #[derive(Default)]
 pub struct ResponseCache(Mutex<HashMap<[u8; 32], (Value, Instant)>>);
 
 impl ResponseCache {
-    /// The status of a review; `life` says for how long it holds.
+    /// Returns the status of a review, from the cache or the webhook. `life` gives the time for which it is cached.
     pub async fn ask(
         &self,
         remote: &Remote,

@@ -1,4 +1,5 @@
-//! What the API server shows admission webhooks of itself: the users of a kubeconfig, each named for the hosts that it is for.
+//! The credentials that the API server presents to admission webhooks: the users of a kubeconfig, each named by a host
+//! pattern.
 //! https://kubernetes.io/docs/reference/access-authn-authz/extensible-admission-controllers/#authenticate-apiservers
 
 use std::collections::HashMap;
@@ -29,7 +30,7 @@ impl Users {
         Ok(Self(users.into_iter().map(|(name, user)| (name, (Uuid::new_v4(), user))).collect()))
     }
 
-    /// For a host as a URL has it. The port 443 goes without saying, on either side.
+    /// Returns the user for the host and port of a URL. Port 443 is implied in both the URL and the pattern.
     pub(super) fn of(&self, authority: &str) -> Option<&(Uuid, User)> {
         if self.0.is_empty() {
             return None;

@@ -1,5 +1,5 @@
-//! The events of one request. The last is written at the latest when the trail is dropped, so a request leaves one also when
-//! its client has gone, or its handler panics.
+//! The audit events of one request. The last one is written on drop at the latest, so a request is recorded even if its
+//! client disconnects or its handler panics.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -19,13 +19,14 @@ use serde_json::{Value, json};
 use super::policy::{Extent, Level, Stage};
 use super::{Auditor, Receipt, status};
 
-/// A longer answer is left out, and the event says so.
+/// A larger response is omitted, and the event says so.
 const MAX_RESPONSE: usize = 8 << 20;
-/// Of what a client chooses, in characters: the log is not for filling, so that it forgets.
+/// The limit in characters on strings that a client controls, so that it cannot flood the log and rotate older events
+/// away.
 pub(super) const MAX_TEXT: usize = 512;
 /// Upstream's limit on the user agent, in characters.
 const MAX_USER_AGENT: usize = 1024;
-/// Of what webhooks and policies choose: how many, and how many characters each.
+/// Limits on the annotations from webhooks and policies: their number, and the characters of each.
 const MAX_ANNOTATIONS: usize = 256;
 const MAX_ANNOTATION: usize = 32 << 10;
 
@@ -45,11 +46,11 @@ pub struct AuditContext {
     auditor: Arc<Auditor>,
     extent: Extent,
     event: Value,
-    /// Bodies of anything else are not written down.
+    /// Whether the bodies are API objects. Other bodies are not recorded.
     has_objects: bool,
     /// The user has authenticated, so long error messages are recorded.
     is_known: bool,
-    /// Nobody has authenticated: as upstream, there is one event, of the stage `ResponseStarted`.
+    /// Authentication failed. As in upstream, such a request has one event, of the stage `ResponseStarted`.
     is_turned_away: bool,
     is_complete: bool,
 }
@@ -69,7 +70,7 @@ fn user_agent(header: &str) -> String {
     }
 }
 
-/// Only the last is sure: the others are what the client, or a proxy, says.
+/// Returns the source IPs. Only the last is reliable; the others come from headers that the client or a proxy sets.
 fn sources(forwarded: &str, real: &str, peer: IpAddr) -> Vec<IpAddr> {
     let mut all: Vec<IpAddr> = forwarded.split(',').filter_map(|hop| hop.trim().parse().ok()).take(16).collect();
     let real = real.parse::<IpAddr>().ok().filter(|real| !all.contains(real));
@@ -90,7 +91,7 @@ impl AuditContext {
         let (info, nobody) = (request.info, User::default());
         let extent = auditor.policy.extent(user.unwrap_or(&nobody), info)?;
         let sources = sources(request.forwarded_for, request.real_ip, request.peer);
-        // It has the command of an `exec`, which must be there whole.
+        // The URI contains the command of an `exec`, which must be recorded in full.
         let (uri, is_known) = (
             request.uri.path_and_query().map_or("", |uri| uri.as_str()),
             user.is_some_and(|user| user.in_group(AUTHENTICATED)),
@@ -128,7 +129,7 @@ impl AuditContext {
         Some((trail, receipt))
     }
 
-    /// `constraint` is the mode by which that is allowed, unless it is for all requests.
+    /// Records impersonation. `constraint` is the constrained impersonation mode that allowed it, if any.
     pub fn impersonates(&mut self, user: &User, constraint: Option<&str>) {
         self.event["impersonatedUser"] = user_info(user);
         if let Some(mode) = constraint {
@@ -142,17 +143,17 @@ impl AuditContext {
         notes["authorization.k8s.io/reason"] = decision.reason.as_str().into();
     }
 
-    /// What admission has to say. A second attempt at the write says it anew.
+    /// Adds an annotation from admission. A retry of the write overwrites it.
     pub fn annotate(&mut self, key: String, value: String) {
         let notes = &mut self.event["annotations"];
-        // A webhook may have any name.
+        // A webhook can have any name, including one that collides with the authorizer's annotations.
         if notes.as_object().is_none_or(|all| all.len() < MAX_ANNOTATIONS) && !key.starts_with("authorization.k8s.io/")
         {
             notes[cut(&key)] = value.chars().take(MAX_ANNOTATION).collect::<String>().into();
         }
     }
 
-    /// Whether parts of the object may be written down.
+    /// Returns whether the audit level allows recording parts of the request object.
     pub fn shows_requests(&self) -> bool {
         self.extent.level >= Level::Request
     }
@@ -161,8 +162,9 @@ impl AuditContext {
         self.event["verb"] == "create" && self.event["objectRef"]["name"].is_null()
     }
 
-    /// What the client has sent, if it is no object or was not taken for one. The server may overlook what cannot be read here, such as
-    /// a number without end in a field that it does not know, so that is kept as text.
+    /// Records a request body that is not an object, or was not decoded as one. A body that cannot be parsed here is
+    /// recorded as text, because the server may still accept it, for example with an out-of-range number in an unknown
+    /// field.
     pub fn received(&mut self, media_type: &str, body: &Bytes) {
         if self.has_objects && (self.needs_name() || self.shows_requests()) && !body.is_empty() {
             let object = parsed(&media_type.to_ascii_lowercase(), body);
@@ -218,12 +220,12 @@ impl AuditContext {
         }
     }
 
-    /// Of an answer that goes on: a watch, or a stream.
+    /// Writes the `ResponseStarted` event of a watch or a stream.
     pub fn started(&mut self) -> Receipt {
         self.write(Stage::ResponseStarted)
     }
 
-    /// Of any other answer.
+    /// Writes the `ResponseComplete` event.
     pub fn complete(mut self) -> Receipt {
         self.is_complete = true;
         self.write(if self.is_turned_away { Stage::ResponseStarted } else { Stage::ResponseComplete })
@@ -298,7 +300,7 @@ fn from_protobuf(body: &[u8]) -> Option<Value> {
     Some(Value::Object(object))
 }
 
-/// The whole answer, if it is not too long; the client gets it either way.
+/// Buffers and returns the whole response, unless it is too long. The client receives it either way.
 fn gathered(payload: &mut Payload) -> Option<Bytes> {
     if let Payload::Parts(_) = payload {
         let Payload::Parts(mut rest) = std::mem::replace(payload, Payload::Bytes(Bytes::new())) else { return None };

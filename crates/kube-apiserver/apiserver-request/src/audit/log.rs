@@ -1,4 +1,4 @@
-//! Events as lines of a file, which is put aside under the name of that moment when it is full.
+//! The audit log file, with one event per line. When it is full, it is renamed with a timestamp.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions};
@@ -18,25 +18,25 @@ pub struct Limits {
     pub bytes: u64,
     pub backups: usize,
     pub days: u32,
-    /// Whether what is put aside is packed.
+    /// Whether rotated files are compressed.
     pub packs: bool,
 }
 
 pub struct Log {
     path: PathBuf,
     limits: Limits,
-    /// With its length; none for the standard output.
+    /// The open file and its length, or `None` for standard output.
     file: Option<(File, u64)>,
     packer: Option<JoinHandle<()>>,
 }
 
-/// The plain file goes when the packed one is safe; until then the latter is only a draft.
+/// Compresses a rotated file. The original is deleted only once the compressed file is complete.
 fn pack(path: &Path) -> io::Result<()> {
     let mut plain = File::open(path)?;
     let draft = OpenOptions::new().create(true).write(true).truncate(true).mode(0o600).open(packed(path))?;
     let mut packer = GzEncoder::new(draft, flate2::Compression::fast());
     let written = io::copy(&mut plain, &mut packer).and_then(|_| packer.finish()?.sync_all());
-    // A draft would keep the last room of a full disk.
+    // An incomplete file would take up the last space of a full disk.
     written.inspect_err(|_| drop(fs::remove_file(packed(path))))?;
     fs::remove_file(path)
 }
@@ -45,7 +45,7 @@ fn packed(path: &Path) -> PathBuf {
     format!("{}.gz", path.display()).into()
 }
 
-/// That is only told: a file that stays as it is costs no event.
+/// Runs `work` and only logs a failure, because failed housekeeping loses no event.
 fn try_to(what: &str, path: &Path, work: fn(&Path) -> io::Result<()>) {
     if let Some(error) = work(path).err().filter(|error| error.kind() != io::ErrorKind::NotFound) {
         tracing::warn!(path = %path.display(), %error, "failed to {what} rotated audit log file");
@@ -77,7 +77,7 @@ impl Log {
                 Ok(written @ 1..) => rest = &rest[written..],
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 failed => {
-                    // Half a line, as on a full disk, would spoil the next.
+                    // Remove a partial line, such as from a full disk, because it would corrupt the next one.
                     file.set_len(file.metadata()?.len().saturating_sub((line.len() - rest.len()) as u64))?;
                     return Err(failed.err().unwrap_or_else(|| io::ErrorKind::WriteZero.into()));
                 }
@@ -93,7 +93,7 @@ impl Log {
         let after = self.path.extension().map(|extension| format!(".{}", extension.display())).unwrap_or_default();
         let (path, name) = (std::path::absolute(&self.path)?, |stamp: &str| format!("{before}{stamp}{after}"));
         match fs::rename(&path, path.with_file_name(name(&now.strftime(STAMP).to_string()))) {
-            // Somebody else has put it aside.
+            // Another program has already rotated the file.
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => self.file = Some(open(&path)?),
         }
@@ -106,7 +106,7 @@ impl Log {
         Ok(())
     }
 
-    /// Of the files that were put aside, the newest first, each with its stamp.
+    /// Deletes or compresses rotated files. `all` lists them with their timestamps, newest first.
     fn tidy(&mut self, all: impl Iterator<Item = (PathBuf, String)>, now: Timestamp) {
         let (Limits { backups, days, packs, .. }, mut kept) = (self.limits, Vec::new());
         let oldest = now.checked_sub(SignedDuration::from_hours(24 * i64::from(days))).unwrap_or(Timestamp::UNIX_EPOCH);
@@ -117,7 +117,7 @@ impl Log {
                 kept.push(path);
             }
         }
-        // What a busy packer misses is packed the next time.
+        // If compression is still running, these files are compressed at the next rotation.
         if packs && self.packer.as_ref().is_none_or(JoinHandle::is_finished) {
             let work = move || kept.iter().for_each(|path| try_to("compress", path, pack));
             self.packer = std::thread::Builder::new().name("audit-packer".into()).spawn(work).ok();

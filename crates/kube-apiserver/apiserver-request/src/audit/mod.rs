@@ -1,4 +1,4 @@
-//! Who has done what: events of `audit.k8s.io/v1`, as far as a policy asks for them, in a file and for a webhook.
+//! Audit logging: writes the `audit.k8s.io/v1` events that a policy selects to a file and a webhook.
 //! https://kubernetes.io/docs/tasks/debug/debug-cluster/audit/
 
 pub(crate) mod context;
@@ -33,9 +33,9 @@ use self::policy::Policy;
 pub use self::context::AuditContext;
 
 const WEBHOOK_TIMEOUT: Duration = Duration::from_secs(30);
-/// Of all events that wait for the webhook.
+/// The limit on all events that are queued for the webhook.
 const WAITING_BYTES: usize = 64 << 20;
-/// For the last events, when the server ends.
+/// How long shutdown waits for the last events to be sent.
 const FLUSH: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -124,7 +124,7 @@ pub struct Auditor {
     webhook: Option<(mpsc::Sender<webhook::Waiting>, Arc<Semaphore>)>,
     log_mode: Mode,
     webhook_mode: Mode,
-    /// Of an event, in bytes.
+    /// The size limit of one event, in bytes.
     log_most: usize,
     webhook_most: usize,
     events: Counter,
@@ -133,16 +133,16 @@ pub struct Auditor {
     tasks: TaskTracker,
 }
 
-/// What becomes of an event. It goes its way also when this is dropped.
+/// The outcome of writing an event. Dropping it does not cancel the delivery.
 #[derive(Default)]
 pub struct Receipt {
     is_lost_by_strict_log: bool,
-    /// From a webhook that is waited for; closed if the event is lost.
+    /// Set for a blocking webhook. The channel is closed if the event is lost.
     delivery: Option<(oneshot::Receiver<()>, Mode)>,
 }
 
 impl Receipt {
-    /// Waits for the backends that block, and tells whether all that are strict have the event.
+    /// Waits for the blocking backends, and returns whether all strict ones have recorded the event.
     pub async fn wait(self) -> bool {
         if let Some((delivery, mode)) = self.delivery {
             let has_arrived = matches!(tokio::time::timeout(WEBHOOK_TIMEOUT, delivery).await, Ok(Ok(())));
@@ -264,7 +264,7 @@ impl Auditor {
         receipt
     }
 
-    /// When the last request has been answered.
+    /// Sends the remaining events. Call it after the last request has finished.
     pub async fn flush(&self) {
         self.stop.cancel();
         self.tasks.close();
@@ -274,8 +274,8 @@ impl Auditor {
     }
 }
 
-/// The event's line within so many bytes: if need be without its objects, and then with no more of its texts than their beginnings,
-/// since its client chooses some of them.
+/// Returns the event's line, reduced to at most `most` bytes. It first drops the objects, then truncates the strings,
+/// some of which the client controls.
 fn fitted<'a>(event: &Value, line: &'a str, most: usize) -> Option<Cow<'a, str>> {
     if line.len() <= most {
         return Some(line.into());

@@ -1,4 +1,4 @@
-//! `Policy` of `audit.k8s.io/v1`: the first rule that fits a request says how much of it is written down.
+//! The `audit.k8s.io/v1` Policy. The first rule that matches a request decides how much of it is recorded.
 
 use std::path::Path;
 
@@ -69,7 +69,7 @@ struct Resources {
     resource_names: Vec<String>,
 }
 
-/// What is written down of one request.
+/// How much of one request is recorded.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Extent {
     pub level: Level,
@@ -99,13 +99,13 @@ impl Policy {
     }
 }
 
-/// An empty list is for everything.
+/// Returns whether any entry matches. An empty list matches everything.
 fn among(list: &[String], fits: impl Fn(&str) -> bool) -> bool {
     list.is_empty() || list.iter().any(|entry| fits(entry))
 }
 
 impl Rule {
-    /// A rule that can fit nothing would leave requests out unnoticed.
+    /// Rejects a rule that can never match, because requests would silently go unaudited.
     fn validate(&self) -> anyhow::Result<()> {
         for url in self.non_resource_urls.iter().filter(|url| *url != "*") {
             let begin = url.strip_suffix('*').unwrap_or(url);

@@ -15,7 +15,7 @@ const MAX_SUCCESS_BYTES: usize = 1024;
 ///
 /// Unless `may_quote` is set, messages that could quote the object are left out.
 pub(super) fn of_error(error: &ApiError, may_quote: bool, limit: usize) -> Value {
-    let (given, has_messages) = (error.status(), may_quote || error.discreet_message().is_some());
+    let (given, has_messages) = (error.status(), may_quote || error.loggable_message().is_some());
     let mut status = json!({"metadata": {}, "status": "Failure", "code": given.code});
     if let Some(reason) = &given.reason {
         status["reason"] = reason.as_str().into();

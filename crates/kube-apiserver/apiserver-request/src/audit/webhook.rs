@@ -1,4 +1,5 @@
-//! Events in batches for a webhook. What finds no room, or is refused at every try, is lost, and counted.
+//! Sends audit events to a webhook in batches. Events that overflow the buffer or fail every attempt are dropped and
+//! counted.
 
 use std::time::Duration;
 
@@ -8,18 +9,18 @@ use tokio::sync::mpsc::Receiver;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// Upstream's.
+/// Upstream's number of attempts.
 pub const TRIES: u32 = 5;
-/// A batch is sent at the latest when it has that much.
+/// A batch is sent as soon as it reaches this size.
 pub const BATCH_BYTES: usize = 4 << 20;
 
 pub struct Sender {
     pub remote: Remote,
     pub max_size: usize,
-    /// A batch that has more takes no further event.
+    /// A batch above this size accepts no more events.
     pub full_bytes: usize,
     pub max_wait: Duration,
-    /// Between two batches, but for so many after a rest.
+    /// The interval between batches. After an idle period, `burst` batches may be sent without it.
     pub pace: Duration,
     pub burst: u32,
     pub tries: u32,
@@ -27,13 +28,13 @@ pub struct Sender {
     pub lost: Counter,
 }
 
-/// An event as JSON, with its share of the memory that waiting events may take, and whom to tell that it has arrived.
+/// A queued event: its JSON, its reservation of the queue's memory, and a channel that reports its delivery.
 pub type Waiting = (String, tokio::sync::OwnedSemaphorePermit, tokio::sync::oneshot::Sender<()>);
 
 impl Sender {
-    /// After `stop`, sends what is left at once, and ends.
+    /// Sends batches until `stop` is cancelled, then sends the remaining events at once.
     pub async fn run(self, mut events: Receiver<Waiting>, stop: CancellationToken) {
-        // Until when the batches so far would have taken at their pace.
+        // The time up to which the batches sent so far have used up the rate limit.
         let mut spent = Instant::now();
         loop {
             let early = spent.saturating_duration_since(Instant::now()).saturating_sub(self.pace * (self.burst - 1));
@@ -56,7 +57,7 @@ impl Sender {
                 continue;
             }
             for (.., delivered) in batch {
-                // It may be that nobody waits.
+                // In batch mode, no request waits for the delivery.
                 let _ = delivered.send(());
             }
         }

@@ -8,7 +8,7 @@ use k8s_openapi::api::flowcontrol::v1::{
     FlowSchema, NonResourcePolicyRule, PolicyRulesWithSubjects, ResourcePolicyRule, Subject,
 };
 
-/// One schema, ready to be asked.
+/// A FlowSchema, prepared for matching.
 #[derive(Debug)]
 pub struct Schema {
     pub name: String,
@@ -27,7 +27,7 @@ enum Distinguisher {
     Namespace,
 }
 
-/// In the order in which they are asked.
+/// Prepares the FlowSchemas and sorts them in matching order.
 pub fn schemas(objects: Vec<FlowSchema>) -> Vec<Schema> {
     let mut schemas: Vec<Schema> = objects.into_iter().map(Schema::new).collect();
     schemas.sort_by(|a, b| (a.precedence, &a.name).cmp(&(b.precedence, &b.name)));

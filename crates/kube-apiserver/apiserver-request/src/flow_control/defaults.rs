@@ -3,9 +3,9 @@
 use serde_json::{Value, json};
 
 pub const API_VERSION: &str = "flowcontrol.apiserver.k8s.io/v1";
-/// An administrator may say `false`, and keep a suggested object as it is.
+/// An administrator can set this annotation to `false` to keep a suggested object from being reset.
 pub const AUTOUPDATE: &str = "apf.kubernetes.io/autoupdate-spec";
-/// These are as they must be, whatever anybody wants.
+/// The mandatory objects, whose specs cannot be changed.
 pub const MANDATORY: &[&str] = &["exempt", "catch-all"];
 
 pub fn levels() -> Vec<Value> {
@@ -93,7 +93,7 @@ fn resources(verbs: &[&str], group: &str, resources: &[&str], cluster: bool) -> 
     rule
 }
 
-/// Whatever these subjects do.
+/// Returns the rules that match all requests of these subjects.
 fn all(subjects: Value) -> Value {
     let resources = resources(&["*"], "*", &["*"], true);
     json!([{"subjects": subjects, "resourceRules": [resources],

@@ -23,7 +23,8 @@ pub fn fixed_spec(wanted: &Value, given: &Value) -> Value {
     spec
 }
 
-/// Refuses a change of the objects by which administrators always get in, and everybody gets somewhere.
+/// Rejects changes to the `exempt` objects, which always admit administrators, and the `catch-all` ones, which match
+/// every request.
 pub fn check_mandatory(kind: &Kind, object: &Value) -> Result<(), ApiError> {
     let name = meta::name(object);
     if kind.row.group != GROUP || !defaults::MANDATORY.contains(&name) {

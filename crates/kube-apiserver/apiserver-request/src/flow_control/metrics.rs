@@ -1,4 +1,4 @@
-//! Priority and fairness: who was seated, who waits, who was turned away.
+//! Metrics of API Priority and Fairness: dispatched, queued and rejected requests.
 
 use std::time::Instant;
 
@@ -9,7 +9,7 @@ use prometheus_client::registry::Registry;
 const FLOW: [&str; 2] = ["priority_level", "flow_schema"];
 const WAITS: &[f64] = &[0.0, 0.005, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0, 5.0, 10.0, 15.0, 30.0];
 
-/// A flow's place in the configuration.
+/// The priority level and the FlowSchema of a request.
 pub struct FlowLabels {
     pub priority_level: String,
     pub flow_schema: String,

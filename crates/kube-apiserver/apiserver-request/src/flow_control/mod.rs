@@ -1,5 +1,5 @@
-//! Priority and fairness: every request belongs to a flow of some priority level, and waits for a seat of that level when
-//! there is none. Who waits too long, or finds its queue full, is told to come back later.
+//! API Priority and Fairness. Every request belongs to a flow of some priority level, and waits if that level has no
+//! free seat. A request that waits too long or finds its queue full is rejected with 429.
 
 mod classify;
 pub mod defaults;
@@ -29,10 +29,10 @@ use self::seats::{Limits, Offer, Queuing, Seats};
 pub use self::mandatory::check_mandatory;
 pub use self::report::SeatLimits;
 
-/// A list of so many objects is one seat more.
+/// A list takes one more seat for each this many objects.
 const OBJECTS_PER_SEAT: usize = 100;
 const MAX_WIDTH: usize = 10;
-/// Of the time that a request may take, it waits for a seat at most this part.
+/// A request waits for a seat for at most this fraction (1/N) of its timeout.
 const WAITING_PART: u32 = 4;
 /// Requests that may wait for slow webhooks without a seat, as a multiple of the total number of seats.
 const PARKED_PER_SEAT: usize = 4;
@@ -65,7 +65,7 @@ pub struct Classified {
     pub level_uid: HeaderValue,
 }
 
-/// A place among the running, given back on drop.
+/// The seats of a running request, released on drop.
 pub struct Seat {
     flow: Arc<Flow>,
     level: String,
@@ -93,7 +93,7 @@ impl Drop for Seat {
 }
 
 impl Flow {
-    /// So many requests run at once.
+    /// `total` is the number of seats of all priority levels together.
     pub fn new(total: usize) -> Arc<Self> {
         Arc::new(Self {
             total,
@@ -122,8 +122,8 @@ impl Flow {
         self.config.store(Arc::new(Config { schemas: classify::schemas(schemas), levels }));
     }
 
-    /// Waits for a seat; logs and other streams need none. The answer says what the request was taken for, also
-    /// when it is refused.
+    /// Waits for a seat; logs and other streams need none. Also returns the request's classification, even if it is
+    /// rejected.
     pub async fn enter(
         self: &Arc<Self>,
         user: &User,
@@ -133,11 +133,11 @@ impl Flow {
         metrics: &FlowMetrics,
     ) -> (Option<Classified>, Result<Option<Seat>, ApiError>) {
         let config = self.config.load_full();
-        // A schema whose level is not there takes nothing.
+        // A FlowSchema whose priority level does not exist is skipped.
         let mut matching = config.schemas.iter().filter(|schema| schema.matches(user, info));
         let Some((schema, level)) = matching.find_map(|schema| Some((schema, config.levels.get(&schema.level)?)))
         else {
-            // Before the configuration is there nobody waits.
+            // Requests are not limited until the configuration has loaded.
             return (None, Ok(None));
         };
         let header = |uid: &str| HeaderValue::from_str(uid).expect("a uid is a valid header value");
@@ -162,7 +162,8 @@ impl Flow {
     ) -> Result<Seat, ApiError> {
         let id = self.next.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
         let (came, (sender, started)) = (Instant::now(), oneshot::channel());
-        // Whoever is started finds its sender: both are noted before the seats are let go.
+        // The ticket and its sender are both registered before the seats are unlocked, so a dispatched ticket always
+        // has a sender.
         let offer = {
             let mut seats = self.seats.lock();
             let offer = seats.offer(&labels.priority_level, flow, width, || id);
@@ -205,13 +206,13 @@ impl Flow {
     fn wake(&self, started: Vec<u64>) {
         let mut waiting = self.waiting.lock();
         for sender in started.into_iter().filter_map(|id| waiting.remove(&id)) {
-            // Who has gone meanwhile gives its seat back by itself.
+            // A request that was cancelled meanwhile releases its seat itself.
             let _ = sender.send(());
         }
     }
 }
 
-/// A place in a queue; a client that goes away leaves it.
+/// A request's position in a queue. Dropping it, as when the client disconnects, leaves the queue.
 struct Place<'a> {
     flow: &'a Flow,
     level: &'a str,
@@ -221,12 +222,12 @@ struct Place<'a> {
 }
 
 impl Place<'_> {
-    /// Whether it was still waiting.
+    /// Leaves the queue, and returns whether the request was still waiting.
     fn leave(&mut self) -> bool {
         self.flow.waiting.lock().remove(&self.id);
         let (waited, started) = {
             let mut seats = self.flow.seats.lock();
-            // Those behind it may fit now.
+            // The requests behind it may fit now.
             (seats.leave(self.level, &self.id), seats.release(self.level, 0))
         };
         self.flow.wake(started);
@@ -269,7 +270,7 @@ fn limits(level: &PriorityLevelConfiguration, total: usize, all: i64) -> Option<
             length: number(queuing.queue_length_limit),
         }
     });
-    // A level without shares is how a client is held down.
+    // A level without shares may not borrow by default, because such a level is used to throttle a client.
     let borrows = limited.borrowing_limit_percent.map(part).or((seats == 0).then_some(0));
     Some(Limits { seats, lends: part(limited.lendable_percent.unwrap_or(0)), borrows, queuing })
 }

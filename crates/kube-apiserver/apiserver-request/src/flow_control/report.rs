@@ -1,4 +1,4 @@
-//! What an operator sees of the priority levels: their seats as metrics, and `/debug/api_priority_and_fairness/`.
+//! Reports on the priority levels: seat metrics, and `/debug/api_priority_and_fairness/`.
 
 use std::fmt::Write as _;
 use std::sync::Weak;
@@ -24,7 +24,7 @@ const GAUGES: [Gauge; 3] = [
     }),
 ];
 
-/// Read when somebody asks, so a level that is gone leaves no series behind.
+/// Collects the seat limits at each scrape, so that a deleted level leaves no series behind.
 #[derive(Debug)]
 pub struct SeatLimits(pub Weak<Flow>);
 

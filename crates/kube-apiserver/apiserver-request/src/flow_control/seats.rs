@@ -1,25 +1,27 @@
-//! Who may run and who waits: seats of priority levels, and the queues of those who found none. No clock, no tasks.
+//! The seats and queues of priority levels. This module uses no clock and no tasks.
 //!
-//! A level always gets the seats that it does not lend. Beyond them it may use what is free, up to its own seats and what
-//! it may borrow; the seats that others do not lend stay reserved for them, so that all together never exceed the total.
+//! A level always gets the seats that it does not lend. Beyond those it may use free seats, up to its nominal seats
+//! plus its borrowing limit. Seats that other levels do not lend stay reserved for them, so the total is never
+//! exceeded.
 //!
-//! The requests of one flow go to few queues, chosen by its hash, and there to the shortest: a flow that floods its queues
-//! leaves others most of theirs. The next to run comes from the queue that has had the least time on seats.
+//! Shuffle sharding gives each flow a few queues by its hash, and a request joins the shortest. A flow that floods its
+//! queues thus leaves most queues of other flows unaffected. The next request is taken from the queue that has used the
+//! least seat time.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-/// What a seat costs in advance, before anybody knows for how long it is taken.
+/// The seat time that is charged at dispatch, before the request's duration is known.
 const ADVANCE_US: u64 = 1000;
 
-/// What a level is allowed, by its configuration.
+/// The configured limits of a priority level.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Limits {
     pub seats: usize,
     pub lends: usize,
-    /// `None`: whatever is free.
+    /// The borrowing limit, or `None` to use any free seats.
     pub borrows: Option<usize>,
-    /// `None`: who finds no seat is refused.
+    /// `None` if requests that find no seat are rejected.
     pub queuing: Option<Queuing>,
 }
 
@@ -39,7 +41,7 @@ struct Waiting<T> {
 #[derive(Debug)]
 struct Queue<T> {
     waiting: VecDeque<Waiting<T>>,
-    /// Microseconds of seats that it has had, counted on from the level's clock when it was empty.
+    /// The seat time that the queue has used, in microseconds. An empty queue restarts from the level's clock.
     had: u64,
 }
 
@@ -47,12 +49,12 @@ struct Queue<T> {
 struct Level<T> {
     limits: Limits,
     used: usize,
-    /// In all queues together.
+    /// The number of requests in all queues.
     waiting: usize,
     queues: Vec<Queue<T>>,
-    /// What the queue had that was served last.
+    /// The virtual time: the seat time of the queue that was served last.
     clock: u64,
-    /// Its configuration has gone; it goes with its last request.
+    /// Set when the level's configuration is deleted. The level is removed after its last request.
     leaving: bool,
 }
 
@@ -62,25 +64,25 @@ pub struct Seats<T> {
     levels: BTreeMap<String, Level<T>>,
 }
 
-/// A level as an operator sees it. The numbers are seats.
+/// The state of a level, in seats, for metrics and debug output.
 #[derive(Debug)]
 pub struct Load {
     pub name: String,
     pub nominal: usize,
-    /// With all lent that it lends, and with all borrowed that it may borrow.
+    /// The seats when it lends all that it may. `upper` is the seats when it borrows all that it may.
     pub lower: usize,
     pub upper: usize,
     pub used: usize,
     pub leaving: bool,
-    /// The requests that wait in each.
+    /// The number of requests in each queue.
     pub queues: Vec<usize>,
 }
 
-/// What becomes of a request.
+/// The result of requesting seats.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Offer {
     Run,
-    /// Its ticket comes back from `release` when it may run.
+    /// The request is queued. `release` returns its ticket when it may run.
     Wait,
     Refused(&'static str),
 }
@@ -90,7 +92,7 @@ impl<T: PartialEq> Seats<T> {
         Self { total, levels: BTreeMap::new() }
     }
 
-    /// Levels as they are configured now. What waits keeps its place; the tickets of those who may run now come back.
+    /// Applies a new configuration. Queued requests keep their position. Returns the tickets of those that may now run.
     pub fn configure(&mut self, limits: BTreeMap<String, Limits>) -> Vec<T> {
         for (name, level) in &mut self.levels {
             level.leaving = !limits.contains_key(name);
@@ -114,7 +116,7 @@ impl<T: PartialEq> Seats<T> {
         self.start()
     }
 
-    /// A request of a flow, so many seats wide, asks for its place.
+    /// Requests `width` seats for a request of `flow`.
     pub fn offer(&mut self, level: &str, flow: u64, width: usize, ticket: impl FnOnce() -> T) -> Offer {
         let free = self.free_for(level, width);
         let Some(found) = self.levels.get_mut(level) else { return Offer::Run };
@@ -140,7 +142,7 @@ impl<T: PartialEq> Seats<T> {
         Offer::Wait
     }
 
-    /// A request of a flow had so many seats for so long. That counts against its queues if others wait for them.
+    /// Charges a flow's queues for `width` seats held for `took`, if other requests are waiting.
     pub fn charge(&mut self, level: &str, flow: u64, width: usize, took: Duration) {
         let Some(level) = self.levels.get_mut(level).filter(|level| level.waiting > 0) else { return };
         let Some(Queuing { queues, hand, .. }) = level.limits.queuing else { return };
@@ -148,7 +150,7 @@ impl<T: PartialEq> Seats<T> {
         deal(flow, queues, hand).into_iter().for_each(|at| level.queues[at].had += each);
     }
 
-    /// A request has ended; the tickets of those who may run now come back.
+    /// Releases the seats of a finished request. Returns the tickets of the requests that may now run.
     pub fn release(&mut self, level: &str, width: usize) -> Vec<T> {
         if let Some(found) = self.levels.get_mut(level) {
             found.used = found.used.saturating_sub(width);
@@ -157,7 +159,7 @@ impl<T: PartialEq> Seats<T> {
         self.start()
     }
 
-    /// Takes a request out of its queue; whether it still waited.
+    /// Removes a request from its queue, and returns whether it was still waiting.
     pub fn leave(&mut self, level: &str, ticket: &T) -> bool {
         let Some(level) = self.levels.get_mut(level) else { return false };
         for queue in &mut level.queues {
@@ -170,7 +172,7 @@ impl<T: PartialEq> Seats<T> {
         false
     }
 
-    /// What each level has at this moment.
+    /// Returns the current state of each level.
     pub fn loads(&self) -> Vec<Load> {
         let load = |(name, level): (&String, &Level<T>)| Load {
             name: name.clone(),
@@ -190,7 +192,7 @@ impl<T: PartialEq> Seats<T> {
         self.levels.get(level).map_or((0, 0), |level| (level.used, level.waiting))
     }
 
-    /// The level that uses the least of its seats goes first.
+    /// Dispatches queued requests, starting with the level that uses the smallest share of its seats.
     fn start(&mut self) -> Vec<T> {
         let mut started = Vec::new();
         loop {
@@ -211,7 +213,7 @@ impl<T: PartialEq> Seats<T> {
         let Some(level) = self.levels.get(name) else { return true };
         let Limits { seats, borrows, .. } = level.limits;
         let wanted = level.used + width;
-        // One that is wider than all seats of its level runs alone.
+        // A request that needs more seats than its level has runs alone.
         if wanted <= level.own() || level.used == 0 {
             return true;
         }
@@ -223,7 +225,7 @@ impl<T: PartialEq> Seats<T> {
 }
 
 impl<T> Level<T> {
-    /// The seats that nobody else may have.
+    /// Returns the seats that the level does not lend.
     fn own(&self) -> usize {
         self.limits.seats.saturating_sub(self.limits.lends)
     }
@@ -232,7 +234,7 @@ impl<T> Level<T> {
         self.leaving && self.used == 0 && self.waiting == 0
     }
 
-    /// The queue whose turn it is.
+    /// Returns the queue to dispatch from next.
     fn next(&self) -> Option<usize> {
         let queues = self.queues.iter().enumerate().filter(|(_, queue)| !queue.waiting.is_empty());
         queues.min_by_key(|(_, queue)| queue.had).map(|(at, _)| at)
@@ -246,20 +248,20 @@ impl<T> Level<T> {
         self.waiting -= 1;
         self.used += width;
         if self.waiting == 0 {
-            // Nobody takes a debt into the next rush.
+            // Once the queues are empty, past use must not count against a queue in the next burst.
             self.clock = self.queues.iter().map(|queue| queue.had).fold(0, u64::max);
         }
         Some(ticket)
     }
 }
 
-/// A hand of different queues for a flow: the same for the same hash.
+/// Shuffle sharding: returns `hand` distinct queues, which are always the same for a hash.
 fn deal(mut hash: u64, queues: usize, hand: usize) -> Vec<usize> {
     let mut dealt: Vec<usize> = Vec::with_capacity(hand);
     for left in (1..=queues).rev().take(hand) {
         let mut card = usize::try_from(hash % left as u64).expect("less than the number of queues");
         hash /= left as u64;
-        // The card counts those that are still in the deck.
+        // The drawn number is an index among the queues that have not been dealt yet.
         let mut sorted = dealt.clone();
         sorted.sort_unstable();
         for taken in sorted {
@@ -354,7 +356,7 @@ mod tests {
     #[test]
     fn flows_share_time_and_not_turns() {
         let mut seats = seats(1, &[("a", limits(1, 0, Some(Queuing { queues: 8, hand: 1, length: 9 })))]);
-        // A flow, its tickets and the milliseconds of its requests are one number.
+        // One number serves as the flow, its tickets, and the duration of its requests in milliseconds.
         let (mut running, mut slow) = (100, 0);
         [100, 100, 100, 10, 10].into_iter().for_each(|flow| _ = seats.offer("a", flow.into(), 1, || flow));
         for _ in 0..100 {

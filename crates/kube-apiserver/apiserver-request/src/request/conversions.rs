@@ -1,7 +1,7 @@
-//! Objects in the versions that their owners wrote them in, where only a webhook can tell.
+//! Converts objects to the API versions of their field managers, where that needs a conversion webhook.
 //!
-//! Ownership is worked out by pure functions, which cannot wait for an answer. A run notes the first conversion that it
-//! lacks; that one is fetched and the run is repeated, until it lacks none.
+//! Field management consists of pure functions, which cannot wait for a webhook. So each run records the first
+//! conversion that it lacks. That one is fetched, and the run is repeated until none is missing.
 
 use std::sync::Arc;
 
@@ -13,13 +13,13 @@ use serde_json::Value;
 
 use super::Writer;
 
-/// An apply takes up to four for each version that has owners, and three more.
+/// An apply needs up to four conversions for each version that has managers, plus three.
 const MAX_CONVERSIONS: usize = 32;
 
-/// Those of one request.
+/// The conversions of one request.
 #[derive(Default)]
 pub struct Conversions {
-    /// Objects, and what became of them.
+    /// Pairs of an object and its converted form.
     known: Mutex<Vec<(Value, Value)>>,
     lacking: Mutex<Option<(Value, Arc<Kind>)>>,
 }
@@ -35,7 +35,7 @@ impl Conversions {
     }
 }
 
-/// What `work` comes to when it has all the conversions that it asks for.
+/// Repeats `work` until it has all the conversions that it needs, and returns its result.
 pub async fn with_all<T>(api: &dyn WebhookTransport, writer: &Writer<'_>, work: impl Fn() -> T) -> Result<T, ApiError> {
     let Some(request) = writer.request else { return Ok(work()) };
     let Conversions { known, lacking } = &request.conversions;
@@ -46,7 +46,7 @@ pub async fn with_all<T>(api: &dyn WebhookTransport, writer: &Writer<'_>, work: 
         let Some((object, to)) = lacking.lock().take() else { return Ok(outcome) };
         let Some(converter) = &to.converter else { return Ok(outcome) };
         let mut sent = object.clone();
-        // What is left of an object without somebody's fields may have none.
+        // An object from which a manager's fields were removed may lack `metadata`.
         meta::metadata_mut(&mut sent);
         let converted = converter.convert(api, &to.row, &[sent]).await?.remove(0);
         known.lock().push((object, converted));

@@ -1,4 +1,4 @@
-//! One request on its way through the server: who asks, for what, how the answer should look.
+//! A request in flight: its user, its attributes and the response format that it accepts.
 
 pub mod conversions;
 
@@ -27,10 +27,10 @@ use crate::audit::{AuditContext, Auditor, Receipt};
 use crate::connections::Caller;
 use crate::flow_control::{Classified, Seat};
 
-/// More warnings than this are not sent: header space is bounded at the other end.
+/// The most warnings in a response, because clients limit the size of headers.
 const MAX_WARNINGS: usize = 64;
-/// Once all of them together are longer than the first, each is cut to the second and the rest left out; in characters,
-/// as upstream has it.
+/// If all warnings together exceed `LONG_WARNINGS` characters, each is truncated to `CUT_WARNING` and the rest are
+/// dropped, as in upstream.
 const LONG_WARNINGS: usize = 4096;
 const CUT_WARNING: usize = 256;
 /// A larger object may take seconds to validate or to merge.
@@ -48,21 +48,21 @@ pub struct Request {
     pub accept: Accept,
     pub user: User,
     pub now: Timestamp,
-    /// By when its answer has to begin, once that is known.
+    /// The time by which the response must begin, once it is known.
     pub deadline: Option<Instant>,
-    /// The store's revision, if that has been asked for since the request began.
+    /// The store's revision, if it has been read since the request began.
     pub latest: Option<u64>,
     pub audit_id: HeaderValue,
-    /// What flow control takes it for.
+    /// The request's FlowSchema and priority level.
     pub classified: Option<Classified>,
-    /// Whoever goes on after the answer has begun takes it along.
+    /// The flow control seat. A handler that continues after the response has begun takes it.
     pub seat: Mutex<Option<Seat>>,
     /// Held instead of the seat after a slow webhook.
     parked: Mutex<Option<tokio::sync::OwnedSemaphorePermit>>,
     pub conversions: Conversions,
-    /// Counts one that runs long; whoever goes on after the answer has begun keeps a copy.
+    /// Counts a long-running request. A handler that continues after the response has begun keeps a clone.
     pub lasting: Option<Arc<GaugeGuard>>,
-    /// For a seat, and for admission webhooks.
+    /// The time spent waiting for a seat and for admission webhooks.
     waited: Mutex<Duration>,
     trail: Mutex<Option<Box<AuditContext>>>,
     is_heavy: AtomicBool,
@@ -108,14 +108,14 @@ impl Request {
         }
     }
 
-    /// The whole body; a second reader finds it empty.
+    /// Reads the whole body. A second call returns an empty one.
     pub async fn read_body(&self) -> Result<Bytes, ApiError> {
         let body = self.read_unaudited().await?;
         self.audit(|trail| trail.received(body::media_type(&self.headers), &body));
         Ok(body)
     }
 
-    /// For a caller that tells the audit what it has made of it.
+    /// Like [`Self::read_body`], for a caller that records the decoded object in the audit event itself.
     pub async fn read_unaudited(&self) -> Result<Bytes, ApiError> {
         let Some(incoming) = self.take_body() else { return Ok(Bytes::new()) };
         let body = body::read(incoming).await?;
@@ -144,14 +144,14 @@ impl Request {
         self.trail.lock().take()
     }
 
-    /// Tells of so many bytes that are about to be worked on.
+    /// Reports that `bytes` are about to be processed. A large amount marks the request as heavy.
     pub async fn weigh(&self, bytes: usize) {
         if bytes > HEAVY_BYTES && !self.is_heavy.swap(true, Ordering::Relaxed) {
             tokio::task::yield_now().await;
         }
     }
 
-    /// Runs its handler; apart from all other requests once it has turned out to be heavy.
+    /// Runs the request's handler. Once the request is marked as heavy, it runs off the async workers.
     pub async fn drive<T>(&self, handler: impl Future<Output = T>) -> T {
         let mut handler = std::pin::pin!(handler);
         std::future::poll_fn(|cx| {
@@ -161,7 +161,7 @@ impl Request {
         .await
     }
 
-    /// Waits for what the server is not to answer for, if it is slow.
+    /// Awaits `others`, and excludes the time from the latency for which the server is responsible.
     pub async fn wait_for<T>(&self, others: impl Future<Output = T>) -> T {
         let begun = Instant::now();
         let outcome = others.await;
@@ -193,7 +193,7 @@ impl Request {
         *self.waited.lock()
     }
 
-    /// As far as the client has said.
+    /// Returns the length of the body, if the client has declared it.
     pub fn body_bytes(&self) -> Option<u64> {
         self.body.lock().as_ref().map_or(Some(0), |body| body.size_hint().exact())
     }
@@ -226,7 +226,7 @@ impl Request {
         warnings.iter().map(|text| text.chars().take(length).collect()).take_while(fits).collect()
     }
 
-    /// By which the client knows this server.
+    /// Returns the host name that the client used for this server.
     pub fn host(&self) -> &str {
         self.uri.authority().map_or_else(|| self.header("host"), |authority| authority.as_str())
     }
@@ -253,13 +253,13 @@ impl AuditContext {
     }
 }
 
-/// Who writes, when, and whether for real.
+/// The user, time and dry-run mode of a write.
 #[derive(Clone, Copy)]
 pub struct Writer<'a> {
     pub user: &'a User,
     pub now: Timestamp,
     pub dry_run: bool,
-    /// Takes warnings; absent for what the server does on its own account.
+    /// Receives warnings. `None` for the server's own writes.
     pub request: Option<&'a Request>,
 }
 

@@ -1,5 +1,5 @@
-//! What the server itself keeps in the cluster: the system namespaces, the system priority classes, the services' range, and the
-//! `kubernetes` service with the endpoints that lead back here.
+//! The objects that the API server maintains itself: the system namespaces and PriorityClasses, the default
+//! ServiceCIDR, and the `kubernetes` Service with its endpoints.
 
 use std::net::{IpAddr, SocketAddr};
 use std::num::NonZeroUsize;
@@ -18,11 +18,11 @@ use crate::write::update::Rules;
 use crate::write::{WriteContext, loopback};
 
 const NAMESPACES: &[&str] = &["kube-system", "kube-public", "kube-node-lease", "default"];
-/// How often a server says that it runs, and for how long that holds.
+/// How often a server renews its endpoint lease, and how long the lease lasts.
 const INTERVAL: Duration = Duration::from_secs(5);
 const SERVER_LIFE: Duration = Duration::from_secs(15);
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
-/// As upstream.
+/// Upstream's interval.
 const REPAIR_INTERVAL: Duration = Duration::from_secs(180);
 
 /// How the endpoints of the `kubernetes` Service are maintained.
@@ -50,7 +50,7 @@ pub trait ControlPlaneContext: WriteContext {
     }
 }
 
-/// Makes what is missing.
+/// Creates the objects that are missing.
 pub async fn bootstrap(api: &dyn ControlPlaneContext) -> Result<(), ApiError> {
     for namespace in NAMESPACES {
         let object = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": namespace}});
@@ -87,7 +87,8 @@ pub async fn bootstrap(api: &dyn ControlPlaneContext) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// Services keep their addresses, so other flags than the cluster was founded with change nothing.
+/// Compares the flag with the stored ServiceCIDR. Services keep their ClusterIPs, so changing the flag later has no
+/// effect.
 fn check_ranges(api: &dyn ControlPlaneContext, asked: &[String]) -> Result<(), ApiError> {
     let Some(stored) = api.cached("servicecidrs").get(cluster_ips::DEFAULT_RANGE) else { return Ok(()) };
     let stored: Vec<String> = serde_json::from_value(stored.value()["spec"]["cidrs"].take()).unwrap_or_default();
@@ -108,7 +109,7 @@ fn check_ranges(api: &dyn ControlPlaneContext, asked: &[String]) -> Result<(), A
     Ok(())
 }
 
-/// The first range serves before any controller runs.
+/// Marks the default ServiceCIDR as ready, because it is needed before any controller runs.
 fn ready(old: &Value) -> Value {
     let mut new = old.clone();
     if old["status"]["conditions"].is_null() && old["metadata"]["deletionTimestamp"].is_null() {
@@ -120,13 +121,13 @@ fn ready(old: &Value) -> Value {
     new
 }
 
-/// A cluster may gain a range of the other family; nothing else of its first ranges can change.
+/// Adds a range of the second IP family. Nothing else in the default ServiceCIDR can change.
 fn with_second_family(old: &Value, wanted: &Value) -> Value {
     let grows = old["spec"]["cidrs"] == json!([wanted["spec"]["cidrs"][0]]);
     with(old, wanted, if grows { &["/spec/cidrs"] } else { &[] })
 }
 
-/// Keeps what is written down of services' addresses as it should be.
+/// Periodically repairs the IPAddress objects of Services.
 pub async fn keep_addresses(api: &dyn ControlPlaneContext, stop: CancellationToken) {
     while stop.run_until_cancelled(tokio::time::sleep(REPAIR_INTERVAL)).await.is_some() {
         if let Err(error) = cluster_ips::repair(api).await {
@@ -140,7 +141,7 @@ pub async fn keep_node_ports(api: &dyn ControlPlaneContext, stop: CancellationTo
     stop.run_until_cancelled(shared_ports::repair(api)).await;
 }
 
-/// Keeps the `kubernetes` service and its endpoints as they should be, and makes again what the cluster began with.
+/// Reconciles the `kubernetes` Service and its endpoints, and recreates the bootstrap objects if they are deleted.
 pub async fn keep(api: &dyn ControlPlaneContext, stop: CancellationToken) {
     let kept = async {
         loop {
@@ -158,13 +159,13 @@ pub async fn keep(api: &dyn ControlPlaneContext, stop: CancellationToken) {
     stop.run_until_cancelled(Box::pin(kept)).await;
 }
 
-/// Without its namespace no node could renew its lease, and without the range no service would get an address.
+/// Returns whether a bootstrap object is missing. Node Leases need their namespace, and Services need the ServiceCIDR.
 fn is_incomplete(api: &dyn ControlPlaneContext) -> bool {
     NAMESPACES.iter().any(|name| api.cached("namespaces").get(name).is_none())
         || api.cached("servicecidrs").get(cluster_ips::DEFAULT_RANGE).is_none()
 }
 
-/// When the server is told to stop, pods are sent to the others, if there are any.
+/// At shutdown, removes this server from the endpoints of the `kubernetes` Service, if there are others.
 pub async fn leave(api: &dyn ControlPlaneContext, leaving: &CancellationToken) {
     leaving.cancelled().await;
     let left = async {
@@ -190,7 +191,7 @@ pub async fn leave(api: &dyn ControlPlaneContext, leaving: &CancellationToken) {
     }
 }
 
-/// Where each server that runs has a key, named by its address.
+/// Returns the key prefix under which each running server has a key named by its address.
 fn servers(api: &dyn ControlPlaneContext) -> String {
     format!("{}/masterleases/", api.store().prefix())
 }
@@ -223,7 +224,7 @@ pub async fn reconcile(api: &dyn ControlPlaneContext) -> Result<(), ApiError> {
 
 async fn renew_lease(api: &dyn ControlPlaneContext) -> Result<(), ApiError> {
     let key = format!("{}{}", servers(api), api.advertised().ip());
-    // Upstream's servers go by the value, not by the key.
+    // Upstream's servers read the address from the value, not from the key.
     let own = json!({
         "kind": "Endpoints", "apiVersion": "v1", "metadata": {"annotations": {SUPPORT_ANNOTATION: "true"}},
         "subsets": [{"addresses": [{"ip": api.advertised().ip()}]}],
@@ -263,7 +264,7 @@ fn limit_to_count(mut all: Vec<String>, own: String, count: NonZeroUsize) -> Vec
 /// Writes the Endpoints and the EndpointSlice. They are never emptied.
 async fn publish(api: &dyn ControlPlaneContext, mut all: Vec<String>) -> Result<(), ApiError> {
     let port = api.advertised().port();
-    // No pod could reach such a server.
+    // Pods cannot reach a server on a loopback address.
     all.retain(|address| !address.parse().is_ok_and(|address: IpAddr| address.is_loopback()));
     if all.is_empty() {
         return Ok(());
@@ -291,7 +292,7 @@ async fn publish(api: &dyn ControlPlaneContext, mut all: Vec<String>) -> Result<
     ensure(api, ("discovery.k8s.io", "v1", "endpointslices"), slice, &|old, wanted| with(old, wanted, &fields)).await
 }
 
-/// The old object with some fields as wanted.
+/// Returns `old` with the fields at `pointers` taken from `wanted`.
 fn with(old: &Value, wanted: &Value, pointers: &[&str]) -> Value {
     let mut new = old.clone();
     for pointer in pointers {

@@ -1,5 +1,5 @@
-//! Keeps flow control in step with its objects: the built-in ones exist, schemas say whether their level does, and changes
-//! take effect.
+//! Reconciles API Priority and Fairness: creates the built-in objects, sets the Dangling condition of FlowSchemas, and
+//! applies changes.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -19,10 +19,11 @@ use crate::write::update::Rules;
 use crate::write::{WriteContext, loopback};
 
 const SCHEMAS: &str = "flowschemas";
-/// Suggested objects are put right when nothing has changed for so long: servers of two versions may disagree about them.
+/// Suggested objects are reset only after this long without a change, because servers of two versions may disagree
+/// about them.
 const REPAIR_DELAY: Duration = Duration::from_secs(5);
 
-/// Makes what is missing of the built-in objects, and puts right those that are not as they must be.
+/// Creates the missing built-in objects, and resets those that differ.
 pub async fn bootstrap(api: &dyn WriteContext) -> Result<(), ApiError> {
     for (plural, objects) in [(LEVELS, defaults::levels()), (SCHEMAS, defaults::schemas())] {
         loopback::in_batches(objects.into_iter().map(|object| ensure(api, plural, object).boxed()).collect()).await?;
@@ -78,7 +79,7 @@ fn typed<T: DeserializeOwned>(api: &dyn Listers, path: &str) -> Vec<T> {
     api.cached(path).all().iter().filter_map(|entry| entry.typed().ok()).collect()
 }
 
-/// Mandatory objects come back when somebody takes them away, and schemas without their level are said to dangle.
+/// Recreates deleted mandatory objects, and marks FlowSchemas whose priority level is missing as dangling.
 async fn settle(api: &dyn WriteContext) -> Result<(), ApiError> {
     let levels: Vec<PriorityLevelConfiguration> = typed(api, LEVELS);
     let known: BTreeSet<String> = levels.into_iter().filter_map(|level| level.metadata.name).collect();

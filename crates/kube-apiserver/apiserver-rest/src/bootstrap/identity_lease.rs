@@ -1,4 +1,4 @@
-//! A Lease in `kube-system` for every API server that runs, by which others count them (KEP-1965).
+//! The identity Lease of each running API server in `kube-system`, by which other components count them (KEP-1965).
 
 use std::time::Duration;
 
@@ -13,11 +13,11 @@ use crate::write::{WriteContext, loopback};
 
 const NAMESPACE: &str = "kube-system";
 const LABEL: &str = "apiserver.kubernetes.io/identity";
-/// As upstream.
+/// Upstream's lifetime.
 const LIFE_SECONDS: i64 = 3600;
 const RENEWAL: Duration = Duration::from_secs(60);
 
-/// Renews this server's Lease, and removes those of servers that have gone.
+/// Renews this server's Lease, and deletes those of servers that have stopped.
 pub async fn keep(api: &dyn WriteContext, stop: CancellationToken) {
     let host = host();
     let holder = format!("{}_{}", name(&host), uuid::Uuid::new_v4());

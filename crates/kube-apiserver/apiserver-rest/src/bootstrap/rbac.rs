@@ -1,5 +1,5 @@
-//! Brings the built-in roles and bindings up to date at start (adding what is missing, never taking away what an
-//! administrator added; a role with autoupdate "false" is left alone), and fills aggregated roles once.
+//! Reconciles the built-in roles and bindings at startup, and fills aggregated roles once. It adds what is missing and
+//! never removes what an administrator added. A role with autoupdate set to `false` is left alone.
 
 use api::{ApiError, meta};
 use apiserver_auth::authz::bootstrap::{self, AUTOUPDATE};
@@ -78,7 +78,8 @@ async fn ensure(api: &dyn WriteContext, plural: &str, wanted: &impl Serialize) -
     if current.as_ref().is_some_and(|old| is_left_alone(&old.value) || is_left_alone(&wanted)) {
         return Ok(());
     }
-    // The built-in subjects, which may be everybody, must not get another role; and that of a binding cannot be changed.
+    // The built-in subjects, which may include all users, must not get a different role. `roleRef` is immutable, so the
+    // binding is recreated.
     if let Some(old) = current.take_if(|old| old.value["roleRef"] != wanted["roleRef"]) {
         let only = Deletion { uid: Some(meta::uid(&old.value).to_owned()), ..Deletion::default() };
         if let Err(error) = delete::one(api, kind, &writer, &namespace, &name, &only).await {
@@ -103,7 +104,7 @@ fn is_left_alone(object: &Value) -> bool {
     meta::annotation(object, AUTOUPDATE) == Some("false")
 }
 
-/// The existing object with everything that the built-in one has.
+/// Returns the existing object, extended by everything in the built-in one.
 fn reconciled(old: &Value, wanted: &Value) -> Value {
     let mut new = old.clone();
     if is_left_alone(old) {
@@ -118,7 +119,7 @@ fn reconciled(old: &Value, wanted: &Value) -> Value {
         }
     }
     restore_aggregation(&mut new, wanted);
-    // The rules of an aggregated role are the aggregator's.
+    // The rules of an aggregated role belong to the aggregation controller.
     if wanted["aggregationRule"].is_null() && !wanted["rules"].is_null() {
         let missing = missing_rules(&new["rules"], &wanted["rules"]);
         append(&mut new["rules"], missing);
@@ -131,7 +132,8 @@ fn reconciled(old: &Value, wanted: &Value) -> Value {
     new
 }
 
-/// A role with rules of its own may have none: they would be overwritten.
+/// Adds the missing built-in selectors. A built-in role with its own rules loses any aggregation rule, which would
+/// overwrite them.
 fn restore_aggregation(role: &mut Value, wanted: &Value) {
     if let Some(selectors) = wanted["aggregationRule"]["clusterRoleSelectors"].as_array() {
         let have = &mut role["aggregationRule"]["clusterRoleSelectors"];
@@ -160,15 +162,15 @@ fn missing_rules(have: &Value, wanted: &Value) -> Vec<Value> {
     typed(wanted).iter().filter(|r| uncovered(r)).map(|r| json!(r)).collect()
 }
 
-/// So that `admin`, `edit` and `view` grant something before a controller manager runs; from then on they are its controller's.
-/// A role that cannot be written holds up neither the others nor the server's start.
+/// Fills the aggregated roles, so that `admin`, `edit` and `view` work before the controller manager runs and takes
+/// over. A failed write blocks neither the other roles nor startup.
 async fn aggregate_all(api: &dyn WriteContext) {
     let kind = api.kind(GROUP, "v1", "clusterroles");
     let entries = api.cached("clusterroles").all();
     let roles: Vec<ClusterRole> = entries.iter().filter_map(|e| e.typed().ok()).collect();
     let user = User::loopback();
     for role in roles.iter().filter(|r| r.aggregation_rule.is_some()) {
-        let rules = api::rbac::gathered(role, &Vec::from_iter(&roles));
+        let rules = api::rbac::aggregated_rules(role, &Vec::from_iter(&roles));
         if has_just(role.rules.as_deref().unwrap_or_default(), &rules) {
             continue;
         }
@@ -188,7 +190,8 @@ async fn aggregate_all(api: &dyn WriteContext) {
     }
 }
 
-/// In any order: upstream's controller manager fills those of a ring in another.
+/// Compares rules ignoring order, because upstream's controller orders them differently for roles that aggregate each
+/// other.
 fn has_just(have: &[PolicyRule], distinct: &[PolicyRule]) -> bool {
     have.len() == distinct.len() && distinct.iter().all(|rule| have.contains(rule))
 }

@@ -1,5 +1,6 @@
-//! Where a proxy may lead. Addresses of pods, nodes and endpoints are written by others, and must not open what only this
-//! server can reach: its loopback, where the store may listen, or a cloud's metadata service.
+//! Restricts the targets of proxied requests. Users write the addresses of pods, nodes and endpoints, so these must not
+//! expose what only this server can reach: its loopback interface, where the store may listen, or a cloud metadata
+//! service.
 
 use std::net::IpAddr;
 
@@ -21,7 +22,7 @@ fn is_local(ip: IpAddr) -> bool {
     on_link || ip.is_loopback() || ip.is_unspecified() || ip.is_multicast()
 }
 
-/// Whoever may write the endpoints of a namespace can name any address in them.
+/// Returns whether a pod in the namespace has this IP. A user who can write endpoints can put any address in them.
 pub fn is_of_pod(api: &dyn Listers, namespace: &str, ip: &str) -> bool {
     let quoted = format!("{ip:?}");
     let pods = api.cached("pods").in_namespace(namespace);

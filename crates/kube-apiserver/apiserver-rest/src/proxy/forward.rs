@@ -1,4 +1,4 @@
-//! Passing a request on and its answer back, and joining two connections once both have switched protocols.
+//! Forwards a request and its response, and joins two connections after a protocol upgrade.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,11 +18,11 @@ use hyper_util::rt::TokioIo;
 
 use super::{Backend, Destination, Place, empty};
 
-/// What a backend says when it refuses is quoted up to here.
+/// How much of a backend's error response is quoted.
 const MAX_ERROR: usize = 50 << 10;
 /// How long the two sides may take to switch protocols.
 const UPGRADE_TIMEOUT: Duration = Duration::from_secs(30);
-/// Headers of one connection only (RFC 9110, section 7.6.1), and the client's credentials.
+/// Hop-by-hop headers (RFC 9110, section 7.6.1), and the client's credentials.
 const NOT_FORWARDED: &[&str] = &[
     "connection",
     "keep-alive",
@@ -36,7 +36,7 @@ const NOT_FORWARDED: &[&str] = &[
     "authorization",
 ];
 
-/// Passes a request on and streams what comes back.
+/// Forwards a request and streams the response.
 pub async fn stream(
     backend: &Backend,
     to: &Destination,
@@ -52,13 +52,13 @@ pub async fn stream(
     let mut forwarded = prepared(to, method, path_and_query, body)?;
     copy_headers(request, forwarded.headers_mut());
     if request.header("accept").contains("text/html") {
-        // A page is read on its way.
+        // Request an uncompressed page, because its links are rewritten.
         forwarded.headers_mut().remove(header::ACCEPT_ENCODING);
     }
     backend.send(to, forwarded).await
 }
 
-/// Asks on the server's own account: nothing of the client's goes along.
+/// Sends a GET as the server itself, without any of the client's headers.
 pub async fn get(backend: &Backend, to: &Destination, path_and_query: &str) -> Result<Response<Incoming>, ApiError> {
     backend.send(to, prepared(to, Method::GET, path_and_query, empty())?).await
 }
@@ -69,7 +69,7 @@ fn prepared(to: &Destination, method: Method, path_and_query: &str, body: Body) 
     request.map_err(|e| ApiError::bad_request(e.to_string()))
 }
 
-/// `Connection` may name further headers that end with this one.
+/// The `Connection` header can name further hop-by-hop headers.
 fn is_forwarded(name: &HeaderName, all: &HeaderMap) -> bool {
     let lists = all.get_all(header::CONNECTION).iter().filter_map(|value| value.to_str().ok());
     let mut named = lists.flat_map(|list| list.split(','));
@@ -101,7 +101,7 @@ fn copy_headers(request: &ClientRequest, to: &mut HeaderMap) {
     }
 }
 
-/// HTTP/2 has a header for each; in HTTP/1.1 there may be only one (RFC 9113, section 8.2.3).
+/// Joins the Cookie headers. HTTP/2 may have one per cookie, but HTTP/1.1 allows only one (RFC 9113, section 8.2.3).
 fn join_cookies(headers: &mut HeaderMap) {
     let all: Vec<&[u8]> = headers.get_all(header::COOKIE).iter().map(HeaderValue::as_bytes).collect();
     if all.len() > 1 {
@@ -110,7 +110,7 @@ fn join_cookies(headers: &mut HeaderMap) {
     }
 }
 
-/// A backend's answer as ours.
+/// Converts a backend's response to a reply.
 pub fn reply(response: Response<Incoming>) -> Reply {
     let (parts, body) = response.into_parts();
     let content_type = parts.headers.get(header::CONTENT_TYPE).cloned();
@@ -127,7 +127,7 @@ pub fn reply(response: Response<Incoming>) -> Reply {
     reply
 }
 
-/// The same for who looks at a pod or a Service from outside: links lead there, too.
+/// Like [`reply`], and rewrites links so that they go through the proxy too.
 pub fn page(response: Response<Incoming>, place: Place) -> Reply {
     let has_links = Place::has_links(response.headers());
     let mut reply = reply(response);
@@ -150,7 +150,7 @@ pub fn page(response: Response<Incoming>, place: Place) -> Reply {
     reply
 }
 
-/// A kubelet's refusal in the words of the API.
+/// Converts a kubelet's error response to an API error.
 pub async fn refusal(response: Response<Incoming>) -> ApiError {
     let code = response.status();
     let body = Limited::new(response.into_body(), MAX_ERROR).collect().await;
@@ -170,7 +170,8 @@ pub async fn refusal(response: Response<Incoming>) -> ApiError {
     }
 }
 
-/// Passes an upgrade on. When the backend switches protocols, so do we, and the bytes flow unchanged in both directions.
+/// Forwards an upgrade request. If the backend switches protocols, so does this server, and bytes are relayed unchanged
+/// in both directions.
 pub async fn tunnel(
     backend: &Backend,
     to: &Destination,
@@ -189,7 +190,7 @@ pub async fn tunnel(
     };
     let mut response = backend.send(to, forwarded).await?;
     if response.status().is_redirection() {
-        // The client would follow with its credentials, to a pod of another node, say.
+        // The client would follow a redirect with its credentials, for example to a pod on another node.
         return Err(ApiError::new(
             500,
             "",

@@ -14,10 +14,11 @@ use lol_html::send::{Element, HtmlRewriter, Settings};
 use lol_html::{MemorySettings, OutputSink, element};
 use parking_lot::Mutex;
 
-/// For a tag that has not ended and the elements that are open. Beyond it the rest of a page goes on as it is.
+/// The buffer limit for an unfinished tag and the open elements. Beyond it, the rest of the page is passed on
+/// unchanged.
 const MAX_HELD: usize = 1 << 20;
 
-/// Where HTML has URLs, beside the elements that are rare.
+/// The HTML attributes that hold URLs, except those of rare elements.
 const ATTRIBUTES: &[(&str, &[&str])] = &[
     ("a, area, base, link", &["href"]),
     ("audio, embed, img, input, script, source, video, frame, iframe", &["src"]),
@@ -32,17 +33,18 @@ const ATTRIBUTES: &[(&str, &[&str])] = &[
     ("html", &["manifest"]),
 ];
 
-/// Whose links, and where they lead from outside.
+/// Rewrites the links of one backend to its proxy path.
 #[derive(Clone, Debug)]
 pub struct Place {
     /// `/api/v1/namespaces/a/pods/b/proxy`
     pub prefix: String,
-    /// What the page may call itself: `10.0.0.1:80`, or what the client has asked for.
+    /// The hosts by which a page may refer to itself: the backend's, such as `10.0.0.1:80`, and the one that the client
+    /// requested.
     pub hosts: [String; 2],
 }
 
 impl Place {
-    /// A URL as it is from outside; `None`: it stays.
+    /// Returns the URL through the proxy, or `None` if it needs no change.
     pub fn moved(&self, url: &str) -> Option<String> {
         let bare = ["http://", "https://"].iter().find_map(|scheme| url.strip_prefix(scheme));
         let own = self.hosts.iter().find_map(|host| bare?.strip_prefix(host));
@@ -61,13 +63,13 @@ impl Place {
         }
     }
 
-    /// Whether it is a page that can be read.
+    /// Returns whether the response is an HTML page that can be rewritten.
     pub fn has_links(headers: &HeaderMap) -> bool {
         let text = |name| headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
         text(header::CONTENT_TYPE).starts_with("text/html") && text(header::CONTENT_ENCODING).is_empty()
     }
 
-    /// The page with its links moved, while it comes.
+    /// Rewrites the links of a page while it is streamed.
     pub fn page<S, E>(self, body: S) -> impl Stream<Item = Result<Bytes, BoxError>> + Send + 'static
     where
         S: Stream<Item = Result<Bytes, E>> + Send + Unpin + 'static,
@@ -118,7 +120,7 @@ impl Place {
     }
 }
 
-/// What the rewriter has given out and nobody has sent yet.
+/// The rewriter's output that has not been sent yet.
 #[derive(Clone, Default)]
 struct Written(Arc<Mutex<Vec<u8>>>);
 

@@ -1,5 +1,5 @@
-//! The server as a client: of kubelets over mutual TLS, of pods and services for the proxy subresource, and of
-//! other API servers.
+//! The API server's HTTP client: for kubelets over mutual TLS, for pods and Services behind the `proxy` subresource,
+//! and for other API servers.
 
 pub mod address;
 mod forward;
@@ -35,7 +35,7 @@ pub struct Destination {
 }
 
 impl Destination {
-    /// As in a URL.
+    /// Returns the host and port as they appear in a URL.
     pub fn authority(&self) -> String {
         let Self { host, port, .. } = self;
         if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
@@ -45,11 +45,11 @@ impl Destination {
 #[derive(Clone, Debug)]
 pub enum Security {
     Plain,
-    /// A kubelet: its certificate is verified, ours is shown.
+    /// Mutual TLS with a kubelet.
     Kubelet,
-    /// A pod that serves TLS: nobody vouches for its certificate, as upstream's proxy takes it.
+    /// TLS to a pod, without verifying its certificate, as in upstream's proxy.
     Unverified,
-    /// Another API server, with its own configuration and under this name.
+    /// TLS to another API server, with its own configuration and expected server name.
     Verified(Arc<ClientConfig>, ServerName<'static>),
 }
 
@@ -116,7 +116,7 @@ async fn exchange(
     sender.send_request(request).await.map_err(failed)
 }
 
-/// A failure of [`Backend::send`] for who asks through a proxy: it is none of this server's.
+/// Converts a 500 from [`Backend::send`] to a 503, because an unreachable proxy target is not this server's fault.
 pub fn unreached(error: ApiError) -> ApiError {
     if error.code() != 500 {
         return error;

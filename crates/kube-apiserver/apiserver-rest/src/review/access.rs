@@ -1,4 +1,4 @@
-//! The access reviews: the authorizer's answers, as objects.
+//! Access reviews, which return the authorizer's decisions as objects.
 
 use api::field::{Error, Path};
 use api::{ApiError, ErrorList};
@@ -13,14 +13,14 @@ use serde_json::{Value, json};
 use super::{created, review};
 use crate::call::Call;
 
-/// Whose access is asked about.
+/// The user whose access is reviewed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReviewSubject {
-    /// The user in the spec, anywhere.
+    /// The user in the spec, in any namespace.
     Given,
     /// The user in the spec, in the request's namespace.
     Local,
-    /// Whoever asks.
+    /// The user who makes the request.
     Own,
 }
 
@@ -147,7 +147,7 @@ pub async fn rules(call: &Call<'_>) -> Result<Reply, ApiError> {
     let is_node = user.node_name().is_some();
     review["status"] = json!({"resourceRules": resource, "nonResourceRules": other, "incomplete": is_node});
     if is_node {
-        // What a node may do follows from its pods.
+        // A node's permissions depend on its pods, so they cannot be listed as rules.
         review["status"]["evaluationError"] = "node authorizer does not support user rule resolution".into();
     } else if call.api.authorizer().has_webhook() {
         review["status"]["incomplete"] = true.into();

@@ -42,7 +42,7 @@ pub async fn myself(call: &Call<'_>) -> Result<Reply, ApiError> {
     created(call, review)
 }
 
-/// The review as webhooks leave it.
+/// Decodes the review, and returns it after admission webhooks have run.
 pub async fn review(call: &Call<'_>) -> Result<Value, ApiError> {
     let Call { kind, request, .. } = call;
     let options = WriteOptions::parse(&request.query, "CreateOptions")?;
@@ -56,7 +56,7 @@ pub async fn review(call: &Call<'_>) -> Result<Value, ApiError> {
     Ok(review)
 }
 
-/// The review with its answer.
+/// Responds with the completed review.
 pub fn created(call: &Call<'_>, mut review: Value) -> Result<Reply, ApiError> {
     if review["metadata"].is_null() {
         review["metadata"] = json!({"creationTimestamp": null});

@@ -1,4 +1,4 @@
-//! `pods/binding` and the old `bindings`: a pod gets its node, once.
+//! `pods/binding` and the legacy `bindings` resource, which assign a pod to a node once.
 
 use api::field::{Error, Path};
 use api::status::GroupResource;
@@ -77,7 +77,7 @@ async fn bind(
         owns: Owns::Settled,
     };
     let change: Mutation<'_> = &|pod| bound(pods, pod, binding, &now);
-    // NodeRestriction is the one plugin that has a say on the pod's side of a binding.
+    // NodeRestriction is the only plugin that checks the pod update of a binding.
     let is_plain = !options.dry_run && !request.user.in_group("system:nodes");
     if !(is_plain && bind_cached(api, &target, change).await?) {
         Box::pin(update::update(api, &writer, &target, change)).await?;
@@ -86,8 +86,8 @@ async fn bind(
     Ok(Reply::json(StatusCode::CREATED, &status))
 }
 
-/// Binds the pod as the cache has it, without decoding it (docs/design/api-server.md). False if nothing is written: a
-/// refusal, or a cache that is behind, is left to the way of all other updates.
+/// Binds the cached pod without decoding it (docs/design/api-server.md). Returns false if nothing was written.
+/// Rejections and a stale cache are then handled by the normal update path.
 async fn bind_cached(api: &dyn Storage, target: &Target<'_>, change: Mutation<'_>) -> Result<bool, ApiError> {
     let Target { kind, namespace, name, .. } = *target;
     let Some(old) = api.cache(kind).and_then(|cache| cache.get(&kind.key(namespace, name))) else { return Ok(false) };
@@ -127,7 +127,7 @@ fn check_node_name(binding: &Value) -> Result<(), ApiError> {
     if errors.is_empty() { Ok(()) } else { Err(ApiError::invalid("", "Binding", meta::name(binding), &errors)) }
 }
 
-/// They become the pod's, which is not validated again.
+/// Validates the binding's labels. They are copied to the pod, which is not validated again.
 fn check_labels(binding: &Value) -> Result<(), ApiError> {
     let errors = objectmeta::validate_labels(&meta::labels(binding), &Path::new("metadata.labels"));
     if errors.is_empty() { Ok(()) } else { Err(ApiError::invalid("", "Binding", meta::name(binding), &errors)) }

@@ -1,4 +1,4 @@
-//! `log`, `exec`, `attach`, `portforward` and `proxy`: found here, streamed from where the pod is.
+//! `log`, `exec`, `attach`, `portforward` and `proxy`: resolves the target, then streams from the kubelet or the pod.
 
 use std::sync::Arc;
 
@@ -157,7 +157,7 @@ pub async fn exec(call: &Call<'_>, sub: Sub) -> Result<Reply, ApiError> {
     let pod = pod(call).await?;
     let container = container(&pod, query.filled("container"))?;
     let node = assigned(&pod)?;
-    // The kubelet has its own words for the streams. `stdout` and `stderr` are on unless switched off for attach only.
+    // The kubelet uses different names for the streams. Only for attach, `stdout` and `stderr` default to on.
     let mut pairs: Vec<(&str, &str)> = Vec::new();
     for (ours, theirs) in [("stdin", "input"), ("stdout", "output"), ("stderr", "error"), ("tty", "tty")] {
         if query.truthy(ours) {
@@ -196,7 +196,7 @@ fn assigned(pod: &Value) -> Result<&str, ApiError> {
     node_of(pod).ok_or_else(|| ApiError::bad_request(format!("pod {name} does not have a host assigned")))
 }
 
-/// Lets webhooks look at what a stream is asked to do. What is false, empty or nothing is left out, as Go leaves it out.
+/// Runs admission on the options of a stream. False, empty and null options are omitted, as in Go.
 async fn admit(call: &Call<'_>, sub: Sub, asked: Map<String, Value>) -> Result<(), ApiError> {
     if call.request.query.get("dryRun").is_some() {
         return Err(ApiError::bad_request("dryRun is not supported"));
@@ -211,7 +211,8 @@ async fn admit(call: &Call<'_>, sub: Sub, asked: Map<String, Value>) -> Result<(
     dynamic::ask(&call.transient(), Operation::Connect, options, false).await.map(drop)
 }
 
-/// A WebSocket is opened with GET; that must not be enough where a POST needs `create`.
+/// Requires the verb `create`. A WebSocket is opened with GET, which must not grant what a POST would need `create`
+/// for.
 fn may_create(call: &Call<'_>) -> Result<(), ApiError> {
     let Call { api, request, .. } = *call;
     if request.info.verb == "create" {
@@ -258,7 +259,7 @@ pub async fn proxy(call: &Call<'_>) -> Result<Reply, ApiError> {
     }
     let own = request.uri.path();
     if info.rest.is_empty() && !own.ends_with('/') && matches!(request.method, Method::GET | Method::HEAD) {
-        // What a page refers to is beside it only if its own path ends there.
+        // Relative links in the page resolve correctly only if its path ends with a slash.
         return redirected(own, request.uri.query());
     }
     let body = request.take_body();
@@ -276,15 +277,16 @@ fn redirected(path: &str, query: Option<&str>) -> Result<Reply, ApiError> {
     Ok(moved.with(http::header::LOCATION, location))
 }
 
-/// What stands behind `proxy`, as the client wrote it, escapes, slashes and all. `segments` are there of it, empty ones too.
+/// Returns the path after `proxy` as the client sent it, with its escapes and slashes. It has `segments` segments,
+/// counting empty ones.
 fn proxied(path: &str, segments: usize) -> &str {
     let whole = path.trim_end_matches('/');
     let from = whole.rmatch_indices('/').take(segments).last().map_or(whole.len(), |(at, _)| at);
     if path[from..].is_empty() { "/" } else { &path[from..] }
 }
 
-/// A path without empty segments, `.` and `..`, as admission sees it and as it is sent on: a rule about `/admin/` holds
-/// for `//admin/` and `/x/../admin/`. One that had none of these keeps its escapes.
+/// Removes empty segments, `.` and `..`, so that a rule about `/admin/` also covers `//admin/` and `/x/../admin/`.
+/// Returns the path for admission and the one to forward. A path that was already clean keeps its escapes.
 fn cleaned(written: &str) -> (String, String) {
     const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/').remove(b'-').remove(b'.').remove(b'_').remove(b'~');
     let decoded = percent_decode_str(written).decode_utf8_lossy();

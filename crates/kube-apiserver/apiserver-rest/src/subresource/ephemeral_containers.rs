@@ -1,4 +1,4 @@
-//! `pods/ephemeralcontainers`: adds debugging containers to a running pod; what is there stays as it is.
+//! `pods/ephemeralcontainers`: adds debug containers to a running pod. Existing ones cannot be changed.
 
 use api::{ApiError, ErrorList, meta};
 use apiserver_model::http::reply::Reply;
@@ -30,7 +30,7 @@ fn added(old: &Value, new: &Value) -> Value {
 fn check(old: &Value, new: &Value) -> Result<(), ApiError> {
     let typed = |pod: &Value| codec::from_value::<Pod>(pod).map_err(ApiError::internal);
     let (after, before) = (typed(new)?, typed(old)?);
-    // A pod that today's rules would refuse can still be debugged.
+    // Ignore existing errors, so that a pod that current validation would reject can still be debugged.
     let known = validate_ephemeral_containers(&before, &before);
     let found = validate_ephemeral_containers(&after, &before);
     let errors: ErrorList =

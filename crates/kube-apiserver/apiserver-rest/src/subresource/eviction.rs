@@ -1,4 +1,4 @@
-//! `pods/eviction`: a delete that asks the pod's disruption budgets first.
+//! `pods/eviction`: a delete that respects the pod's PodDisruptionBudget.
 
 use api::field::{Error, Path};
 use api::selector::Selector;
@@ -23,10 +23,10 @@ use crate::verbs::corrupt_objects::UNSAFE_OPTION;
 use crate::write::update::{self, Owns, Rules, Target};
 use crate::write::{delete, managed_fields};
 
-/// A client is told to come back after this while the budget is still being worked out. One that is refused for good
-/// reason is told no time: client-go would wait and ask again by itself, and `drain` could not say why it waits.
+/// The Retry-After while a budget is still being computed. A real denial has none, because client-go would then retry
+/// silently and `kubectl drain` could not say why it is waiting.
 const RETRY_SECONDS: i32 = 10;
-/// More than this many evictions in progress are too much for the disruption controller to follow.
+/// The most evictions in progress that the disruption controller can track.
 const MAX_DISRUPTED: usize = 2000;
 
 pub async fn handle(call: &Call<'_>) -> Result<Reply, ApiError> {
@@ -49,7 +49,7 @@ pub async fn handle(call: &Call<'_>) -> Result<Reply, ApiError> {
             ErrorList::from_iter([Error::invalid(&Path::new("deleteOptions").child(UNSAFE_OPTION), true, why)]);
         return Err(ApiError::invalid("policy", "Eviction", &info.name, &errors));
     }
-    // The query is that of a creation, and says nothing of how to delete.
+    // The query holds create options, so it is not used for the deletion.
     let mut deletion = Deletion::parse(given.to_string().as_bytes(), &Query::parse(""))?;
     deletion.dry_run |= options.dry_run;
     let writer = Writer::of(request, deletion.dry_run);
@@ -58,13 +58,13 @@ pub async fn handle(call: &Call<'_>) -> Result<Reply, ApiError> {
     Ok(Reply::json(StatusCode::CREATED, &status))
 }
 
-/// False if the pod has become ready since it was judged.
+/// Tries to evict the pod. Returns false if it has become ready since the budget was checked.
 async fn attempt(call: &Call<'_>, writer: &Writer<'_>, mut deletion: Deletion) -> Result<bool, ApiError> {
     let Call { api, kind, request } = *call;
     let (namespace, name) = (&request.info.namespace, &request.info.name);
     let pod = objects::live(api, kind, namespace, name).await?;
     let pod = pod.ok_or_else(|| ApiError::not_found(kind.row.group_resource(), name))?;
-    // What is going to be refused spends no budget.
+    // Check these first, so that an eviction that will be rejected uses no budget.
     delete::check_preconditions(kind, &pod.value, &deletion)?;
     admission::delete(api, kind, writer, &pod.value, &deletion).await?;
     deletion.uid = Some(meta::uid(&pod.value).to_owned());
@@ -74,12 +74,12 @@ async fn attempt(call: &Call<'_>, writer: &Writer<'_>, mut deletion: Deletion) -
     if !mark(call, writer, &deletion, is_ready(&pod.value)).await? {
         return Ok(false);
     }
-    // It held for the mark, which has made another version.
+    // The precondition was checked when the condition was set, which changed the resourceVersion.
     deletion.resource_version = None;
     delete::one(api, kind, writer, namespace, name, &deletion).await.map(|_| true)
 }
 
-/// Nobody misses a pod that is over, has not begun or is already going.
+/// Returns whether the pod can be evicted without a budget: it is finished, pending or already terminating.
 fn may_go(pod: &Value) -> bool {
     let phase = pod["status"]["phase"].as_str().unwrap_or_default();
     matches!(phase, "Succeeded" | "Failed" | "Pending") || meta::is_deleting(pod)
@@ -90,7 +90,7 @@ fn is_ready(pod: &Value) -> bool {
     conditions.into_iter().any(|c| c["type"] == "Ready" && c["status"] == "True")
 }
 
-/// Says on the pod that it does not end by itself: its Job may not want to count that.
+/// Sets the DisruptionTarget condition, so that a Job can avoid counting the eviction as a failure.
 async fn mark(call: &Call<'_>, writer: &Writer<'_>, deletion: &Deletion, was_ready: bool) -> Result<bool, ApiError> {
     let Call { api, kind, request } = *call;
     let target = Target {
@@ -131,7 +131,7 @@ fn set_condition(object: &mut Value, mut condition: Value) {
     object["status"]["conditions"] = all.into();
 }
 
-/// Takes the disruption from the one budget that covers the pod.
+/// Takes one disruption from the single budget that covers the pod.
 async fn spend(call: &Call<'_>, writer: &Writer<'_>, pod: &Value, ready: bool) -> Result<(), ApiError> {
     let Call { api, request, .. } = *call;
     api.caches().own_writes(api.cached("poddisruptionbudgets")).await?;
@@ -154,7 +154,7 @@ async fn spend(call: &Call<'_>, writer: &Writer<'_>, pod: &Value, ready: bool) -
             ));
         }
     };
-    // An unready pod guards nothing once enough others are healthy, or always if the budget says so.
+    // An unready pod needs no budget if enough others are healthy, or if the policy is `AlwaysAllow`.
     let policy = budget["spec"]["unhealthyPodEvictionPolicy"].as_str().unwrap_or_default();
     let count = |field: &str| budget["status"][field].as_i64().unwrap_or(0);
     let enough = count("currentHealthy") >= count("desiredHealthy") && count("desiredHealthy") > 0;
@@ -220,7 +220,7 @@ fn spent(budget: &Value, pod: &str, now: &str) -> Result<Value, ApiError> {
     Ok(new)
 }
 
-/// Why a budget allows nothing. After a failure of its controller its numbers are old ones.
+/// Describes why a budget allows no disruption. Its counts are stale if its controller has failed.
 fn obstacle(status: &Value) -> String {
     const CLOSED: &str = "does not allow evicting pods currently";
     let [needs, has] = ["desiredHealthy", "currentHealthy"].map(|field| status[field].as_i64().unwrap_or(0));

@@ -1,4 +1,4 @@
-//! `namespaces/finalize`: changes finalizers; taking the last one off a namespace that is being deleted ends it.
+//! `namespaces/finalize`: changes `spec.finalizers`. Removing the last one from a terminating namespace deletes it.
 
 use api::{ApiError, meta};
 use apiserver_model::http::reply::Reply;
@@ -14,7 +14,7 @@ use crate::write::update::{Part, Rules};
 pub async fn handle(call: &Call<'_>) -> Result<Reply, ApiError> {
     let check = |old: &Value, new: &Value| {
         let kind = call.kind;
-        // All that is asked of a new Namespace is about these finalizers.
+        // The create validation of a Namespace checks only these finalizers.
         let ctx = write::context(old, &Writer::of(call.request, false), Rules::Main, "");
         let errors = kind.strategy.validate_create(new, &ctx).map_err(|e| validation::misfit(&kind.row, &e))?;
         validation::refuse(kind, new, &errors)?;

@@ -1,4 +1,4 @@
-//! Changes a few fields of an encoded object. Only these are decoded; all others are copied as the bytes that they are.
+//! Changes a few fields of an encoded object. Only those are decoded, and all others are copied as bytes.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -15,8 +15,8 @@ const SECTIONS: [&str; 3] = ["metadata", "spec", "status"];
 /// Encoded values by their names.
 type Members<'a> = BTreeMap<&'a str, Cow<'a, [u8]>>;
 
-/// What goes to the store when `change` has had its way with these fields of a served object. `None` if it declines, or the
-/// object is not written as [`object::encode`] writes one with these three sections.
+/// Applies `change` to these fields of a served object, and returns the bytes to store. Returns `None` if `change`
+/// does, or if the object is not in the form that [`object::encode`] gives to these three sections.
 pub fn changed(served: &[u8], fields: Fields, change: impl FnOnce(&Value) -> Option<Value>) -> Option<Vec<u8>> {
     let (head, mut rest) = object::split_type(served)?;
     let (mut excerpt, mut sections) = (Map::new(), Vec::new());
@@ -49,7 +49,7 @@ pub fn changed(served: &[u8], fields: Fields, change: impl FnOnce(&Value) -> Opt
     Some(out)
 }
 
-/// Takes an object off the front.
+/// Parses an object from the start of `json`.
 fn members<'a>(json: &mut &'a [u8]) -> Option<Members<'a>> {
     let mut all = Members::new();
     *json = json.strip_prefix(b"{")?;
@@ -60,7 +60,7 @@ fn members<'a>(json: &mut &'a [u8]) -> Option<Members<'a>> {
     Some(all)
 }
 
-/// Takes all that comes before a member's value. `None` if the name has an escape in it.
+/// Parses a member's name and the separators around it. Returns `None` if the name contains an escape.
 fn name<'a>(json: &mut &'a [u8]) -> Option<&'a str> {
     *json = json.strip_prefix(b",").unwrap_or(json);
     let (name, _) = next(json)?;
@@ -68,7 +68,7 @@ fn name<'a>(json: &mut &'a [u8]) -> Option<&'a str> {
     Some(name)
 }
 
-/// Takes a value, and its bytes, off the front.
+/// Parses a value from the start of `json`, and returns it with its bytes.
 fn next<'a, T: Deserialize<'a>>(json: &mut &'a [u8]) -> Option<(T, &'a [u8])> {
     let mut values = serde_json::Deserializer::from_slice(json).into_iter();
     Some((values.next()?.ok()?, json.split_off(..values.byte_offset())?))

@@ -27,7 +27,7 @@ pub async fn handle(call: &Call<'_>) -> Result<Reply, ApiError> {
         let found = objects::current(api, kind, &info.namespace, &info.name).await?;
         let found = found.ok_or_else(|| ApiError::not_found(kind.row.group_resource(), &info.name))?;
         let object = conversion::served(api, kind, found.value).await?;
-        // No number is not zero: an autoscaler would take that for being switched off.
+        // A missing value is not reported as zero, which an autoscaler would read as being disabled.
         let paths = kind.row.custom.as_ref().and_then(|custom| custom.scale.as_ref());
         if let Some(lacking) = paths.filter(|paths| paths.spec.first(&object).is_none()) {
             let field = lacking.spec.fields().unwrap_or_default().join(".");
@@ -61,7 +61,7 @@ pub async fn handle(call: &Call<'_>) -> Result<Reply, ApiError> {
             if let Some(config) = patch.config() {
                 let said = of_parent(call, &row, config)?;
                 let new = managed_fields::applied(kind, &writer, "scale", Some(old), &said, options.force)?;
-                // A number that its last owner has given up is zero, not absent.
+                // If the last manager has given up the field, it becomes zero rather than absent.
                 let scale = json!({"metadata": config["metadata"], "spec": {"replicas": read(&kind.row, &new).0}});
                 return apply(&kind.row, &new, &scale);
             }
@@ -76,7 +76,7 @@ pub async fn handle(call: &Call<'_>) -> Result<Reply, ApiError> {
     reply(call, &serde_json::from_slice(&updated.bytes).map_err(ApiError::internal)?)
 }
 
-/// The kind that the body speaks; it has no row of its own in the table.
+/// Returns a row for the Scale kind, which has none in the table.
 fn scale_row(call: &Call<'_>) -> Result<Resource, ApiError> {
     let row = &call.kind.row;
     let (group, version, kind) = api::table::Sub::Scale.kind(row);
@@ -96,7 +96,7 @@ fn reply(call: &Call<'_>, object: &Value) -> Result<Reply, ApiError> {
     Ok(Reply::json(StatusCode::OK, &response::shaped(&row, call.request, to_scale(&call.kind.row, object))?))
 }
 
-/// What a scale that is applied says of the object itself.
+/// Converts an applied Scale to an apply configuration of the parent object.
 fn of_parent(call: &Call<'_>, row: &Resource, scale: &Value) -> Result<Value, ApiError> {
     let text = |field: &str| scale.get(field).and_then(Value::as_str).unwrap_or_default();
     if (text("apiVersion"), text("kind")) != (&row.api_version(), &row.kind) {

@@ -1,4 +1,4 @@
-//! `status`, and `resize` of pods: the object itself, of which a write changes only its part.
+//! `status`, and the `resize` subresource of pods. Both take the whole object, but a write changes only a part of it.
 
 use api::{ApiError, ErrorList, meta};
 use apiserver_model::http::reply::Reply;
@@ -47,7 +47,7 @@ fn resized_with_defaults(old: &Value, new: &Value) -> Value {
     out
 }
 
-/// The old pod with the resources of the new one; whatever else is told to change stays as it is.
+/// Returns the old pod with the resources of the new one. All other changes are ignored.
 fn resized(old: &Value, new: &Value) -> Value {
     let mut out = old.clone();
     for list in ["containers", "initContainers"] {
@@ -55,7 +55,7 @@ fn resized(old: &Value, new: &Value) -> Value {
         let now = out["spec"][list].as_array().cloned().unwrap_or_default();
         let names = |list: &[Value]| list.iter().map(|c| c["name"].clone()).collect::<Vec<_>>();
         if names(&now) != names(&wanted) {
-            // For validation to say so.
+            // Keep the changed container list, so that validation rejects it.
             out["spec"][list] = wanted.into();
             continue;
         }

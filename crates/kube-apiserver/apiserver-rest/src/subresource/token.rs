@@ -78,7 +78,7 @@ pub async fn handle(call: &Call<'_>) -> Result<Reply, ApiError> {
     Ok(Reply::json(StatusCode::CREATED, &token))
 }
 
-/// The answer is named like its account, and keeps the client's labels and annotations.
+/// Sets the response's name and UID to those of the ServiceAccount, keeping the client's labels and annotations.
 fn identify(token: &mut Value, namespace: &str, name: &str, uid: &str) {
     let mut metadata = json!({"name": name, "namespace": namespace, "uid": uid});
     for field in ["annotations", "labels"] {
@@ -87,7 +87,7 @@ fn identify(token: &mut Value, namespace: &str, name: &str, uid: &str) {
     token["metadata"] = metadata;
 }
 
-/// The token, and for how many seconds it is said to hold.
+/// Issues the token, and returns it with the lifetime in seconds that is reported to the client.
 async fn issue(
     call: &Call<'_>,
     mut private: Private,
@@ -99,19 +99,19 @@ async fn issue(
     if granted < asked {
         request.warn(format!("requested expiration of {asked} seconds shortened to {granted} seconds"));
     }
-    // Others than this server may not look whether the pod is still there.
+    // Extend only tokens for this server, because other audiences may not check that the pod still exists.
     let dies_with_pod = private.pod.is_some() && audiences.iter().all(|one| api.tokens().audiences().contains(one));
     let extended = api.rest_options().accounts.extended_seconds(granted).filter(|_| dies_with_pod);
     private.warnafter = extended.map(|_| request.now.as_second() + granted);
     let signed = api.tokens().issue(private, audiences, request.now, extended.unwrap_or(granted)).await;
     let (signed, id) = signed.map_err(ApiError::internal)?;
-    // By which its later requests are found in the log.
+    // The ID lets later requests with this token be found in the audit log.
     request
         .audit(|trail| trail.annotate("authentication.kubernetes.io/issued-credential-id".into(), format!("JTI={id}")));
     Ok((signed, granted))
 }
 
-/// Who names the account's uid gets no token of another one that has taken its name.
+/// If the request names a UID, rejects a ServiceAccount that has been recreated under the same name.
 fn check_uid(token: &Value, uid: &str) -> Result<(), ApiError> {
     let given = meta::uid(token);
     if given.is_empty() || given == uid {
@@ -136,7 +136,7 @@ fn validate(seconds: i64) -> Result<(), ApiError> {
     Err(ApiError::invalid(GROUP, "TokenRequest", "", &errors))
 }
 
-/// What the token dies with.
+/// Returns the claims that bind the token to its objects.
 fn bound(call: &Call<'_>, account: &Entry, reference: &Value) -> Result<Private, ApiError> {
     let Call { api, request, .. } = *call;
     let namespace = &request.info.namespace;
@@ -177,7 +177,7 @@ fn bound(call: &Call<'_>, account: &Entry, reference: &Value) -> Result<Private,
     Ok(private)
 }
 
-/// A pod's token is for the pod's own account; a kubelet asks only for pods on its node.
+/// A pod's token must be for the pod's own ServiceAccount, and a kubelet may request it only for pods on its node.
 fn check_pod(call: &Call<'_>, account: &Entry, pod: &Entry, private: &mut Private) -> Result<(), ApiError> {
     let selectable = &call.api.kind("", "v1", "pods").row.selectable;
     let field = |name: &str| selectable.iter().position(|(own, _)| *own == name).map_or("", |at| &*pod.fields[at]);

@@ -1,4 +1,5 @@
-//! ComponentStatus, kept nowhere: whether the store answers, and whether the other components have a leader that is alive.
+//! ComponentStatus, computed for each request: whether the store responds, and whether the other components have a live
+//! leader.
 
 use api::{ApiError, meta};
 use apiserver_model::http::reply::Reply;
@@ -12,7 +13,7 @@ use super::read;
 use crate::call::Call;
 use crate::response;
 
-/// And the Lease that its leader renews.
+/// Each component, and the Lease that its leader renews.
 const LED: [(&str, &str); 2] = [("controller-manager", "kube-controller-manager"), ("scheduler", "kube-scheduler")];
 
 pub async fn handle(call: &Call<'_>) -> Result<Reply, ApiError> {

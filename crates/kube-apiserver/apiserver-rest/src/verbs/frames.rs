@@ -56,13 +56,13 @@ impl Encoder {
         if self.protobuf { CONTENT_TYPE_PROTOBUF } else { reply::JSON }
     }
 
-    /// The model of the message, for whole objects as protobuf.
+    /// Returns the protobuf schema, if whole objects are sent as protobuf.
     fn node(&self) -> Option<&Node> {
         let whole = self.protobuf && self.shape == Shape::Object;
         self.kind.message.as_ref().filter(|_| whole)
     }
 
-    /// What an event is to this watcher; nothing when its selector sees the object neither before nor after.
+    /// Returns the frame of an event, or `None` if the selector matches the object neither before nor after it.
     pub fn event(&mut self, event: &Event, selection: &Selection) -> Option<Bytes> {
         let now = selection.matches(&event.entry);
         let before = event.previous.as_ref().is_some_and(|p| selection.matches(p));
@@ -100,7 +100,7 @@ impl Encoder {
         }
     }
 
-    /// Nothing is decoded for it: the garbage collector watches everything this way.
+    /// Encodes a metadata-only frame without decoding the object. The garbage collector watches all resources this way.
     fn metadata(&self, kind: EventType, entry: &Entry, api_version: &'static str) -> Bytes {
         if self.protobuf {
             let object = protobuf::wrap(api_version, "PartialObjectMetadata", &entry.partial_message());
@@ -110,7 +110,7 @@ impl Encoder {
         [kind.head(), head.as_bytes(), &entry.metadata(), b"}", object::FRAME_TAIL].concat().into()
     }
 
-    /// Whether objects are sent as they are kept.
+    /// Returns whether objects are sent exactly as they are cached.
     fn is_plain(&self) -> bool {
         self.shape == Shape::Object && !self.protobuf
     }
@@ -122,7 +122,7 @@ impl Encoder {
         }
     }
 
-    /// Column definitions come once; later tables go without.
+    /// Encodes an object as a Table. Only the first one has column definitions.
     fn table(&mut self, value: &Value, api_version: &'static str) -> Value {
         let version = value["metadata"]["resourceVersion"].clone();
         let rows = vec![response::row(&self.kind.row, value, Timestamp::now(), self.include, api_version)];

@@ -1,5 +1,5 @@
-//! Lists, written while they are sent, an object at a time: what goes out as it is kept is shared, what is printed is made
-//! just then. However long a list is, it takes no memory of its own.
+//! Encodes lists while they are sent, one object at a time. Cached bytes are shared, and table rows are printed on
+//! demand, so a list of any length needs no memory of its own.
 
 use apiserver_model::catalog::Kind;
 use apiserver_model::http::parts::Parts;
@@ -17,8 +17,8 @@ use crate::response::{Include, Table};
 
 const ENCODES: &str = "API types have string keys and encode into memory";
 
-/// Objects as they are kept, between commas. The list says of which kind they are, so they do not, but for custom ones, as
-/// upstream has it.
+/// Encodes a JSON list from the cached bytes. As in upstream, items omit `kind` and `apiVersion`, except for custom
+/// resources.
 pub fn objects(kind: &Kind, metadata: &Value, items: Items) -> Payload {
     let row = &kind.row;
     let (head, tail) = ends(&List::new(&row.list_kind(), &row.api_version(), metadata));
@@ -37,7 +37,7 @@ pub fn objects(kind: &Kind, metadata: &Value, items: Items) -> Payload {
     }
 }
 
-/// The same as YAML, of at least one.
+/// Like [`objects`], in YAML. The list must not be empty.
 pub fn objects_as_yaml(kind: &Kind, metadata: &Value, items: Items) -> Payload {
     let (row, is_custom) = (&kind.row, kind.custom.is_some());
     let head = yaml::write(&json!({"apiVersion": row.api_version(), "kind": row.list_kind(), "metadata": metadata}));
@@ -52,12 +52,12 @@ pub fn objects_as_yaml(kind: &Kind, metadata: &Value, items: Items) -> Payload {
     Parts::written([head.into(), Bytes::from_static(b"items:\n")].into_iter().chain(pieces))
 }
 
-/// What follows the brace of an object, and its kind and version where these are left out.
+/// Returns an object after its opening brace, without `kind` and `apiVersion` if `type_meta` is given.
 fn untyped<'a>(body: &'a [u8], type_meta: &Option<String>) -> &'a [u8] {
     type_meta.as_ref().and_then(|known| body.strip_prefix(known.as_bytes())).unwrap_or(&body[1..])
 }
 
-/// A list without items, which are the last of its fields.
+/// A list with empty `items`, which is its last field.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 struct List<'a> {
@@ -73,7 +73,7 @@ impl<'a> List<'a> {
     }
 }
 
-/// What stands before and behind the items, from the same list without any.
+/// Returns the bytes before and after the items, taken from an encoding of the empty list.
 fn ends(empty: &impl Serialize) -> (Bytes, Bytes) {
     let mut written = serde_json::to_vec(empty).expect(ENCODES);
     written.push(b'\n');
@@ -86,7 +86,7 @@ fn around(head: Bytes, pieces: impl Iterator<Item = Bytes>, tail: Bytes) -> impl
     std::iter::once(head).chain(pieces).chain(std::iter::once(tail))
 }
 
-/// Items that are put together when it is their turn: some text of their own, a part of their object, closing braces.
+/// Streams items that are assembled on demand from a prefix, a part of the cached object, and closing braces.
 fn written(
     empty: &impl Serialize,
     items: Items,

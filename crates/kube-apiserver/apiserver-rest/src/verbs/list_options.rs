@@ -1,4 +1,4 @@
-//! What may be asked for together in the query of a list or a watch.
+//! Validates the combination of options in a list or watch request.
 
 use api::field::{Error, Path};
 use api::{ApiError, ErrorList};
@@ -6,7 +6,7 @@ use apiserver_model::http::query::Query;
 
 const NOT_OLDER_THAN: &str = "NotOlderThan";
 
-/// Refuses what upstream refuses, in its words.
+/// Rejects the same combinations as upstream, with its messages.
 pub fn check(query: &Query, watch: bool) -> Result<(), ApiError> {
     query.integer("timeoutSeconds")?;
     let errors = if watch { watching(query) } else { listing(query) };

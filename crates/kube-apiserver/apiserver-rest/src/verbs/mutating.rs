@@ -26,7 +26,7 @@ use crate::write::update::{Owns, Rules, Target, check_name, check_uid, update_dr
 use crate::write::{create, defaulted, delete};
 use crate::{decode, response};
 
-/// Of a collection so many objects are deleted at once, and share the syncs of the store.
+/// The objects of a collection that are deleted concurrently, so that they share the store's disk syncs.
 const WORKERS: usize = 16;
 
 pub async fn create(call: &Call<'_>) -> Result<Reply, ApiError> {
@@ -103,7 +103,7 @@ pub(super) async fn put(
             updated => return Ok((StatusCode::OK, updated?.bytes)),
         }
         match Box::pin(make(deps, kind, request, &writer, next()?.into_tree())).await {
-            // Somebody was faster, so there is something to replace now.
+            // Another client has just created the object, so replace it.
             Err(error) if error.reason() == "AlreadyExists" => may_make = false,
             made => return made,
         }
@@ -128,7 +128,7 @@ async fn make(
     writer: &Writer<'_>,
     mut object: Value,
 ) -> Result<(StatusCode, Bytes), ApiError> {
-    // A copy of what was deleted meanwhile does not bring it back.
+    // An object with a UID is a copy of one that has been deleted, and must not recreate it.
     check_uid(kind, &object, "")?;
     deps.admission.authorize_create(request)?;
     meta::metadata_mut(&mut object).remove("resourceVersion");
@@ -152,7 +152,7 @@ pub async fn delete(call: &Call<'_>) -> Result<Reply, ApiError> {
     let deleted = delete::one(api, kind.kept_as(), &writer, &info.namespace, &info.name, &options).await?;
     let code =
         if !deleted.gone && options.orphan_dependents == Some(false) { StatusCode::ACCEPTED } else { StatusCode::OK };
-    // A namespace is shown too, although its OpenAPI says a Status.
+    // A deleted Namespace is returned too, although its OpenAPI says that the response is a Status.
     if deleted.gone && !kind.row.returns_deleted() && !kind.is("", "namespaces") {
         return Ok(Reply::json(code, &success(kind, &info.name, &deleted.uid)));
     }
@@ -167,7 +167,7 @@ fn success(kind: &Kind, name: &str, uid: &str) -> Value {
     json!({"kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Success", "details": details})
 }
 
-/// Deletes what a list with the same query shows, and answers with that list.
+/// Deletes the objects that a list with the same query returns, and responds with that list.
 pub async fn collection(call: &Call<'_>) -> Result<Reply, ApiError> {
     let Call { api, kind, request } = *call;
     let body = decode::delete_options(request).await?;
@@ -190,7 +190,7 @@ pub async fn collection(call: &Call<'_>) -> Result<Reply, ApiError> {
             failure.get_or_init(|| error);
         }
     };
-    // After a failure no more are begun; those under way are finished, since they may have addresses to give back.
+    // After a failure, start no more deletions. Those in progress finish, because they may have ClusterIPs to release.
     let places = (0..page.items.len()).map_while(|at| failure.get().is_none().then_some(at));
     stream::iter(places).for_each_concurrent(WORKERS, &delete).await;
     failure.into_inner().map_or_else(|| read::write(call, page), Err)

@@ -1,5 +1,4 @@
-//! PATCH: JSON patch, merge patch, strategic merge patch and server-side apply, on whatever the object is at that
-//! moment.
+//! PATCH: JSON patch, merge patch, strategic merge patch and server-side apply, each applied to the current object.
 
 use api::field::{Error, Path};
 use api::table::Sub;
@@ -32,7 +31,7 @@ use crate::write::{crd, create, defaulted, managed_fields};
 const JSON_PATCH: &str = "application/json-patch+json";
 const MERGE_PATCH: &str = "application/merge-patch+json";
 const STRATEGIC: &str = "application/strategic-merge-patch+json";
-/// A configuration that nobody has applied yet makes the object, unless somebody else just did.
+/// The attempts of an apply, which creates a missing object but can lose that race to another client.
 const MAX_TURNS: usize = 5;
 /// Upstream's bound on the operations of one JSON patch.
 const MAX_OPERATIONS: usize = 10_000;
@@ -41,7 +40,7 @@ enum Content {
     Json(json_patch::Patch),
     Merge(Value),
     Strategic(Value),
-    /// A configuration.
+    /// A server-side apply configuration.
     Apply(Value),
 }
 
@@ -73,14 +72,14 @@ impl Patch {
             Content::Merge(_) | Content::Strategic(_) => repeats = schema::duplicate_fields(bytes),
             Content::Apply(_) => {}
         }
-        // Upstream reads these without a type, and 2.0 is 2 then.
+        // Upstream decodes these without a schema, which turns 2.0 into 2.
         if let Content::Strategic(value) | Content::Apply(value) = &mut content {
             meta::whole_numbers(value);
         }
         Ok(Self { content, repeats })
     }
 
-    /// What is to be applied, if it is an apply.
+    /// Returns the configuration, if this is an apply.
     pub fn config(&self) -> Option<&Value> {
         match &self.content {
             Content::Apply(config) => Some(config),
@@ -88,7 +87,7 @@ impl Patch {
         }
     }
 
-    /// An apply settles itself what is whose.
+    /// An apply updates `managedFields` itself.
     pub fn owns(&self) -> Owns {
         if self.config().is_some() { Owns::Settled } else { Owns::Changes }
     }
@@ -118,7 +117,7 @@ impl Patch {
         Ok(new)
     }
 
-    /// What the patch makes of an object, checked as an object that a client sent would be.
+    /// Applies the patch, and checks the result like an object that a client has sent.
     pub fn checked(
         &self,
         request: &Request,
@@ -127,7 +126,7 @@ impl Patch {
         validation: FieldValidation,
     ) -> Result<Value, ApiError> {
         let mut new = self.apply(request, form, old)?;
-        // Owners that are left out stay as they are, and need not be decoded again.
+        // Omit unchanged `managedFields` to avoid decoding them again. Omitted ones are kept.
         if let Some(Value::Object(metadata)) = new.get_mut("metadata")
             && metadata.get("managedFields") == old["metadata"].get("managedFields")
         {
@@ -142,7 +141,7 @@ impl Patch {
                 Err(self.refused(&new, &format!("strict decoding error: {problems}")))
             }
             Ok((mut object, warnings)) => {
-                // Decoding drops empty lists; this one says that nobody is to own anything.
+                // Decoding drops empty lists, but this one clears the field managers.
                 if new["metadata"]["managedFields"].as_array().is_some_and(Vec::is_empty) {
                     object["metadata"]["managedFields"] = Value::Array(Vec::new());
                 }
@@ -157,7 +156,8 @@ impl Patch {
         }
     }
 
-    /// Whether it has nothing but a status and metadata, as those of kubelets, and those about labels and finalizers.
+    /// Returns whether the patch has only status and metadata, like those of kubelets and those of labels or
+    /// finalizers.
     fn leaves_spec(&self) -> bool {
         let (Content::Merge(patch) | Content::Strategic(patch)) = &self.content else { return false };
         patch.as_object().is_some_and(|parts| parts.keys().all(|part| part == "status" || part == "metadata"))
@@ -176,7 +176,7 @@ impl Patch {
         }
     }
 
-    /// Whether it says of which version the object must be.
+    /// Returns whether the patch specifies a resourceVersion.
     pub fn names_version(&self) -> bool {
         match &self.content {
             Content::Json(patch) => {
@@ -196,7 +196,7 @@ impl Patch {
     }
 }
 
-/// YAML, of which JSON is a part.
+/// Parses an apply configuration in YAML or JSON.
 fn configuration(bytes: &[u8], repeats: &mut Vec<String>) -> Result<Value, ApiError> {
     let value = match serde_json::from_slice(bytes) {
         Ok(value) => {
@@ -226,7 +226,7 @@ fn map(bytes: &[u8]) -> Result<Value, ApiError> {
     })
 }
 
-/// Neither the text nor its type is what it should be, in the words of Go's decoder.
+/// Returns the message of Go's decoder for a patch that is invalid JSON or has the wrong type.
 fn malformed(bytes: &[u8], wanted: &str) -> ApiError {
     let found = match serde_json::from_slice(bytes) {
         Ok(Value::Array(_)) => "array",
@@ -248,11 +248,12 @@ fn operations(bytes: &[u8]) -> Result<json_patch::Patch, ApiError> {
             "The allowed maximum operations in a JSON patch is {MAX_OPERATIONS}, got {count}"
         )));
     }
-    // An operation that there is not cannot be carried out.
+    // An unknown operation gets the same error as one that cannot be applied.
     patch_operations::read(list).map_err(|_| patch_errors::rejected())
 }
 
-/// By RFC 7386 a list is taken as it stands. Upstream takes a null in its items for "no such member", too, and charts count on it.
+/// Drops null members from list items. RFC 7386 takes a list as it is, but upstream treats these nulls as absent, and
+/// Helm charts rely on that.
 fn drop_nulls(patch: &mut Value, in_list: bool) {
     match patch {
         Value::Array(items) => items.iter_mut().for_each(|item| drop_nulls(item, true)),
@@ -334,11 +335,11 @@ pub(super) async fn patch_object(
     ))
 }
 
-/// Makes a change that has nothing to do with the spec, which is then neither decoded nor given defaults.
+/// Applies a change that does not affect the spec, which is then neither decoded nor defaulted.
 fn around_spec(old: &Value, status: bool, change: DraftMutation<'_>) -> Result<Draft, ApiError> {
-    // A custom resource need not have one.
+    // A custom resource need not have a spec.
     let Some(spec) = old.get("spec") else { return change(old) };
-    // A refusal may quote the whole.
+    // On failure, repeat with the whole object, because the error may quote it.
     let Ok(mut new) = change(&object::unowned_parts(old, |part| part != "spec")) else { return change(old) };
     // Only a status write can use a typed object that lacks its spec.
     new.edit(if status { Changed::Spec } else { Changed::Anything })["spec"] = spec.clone();
@@ -346,7 +347,7 @@ fn around_spec(old: &Value, status: bool, change: DraftMutation<'_>) -> Result<D
     if registry::check_size(&new).is_ok() { Ok(new) } else { change(old) }
 }
 
-/// Makes the object that a configuration describes.
+/// Creates the object that an apply configuration describes.
 async fn make(
     deps: &WriteDeps<'_>,
     kind: &Kind,
@@ -396,7 +397,7 @@ async fn read_patch(request: &Request) -> Result<Patch, ApiError> {
     Ok(patch)
 }
 
-/// The patched object, which must still be the same one.
+/// Returns the patched object, after checking that its identity is unchanged.
 pub fn patched(call: &Call<'_>, patch: &Patch, old: &Value, options: &WriteOptions) -> Result<Value, ApiError> {
     patched_object(call.kind, call.request, patch, old, options)
 }
@@ -434,7 +435,7 @@ fn patched_object(
             meta::namespace(old)
         )));
     }
-    // In a patch a uid is no precondition but a field that cannot change; a stale version is refused before it.
+    // In a patch, the UID is an immutable field rather than a precondition. A stale resourceVersion is reported first.
     let (uid, is_current) = (meta::uid(&new), meta::resource_version(&new) == meta::resource_version(old));
     if is_current && !uid.is_empty() && uid != meta::uid(old) {
         let error = Error::invalid(&Path::new("metadata.uid"), uid, "field is immutable");

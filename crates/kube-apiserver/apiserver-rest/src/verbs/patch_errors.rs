@@ -1,15 +1,15 @@
-//! How a patch is refused: in upstream's words, which show the patch, or what it led to.
+//! Upstream's errors for patches, which quote the patch or its result.
 
 use api::field::{Error, Path};
 use api::{ApiError, ErrorList};
 use serde_json::Value;
 
-/// 422 on the patch as a whole, of no kind and no name.
+/// Returns a 422 about the whole patch, without a kind or a name.
 pub fn invalid(shown: &str, why: &str) -> ApiError {
     ApiError::invalid("", "", "", &ErrorList::from_iter([Error::invalid(&Path::new("patch"), shown, why)]))
 }
 
-/// A patch that cannot be carried out: a test that fails, a path that is not there.
+/// Returns the error for a patch that cannot be applied, such as a failed test or a missing path.
 pub fn rejected() -> ApiError {
     ApiError::new(422, "Invalid", "the server rejected our request due to an error in our request").without_details()
 }
@@ -33,8 +33,7 @@ pub fn go_text(value: &Value) -> String {
     }
 }
 
-/// A value of the wrong type, in the words of the converter that strategic merges go through: it names the kinds of Go's
-/// reflection and no path.
+/// Rewrites a type error as upstream's strategic merge converter reports it, with Go's reflection kinds and no path.
 pub fn converter_words(cause: &str) -> String {
     let Some(rest) = cause.strip_prefix("json: cannot unmarshal ") else { return cause.to_owned() };
     let (Some(found), Some((_, wanted))) = (rest.split(' ').next(), rest.rsplit_once("of type ")) else {

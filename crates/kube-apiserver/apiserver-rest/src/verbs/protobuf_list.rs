@@ -14,10 +14,10 @@ use serde_json::Value;
 
 const LIST_META: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.ListMeta";
 const ITEMS: u32 = 2;
-/// Other requests do not wait while more than these are encoded.
+/// Longer lists are encoded off the async workers, so that other requests do not wait.
 const MANY_ITEMS: usize = 1000;
 
-/// A list in its envelope, whose objects are sent as they keep them; `None` for a kind that has no message.
+/// Encodes a list in its envelope from the cached messages. Returns `None` if the kind has no protobuf form.
 pub fn list(kind: &Arc<Kind>, metadata: &Value, items: &Items) -> Option<Payload> {
     let node = kind.message.clone()?;
     let length = items_length(items, |entry| entry.message_length(&node));
@@ -32,7 +32,7 @@ pub fn metadata_list(version: &str, metadata: &Value, items: &Items) -> Option<P
     enveloped(version, "PartialObjectMetadataList", metadata, length, messages)
 }
 
-/// What stands before an item of this length.
+/// Returns the tag and length prefix of an item.
 fn before(number: u32, length: usize) -> Vec<u8> {
     let mut head = Vec::with_capacity(6);
     protobuf::field_head(number, length, &mut head);
@@ -52,7 +52,7 @@ fn enveloped(
     items_length: usize,
     messages: impl Iterator<Item = Bytes> + Send + 'static,
 ) -> Option<Payload> {
-    // That one list had its items before it had metadata.
+    // In v1beta1, this list has its items in field 1 and its metadata in field 2.
     let (of_metadata, of_items) = if version == META_V1_BETA1 { (ITEMS, METADATA) } else { (METADATA, ITEMS) };
     let metadata = protobuf::field(of_metadata, &encoded(metadata, &named(LIST_META)?)?);
     let mut head = protobuf::envelope_head(version, kind, metadata.len() + items_length);

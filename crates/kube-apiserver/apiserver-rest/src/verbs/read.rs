@@ -1,4 +1,5 @@
-//! GET of one object and LIST, both from the watch cache; from the store what that has no longer, or not yet.
+//! GET and LIST. Both read the watch cache, and fall back to the store for revisions that are too old or too new for
+//! it.
 
 use std::sync::Arc;
 
@@ -26,7 +27,7 @@ use crate::response::{self, Include};
 
 /// Objects read from the store at once for a page at an old revision.
 const STORE_PAGE: u16 = 500;
-/// So many objects may be listed from the store in place of a cache that lags.
+/// The most objects that are listed from the store when the cache lags.
 const SHORT_LIST: usize = 2000;
 
 /// A GET or LIST request, and the storage that answers it.
@@ -74,7 +75,7 @@ pub(super) async fn find(read: &Read<'_>) -> Result<Option<Arc<Entry>>, ApiError
         }
     };
     if is_cached {
-        // Not before: a custom resource may have got another cache meanwhile.
+        // Look up the cache only after waiting, because that of a custom resource may have been replaced.
         return resource.cache().ok_or_else(ApiError::no_such_path)?.find(&key);
     }
     let stored = Box::pin(resource.get(&resource.key(&request.info.namespace, &request.info.name))).await?;
@@ -102,17 +103,17 @@ fn revision(query: &Query) -> Result<Option<u64>, ApiError> {
     text.parse().map(Some).map_err(|_| invalid())
 }
 
-/// Where a page of a list begins: upstream's own layout of the token, opaque to clients.
+/// A continue token, in upstream's format. It is opaque to clients.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Continue {
     v: String,
-    /// Negative in the 410 of upstream's server: the newest.
+    /// The revision of the list. A negative one, from the token in a 410 response, means the latest.
     rv: i64,
     start: String,
 }
 
 impl Continue {
-    /// A list in one namespace goes on after a name, one in all after `namespace/name`.
+    /// In one namespace the token holds a name. Across namespaces it holds `namespace/name`.
     fn after(request: &Request, key: &str, revision: u64) -> Self {
         let within = key.split_once('/').filter(|_| !request.info.namespace.is_empty());
         let key = within.map_or(key, |(_, name)| name);
@@ -157,7 +158,7 @@ impl Continue {
     }
 }
 
-/// The versions of a list that a client will take.
+/// The resourceVersions that a list may be served at.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Wanted {
     Latest,
@@ -174,7 +175,7 @@ impl Wanted {
             (Some("NotOlderThan"), Some(0)) | (None, Some(0)) => Ok(Self::Any),
             (Some("NotOlderThan"), Some(revision)) => Ok(Self::NotOlderThan(revision)),
             (Some(_), Some(revision)) => Ok(Self::Exact(revision)),
-            // Without a match, a limited list at a revision is that revision exactly.
+            // Without `resourceVersionMatch`, a list with a limit is served at exactly that revision.
             (None, Some(revision)) if limit > 0 => Ok(Self::Exact(revision)),
             (None, Some(revision)) => Ok(Self::NotOlderThan(revision)),
             (_, None) => Ok(Self::Latest),
@@ -186,7 +187,7 @@ pub async fn list(call: &Call<'_>) -> Result<Reply, ApiError> {
     reply(call, snapshot(call).await?)
 }
 
-/// The objects that the query asks for, in the version that is spoken.
+/// Returns the objects that the query selects, in the version of the request.
 pub async fn page(call: &Call<'_>) -> Result<Listed, ApiError> {
     snapshot(call).await.map(Listed::from)
 }
@@ -208,13 +209,13 @@ pub(super) async fn select(
     let query = &request.query;
     list_options::check(query, false)?;
     let wanted = Selection::parse(&kind.row, &request.info.namespace, query)?;
-    // What a converter makes of an object's content is known when it has been asked: then there are no pages.
+    // Fields can be selected only after the conversion webhook has run, so such a list is not paginated.
     let late = kind.converter.is_some() && wanted.selects_content();
     let selection = if late { wanted.of_any_version() } else { wanted.clone() };
     let limit = usize::try_from(query.integer("limit")?.unwrap_or(0)).unwrap_or(0);
     let limit = if late { 0 } else { limit };
     resource.ready().await?;
-    // After waiting: a custom resource may have got another cache meanwhile.
+    // Look up the cache only after waiting, because that of a custom resource may have been replaced.
     let cache = || resource.cache().ok_or_else(ApiError::no_such_path);
     let mut page = match query.filled("continue") {
         Some(token) => {
@@ -223,7 +224,8 @@ pub(super) async fn select(
                 return Err(ApiError::bad_request("specifying resource version is not allowed when using continue"));
             }
             let at = if token.rv < 0 { resource.feed().fresh().await? } else { token.rv.unsigned_abs() };
-            // The first page may be from a server that is further on; then the store has the next.
+            // The first page may have come from a server whose cache is ahead. The next page is then read from the
+            // store.
             if resource.feed().revision() < at && resource.feed().latest().await? < at {
                 resource.feed().wait_for(at).await?;
             }
@@ -250,7 +252,8 @@ pub(super) async fn select(
     Ok(page)
 }
 
-/// From the store if the cache does not get there, unless that would take much memory: a busy server's cache lags, too.
+/// Lists the latest revision. If the cache does not catch up, it reads the store, but only for a short list: a busy
+/// server's cache lags too, and cannot spare the memory.
 async fn latest(read: &Read<'_>, selection: &Selection, limit: usize) -> Result<Snapshot, ApiError> {
     let Read { resource, .. } = *read;
     resource.prepare_list(&read.request.info.namespace).await?;
@@ -281,8 +284,8 @@ fn intact<T>(read: &Read<'_>, cache: &Cache, selection: &Selection, list: impl F
     })
 }
 
-/// A list as of a revision: from the cache as far back as its events go, else from the store. It expires when the store is
-/// compacted, whoever has it.
+/// Lists at a past revision, from the cache if its history reaches that far and otherwise from the store. In both cases
+/// the revision expires when the store is compacted.
 async fn at_revision(
     read: &Read<'_>,
     cache: &Cache,
@@ -344,7 +347,7 @@ async fn from_store(
     }
 }
 
-/// The 410 carries a token with which the client may go on, inconsistently.
+/// Returns a 410 with a token that lets the client continue inconsistently.
 async fn expired(read: &Read<'_>, after: Option<String>) -> ApiError {
     let Some(after) = after else { return ApiError::expired(store::TOO_OLD) };
     match read.resource.feed().fresh().await {
@@ -355,7 +358,7 @@ async fn expired(read: &Read<'_>, after: Option<String>) -> ApiError {
     }
 }
 
-/// A list of objects that are made when they are asked for.
+/// Responds with a list of objects that were computed for this request.
 pub fn computed(call: &Call<'_>, objects: &[Value]) -> Result<Reply, ApiError> {
     let Call { kind, request, .. } = call;
     let selection = Selection::parse(&kind.row, &request.info.namespace, &request.query)?;
@@ -381,7 +384,7 @@ fn reply(call: &Call<'_>, page: Snapshot) -> Result<Reply, ApiError> {
         let token = Continue::after(request, &after, page.revision);
         metadata.insert("continue".to_owned(), token.encode().into());
     } else if kind.custom.is_some() && matches!(request.accept.shape, Shape::Object) {
-        // Clients without types page through custom resources by reading this until it is empty.
+        // Untyped clients page through custom resources until this field is empty.
         metadata.insert("continue".to_owned(), "".into());
     }
     if let Some(remaining) = page.remaining {

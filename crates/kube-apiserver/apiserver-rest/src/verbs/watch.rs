@@ -1,5 +1,5 @@
-//! WATCH: the initial state when it is asked for, then events as they come. A watcher whose selector passes an event
-//! gets the very bytes that every other watcher gets.
+//! WATCH: the initial state if it is requested, then events as they happen. All watchers that match an event share the
+//! same bytes.
 
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::pin::Pin;
@@ -30,26 +30,26 @@ use super::list_options;
 use crate::call::Call;
 use crate::websocket;
 
-/// Of the initial objects that are converted and encoded at once, but for the last.
+/// The limit on the initial objects that are converted and encoded at once, not counting the last.
 const BATCH_BYTES: usize = 64 << 10;
 const HTTP2_FRAME_BYTES: usize = 16 << 10;
 const BOOKMARK_INTERVAL: Duration = Duration::from_secs(60);
 /// Connections are spread over this many moments of the bookmark interval.
 const BOOKMARK_SLOTS: u32 = 600;
-/// A watch that is resumed for no longer than this is about to end, and says how far it has come as soon as it has caught up.
+/// A resumed watch with at most this timeout is about to end, so it gets a bookmark as soon as it has caught up.
 const BRIEF: Duration = Duration::from_secs(2);
-/// Clocks cannot count to every time that a client can name.
+/// Caps the client's timeout, which could otherwise overflow the clock.
 const MAX_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
 
 /// What the query asks of a watch.
 struct Options {
     start: Start,
-    /// As it was asked for, else zero.
+    /// The requested resourceVersion, or zero.
     revision: u64,
     fresh: Fresh,
     is_brief: bool,
     bookmarks: bool,
-    /// After the initial state comes a bookmark that says so.
+    /// Whether a bookmark marks the end of the initial events.
     initial_end: bool,
     timeout: Duration,
 }
@@ -65,7 +65,7 @@ impl Options {
     /// Without timeoutSeconds a watch ends after a random time between `least` and its double.
     fn parse(query: &Query, least: Duration) -> Result<Self, ApiError> {
         let version = query.filled("resourceVersion").unwrap_or_default();
-        // Upstream takes it for its own mistake.
+        // Upstream reports this as an internal error.
         let why = "strconv.ParseUint: parsing";
         let invalid = || {
             ApiError::new(
@@ -108,10 +108,10 @@ impl Options {
 pub async fn watch(call: &Call<'_>) -> Result<Reply, ApiError> {
     let Call { api, kind, request } = *call;
     let options = Options::parse(&request.query, api.rest_options().min_watch_timeout)?;
-    // The path of a Namespace names it as its own.
+    // The path of a Namespace names it as its own namespace.
     let namespace = if kind.row.namespaced() { &request.info.namespace } else { "" };
     let mut selection = Selection::parse(&kind.row, namespace, &request.query)?;
-    // That is the name for which it was authorized.
+    // The watch was authorized only for this name.
     if !request.info.name.is_empty() {
         selection = selection.named(&request.info.name)?;
     }
@@ -127,7 +127,7 @@ pub async fn watch(call: &Call<'_>) -> Result<Reply, ApiError> {
         Start::After(revision) if revision != u64::MAX => Box::pin(resource.prepare_watch(revision)).await?,
         _ => Ok(()),
     };
-    // Not before: a custom resource may have got another cache meanwhile.
+    // Look up the cache only after waiting, because that of a custom resource may have been replaced.
     let cache = api.cache(kind).ok_or_else(ApiError::no_such_path)?;
     let start = match options.start {
         Start::After(u64::MAX) => Start::After(feed.revision()),
@@ -136,7 +136,7 @@ pub async fn watch(call: &Call<'_>) -> Result<Reply, ApiError> {
     let encoder = Encoder::new(kind, request)?;
     let content_type = encoder.content_type();
     let first = if kind.converter.is_some() { selection.of_any_version() } else { selection.clone() };
-    // Read first: a bookmark must not stand for events that have yet to be sent.
+    // Read this first, so that a bookmark never covers events that have not been sent.
     let reached = feed.revision();
     let opened = cache.intact(|hole| first.may_take(hole), || Watcher::open_packed(&cache, start, &first))?;
     match resumable.and(opened) {
@@ -231,14 +231,14 @@ struct Session {
     watcher: Watcher,
     selection: Selection,
     encoder: Encoder,
-    /// The least revision of a bookmark, if any are wanted: the client may come from a server that is ahead.
+    /// The lowest revision for a bookmark, if bookmarks are requested. The client may come from a server that is ahead.
     bookmarks_from: Option<u64>,
-    /// Of a watch that is [`BRIEF`].
+    /// Set for a [`BRIEF`] watch until it has sent its bookmark.
     owes_bookmark: bool,
     /// The same for all watches of a connection, so that their bookmarks share writes.
     bookmark_slot: u32,
     deadline: Instant,
-    /// For the next bookmark, or the deadline.
+    /// Fires at the next bookmark or at the deadline.
     timer: Pin<Box<Sleep>>,
     stopped: Pin<Box<WaitForCancellationFutureOwned>>,
     /// Frames ready to be sent.
@@ -336,11 +336,11 @@ impl Session {
         }
     }
 
-    /// Makes some more of the initial events ready.
+    /// Encodes the next batch of initial events.
     async fn take_initial(&mut self, initial: Revocable<Items>) -> Result<(), ApiError> {
         let mut batch = initial.with(first_few).map_err(|recalled| ApiError::expired(recalled.to_string()))?;
         self.initial = (!batch.is_empty()).then_some(initial);
-        // Others are turned as they are encoded.
+        // Without a webhook, objects are converted as they are encoded.
         if self.encoder.kind.converter.is_some() {
             batch = conversion::entries(&*self.api, &self.encoder.kind, batch).await?;
             batch.retain(|entry| self.selection.matches(entry));
@@ -360,7 +360,7 @@ impl Session {
             }
             () = &mut self.timer => self.tick(),
             batch = self.watcher.next() => match batch {
-                // The kind is served no longer.
+                // The kind is no longer served.
                 Ok(None) => self.done = true,
                 Ok(Some(batch)) => self.take(batch).await,
                 Err(lost) => self.end(self.encoder.lost(&lost)),

@@ -7,12 +7,12 @@ use serde_json::{Value, json};
 
 pub const GROUP: &str = "apiextensions.k8s.io";
 pub const PLURAL: &str = "customresourcedefinitions";
-/// On a definition until the objects of its kind are gone.
+/// The finalizer that keeps a CRD until its custom resources are deleted.
 pub const CLEANUP: &str = "customresourcecleanup.apiextensions.k8s.io";
 
 const TERMINATING: &str = "Terminating";
 
-/// What a delete makes of a definition, before anything else happens to it.
+/// Adds the cleanup finalizer and the Terminating condition, as the first step of deleting a CRD.
 pub fn mark(definition: &mut Value, now: Timestamp) {
     let finalizers = &mut definition["metadata"]["finalizers"];
     match finalizers.as_array_mut() {
@@ -32,7 +32,7 @@ pub fn set_terminating(definition: &mut Value, (status, reason, message): (&str,
     *conditions = json!(typed);
 }
 
-/// The time is that of the last change of `status`.
+/// Sets a condition. Its transition time changes only when `status` does.
 pub fn set_condition(
     conditions: &mut Vec<Condition>,
     kind: &str,
@@ -58,7 +58,7 @@ pub fn set_condition(
     }
 }
 
-/// As the API writes times.
+/// Truncates a time to the API's precision.
 fn whole_seconds(now: Timestamp) -> Timestamp {
     Timestamp::from_second(now.as_second()).unwrap_or(now)
 }

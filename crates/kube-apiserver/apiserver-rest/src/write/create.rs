@@ -17,7 +17,7 @@ use super::pending::keep_identity;
 use super::update::Rules;
 use super::{WriteContext, managed_fields};
 
-/// Names are made again this often when `generateName` hits one that is taken.
+/// How many names are tried if `generateName` produces one that is taken.
 const MAX_NAMES: usize = 8;
 
 /// Creates an object, from its decoded form to the store.
@@ -132,7 +132,7 @@ fn check_new(kind: &Kind, object: &mut Value) -> Result<(), ApiError> {
         let why = "create not allowed while custom resource definition is terminating";
         return Err(ApiError::forbidden(kind.row.group_resource(), meta::name(object), why));
     }
-    // Webhooks and policies know a new object by the lack of these.
+    // Webhooks and policies recognize a new object by the absence of these fields.
     unstamp(object);
     meta::metadata_mut(object).remove("resourceVersion");
     Ok(())
@@ -206,7 +206,7 @@ async fn store(deps: &WriteDeps<'_>, write: Write<'_>, new: &mut Draft) -> Resul
     })
 }
 
-/// Installers tell by these words that it is worth trying again.
+/// Returns AlreadyExists. For an object that is being deleted, the message tells installers that a retry can succeed.
 fn taken(gr: GroupResource<'_>, name: &str, holder: &Value) -> ApiError {
     let mut status = ApiError::already_exists(gr, name).into_status();
     if meta::is_deleting(holder) {
@@ -215,7 +215,7 @@ fn taken(gr: GroupResource<'_>, name: &str, holder: &Value) -> ApiError {
     status.into()
 }
 
-/// Takes away the metadata that only the server decides.
+/// Removes the metadata that only the server sets.
 fn unstamp(object: &mut Value) {
     let metadata = meta::metadata_mut(object);
     for field in

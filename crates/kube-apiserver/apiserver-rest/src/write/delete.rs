@@ -16,16 +16,16 @@ use super::deps::WriteDeps;
 use super::pending::keep_identity;
 use super::{WriteContext, crd};
 
-/// A hundred years: no clock counts to every time that a client can name.
+/// A hundred years. A larger value from a client could overflow the clock.
 const MAX_GRACE_SECONDS: i64 = 100 * 365 * 24 * 3600;
 const ORPHAN: &str = "orphan";
 const FOREGROUND: &str = "foregroundDeletion";
 
-/// What a delete led to.
+/// The result of a delete.
 pub struct Deleted {
     pub bytes: Bytes,
     pub uid: String,
-    /// Gone from the store, as opposed to marked for deletion.
+    /// Whether the object was removed from the store, rather than marked for deletion.
     pub gone: bool,
 }
 
@@ -90,10 +90,10 @@ async fn attempt(
     let marked = mark(kind, &before, writer, propagation, grace);
     let is_changed = marked != before;
     drop(before);
-    // A namespace is Terminating first, even if its finalizers were taken off before.
+    // A namespace always becomes Terminating first, even if it has no finalizers.
     let begins = kind.is("", "namespaces") && !meta::is_deleting(&old.value);
     if is_done(kind, &marked) && !begins {
-        // What goes at once was never marked.
+        // Kinds without graceful deletion are removed without a deletionTimestamp.
         if grace.is_some() {
             replace_parts(&mut old.value, marked);
         }
@@ -136,12 +136,13 @@ fn replace_parts(object: &mut Value, mut parts: Value) {
 async fn mark_and_remove(deps: &WriteDeps<'_>, kind: &Kind, marked: &Value, at: u64) -> Result<Swapped, ApiError> {
     let key = deps.objects.key(meta::namespace(marked), meta::name(marked));
     let encoded = object::encode(marked);
-    // Otherwise there has been a change, which the removal finds too, or there is no room for a mark.
+    // The write fails after a conflict, which the removal detects too, or if the store is full.
     let Ok(Written::At(at)) = deps.objects.put(kind, &key, &encoded, at.into()).await else {
         return deps.objects.remove(kind, &key, &encoded, at).await;
     };
     Ok(match deps.objects.remove(kind, &key, &encoded, at).await? {
-        // Somebody saw the mark and was faster. A successor of the same name is not meant.
+        // Another client saw the deletionTimestamp and removed the object first. A new object of the same name must
+        // stay.
         Swapped::Clash(now) if now.as_ref().is_none_or(|now| meta::uid(&now.value) != meta::uid(marked)) => {
             Swapped::Done(object::with_revision(&encoded, at))
         }
@@ -150,7 +151,7 @@ async fn mark_and_remove(deps: &WriteDeps<'_>, kind: &Kind, marked: &Value, at: 
 }
 
 pub fn check_preconditions(kind: &Kind, object: &Value, options: &Deletion) -> Result<(), ApiError> {
-    // Here upstream names the kind.
+    // In this error, upstream names the kind instead of the resource.
     let (gr, name) = (GroupResource { group: &kind.row.group, resource: &kind.row.kind }, meta::name(object));
     if let Some(uid) = options.uid.as_deref().filter(|uid| *uid != meta::uid(object)) {
         let why = format!(
@@ -171,7 +172,7 @@ pub fn check_preconditions(kind: &Kind, object: &Value, options: &Deletion) -> R
     Ok(())
 }
 
-/// How long the object may take to go; `None` for kinds that go at once.
+/// Returns the grace period in seconds, or `None` for kinds without graceful deletion.
 fn grace(kind: &Kind, object: &Value, options: &Deletion) -> Result<Option<i64>, ApiError> {
     // Only these fields decide a pod's grace period, so its containers and volumes are not decoded.
     let excerpt = (kind.is("", "pods") && object["spec"].is_object()).then(|| {
@@ -186,7 +187,7 @@ fn grace(kind: &Kind, object: &Value, options: &Deletion) -> Result<Option<i64>,
     let Some(default) = default else { return Ok(None) };
     let granted = object["metadata"]["deletionGracePeriodSeconds"].as_i64();
     let asked = options.grace_period_seconds.or(granted).unwrap_or(default);
-    // Nothing runs yet, or nothing runs any more.
+    // A pod that is unscheduled or finished needs no grace period.
     let phase = object.pointer("/status/phase").and_then(Value::as_str).unwrap_or_default();
     let unscheduled = object.pointer("/spec/nodeName").and_then(Value::as_str).unwrap_or_default().is_empty();
     if granted.is_none() && (unscheduled || matches!(phase, "Succeeded" | "Failed")) {
@@ -195,13 +196,13 @@ fn grace(kind: &Kind, object: &Value, options: &Deletion) -> Result<Option<i64>,
     Ok(Some(if asked < 0 { 1 } else { asked.min(MAX_GRACE_SECONDS) }))
 }
 
-/// The object as it is marked for deletion.
+/// Returns the object marked for deletion.
 fn mark(kind: &Kind, old: &Value, writer: &Writer<'_>, propagation: Propagation, grace: Option<i64>) -> Value {
     let mut object = old.clone();
     let seconds = grace.unwrap_or(0);
     let before = old.pointer("/metadata/deletionGracePeriodSeconds").and_then(Value::as_i64);
     let since = meta::deletion_timestamp(old);
-    // What is on its way goes on as it was told, unless it is told to hurry.
+    // An object that is already terminating is left unchanged, unless the grace period is shortened.
     let waits = before.map_or(is_being_emptied(kind, old), |before| before > 0 && seconds >= before);
     if since.is_some() && waits {
         return object;
@@ -213,7 +214,7 @@ fn mark(kind: &Kind, old: &Value, writer: &Writer<'_>, propagation: Propagation,
             return object;
         }
         let when = since - SignedDuration::from_secs(before - seconds);
-        // Who is already late gets one more second; only zero ends it without its kubelet.
+        // An overdue pod gets one more second. Only a grace period of zero removes it without its kubelet.
         let seconds = if when < writer.now { seconds.min(1) } else { seconds };
         set_deletion(&mut object, when.max(writer.now), seconds);
         return object;
@@ -244,9 +245,9 @@ fn set_deletion(object: &mut Value, when: jiff::Timestamp, seconds: i64) {
     metadata.insert("deletionGracePeriodSeconds".to_owned(), seconds.into());
 }
 
-/// What was asked for; else what the object's finalizers say already; else what the kind has always done.
+/// Returns the requested propagation policy, or else the one that the finalizers imply, or else the kind's default.
 fn propagation(kind: &Kind, object: &Value, writer: &Writer<'_>, options: &Deletion) -> Propagation {
-    // The garbage collector does not look at events, and would never take its finalizer off.
+    // The garbage collector ignores Events, and would never remove its finalizer.
     if kind.is("", "events") {
         return Propagation::Default;
     }
@@ -264,7 +265,7 @@ fn propagation(kind: &Kind, object: &Value, writer: &Writer<'_>, options: &Delet
     Propagation::Orphan
 }
 
-/// Propagation is carried to the garbage collector by a finalizer.
+/// Passes the propagation policy to the garbage collector as a finalizer.
 fn set_propagation(object: &mut Value, propagation: Propagation) {
     let wanted = match propagation {
         Propagation::Default => return,
@@ -284,7 +285,7 @@ fn set_propagation(object: &mut Value, propagation: Propagation) {
     }
 }
 
-/// Whether nothing keeps a marked object.
+/// Returns whether a marked object has no grace period or finalizers left.
 fn is_done(kind: &Kind, object: &Value) -> bool {
     let grace = object.pointer("/metadata/deletionGracePeriodSeconds").and_then(Value::as_i64).unwrap_or(0);
     grace == 0 && meta::finalizers(object).is_empty() && !is_being_emptied(kind, object)

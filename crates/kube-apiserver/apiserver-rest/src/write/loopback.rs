@@ -1,5 +1,5 @@
-//! What the server writes on its own account. An object that is gone needs no change, and one that somebody else has just
-//! made need not be made.
+//! Writes that the server makes itself. Updating an object that has been deleted, or creating one that another writer
+//! has just created, is not an error.
 
 use api::{ApiError, meta};
 use apiserver_model::catalog::Kind;
@@ -29,7 +29,7 @@ pub async fn in_batches(mut writes: Vec<BoxFuture<'_, Result<(), ApiError>>>) ->
     Ok(())
 }
 
-/// Makes an object, or brings the one that is there up to date by `change(old, wanted)`.
+/// Creates an object, or updates the existing one to `change(old, wanted)`.
 pub fn ensure<'a>(
     api: &'a dyn WriteContext,
     kind: &'a Kind,

@@ -1,4 +1,4 @@
-//! Who owns which field, on the way of a write: `metadata.managedFields`.
+//! Updates `metadata.managedFields` in the write path.
 
 use std::borrow::Cow;
 
@@ -19,18 +19,18 @@ use serde_json::{Map, Value, json};
 
 /// The media type of server-side apply.
 pub(crate) const APPLY: &str = "application/apply-patch+yaml";
-/// For who does not say who it is.
+/// The manager of a request without a field manager or user agent.
 const UNKNOWN: &str = "unknown";
-/// Whose all is that was there when somebody applied to an object without owners.
+/// The manager of the existing fields, when an object without `managedFields` is first applied to.
 const BEFORE: &str = "before-first-apply";
-/// What the server does on its own account.
+/// The manager of the server's own writes.
 const SERVER: &str = "kube-apiserver";
 const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
-/// All annotations of an object together are not larger.
+/// The size limit of all annotations of an object together.
 const MAX_ANNOTATIONS: usize = 256 << 10;
 const MAX_SUBRESOURCE: usize = 256;
 
-/// The manager of a request: what it says, or the first word of its user agent.
+/// Returns the request's `fieldManager`, or else the first word of its user agent.
 pub fn manager(request: &Request) -> Cow<'_, str> {
     if let Some(given) = request.query.filled("fieldManager") {
         return given.into();
@@ -55,10 +55,10 @@ fn agent(header: &str) -> String {
     if name.is_empty() { UNKNOWN.to_owned() } else { name }
 }
 
-/// An object as another version of its API has it, and that version's schema.
+/// Converts an object to another API version, and returns it with that version's schema.
 type InVersion<'a> = dyn Fn(&str, &Value) -> Option<(Value, Node)> + Sync + 'a;
 
-/// Nothing is defaulted or pruned on the way: that would look like somebody's change.
+/// Converts without defaulting or pruning, which would look like a manager's change.
 fn in_version(kind: &Kind, request: Option<&Request>, api_version: &str, object: &Value) -> Option<(Value, Node)> {
     let to = kind.sibling(api_version)?;
     let mut object = match object["apiVersion"].as_str().filter(|own| *own != api_version) {
@@ -70,7 +70,7 @@ fn in_version(kind: &Kind, request: Option<&Request>, api_version: &str, object:
     Some((object, to.form().node()?.clone()))
 }
 
-/// One write in the eyes of ownership.
+/// The inputs of field management for one write.
 struct Writing<'a> {
     manager: Cow<'a, str>,
     api_version: String,
@@ -82,7 +82,7 @@ struct Writing<'a> {
 }
 
 impl<'a> Writing<'a> {
-    /// `None`: a kind without a schema has no owners.
+    /// Returns `None` for a kind without a schema, which has no field managers.
     fn new(kind: &'a Kind, writer: &Writer<'a>, subresource: &'a str) -> Option<Self> {
         let (row, request) = (&kind.row, writer.request);
         Some(Self {
@@ -109,7 +109,7 @@ impl<'a> Writing<'a> {
     }
 }
 
-/// A new object is its creator's.
+/// Makes the creator the manager of all fields of a new object.
 pub fn created(kind: &Kind, writer: &Writer<'_>, object: &mut Value) {
     changed(kind, writer, "", &json!({}), object);
 }
@@ -138,7 +138,7 @@ pub(crate) async fn own_transient(
     Ok(())
 }
 
-/// What a write changes is its writer's.
+/// Makes the writer the manager of the fields that it changes.
 pub async fn updated(
     api: &dyn WebhookTransport,
     kind: &Kind,
@@ -149,7 +149,7 @@ pub async fn updated(
 ) {
     if kind.converter.is_some() {
         let trial = || changed(kind, writer, subresource, old, &mut new.clone());
-        // An update is not refused for the sake of its bookkeeping.
+        // A failure to track field managers does not fail the update.
         if let Err(error) = conversions::with_all(api, writer, trial).await {
             tracing::warn!(
                 %error,
@@ -164,7 +164,7 @@ fn changed(kind: &Kind, writer: &Writer<'_>, subresource: &str, old: &Value, new
     let managed = given(old, new, subresource);
     let metadata = meta::metadata_mut(new);
     metadata.remove("managedFields");
-    // Without owners an object stays so until somebody applies to it. A Scale has only those of its number.
+    // An object without managers gets none until its first apply. For a Scale, only the managers of the replicas count.
     let is_scale = subresource == Sub::Scale.name();
     let has_owners = managed.0.iter().any(|owner| !is_scale || scale::is_owned_by(kind, owner));
     if !has_owners && !meta::uid(old).is_empty() {
@@ -175,7 +175,7 @@ fn changed(kind: &Kind, writer: &Writer<'_>, subresource: &str, old: &Value, new
     apply::update(old, scaled.as_ref().unwrap_or(new), managed, writing.request()).write(new);
 }
 
-/// What is wrong with the names of the owners, unless the object was stored with wrong ones.
+/// Validates the names of the managers, unless the stored object already has invalid ones.
 pub fn validate(new: &Value, old: Option<&Value>) -> ErrorList {
     let mut errors = ErrorList::new();
     for (at, entry) in new["metadata"]["managedFields"].as_array().into_iter().flatten().enumerate() {
@@ -188,7 +188,7 @@ pub fn validate(new: &Value, old: Option<&Value>) -> ErrorList {
     if errors.is_empty() || old.is_none_or(|old| validate(old, None).is_empty()) { errors } else { ErrorList::new() }
 }
 
-/// The owners as the client sent them, which may change them, or as they are.
+/// Returns the managers that the client sent, since it may change them, or else the stored ones.
 fn given(old: &Value, new: &Value, subresource: &str) -> Managed {
     let before = || Managed::of(old).unwrap_or_default();
     if !subresource.is_empty() {
@@ -203,11 +203,11 @@ fn given(old: &Value, new: &Value, subresource: &str) -> Managed {
     if sent.is_some_and(is_reset) {
         return Managed::default();
     }
-    // A client that knows nothing of owners, or writes nonsense, does not take them away.
+    // Missing or invalid `managedFields` from a client leave the stored ones in place.
     Managed::of(new).ok().filter(|managed| !managed.0.is_empty()).map_or_else(before, Managed::distinct)
 }
 
-/// An object with a configuration applied; `live` is absent when there is none yet.
+/// Applies a configuration to `live`, which is `None` if the object does not exist yet.
 pub fn applied(
     kind: &Kind,
     writer: &Writer<'_>,
@@ -242,7 +242,7 @@ pub fn applied(
         Ok::<_, ApiError>(apply::apply(live, config, managed, request, force))
     };
     let mut outcome = attempt(force)?;
-    // What is applied to a scale is no manifest of its object.
+    // A configuration applied to a Scale is not a manifest of the object.
     let migrates = &*writing.manager == "kubectl" && subresource != Sub::Scale.name();
     if let (Err(apply::ApplyError::Conflicts(conflicts)), true) = (&outcome, migrates) {
         outcome = match unsettled(live, conflicts, request) {
@@ -262,7 +262,8 @@ pub fn applied(
     Ok(object)
 }
 
-/// What is left of conflicts when those count as settled that client-side apply made; `None` without any.
+/// Returns the conflicts that remain after ignoring fields set by client-side apply, or `None` if the object was not
+/// applied that way.
 fn unsettled(live: &Value, conflicts: &[apply::Conflict], request: apply::Request<'_>) -> Option<Vec<apply::Conflict>> {
     let text = meta::annotation(live, LAST_APPLIED).filter(|text| !text.is_empty())?;
     let last: Value = serde_json::from_str(text).ok()?;
@@ -273,7 +274,7 @@ fn unsettled(live: &Value, conflicts: &[apply::Conflict], request: apply::Reques
     Some(conflicts.iter().filter(|conflict| !kept.has(&conflict.path)).cloned().collect())
 }
 
-/// Who applied on the client's side before finds what it goes by up to date.
+/// Updates an existing last-applied annotation, so that client-side apply keeps working.
 fn note_last_applied(object: &mut Value, config: &Value) {
     if meta::annotation(object, LAST_APPLIED).is_none_or(str::is_empty) {
         return;
@@ -290,7 +291,7 @@ fn note_last_applied(object: &mut Value, config: &Value) {
     }
 }
 
-/// A write that changes nothing but when owners wrote last changes nothing.
+/// Restores the managers' timestamps if nothing else has changed, so that the write is a no-op.
 pub fn settle_times(old: &Value, new: &mut Value) {
     let (before, after) = (&old["metadata"], &new["metadata"]);
     let same_owners = || match (before["managedFields"].as_array(), after["managedFields"].as_array()) {
@@ -308,7 +309,7 @@ pub fn settle_times(old: &Value, new: &mut Value) {
     }
 }
 
-/// Whether two objects differ in this member at most.
+/// Returns whether two objects are equal except for `member`.
 fn same_but(one: &Value, other: &Value, member: &str) -> bool {
     let (Some(one), Some(other)) = (one.as_object(), other.as_object()) else { return one == other };
     let others = |members: &Map<String, Value>| members.len() - usize::from(members.contains_key(member));

@@ -92,7 +92,7 @@ pub fn context(object: &Value, writer: &Writer<'_>, rules: Rules, subresource: &
     }
 }
 
-/// Groups whose kinds have expressions and patterns in them: a small object can take seconds to compile.
+/// The groups whose kinds contain CEL expressions or patterns, so that a small object can take seconds to compile.
 const WITH_EXPRESSIONS: [&str; 3] = [crd::GROUP, "admissionregistration.k8s.io", "resource.k8s.io"];
 
 /// Runs the metadata's and the strategy's validation of a new or a changed object, and returns the warnings.
@@ -178,7 +178,7 @@ fn metadata(kind: &Kind, object: &Value) -> Result<ObjectMeta, ApiError> {
     registry::unowned_metadata(metadata).map_err(|e| validation::misfit(&kind.row, &e))
 }
 
-/// Everything that a generation counts: all but metadata and a status that is written apart.
+/// Returns whether the write increments the generation: it changes anything but metadata and a status subresource.
 pub fn spec_changed(kind: &Kind, new: &Value, old: &Value) -> bool {
     if kind.is("scheduling.k8s.io", "priorityclasses") {
         return false;
@@ -191,7 +191,7 @@ pub fn spec_changed(kind: &Kind, new: &Value, old: &Value) -> bool {
     };
     let counted = |v| Value::as_object(v).into_iter().flatten().filter(|(name, _)| counts(name));
     let differ = |field: &str| new["metadata"][field] != old["metadata"][field];
-    // A Deployment hands its annotations on to its ReplicaSets; the labels of a slice say whose it is.
+    // A Deployment copies its annotations to its ReplicaSets, and an EndpointSlice's labels identify its Service.
     let annotated = kind.is("apps", "deployments") && differ("annotations");
     let labelled = kind.is("discovery.k8s.io", "endpointslices") && differ("labels");
     annotated

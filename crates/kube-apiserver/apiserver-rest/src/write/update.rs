@@ -23,13 +23,13 @@ use super::{WriteContext, managed_fields};
 pub enum Rules {
     /// As an update of the main resource.
     Main,
-    /// As an update of the status half.
+    /// As an update of the status.
     Status,
     /// The subresource has checked all it needs to.
     Trusted,
 }
 
-/// Which object, and as what.
+/// The object to update, and the rules that apply.
 #[derive(Clone, Copy)]
 pub struct Target<'a> {
     pub kind: &'a Kind,
@@ -37,7 +37,7 @@ pub struct Target<'a> {
     pub name: &'a str,
     pub subresource: &'a str,
     pub rules: Rules,
-    /// Of that version, or not at all.
+    /// Whether the request specifies a resourceVersion. Such a write does not wait for the lock of the object.
     pub conditional: bool,
     pub owns: Owns,
 }
@@ -48,12 +48,12 @@ impl<'a> Target<'a> {
     }
 }
 
-/// Whose the changed fields are.
+/// How an update changes `managedFields`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Owns {
-    /// The writer's.
+    /// The writer becomes the manager of the fields that it changes.
     Changes,
-    /// As the mutation has it.
+    /// The mutation has already updated `managedFields`.
     Settled,
 }
 
@@ -65,9 +65,9 @@ pub type Check<'a> = &'a (dyn Fn(&Value, &Value) -> Result<(), ApiError> + Send 
 /// A subresource with rules of its own. Both take the old object, then the new one.
 #[derive(Clone, Copy)]
 pub struct Part<'a> {
-    /// The old object with what the subresource may change of the new one.
+    /// Returns the old object with the parts of the new one that the subresource may change.
     pub fold: fn(&Value, &Value) -> Value,
-    /// Of what was folded, once admission has changed it.
+    /// Validates the folded object, after mutating admission.
     pub check: Check<'a>,
 }
 
@@ -89,7 +89,7 @@ pub fn check_name(object: &Value, name: &str) -> Result<(), ApiError> {
     }
 }
 
-/// Changes an object of a kind that may be kept in another version: `mutate` and what comes back are in this one.
+/// Updates an object whose storage version may differ. `mutate` and the result use the version of the request.
 pub async fn update_served(
     api: &dyn WriteContext,
     writer: &Writer<'_>,
@@ -130,7 +130,7 @@ pub async fn update(
         .await
 }
 
-/// The same for a part, whose rules hold for what plugins and webhooks change as well.
+/// Like [`update`], for a subresource whose rules also apply to the changes made by admission.
 pub async fn update_part(
     api: &dyn WriteContext,
     writer: &Writer<'_>,
@@ -149,7 +149,7 @@ pub async fn update_part(
     .await
 }
 
-/// What is to be changed, and as what, if the client speaks another version than the one that is kept.
+/// A mutation. `spoken` is its target in the version of the request, if that is not the storage version.
 struct Change<'a> {
     mutate: DraftMutation<'a>,
     spoken: Option<&'a Target<'a>>,
@@ -157,7 +157,7 @@ struct Change<'a> {
 }
 
 impl Change<'_> {
-    /// The new object in the version that is kept.
+    /// Returns the new object in its storage version.
     async fn of(&self, deps: &WriteDeps<'_>, writer: &Writer<'_>, kept: &Kind, old: &Value) -> Result<Draft, ApiError> {
         let Some(target) = self.spoken else {
             return conversions::with_all(deps.objects.converters(), writer, || (self.mutate)(old)).await?;
@@ -210,7 +210,7 @@ async fn carry_through(
             Err(error) if abridged.is_some() && matches!(error.code(), 400 | 422) => {
                 current = abridged.as_ref().map(Abridged::whole);
             }
-            // The refusal may be due to an old view; the store has the last word.
+            // The rejection may be due to a stale cache, so check it against the store.
             Err(error) if !old.live => current = deps.objects.newer(kind, namespace, name, &old, error).await?,
             Err(error) => return Err(error),
         }
@@ -235,7 +235,8 @@ async fn write_path(
         return Box::pin(deps.objects.live(kind, target.namespace, target.name)).await.map(Swapped::Clash);
     }
     let ctx = super::context(&old.value, writer, rules, subresource);
-    // Mutation sees what was sent: the kind's rules may drop a field for the lack of another that a webhook supplies.
+    // Mutating admission sees the object as it was sent. The strategy may drop a field because another is missing,
+    // which a webhook could still supply.
     deps.admission.mutate(Write { is_abridged, ..target.write(writer, old) }, &mut new).await?;
     // A webhook can change the resourceVersion, but dropping it does not make the update unconditional.
     if !names_version(&new) && !version.is_empty() {
@@ -297,7 +298,7 @@ async fn prepare(
     ctx: &Context,
 ) -> Result<(), ApiError> {
     let (kind, status) = (target.kind, target.rules == Rules::Status);
-    // A webhook that adds an owner adds it at every update.
+    // A webhook that adds an owner reference adds it again at every update.
     super::owners::dedup_after_admission(new, writer);
     keep_metadata(new, &old.value);
     if let Some(part) = change.part {
@@ -319,7 +320,7 @@ async fn prepare(
     {
         *new = same.into();
     }
-    // A binding completes the spec that was asked for; it is not another one.
+    // A binding completes the requested spec, so it does not increment the generation.
     let binding = target.subresource == "binding";
     if kind.strategy.has_generation() && !status && !binding && super::spec_changed(kind, new, &old.value) {
         let generation = meta::generation(&old.value) + 1;
@@ -341,7 +342,7 @@ fn validate(
     let kind = target.kind;
     if target.rules != Rules::Trusted {
         let warnings = super::validate_draft(kind, new, Some(&old.value), ctx)?;
-        // Who only labels an object is not told again what is amiss in its spec.
+        // A metadata-only update does not repeat the warnings about the spec.
         let same_spec =
             !ctx.status && kind.strategy.has_generation() && meta::generation(new) == meta::generation(&old.value);
         // Upstream warns about admission configuration at every update.
@@ -372,7 +373,7 @@ async fn charge_and_store(
     done
 }
 
-/// Takes back what this write may not change.
+/// Restores the fields that this write may not change.
 fn apply_strategy(target: &Target<'_>, new: &mut Draft, old: &Value, ctx: &Context) -> Result<(), ApiError> {
     let kind = target.kind;
     if target.rules != Rules::Trusted {
@@ -383,8 +384,8 @@ fn apply_strategy(target: &Target<'_>, new: &mut Draft, old: &Value, ctx: &Conte
     Ok(())
 }
 
-/// Writes the change; one that changes nothing is not written, unless the object would be stored otherwise today, and one
-/// that takes the last finalizer deletes.
+/// Stores the update. A no-op is not written, unless the stored form is outdated. An update that removes the last
+/// finalizer deletes the object.
 async fn finish(
     deps: &WriteDeps<'_>,
     writer: &Writer<'_>,

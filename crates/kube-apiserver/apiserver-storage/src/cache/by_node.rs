@@ -1,4 +1,5 @@
-//! Objects by `spec.nodeName`. Every kubelet lists its pods, and is authorized by them: that must not take a look at all.
+//! An index of objects by `spec.nodeName`. Every kubelet lists its pods and is authorized through them, which must not
+//! scan all pods.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -10,7 +11,7 @@ use super::{Cache, Selection};
 
 #[derive(Default)]
 pub(super) struct ByNode {
-    /// `None` for a kind that cannot be selected so.
+    /// `None` if the kind has no such selectable field.
     source: Option<Source>,
     objects: HashMap<Box<str>, BTreeSet<Slot>>,
     none: BTreeSet<Slot>,
@@ -41,7 +42,7 @@ impl ByNode {
         }
     }
 
-    /// All that a selection can take, if it names a node.
+    /// Returns the candidates for a selection that names a node.
     pub fn among(&self, selection: &Selection) -> Option<&BTreeSet<Slot>> {
         let node = selection.demands(self.source?).filter(|node| !node.is_empty())?;
         Some(self.objects.get(node).unwrap_or(&self.none))

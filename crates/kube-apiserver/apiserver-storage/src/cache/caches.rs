@@ -20,20 +20,21 @@ use super::{Cache, Observer};
 use crate::store::Store;
 use crate::store::memory::MemoryStore;
 
-/// Caches that stand still for this long are believed no longer. Reading a large kind anew takes some seconds, too.
+/// Caches that are stalled for this long are no longer trusted. It allows for the relist of a large kind, which takes
+/// seconds.
 const LONGEST_STALL: Duration = Duration::from_secs(15);
 
 pub struct Caches {
     by_path: HashMap<String, Arc<Cache>>,
     resources: HashMap<String, Arc<ResourceStore>>,
     main: Backend,
-    /// Of kinds that come and go.
+    /// The caches of custom resources.
     pub(super) customs: Arc<CustomCaches>,
     pub(super) observer: OnceLock<Observer>,
     pub(super) core: Arc<Feed>,
     /// The feeds of Leases and Events.
     pub(super) sides: Vec<SideFeed>,
-    /// By an object of a vital kind that cannot be read.
+    /// Set while an unreadable object of a critical kind blocks the feed.
     held_up: AtomicBool,
 }
 
@@ -153,8 +154,8 @@ impl Caches {
         self.customs.get(storage_path)
     }
 
-    /// Has exactly these custom resources cached, once it returns. Those whose kind is the same are left alone.
-    /// `with` runs in the same step in which the caches are exchanged.
+    /// Replaces the set of cached custom resources. The caches of unchanged kinds are kept. `with` runs atomically with
+    /// the replacement.
     pub async fn serve(
         &self,
         kinds: Vec<Arc<Kind>>,
@@ -203,12 +204,12 @@ impl Caches {
         self.revision() > 0
     }
 
-    /// Until the caches advance again.
+    /// Marks the caches as blocked by an unreadable object, until they advance again.
     pub(super) fn hold_up(&self) {
         self.held_up.store(true, Ordering::Release);
     }
 
-    /// While the store goes on and the caches cannot, a right that has been taken away would still hold here.
+    /// Fails if the caches cannot follow the store, because a revoked permission would then still apply here.
     pub fn check_following(&self) -> Result<(), &'static str> {
         if self.held_up.load(Ordering::Acquire) {
             return Err("an object in etcd cannot be read; see the API server log for its key");
@@ -217,13 +218,13 @@ impl Caches {
         if is_silent { Err("the etcd watch is stalled") } else { Ok(()) }
     }
 
-    /// This server's last write that may have ended a right or a token.
+    /// Returns the revision of this server's last write that may have revoked a permission or a token.
     pub fn decisive(&self) -> u64 {
         self.core.decisive.load(Ordering::Acquire)
     }
 
-    /// Waits until a cache holds what this server itself has written of its resource: a client that was told of a
-    /// change must not be answered as if it had not happened. Costs nothing while nothing is on its way.
+    /// Waits until a cache has this server's own writes to its resource, so that clients can read their writes. Returns
+    /// at once if none is pending.
     pub async fn own_writes(&self, cache: &Cache) -> Result<(), ApiError> {
         let side = self.side(cache);
         if side.is_some() {
@@ -240,7 +241,7 @@ impl Caches {
         }
     }
 
-    /// Clears a stall of the core feed. While the store is down, the caches are the best that there is.
+    /// Clears a stall of the core feed. While the store is down, nothing newer than the caches is available.
     pub fn excuse(&self) {
         self.core.clear_stall();
     }

@@ -1,5 +1,5 @@
-//! Objects that are in the store and cannot be read. Such a one grants nothing any more, and is not taken for absent either:
-//! whoever asks for something that it may be a part of gets an error, and all others are served.
+//! Stored objects that cannot be read. Such an object grants no permissions, but does not count as absent either: reads
+//! that could include it fail, and all others are served.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use super::slot::{self, Slot, SlotPacker};
 use super::{Cache, Entry, Selection, State};
 use crate::store::Stored;
 
-/// All of one resource, as it is read from the store.
+/// The objects of one resource, as they were listed from the store.
 #[derive(Default)]
 pub struct Contents {
     pub(super) slots: Vec<Slot>,
@@ -57,7 +57,7 @@ impl Contents {
 }
 
 impl State {
-    /// No event can tell that a hole has come or gone: watchers have to list again.
+    /// Makes watchers relist, because no event can report that an object has become unreadable or readable.
     pub(super) fn forget_history(&mut self, revision: u64) {
         (self.ring, self.revision) = (Ring::starting_at(revision), revision);
         self.epoch += 1;
@@ -83,7 +83,7 @@ impl Cache {
         self.state.read().corrupt.iter().filter(|key| selection.may_take(key)).take(limit).cloned().collect()
     }
 
-    /// What `read` finds in this cache, unless an unreadable object's key `concerns` it.
+    /// Returns the result of `read`, or an error if `concerns` accepts the key of an unreadable object.
     pub fn intact<T>(&self, concerns: impl Fn(&str) -> bool, read: impl Fn() -> T) -> Result<T, ApiError> {
         loop {
             let state = self.state.read();
@@ -99,12 +99,13 @@ impl Cache {
         }
     }
 
-    /// [`Cache::get`], for who would take a missing object for none.
+    /// Like [`Cache::get`], but fails if the object is unreadable instead of reporting it as absent.
     pub fn find(&self, key: &str) -> Result<Option<Arc<Entry>>, ApiError> {
         self.intact(|hole| hole == key, || self.get(key))
     }
 
-    /// [`Cache::in_namespace`], for who would allow more if an object were missing.
+    /// Like [`Cache::in_namespace`], but fails if an object is unreadable. For callers that would allow more without
+    /// it.
     pub fn whole(&self, namespace: &str) -> Result<Vec<Arc<Entry>>, ApiError> {
         self.intact(|key| Selection::within(namespace).may_take(key), || self.in_namespace(namespace))
     }

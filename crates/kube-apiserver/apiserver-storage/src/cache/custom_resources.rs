@@ -1,8 +1,8 @@
-//! The caches of custom resources, which come and go while the server runs.
+//! The caches of custom resources, which are added and removed while the server runs.
 //!
-//! Only the feed changes them, between two batches of events, so a new cache misses none: it is read at some revision,
-//! and events that are not newer are skipped. A changed definition has all its objects read again; that is done beside the
-//! feed, which only adds what has happened to them meanwhile.
+//! Only the feed replaces them, between two batches of events, so a new cache misses no event: it is listed at some
+//! revision, and skips the events up to it. A changed CRD has all its objects listed again. That happens outside the
+//! feed, which then applies only the changes made meanwhile.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -21,13 +21,13 @@ use crate::store::{Error, Store};
 #[derive(Default)]
 pub struct CustomCaches {
     by_path: ArcSwap<HashMap<String, Arc<Cache>>>,
-    /// The newest wish counts for all who wait.
+    /// The latest request, which also answers the waiters of earlier ones.
     asked: Mutex<Option<Wanted>>,
     changed: Notify,
 }
 
 pub(super) struct Wanted {
-    /// With the cache that was read beforehand, if any.
+    /// Each kind, with its preloaded cache if it has one.
     kinds: Vec<(Arc<Kind>, Option<Arc<Cache>>)>,
     with: Box<dyn FnOnce() + Send>,
     waiting: Vec<oneshot::Sender<()>>,
@@ -74,7 +74,7 @@ impl CustomCaches {
         }
     }
 
-    /// Reads what is not cached yet. After an error it is still wanted.
+    /// Lists the kinds that are not cached yet. After an error, the request stays pending.
     pub async fn settle(&self, wanted: Wanted, store: &Store) -> Result<(), Error> {
         let before = self.by_path.load_full();
         let (loader, mut after, mut loads) =
@@ -102,7 +102,7 @@ impl CustomCaches {
         (wanted.with)();
         gone.iter().for_each(|cache| cache.retire());
         for waiter in wanted.waiting {
-            // Whoever went away needs no answer.
+            // The waiter may have been cancelled.
             let _ = waiter.send(());
         }
         Ok(())

@@ -1,7 +1,7 @@
-//! Other forms of a cached object than its JSON, each made when the first client asks for it.
+//! Encodings of a cached object other than JSON, each made when a client first requests it.
 //!
-//! A row of a table is small and stays. Messages and other versions are as large as the object, and stay only while all of
-//! them together fit a budget: one list of everything must not make the cache grow by half.
+//! Table rows are small and are always kept. Protobuf messages and other API versions are as large as the object, and
+//! are kept only within a shared budget, so that one full list cannot grow the cache by half.
 
 use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
@@ -11,7 +11,7 @@ use bytes::Bytes;
 
 pub const DEFAULT_BUDGET_MIB: u32 = 32;
 
-/// Memory is the process's, and so are these. In bytes.
+/// The budget and its use, in bytes. They are global because memory is limited per process.
 static BUDGET: AtomicUsize = AtomicUsize::new((DEFAULT_BUDGET_MIB as usize) << 20);
 static SPENT: AtomicUsize = AtomicUsize::new(0);
 
@@ -19,7 +19,7 @@ pub fn set_budget_mib(mib: u32) {
     BUDGET.store((mib as usize) << 20, Ordering::Relaxed);
 }
 
-/// So many bytes of the budget, until it is dropped.
+/// A reservation of bytes from the budget, released on drop.
 #[derive(Debug)]
 pub(super) struct Share(usize);
 
@@ -40,7 +40,7 @@ impl Drop for Share {
 #[derive(Debug, Default)]
 pub(super) struct Message {
     kept: OnceLock<Box<(Bytes, Share)>>,
-    /// Of the message, once it was made: what stands before a list tells how long all of it is.
+    /// The length of the message, once it has been encoded. A protobuf list starts with its total length.
     length: AtomicU32,
 }
 
@@ -65,7 +65,7 @@ impl Message {
     }
 }
 
-/// A form that is good for one row of the resource table, the first that asked. A changed definition makes new rows.
+/// A value cached for the first resource row that requests it. A changed CRD gets new rows, which do not match it.
 #[derive(Debug)]
 pub(super) struct OfRow<T>(OnceLock<Box<(Weak<Resource>, T)>>);
 
@@ -92,7 +92,7 @@ mod tests {
 
     #[test]
     fn few_are_kept_and_all_are_measured() {
-        // Other tests keep some, too.
+        // Other tests use some of the budget too.
         let large = || vec![7; BUDGET.load(Ordering::Relaxed) / 3 * 2];
         let never = || unreachable!("it was made before");
         let messages: [Message; 2] = Default::default();

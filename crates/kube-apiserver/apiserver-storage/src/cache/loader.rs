@@ -16,7 +16,7 @@ const CONCURRENT_RESOURCES: usize = 4;
 const MAX_DECODERS: usize = 8;
 const MIN_PAGE: u64 = 1000;
 const MAX_PAGE: u64 = 10_000;
-/// etcd counts all remaining keys for every page, so a page takes at least one in so many of them.
+/// etcd counts all remaining keys for every page, so a page is at least this fraction (1/N) of them.
 const PAGE_SHARE: u64 = 50;
 /// Objects that are decoded before other tasks get the thread.
 pub(super) const YIELD_INTERVAL: usize = 64;

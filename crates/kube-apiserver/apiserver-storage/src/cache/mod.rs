@@ -61,13 +61,13 @@ pub type Observer = Box<dyn Fn(&Arc<Kind>, &Arc<Event>) + Send + Sync>;
 pub struct Cache {
     pub kind: Arc<Kind>,
     state: RwLock<State>,
-    /// Of watchers; locked after the state by who needs both.
+    /// Wakes watchers. Code that needs both locks takes `state` first.
     notifier: Mutex<WatchNotifier>,
     /// Counts applied batches, for the server's own loops.
     changed: watch::Sender<u64>,
     /// The newest revision of this resource that this server itself has written.
     written: AtomicU64,
-    /// Nothing will come any more: the kind has gone, or has another cache.
+    /// Set once the kind is removed or has another cache, so no more events will arrive.
     retired: AtomicBool,
     /// Each watch without bookmarks has a clone, and sets it when it starts.
     history_hold: Arc<AtomicBool>,
@@ -80,16 +80,16 @@ struct State {
     /// The last key that the sweep has visited.
     swept: String,
     by_node: ByNode,
-    /// The keys of those that cannot be read.
+    /// The keys of unreadable objects.
     corrupt: BTreeSet<String>,
     ring: Ring,
-    /// For so many more ticks, events do not expire by age.
+    /// The number of remaining ticks during which events do not expire by age.
     held_ticks: usize,
-    /// The last change of this resource, or the revision at which it was read whole.
+    /// The revision of the last change of this resource, or of its last list.
     revision: u64,
-    /// Where the state was last read as a whole: what is not newer is in it.
+    /// The revision of the last list from the store. All changes up to it are included.
     loaded: u64,
-    /// Grows when the state is replaced as a whole; cursors of an older epoch are lost.
+    /// Incremented when the contents are replaced, which invalidates the cursors of older epochs.
     epoch: u64,
 }
 
@@ -146,7 +146,7 @@ impl Cache {
         self.changed.subscribe()
     }
 
-    /// Ends when an object is no longer of that revision; with `None`, when it is there.
+    /// Waits until an object no longer has `revision`. With `None`, waits until it exists.
     pub async fn until_changed(&self, key: &str, revision: Option<u64>) {
         let mut changed = self.subscribe();
         while self.get(key).map(|entry| entry.revision) == revision {
@@ -163,7 +163,7 @@ impl Cache {
         self.state.read().objects.iter().map(|slot| Handle::new(&self.kind, slot.clone())).collect()
     }
 
-    /// What was written or deleted after a revision; `None` when that is not known any more.
+    /// Returns the objects written or deleted after `revision`, or `None` if the ring does not reach back that far.
     pub fn changed_since(&self, revision: u64) -> Option<Vec<Arc<Entry>>> {
         let ring = &self.state.read().ring;
         let events = ring.after(revision).map(|record| record.clone().into_event(&self.kind));
@@ -175,7 +175,7 @@ impl Cache {
         self.list(&Selection::within(namespace), None, 0).items
     }
 
-    /// What the selection takes, in key order after `after`, at most `limit` (0: all).
+    /// Returns at most `limit` (0: all) selected objects, in key order, starting after the key `after`.
     pub fn list(&self, selection: &Selection, after: Option<&str>, limit: usize) -> Listed {
         self.snapshot(selection, after, limit).into()
     }
@@ -187,7 +187,6 @@ impl Cache {
         pages::read(&self.kind, state, selection, after, limit, revision)
     }
 
-    /// The same as of a revision that the caches have reached; `None` when the events since are not all here.
     #[cfg(test)]
     fn list_at(&self, selection: &Selection, after: Option<&str>, limit: usize, revision: u64) -> Option<Listed> {
         self.snapshot_at(selection, after, limit, revision).map(Listed::from)
@@ -206,8 +205,8 @@ impl Cache {
         is_kept.then(|| pages::read(&self.kind, state, selection, after, limit, revision))
     }
 
-    /// Ends when the ring no longer reaches back to a revision, which is looked at once a period. Until then a list of that
-    /// revision keeps no object alive that the cache does not.
+    /// Waits until the ring no longer reaches back to `revision`, checking once per `period`. Until then, a list at
+    /// that revision keeps no object alive that the cache does not.
     pub async fn left_behind(self: Arc<Self>, revision: u64, period: Duration) {
         loop {
             tokio::time::sleep(period).await;
@@ -217,7 +216,7 @@ impl Cache {
         }
     }
 
-    /// Forgets the large events that are kept beyond the ring's bound.
+    /// Evicts the large events that the ring keeps beyond its byte limit.
     pub fn tighten(&self) {
         let state = &mut *self.state.write();
         state.ring.tighten(state.ring_scale(&self.kind));
@@ -238,8 +237,8 @@ impl Cache {
         self.changed.send_modify(|n| *n += 1);
     }
 
-    /// Applies what another cache of the same objects has seen since this one was read. False when that one has forgotten some
-    /// of it, or knows an object only as it serves it.
+    /// Applies the changes that another cache of the same objects has seen since this one was listed. Returns false if
+    /// its ring has lost some of them, or has an object that differs from the stored one.
     pub(super) fn catch_up(&self, other: &Self) -> bool {
         let (revision, other) = (self.revision(), other.state.read());
         let change = |event: Arc<Event>| {
@@ -253,7 +252,7 @@ impl Cache {
         changes.filter(|_| other.ring.floor() <= revision).map(|changes| self.apply(changes)).is_some()
     }
 
-    /// Applies what the store told, in order; all of one revision become visible together.
+    /// Applies changes from the store in order. All changes of one revision become visible together.
     pub(crate) fn apply(&self, changes: Vec<RawChange>) {
         self.apply_observed(changes, None);
     }
@@ -272,7 +271,8 @@ impl Cache {
             }
         }
         let are_all_lost = state.epoch != began;
-        // Those who wake can read at once. The feed does not call a revision reached before this has returned.
+        // Unlock first, so that woken watchers can read at once. The feed advances its revision only after this
+        // returns.
         drop(state);
         let notifier = self.notifier.lock();
         if are_all_lost {
@@ -345,7 +345,7 @@ impl State {
             Ok(decoded) => decoded,
             Err(error) => {
                 tracing::error!(kind.storage_path, key = change.key, %error, "failed to decode object stored in etcd");
-                // A rule of the whole cluster goes on to hold as it was.
+                // A cluster-wide policy object stays in effect in its last readable state.
                 if !kind.is_vital() {
                     self.remove(&change.key);
                 }

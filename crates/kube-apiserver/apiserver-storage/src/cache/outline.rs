@@ -1,4 +1,4 @@
-//! An object without its lists, which are most of it and in which no selector looks.
+//! Decodes an object without its lists, which make up most of it and which no selector reads.
 
 use std::fmt;
 
@@ -8,9 +8,9 @@ use serde_json::{Map, Value};
 /// Objects of these sizes tend to consist of lists. For others, a second pass would cost more than it saves.
 const SCANNED_BYTES: std::ops::Range<usize> = 1500..65_536;
 
-/// Every list is null. It fails wherever decoding the whole would.
+/// Decodes an object with null in place of every list. Fails for the same input as a full decode.
 pub fn read(json: &[u8]) -> Result<Value, serde_json::Error> {
-    // Once for the whole is faster than once for each string.
+    // Validating UTF-8 once is faster than doing so for each string.
     let json = std::str::from_utf8(json).map_err(serde_json::Error::custom)?;
     if SCANNED_BYTES.contains(&json.len())
         && let Some(Ok(Outline::<true>(outline))) = skim::without_lists(json).map(|short| serde_json::from_str(&short))
@@ -20,7 +20,7 @@ pub fn read(json: &[u8]) -> Result<Value, serde_json::Error> {
     serde_json::from_str(json).map(|outline: Outline<true>| outline.0)
 }
 
-/// Null unless it is kept.
+/// A decoded value, or null if `KEPT` is false.
 struct Outline<const KEPT: bool>(Value);
 
 impl<'de, const KEPT: bool> Deserialize<'de> for Outline<KEPT> {

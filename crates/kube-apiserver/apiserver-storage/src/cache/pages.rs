@@ -1,7 +1,7 @@
-//! Pages of a list, as of any revision that the ring reaches back to.
+//! Pages of a list, at any revision that the ring reaches back to.
 //!
-//! The objects of revision 10 are those of today that were written by then, and those written by then that a later event has
-//! replaced or deleted. So the later pages of a list need not ask the store, however busy their resource is.
+//! The objects at revision N are the current ones that were written by N, plus those written by N that a later event
+//! replaced or deleted. So later pages of a list need not read the store, even for a busy resource.
 
 use std::borrow::Cow;
 use std::ops::{Bound, RangeBounds};
@@ -103,7 +103,7 @@ fn select(kind: &Kind, candidates: &[Slot], selection: &Selection, limit: usize)
 }
 
 impl State {
-    /// At least those that the selection takes.
+    /// Returns the objects at `revision`: all that the selection matches, and possibly others.
     fn objects_at(&self, selection: &Selection, keys: Keys<'_>, revision: u64) -> impl Iterator<Item = Cow<'_, Slot>> {
         let replaced = self.ring.after(revision).filter(|e| within(keys, e.key())).filter_map(Record::previous);
         let mut replaced: Vec<Slot> = replaced.filter(|slot| slot.revision() <= revision).collect();
@@ -119,7 +119,7 @@ impl State {
         })
     }
 
-    /// Without a look at any object that has not changed: that would be most of what a page costs.
+    /// Counts the objects at `revision` without reading unchanged ones, which would dominate the cost of a page.
     fn count_at(&self, keys: Keys<'_>, revision: u64) -> usize {
         let since = |event_type| {
             self.ring.after(revision).filter(|e| e.event_type() == event_type && within(keys, e.key())).count()

@@ -59,7 +59,8 @@ impl Caches {
                     tracing::warn!(%error, cause, "failed to update the watch cache from etcd; retrying");
                     if let Error::Decode { key, .. } | Error::Open { key, .. } = &error {
                         self.wait_out(store, key).await;
-                        // What could not be read stays in the history, however it was mended.
+                        // The unreadable value stays in the store's history even after a repair, so the watch cannot
+                        // resume.
                         reload = true;
                     }
                 }
@@ -68,7 +69,7 @@ impl Caches {
         }
     }
 
-    /// Until an object can be read, or has gone.
+    /// Waits until an object is readable or deleted.
     async fn wait_out(&self, store: &Store, key: &str) {
         while let Err(error) = store.get(key).await {
             self.hold_up();
@@ -134,7 +135,7 @@ impl Caches {
             }
             () = self.core.progress_wanted.notified() => store.request_progress(changes, self.revision()).await,
             _ = stalled => Err(WatchEnd::Silent),
-            // While these are read nothing is applied: what happens meanwhile comes after it.
+            // No changes are applied while these are listed. Changes made meanwhile are applied afterwards.
             wanted = self.customs.wanted() => self.customs.settle(wanted, store).await.map_err(WatchEnd::Failed),
             Some(key) = decryptable.next() => self.recover(store, prefix, &key).await.map_err(WatchEnd::Failed),
         }
@@ -158,7 +159,7 @@ impl Caches {
         Ok(())
     }
 
-    /// Applies a batch, keeping together what goes to the same cache.
+    /// Applies a batch, grouping consecutive changes of the same cache.
     fn apply_all(&self, prefix: &str, batch: Vec<Change>) {
         let mut run: Option<(Arc<super::Cache>, Vec<RawChange>)> = None;
         for change in batch {

@@ -54,7 +54,7 @@ impl Cache {
         state.ring.bytes()
     }
 
-    /// Tries to free so many bytes, and returns how many it has freed.
+    /// Tries to free `bytes` of history, and returns how many it has freed.
     fn shed_history(&self, bytes: usize) -> usize {
         let state = &mut *self.state.write();
         let before = state.ring.bytes();

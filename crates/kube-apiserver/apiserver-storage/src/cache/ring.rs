@@ -18,11 +18,12 @@ pub use self::summary::ValueHash;
 
 const MAX_EVENTS: usize = 8192;
 const MAX_BYTES: usize = 8 << 20;
-/// The two bounds are for every so many objects: more take longer to list, and their reader has more to catch up with.
+/// The limits on events and bytes apply per this many objects. A larger resource takes longer to list, so its clients
+/// have more events to catch up with.
 const OBJECTS: usize = 16_384;
-/// Kept whatever they weigh, so that a few large objects do not make every resume impossible.
+/// This many events are kept regardless of their size, so that watches can resume despite a few large objects.
 const MIN_EVENTS: usize = 100;
-/// Of the events that are read at once, but for the last: a watcher that stalls keeps them alive.
+/// The limit on the events of one read, not counting the last. A stalled watcher keeps them in memory.
 const READ_BYTES: usize = 256 << 10;
 /// Smaller resources are cheap to relist, and keep no summary of evicted events.
 const MIN_OBJECTS_FOR_SUMMARY: usize = 1000;
@@ -71,7 +72,7 @@ impl Ring {
         }
     }
 
-    /// `objects`: how many the resource has.
+    /// Appends an event. `objects` is the number of objects of the resource.
     pub fn push(&mut self, event: Arc<Event>, objects: usize) {
         self.append(Bloom::of_event(&event), Record::Plain(event), objects);
     }
@@ -125,7 +126,7 @@ impl Ring {
         evicted.since = evicted.since.min(since);
     }
 
-    /// Holds the bound of bytes whatever that leaves, for when memory is short.
+    /// Enforces the byte limit without keeping `MIN_EVENTS`. Used when memory is short.
     pub fn tighten(&mut self, objects: usize) {
         self.trim(objects, 0);
     }
@@ -203,7 +204,7 @@ impl Ring {
         filters.filter_map(move |(filter, index)| filter.may_contain(wanted).then_some(index))
     }
 
-    /// Those that are kept of the events after a revision.
+    /// Returns the retained events after `revision`.
     pub fn after(&self, revision: u64) -> impl Iterator<Item = &Record> {
         self.events.range(self.events.partition_point(|e| e.revision() <= revision)..)
     }

@@ -1,4 +1,5 @@
-//! What a list or watch takes: a namespace, label and field selectors, answered from the cached index alone.
+//! The objects that a list or watch selects: a namespace, label and field selectors. Evaluated on the cached index
+//! alone.
 
 use api::ApiError;
 use api::selector::{FieldSelector, Selector};
@@ -9,12 +10,12 @@ use super::Entry;
 use super::entry::index::Index;
 use super::watch_notifier::Topic;
 
-/// Of both selectors together, as text. Longer ones may take any time to apply.
+/// The combined text length up to which selectors are considered cheap. Longer ones can be arbitrarily slow.
 const SHORT_BYTES: usize = 1024;
 
 #[derive(Clone, Debug)]
 pub struct Selection {
-    /// Empty: all of them, or a kind without.
+    /// Empty for all namespaces, or for a cluster-scoped kind.
     pub namespace: String,
     labels: Selector,
     fields: Vec<Field>,
@@ -29,7 +30,7 @@ struct Field {
     negated: bool,
 }
 
-/// What of an object a field selector can ask for; what fewer objects have in common comes first.
+/// A value that a field selector can test. The most selective come first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Source {
     /// Namespace and name together.
@@ -76,7 +77,7 @@ impl Selection {
         Ok(Self { namespace: namespace.to_owned(), labels, fields: fields.collect(), is_long })
     }
 
-    /// A single object, as the path of a watch names it. A field selector beside that must ask for the same.
+    /// Selects the single object that the path of a watch names. A field selector on the name must agree with it.
     pub fn named(mut self, name: &str) -> Result<Self, ApiError> {
         let named = Field { source: Source::Name, value: name.to_owned(), negated: false };
         if !self.fields.is_empty() && !self.fields.contains(&named) {
@@ -90,19 +91,19 @@ impl Selection {
         self.fields.iter().any(|field| matches!(field.source, Source::Selectable(_)))
     }
 
-    /// What of it holds in every version of an object: all but what it asks of the object's content.
+    /// Returns the part of the selection that holds in every API version, which omits kind-specific fields.
     #[must_use]
     pub fn of_any_version(&self) -> Self {
         let fields = self.fields.iter().filter(|field| !matches!(field.source, Source::Selectable(_)));
         Self { fields: fields.cloned().collect(), ..self.clone() }
     }
 
-    /// Nothing but a namespace.
+    /// Returns whether there are no label or field selectors.
     pub fn is_plain(&self) -> bool {
         self.labels.is_everything() && self.fields.is_empty()
     }
 
-    /// As far as the key of an object tells.
+    /// Returns whether the object with this key could be selected.
     pub fn may_take(&self, key: &str) -> bool {
         let (namespace, name) = key.split_once('/').unwrap_or(("", key));
         let allows = |field: &Field| match field.source {
@@ -113,7 +114,7 @@ impl Selection {
         key.starts_with(&self.key_prefix()) && self.fields.iter().all(allows)
     }
 
-    /// Where the keys of the namespace begin.
+    /// Returns the key prefix of the namespace.
     pub fn key_prefix(&self) -> String {
         if self.namespace.is_empty() { String::new() } else { format!("{}/", self.namespace) }
     }
@@ -122,7 +123,7 @@ impl Selection {
         self.fields.iter().find(|field| field.source == source && !field.negated).map(|field| &*field.value)
     }
 
-    /// If it names one object of a namespace.
+    /// Returns the key, if the selection names one object in a namespace.
     pub(super) fn only_key(&self) -> Option<String> {
         self.demands(Source::Name).filter(|_| !self.namespace.is_empty()).map(|name| self.key_prefix() + name)
     }
@@ -136,7 +137,7 @@ impl Selection {
         })
     }
 
-    /// Something that all of its objects have.
+    /// Returns a field value that all selected objects have.
     pub(super) fn topic(&self) -> Topic {
         if let Some(value) = self.only_key() {
             return Topic { source: Some(Source::Key), value };

@@ -134,7 +134,7 @@ impl Slot {
         }
     }
 
-    /// Returns whether a selection takes the object, or `None` if that takes decoding.
+    /// Returns whether a selection matches the object, or `None` if that requires decoding.
     pub fn matches(&self, selection: &Selection) -> Option<bool> {
         match self {
             Self::Decoded(entry) => Some(selection.matches(entry)),

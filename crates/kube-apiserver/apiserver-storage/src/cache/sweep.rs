@@ -10,7 +10,7 @@ use apiserver_model::catalog::Kind;
 use super::State;
 use super::slot::{self, Slot};
 
-/// The objects visited per change. At most about one object in so many is left uncompressed.
+/// The number of objects visited per change. At most about one in this many is left uncompressed.
 const STEP: usize = 16;
 
 impl State {

@@ -17,7 +17,7 @@ const SILENT: u64 = u64::MAX;
 /// Each event is looked up in every index. Beyond this number, a new label key gets none.
 const MAX_INDEXES: usize = 64;
 
-/// Objects that have this value there; all of them without a source.
+/// The objects whose field `source` has `value`, or all objects if there is no source.
 #[derive(Clone, Debug, Default)]
 pub struct Topic {
     pub source: Option<Source>,
@@ -27,7 +27,8 @@ pub struct Topic {
 pub struct Subscription {
     index: Arc<Index>,
     key: Key,
-    /// The first event of the ring that may be news. What came between the last look and this one may well be gone.
+    /// The ring cursor of the first event that may concern the watcher. Earlier events may have been evicted since it
+    /// last read.
     cursor: AtomicU64,
     pub notified: Notify,
 }
@@ -39,7 +40,7 @@ impl Subscription {
         }
     }
 
-    /// Where there is news; it is silent afterwards.
+    /// Returns the cursor of the pending notification, if any, and clears it.
     pub fn take(&self) -> Option<u64> {
         Some(self.cursor.swap(SILENT, Ordering::AcqRel)).filter(|cursor| *cursor != SILENT)
     }

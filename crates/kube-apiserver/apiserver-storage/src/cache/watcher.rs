@@ -7,7 +7,7 @@ use super::ring::ValueHash;
 use super::watch_notifier::Subscription;
 use super::{Cache, Entry, Event, Items, Selection, pages};
 
-/// Events handed out at once.
+/// The most events returned at once.
 const BATCH: usize = 256;
 
 /// Where a watch begins.
@@ -19,7 +19,7 @@ pub enum Start {
     After(u64),
 }
 
-/// Events are gone that this watcher had not seen.
+/// The watcher has fallen behind: events that it has not seen were evicted.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("too old resource version: {asked} ({oldest})")]
 pub struct WatchLost {
@@ -29,21 +29,21 @@ pub struct WatchLost {
 
 pub struct Watcher {
     cache: Arc<Cache>,
-    /// Events before this one have been handed out, or were of no concern.
+    /// Events before this cursor have been returned, or did not concern the watcher.
     cursor: u64,
     /// A value that every selected object has.
     value: Option<ValueHash>,
     epoch: u64,
     /// Events up to here are skipped: the client has seen them.
     after: u64,
-    /// The revision of the last that was handed out. The caches together reach it a moment later.
+    /// The revision of the last returned event. The feed's revision reaches it slightly later.
     pub seen: u64,
     subscription: Arc<Subscription>,
     history_hold: Option<Arc<AtomicBool>>,
 }
 
 impl Watcher {
-    /// Opens a cursor; the second value is the initial state when it was asked for, the third its revision.
+    /// Opens a watcher. Also returns the initial state, if `start` requests it, and its revision.
     pub fn open(
         cache: &Arc<Cache>,
         start: Start,
@@ -108,7 +108,7 @@ impl Watcher {
 
     /// Whether this watcher has seen all that concerns it, up to the revision that the caches had reached before the call.
     pub fn is_drained(&self) -> bool {
-        // What happens after its cache was retired goes to another.
+        // Changes after the cache was retired go to its replacement.
         !self.cache.is_retired() && self.cache.state.read().epoch == self.epoch && self.subscription.is_silent()
     }
 
@@ -119,7 +119,7 @@ impl Watcher {
             return Err(lost);
         }
         let Some(news) = self.subscription.take() else { return Ok(Vec::new()) };
-        // A subscription may be notified for what was read along with something earlier.
+        // The notification may be for an event that was already read in an earlier batch.
         self.cursor = self.cursor.max(news);
         let (batch, next) = state.ring.read(self.cursor, BATCH, self.value).ok_or(lost)?;
         self.cursor = next;

@@ -13,7 +13,7 @@ use super::retry::persist;
 use super::{Error, Store, quota_pressure, read_error, signed, unsigned};
 
 const KEY: &str = "compact_rev_key";
-/// A periodic compaction has one part for this many revisions, up to `MAX_PARTS`.
+/// A periodic compaction is split into one part per this many revisions, up to `MAX_PARTS`.
 const REVISIONS_PER_PART: u64 = 10_000;
 const MAX_PARTS: u32 = 32;
 /// How many revisions the search for the last compaction may be off by.

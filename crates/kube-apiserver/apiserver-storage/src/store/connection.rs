@@ -1,4 +1,4 @@
-//! The client of the store, made anew when its certificate or authority is renewed. What is under way ends on the old one.
+//! The etcd client, which is recreated when its certificate or CA changes. Requests in flight finish on the old one.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
@@ -34,7 +34,7 @@ fn files(config: &Config) -> impl Iterator<Item = &PathBuf> {
     config.ca.iter().chain(config.identity.iter().flat_map(|(cert, key)| [cert, key]))
 }
 
-/// Authority and certificate.
+/// Returns the contents of the CA and certificate files.
 fn public(config: &Config) -> Vec<Option<Vec<u8>>> {
     files(config).take(2).map(|file| std::fs::read(file).ok()).collect()
 }
@@ -51,7 +51,7 @@ async fn connect(config: &Config, dialer: &Dialer) -> anyhow::Result<Client> {
         daemon::tls::install_provider();
         let mut tls = TlsOptions::new().ca_certificate(Certificate::from_pem(read(ca)?));
         if let Some((cert, key)) = &config.identity {
-            // Refuses a pair that is half renewed.
+            // Fails if only one of the certificate and the key has been replaced so far.
             ReloadingCert::load(cert, key)?;
             tls = tls.identity(Identity::from_pem(read(cert)?, read(key)?));
         }

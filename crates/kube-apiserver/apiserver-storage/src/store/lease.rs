@@ -11,7 +11,7 @@ use super::Error;
 use super::retry::persist;
 
 const REUSE: Duration = Duration::from_secs(60);
-/// Revoking a lease deletes its keys in one transaction; this bounds it.
+/// The most keys per lease. Revoking a lease deletes all its keys in one transaction.
 const MAX_KEYS: u32 = 1000;
 
 #[derive(Clone, Default)]

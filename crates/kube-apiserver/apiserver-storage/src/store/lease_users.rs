@@ -84,7 +84,7 @@ impl LeaseUser {
 /// Finds the first server that registered before `own`, and whose heartbeat `separate` lacks.
 async fn find_conflict(main: &Store, separate: &Store, directory: &str, own: &str) -> Result<Option<Conflict>, Error> {
     let all = || Some(GetOptions::new().with_prefix());
-    // In this order, because the writers use the opposite one.
+    // Read the main store first, because heartbeats are written in the opposite order.
     let mut registered = main.range(directory, all()).await.map_err(read_error)?.take_kvs();
     let seen = separate.range(directory, all()).await.map_err(read_error)?.take_kvs();
     registered.sort_by_key(KeyValue::create_revision);

@@ -1,7 +1,7 @@
-//! The store: etcd v3, and nothing above this module knows it.
+//! The etcd v3 client. No code above this module uses the etcd protocol.
 //!
-//! A write is one compare-and-swap on the key's mod revision; a refused one brings the current value back, so that a
-//! retry costs no extra read. Values are the object's bytes without its resourceVersion, which is the mod revision.
+//! A write is one compare-and-swap on the key's mod revision. A failed one returns the current value, so a retry needs
+//! no extra read. A value is the object without its resourceVersion, which is the mod revision.
 
 mod compact;
 mod connection;
@@ -49,11 +49,11 @@ pub use self::overrides::Overrides;
 pub(crate) use self::readability::Readability;
 pub use self::watch::{Change, Changes, WatchEnd};
 
-/// Larger than any page of `PAGE` objects of the largest size etcd takes in one request (1.5 MiB) that occurs in practice.
+/// The gRPC message limit. It exceeds any realistic page of `PAGE` objects, each of which can be up to 1.5 MiB.
 const MAX_MESSAGE: usize = 512 << 20;
 /// Keys fetched per range request when a whole prefix is read.
 const PAGE: i64 = 2000;
-/// The same while very many keys remain; upstream's largest page.
+/// The page size while very many keys remain. This is upstream's largest page.
 const MAX_PAGE: i64 = 10_000;
 /// The timeout of status and progress requests. Upstream's health check uses the same.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -62,22 +62,22 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 pub struct Config {
     pub servers: Vec<String>,
     pub prefix: String,
-    /// The authority's file, and those of certificate and key.
+    /// The CA file.
     pub ca: Option<PathBuf>,
     pub identity: Option<(PathBuf, PathBuf)>,
-    /// An EncryptionConfiguration, and whether it is read again when it changes.
+    /// The EncryptionConfiguration file.
     pub encryption: Option<PathBuf>,
     pub follows_encryption: bool,
 }
 
-/// Upstream's words for a continue token whose revision etcd no longer has.
+/// Upstream's error message for a continue token whose revision has been compacted.
 pub const EXPIRED: &str = "The provided continue parameter is too old to display a consistent list result. You can \
                            start a new list without the continue parameter, or use the continue token in this \
                            response to retrieve the remainder of the results. Continuing with the provided token \
                            results in an inconsistent list - objects that were created, modified, or deleted between \
                            the time the first chunk was returned and now may show up in the list.";
 
-/// The same of a list at a revision that the client chose.
+/// Upstream's error message for a list at a compacted resourceVersion.
 pub const TOO_OLD: &str = "The resourceVersion for the provided list is too old.";
 
 /// A key's value as it is in the store.
@@ -86,16 +86,16 @@ pub struct Stored {
     pub key: String,
     pub value: Vec<u8>,
     pub revision: u64,
-    /// It is not encrypted as it would be today.
+    /// Whether the value was not encrypted with the current provider and key.
     pub is_stale: bool,
 }
 
-/// What a write counts on.
+/// The revisions that a write requires.
 #[derive(Clone, Copy, Debug)]
 pub struct Precondition<'a> {
-    /// The revision of its key; 0 for one that is not there.
+    /// The revision of the written key, or 0 if it must not exist.
     pub at: u64,
-    /// Another key, and its revision.
+    /// Another key, and the revision that it must have.
     pub beside: Option<(&'a str, u64)>,
 }
 
@@ -105,11 +105,11 @@ impl From<u64> for Precondition<'_> {
     }
 }
 
-/// What became of a compare-and-swap.
+/// The result of a compare-and-swap.
 #[derive(Debug)]
 pub enum Written {
     At(u64),
-    /// It, or the one beside it, was not at the expected revision; this is what the key holds.
+    /// The precondition failed. Holds the current value of the written key.
     Clash(Option<Stored>),
 }
 
@@ -179,7 +179,7 @@ impl Store {
         answer.header().map(|h| unsigned(h.revision())).ok_or(Error::Protocol)
     }
 
-    /// Fails with [`Error::Compacted`] if the store has a revision no longer.
+    /// Fails with [`Error::Compacted`] if `revision` has been compacted.
     pub async fn check_revision(&self, revision: u64) -> Result<(), Error> {
         let options = GetOptions::new().with_count_only().with_revision(signed(revision));
         let key = self.revision_key();
@@ -192,7 +192,7 @@ impl Store {
         answer.map(drop).map_err(Error::Read)
     }
 
-    /// Bytes of the database of whichever member answers; none if that is not at once.
+    /// Returns the database size of the member that responds, or `None` if none does so promptly.
     pub async fn size(&self) -> Option<i64> {
         let mut maintenance = self.client.load().maintenance_client();
         Some(tokio::time::timeout(PROBE_TIMEOUT, maintenance.status()).await.ok()?.ok()?.db_size())
@@ -215,7 +215,7 @@ impl Store {
         Ok((found, revision))
     }
 
-    /// From whatever is in the store to plain JSON.
+    /// Decrypts stored values and converts them to plain JSON.
     async fn open(&self, all: &mut [Stored]) -> Result<(), Error> {
         for stored in all {
             if self.encryption.may_concern(stored) {
@@ -226,7 +226,8 @@ impl Store {
         Ok(())
     }
 
-    /// One among many. If it is no object that can be read it is left empty, which nobody takes for one, and spares the others.
+    /// Decodes one value of a list. An unreadable value is left empty, which marks it as corrupt without failing the
+    /// list.
     async fn open_listed(&self, stored: &mut Stored) -> Result<(), Error> {
         match self.open(std::slice::from_mut(stored)).await {
             Err(error @ Error::Decode { .. }) if !self.foreign.is_vital(&stored.key) => {
@@ -251,7 +252,8 @@ impl Store {
         }
     }
 
-    /// What a watch has brought. Not a part of it: a watch is interrupted at will, and this may have to wait.
+    /// Decodes the values of watch events. This is separate from receiving them, because it may wait for a KMS plugin
+    /// and receiving may be cancelled at any time.
     pub async fn open_changes(&self, changes: &mut [Change]) -> Result<(), Error> {
         for change in changes {
             if let Change::Put(stored) = change {
@@ -281,7 +283,7 @@ impl Store {
         Ok(Page { items, more, revision: if revision == 0 { seen } else { revision }, count })
     }
 
-    /// Hands everything under the prefix to `each`, as of one revision, which is returned.
+    /// Calls `each` with every value under the prefix, all at one revision, which it returns.
     pub async fn scan(&self, prefix: &str, mut each: impl FnMut(Stored)) -> Result<u64, Error> {
         let (mut start, mut revision, mut limit) = (prefix.to_owned(), 0, PAGE);
         loop {
@@ -382,7 +384,7 @@ impl Store {
         if tries > 1 { swap.settle(current, revision) } else { Ok(Written::Clash(current)) }
     }
 
-    /// Everything under the prefix from `revision` on.
+    /// Watches all keys under the prefix, starting at `revision`.
     pub async fn watch(&self, revision: u64) -> Result<Changes, Error> {
         let tells_progress = self.probe_progress().await;
         let options = WatchOptions::new().with_start_revision(signed(revision)).with_progress_notify();
@@ -409,7 +411,8 @@ impl Store {
         if changes.tells_progress {
             return changes.request_progress().await;
         }
-        // An event cannot overtake others. Who waits asks again, if this fails.
+        // Write a marker key instead, since its event cannot overtake earlier ones. If this fails, the waiter asks
+        // again.
         let mark = async {
             if self.revision().await? > reached {
                 self.kv().put(format!("{}/progress", self.prefix), "", None).await.map_err(Error::Write)?;
@@ -438,7 +441,7 @@ struct Swap<'a> {
     key: &'a str,
     over: Precondition<'a>,
     fence: Option<(&'a str, u64)>,
-    /// None deletes.
+    /// `None` deletes the key.
     value: Option<&'a [u8]>,
     lease: i64,
 }
@@ -456,15 +459,15 @@ impl Swap<'_> {
             .or_else([TxnOp::get(self.key, None)])
     }
 
-    /// What a refusal means after a try whose answer was not heard: that try has gone through if the key is as this
-    /// write leaves it. Somebody else may have written the very same, which then comes to the same. If the key is
-    /// anything else nobody can tell: called a clash, the request would be made anew on what is there now, a second time
-    /// perhaps, and a deletion would take the object that has come after.
+    /// Interprets a failed compare after an attempt whose response was lost. If the key has the value that this write
+    /// sets, that attempt succeeded, or another client wrote the same value, which is equivalent. Otherwise the outcome
+    /// is unknown. Reporting a conflict would then retry the request on the current object, which could apply it twice
+    /// or delete an object that was created later.
     fn settle(&self, current: Option<Stored>, revision: u64) -> Result<Written, Error> {
         match (&current, self.value) {
             (Some(stored), Some(value)) if stored.value == value => Ok(Written::At(stored.revision)),
             (None, None) => Ok(Written::At(revision)),
-            // The key is as it was to be, so it is the one beside it that has changed.
+            // The key is absent, as required, so it is the second key of the precondition that has changed.
             (None, Some(_)) if self.over.at == 0 => Ok(Written::Clash(None)),
             _ => Err(Error::Unheard),
         }

@@ -1,7 +1,6 @@
-//! Another try, at another member: while the store elects a leader, and after a member has ended, requests fail that
-//! the next one serves. etcd's own client does the same for reads. Writes are tried again too, because every write
-//! of the API server is a compare-and-swap: one that went through unheard is refused the second time, and is known by
-//! what it has left (`Swap::settle`).
+//! Retries requests on another member, because they fail during a leader election or after a member stops. etcd's own
+//! client does this for reads. Here writes are retried too, because each is a compare-and-swap: if one succeeded but
+//! its response was lost, the retry fails the compare, and `Swap::settle` recognizes the value.
 
 use std::error::Error as _;
 use std::time::Duration;
@@ -11,12 +10,12 @@ use tonic::Code;
 
 use super::Error;
 
-/// For all tries of one request together.
+/// The deadline for all attempts of one request.
 const PATIENCE: Duration = Duration::from_secs(10);
 const BACKOFF_MIN: Duration = Duration::from_millis(10);
 const BACKOFF_MAX: Duration = Duration::from_millis(200);
 
-/// Calls until there is an answer, or a refusal that another member would give too. `call` is told which try it is.
+/// Retries until a call succeeds or fails with a permanent error. `call` receives the number of the attempt.
 pub(super) async fn persist<T, F: Future<Output = Result<T, etcd_client::Error>>>(
     wrap: fn(etcd_client::Error) -> Error,
     mut call: impl FnMut(usize) -> F,
@@ -50,7 +49,7 @@ impl Error {
     }
 }
 
-/// Whether the request may be served at the next try: no leader now, or a connection that broke.
+/// Returns whether the error is transient: there is no leader, or the connection broke.
 fn passes(error: &etcd_client::Error) -> bool {
     match error {
         etcd_client::Error::GRpcStatus(status) => status.code() == Code::Unavailable || broke(status),
@@ -59,7 +58,7 @@ fn passes(error: &etcd_client::Error) -> bool {
     }
 }
 
-/// What a server says has no source; what the transport says has.
+/// Returns whether the connection broke. Transport errors have a source, and errors from the server do not.
 fn broke(status: &tonic::Status) -> bool {
     status.source().is_some() && matches!(status.code(), Code::Unknown | Code::Internal | Code::Cancelled)
 }

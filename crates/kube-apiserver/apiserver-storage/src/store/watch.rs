@@ -1,7 +1,7 @@
-//! The watch over everything that the API server keeps in one store.
+//! The watch on all keys that the API server has in one store.
 //!
-//! One stream for all kinds, not one per kind: its order is the store's order, so a single revision says how far the
-//! whole cache has come, and an idle kind needs no traffic of its own to be known fresh.
+//! One stream serves all kinds. Its order is the store's order, so a single revision describes the progress of the
+//! whole cache, and an idle kind needs no traffic of its own to be known as fresh.
 
 use std::time::Duration;
 
@@ -38,10 +38,10 @@ impl Change {
 /// Why the stream stopped.
 #[derive(Debug)]
 pub enum WatchEnd {
-    /// What comes next has been compacted away, or a full store takes no mark: the state must be read anew.
+    /// The next revision has been compacted, or a full store rejects the progress marker. The caches must relist.
     Behind,
     Closed,
-    /// The store has gone on, and the stream does not tell.
+    /// The store has advanced, but the stream delivers nothing.
     Silent,
     Failed(Error),
 }
@@ -55,7 +55,8 @@ pub struct Changes {
     guard_key: String,
 }
 
-/// Older versions of etcd may say that a watch has come to a revision before they have sent the events up to it (KEP-2340).
+/// Returns whether this etcd version's progress notifications are reliable. Older ones can report a revision before
+/// sending the events up to it (KEP-2340).
 pub(super) fn tells_progress(version: &str) -> bool {
     let numbers: Vec<u32> = version.split(['.', '-', '+']).map_while(|number| number.parse().ok()).collect();
     numbers >= vec![3, 5, 13] || (numbers.starts_with(&[3, 4]) && numbers >= vec![3, 4, 31])
@@ -79,7 +80,7 @@ impl Changes {
         self.next_probe = tells_progress.is_none().then(|| Instant::now() + PROBE_INTERVAL);
     }
 
-    /// The next changes, in order; none with a revision means that the stream has come that far.
+    /// Returns the next changes in order, and the revision reached. An empty batch is a progress notification.
     pub async fn next(&mut self) -> Result<(Vec<Change>, u64), WatchEnd> {
         loop {
             let message = match self.stream.message().await {
@@ -104,7 +105,7 @@ impl Changes {
         }
     }
 
-    /// Asks the store to say how far the stream has come.
+    /// Requests a progress notification.
     pub(super) async fn request_progress(&mut self) -> Result<(), WatchEnd> {
         self.stream.request_progress().await.map_err(|e| WatchEnd::Failed(Error::Watch(e)))
     }

@@ -1,5 +1,5 @@
-//! Who may do what is read from the caches. So that a right or an account that was taken away before a request began does not
-//! count for it, the request waits for them (docs/design/api-server.md).
+//! Authorization reads the caches, so a request first waits for them. A permission or ServiceAccount that was revoked
+//! before the request began then does not apply to it (docs/design/api-server.md).
 
 use api::ApiError;
 use apiserver_auth::authn::impersonation;
@@ -30,7 +30,8 @@ pub async fn catch_up(api: &Api, request: &mut Request) -> Result<bool, ApiError
     Ok(caches.revision() != before)
 }
 
-/// A stranger only with what it would be allowed, as itself or as another.
+/// Returns whether the request may cause a read of the store. An unauthenticated client may only if the request, or its
+/// impersonation, would be allowed.
 async fn may_trouble_store(api: &Api, request: &Request) -> bool {
     let Request { info, user, .. } = request;
     user.in_group(AUTHENTICATED)
@@ -38,8 +39,8 @@ async fn may_trouble_store(api: &Api, request: &Request) -> bool {
         || matches!(Box::pin(impersonation::apply(&api.authorizer, &api.metrics.access, request)).await, Ok(Some(_)))
 }
 
-/// Metrics are needed most when it is away, and what is read from the caches as they stand is no
-/// newer than the rights by which it is read.
+/// Returns whether the request must wait for the store. Non-resource requests need not, since metrics matter most while
+/// the store is down. Nor need reads with `resourceVersion=0`, whose data is no newer than the cached permissions.
 fn depends_on_store(api: &Api, Request { info, query, .. }: &Request) -> bool {
     let takes_any = matches!(&*info.verb, "get" | "list")
         && info.subresource.is_empty()

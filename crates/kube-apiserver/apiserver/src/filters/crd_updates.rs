@@ -7,6 +7,7 @@ use apiserver_extensions::crd::PATH;
 use apiserver_model::http::info::RequestInfo;
 use apiserver_model::http::reply::Reply;
 use apiserver_rest::write::crd::{GROUP, PLURAL};
+use apiserver_storage::listers::Listers as _;
 use http::StatusCode;
 
 use crate::state::Api;

@@ -25,6 +25,7 @@ use apiserver_request::connections::Caller;
 use apiserver_request::flow_control::{Classified, Seat};
 use apiserver_request::request::Request;
 use apiserver_rest::{router, websocket};
+use apiserver_storage::listers::Listers as _;
 use bytes::Buf;
 use daemon::tls::trust::ClientTrust;
 use http::{HeaderValue, Response};
@@ -41,15 +42,15 @@ use crate::{preauth, request_tracing, routes};
 /// How long a request waits for a server that has only just started.
 const STARTING: Duration = Duration::from_secs(5);
 
-/// An answer that was made when its time was nearly up still has this much to be read in.
+/// The minimum time that a client gets to read a response, even if the request's deadline is near.
 const LAST_WORDS: Duration = Duration::from_secs(1);
 
 pub struct Chain {
     pub porch: preauth::PreAuth,
     pub api: Arc<Api>,
-    /// Whose client certificates name users.
+    /// The CAs of client certificates.
     pub clients: Arc<ClientTrust>,
-    /// Who may ask for others.
+    /// The front proxies that may authenticate other users.
     pub front_proxies: Option<FrontProxies>,
 }
 
@@ -66,7 +67,8 @@ impl ClientCertificate<'_> {
     }
 }
 
-/// The answer to HEAD: the headers of GET, its length among them, and no body (HTTP/2 takes one for a violation).
+/// Converts a response for HEAD. It keeps the headers of GET, including the length, and drops the body, which would be
+/// a protocol error in HTTP/2.
 fn without_body(response: Response<Sent>) -> Response<Sent> {
     let (mut head, body) = response.into_parts();
     if let Some(length) = body.size_hint().exact() {
@@ -76,7 +78,7 @@ fn without_body(response: Response<Sent>) -> Response<Sent> {
     Response::from_parts(head, empty.boxed_unsync())
 }
 
-/// A long answer keeps its seat while it is sent, and is broken off when its time is up.
+/// A long response keeps its seat while it is sent, and is aborted at the request's deadline.
 fn in_time(body: Sent, seat: Option<Seat>, left: Duration) -> Sent {
     let is_short = body.size_hint().upper().is_some_and(|length| length <= stall::SHORT as u64);
     if is_short { body } else { DeadlineBody::within(left, body, seat).boxed_unsync() }
@@ -93,12 +95,12 @@ fn holding(body: Sent, held: impl Send + 'static) -> Sent {
 
 fn log_refusal(request: &Request, error: &ApiError) {
     let (info, user) = (&request.info, &request.user.name);
-    // A webhook or a policy may quote a Secret in any refusal.
-    let why = error.discreet_message().filter(|_| info.resource != "secrets").unwrap_or(error.reason());
+    // An error from a webhook or policy could quote a Secret.
+    let why = error.loggable_message().filter(|_| info.resource != "secrets").unwrap_or(error.reason());
     tracing::debug!(path = info.path, verb = info.verb, user, code = error.code(), why, "request failed");
 }
 
-/// Writes the event of an answer. The last event of one that goes on is written when it ends.
+/// Writes the audit event of a response. For a stream, the final event is written when it ends.
 fn audited(response: Response<Sent>, trail: Option<Box<AuditContext>>, goes_on: bool) -> (Response<Sent>, Receipt) {
     match trail {
         Some(mut trail) if goes_on => {
@@ -149,7 +151,8 @@ impl Chain {
         let mut trace = Trace { received, span: None };
         let mut result = self.with_timeout(&mut request, certificate, &mut trace).await;
         request.audit(|trail| trail.answered(&mut result));
-        // Anybody can have a long refusal, and must not keep others out by not reading it.
+        // Release the seat before sending an error. Any client can provoke a long one, and must not hold a seat by not
+        // reading it.
         let seat = request.seat.get_mut().take().filter(|_| result.is_ok());
         if let Err(error) = &result {
             log_refusal(&request, error);
@@ -172,7 +175,7 @@ impl Chain {
         }
         let (response, receipt) =
             audited(response, request.take_trail(), request.info.is_long_running() && !is_refused);
-        // What is done is answered, whatever becomes of its event.
+        // The request has been carried out, so it is answered even if its audit event is lost.
         receipt.wait().await;
         let response = traced(response, trace.span(&self.api, &request));
         self.counted(request, response, received)
@@ -186,7 +189,7 @@ impl Chain {
     fn counted(&self, mut request: Request, response: Response<Sent>, started: Instant) -> Response<Sent> {
         let (requests, series) = (&self.api.metrics.requests, self.series(&request));
         requests.answered(&series, response.status(), started.elapsed(), request.waited());
-        // A watch holds its count itself.
+        // A watch holds its own guard of the long-running gauge.
         if let Some(counted) = request.lasting.take().filter(|_| request.info.verb != "watch") {
             return response.map(|stream| holding(stream, counted));
         }
@@ -199,7 +202,7 @@ impl Chain {
         response.map(|body| body.inspect_frame(measure).boxed_unsync())
     }
 
-    /// Counts a refusal by which the server protects itself.
+    /// Counts a request that the server rejects to protect itself.
     fn shed(&self, request: &Request, error: ApiError) -> ApiError {
         self.api.metrics.requests.terminated(&self.series(request), error.code());
         error
@@ -217,7 +220,7 @@ impl Chain {
         request.deadline = Some(Instant::now() + timeout);
         let timeout = time_to_begin(&request.info, timeout);
         let handled = self.filter_chain(request, certificate, trace);
-        // The answer of a watch or stream begins at once; its length is its own affair.
+        // The timeout covers only the start of a watch or stream, not its duration.
         match tokio::time::timeout(timeout, handled).await {
             Ok(result) => result,
             Err(_) => {
@@ -237,7 +240,7 @@ impl Chain {
         trace: &mut Trace,
     ) -> Result<Reply, ApiError> {
         let accept = Accept::parse(&request.headers, &request.query, self.offer(&request.info));
-        // Refusals, too, are written as the client likes to read them.
+        // Errors are also pretty-printed if the client wants that.
         request.accept.pretty = accept.as_ref().is_ok_and(|a| a.pretty);
         self.wait_for_caches(request).await?;
         self.authenticate_and_audit(request, certificate).await?;
@@ -296,7 +299,7 @@ impl Chain {
         }
         request.accept = match accept {
             Ok(accept) => accept,
-            // A stream is in nobody's media type.
+            // A stream has no media type, so the Accept header does not matter.
             Err(_) if request.info.is_long_running() && request.info.verb != "watch" => Accept::default(),
             Err(error) => {
                 // A Status has every encoding, even if the requested object does not. It is never a Table.
@@ -313,7 +316,7 @@ impl Chain {
         Ok(reply)
     }
 
-    /// Waits for a seat, and sees whether there is memory.
+    /// Waits for a seat, and checks the memory limit.
     async fn flow_control(&self, request: &mut Request) -> Result<(), ApiError> {
         let (api, objects, patience) = (&self.api, self.listed(request), self.timeout(request));
         let entered = api.flow.enter(&request.user, &request.info, objects, patience, &api.metrics.flows);
@@ -328,7 +331,7 @@ impl Chain {
 
     async fn wait_for_caches(&self, request: &Request) -> Result<(), ApiError> {
         let api = &self.api;
-        // Before accounts and roles are known, everybody would be refused, and take it for the last word.
+        // Until ServiceAccounts and roles are loaded, every request would be denied, and clients would not retry.
         if request.info.is_resource && !api.caches.is_loaded() {
             let loaded = tokio::time::timeout(STARTING, api.caches.wait_loaded()).await;
             loaded.map_err(|_| still_starting(&request.info))?;
@@ -381,7 +384,7 @@ impl Chain {
         Ok(())
     }
 
-    /// A client may ask for less time than the server gives.
+    /// Returns the request's timeout. A client can shorten the server's, but not extend it.
     fn timeout(&self, request: &Request) -> Duration {
         let most = self.api.config.request_timeout;
         asked_timeout(request).ok().flatten().map_or(most, |asked| asked.min(most))
@@ -390,12 +393,12 @@ impl Chain {
     fn offer(&self, info: &RequestInfo) -> Offer {
         let catalog = self.api.catalog();
         let kind = catalog.find(&info.group, &info.version, &info.resource);
-        // A Scale is built in, whatever it is the scale of.
+        // A Scale is a built-in kind, even for a custom resource.
         let is_custom = kind.is_some_and(|kind| kind.custom.is_some()) && info.subresource != "scale";
         Offer { is_custom, is_list: info.verb == "list", is_watch: info.verb == "watch" }
     }
 
-    /// How many objects a list may have to go through.
+    /// Estimates how many objects a list has to scan.
     fn listed(&self, Request { info, query, user, .. }: &Request) -> usize {
         let is_indexed = user.node_name().is_some() && uses_node_index(info);
         if info.verb != "list" || !info.name.is_empty() || is_indexed {
@@ -439,7 +442,8 @@ fn uses_node_index(info: &RequestInfo) -> bool {
     info.group.is_empty() && info.resource == "pods" && first.is_some_and(|(_, node)| !node.is_empty())
 }
 
-/// What is behind a proxy may be silent for as long as its client waits: a long poll, or a profile.
+/// Returns the time allowed until the response begins. A proxied backend may stay silent for as long as the client
+/// waits, as in a long poll or a profile.
 fn time_to_begin(info: &RequestInfo, usual: Duration) -> Duration {
     if info.subresource == "proxy" { Duration::MAX } else { usual }
 }
@@ -459,7 +463,7 @@ fn audit_id(request: &http::Request<Incoming>) -> HeaderValue {
     const MAX_AUDIT_ID: usize = 64;
     let given = request.headers().get("audit-id").filter(|v| !v.is_empty() && v.len() <= MAX_AUDIT_ID);
     given.cloned().unwrap_or_else(|| {
-        // `new_v4` would ask the kernel each time.
+        // `new_v4` would make a system call each time.
         let id = uuid::Builder::from_random_bytes(rand::random()).into_uuid();
         HeaderValue::from_str(&id.to_string()).expect("a uuid is a valid header value")
     })

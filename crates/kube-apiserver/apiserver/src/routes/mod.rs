@@ -12,6 +12,7 @@ use apiserver_model::catalog::Catalog;
 use apiserver_model::http::reply::{Payload, Reply};
 use apiserver_request::request::Request;
 use apiserver_rest::bootstrap::control_plane::ControlPlaneContext as _;
+use apiserver_storage::listers::Listers as _;
 use features::Version;
 use http::{HeaderValue, Method, StatusCode, header};
 use schema::discovery;

@@ -1,5 +1,5 @@
-//! `/statusz` and `/flagz`: what runs here, since when, and how it was started. Text for people; an object for whoever
-//! asks for it by its kind.
+//! `/statusz` and `/flagz`: the server's version, start time and flags. They are plain text, unless the client requests
+//! the structured form by its kind.
 
 use std::collections::BTreeMap;
 
@@ -70,7 +70,8 @@ fn page(request: &Request, kind: &str, mut object: Value, text: &str) -> Result<
     Ok(Reply::ok(&object))
 }
 
-/// The first clause that can be answered. JSON alone is not: the client would not know which version it gets.
+/// Returns the first Accept clause that can be served. Plain JSON cannot, because the client would not know which
+/// version it gets.
 fn wanted<'a>(accept: &'a str, kind: &str) -> Option<Wanted<'a>> {
     accept.split(',').find_map(|clause| {
         let mut parts = clause.split(';').map(str::trim);

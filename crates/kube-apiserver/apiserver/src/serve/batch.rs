@@ -1,8 +1,8 @@
-//! Sends the frames of HTTP/2 many at a time.
+//! Batches HTTP/2 frames into fewer writes.
 //!
-//! HTTP/2 flushes after each frame of data: a list of 10,000 pods took 2,500 writes, and woke its reader as often; so did each
-//! event of a busy watch. Here frames are encrypted and wait. The flush that follows one is put off, and the connection polled
-//! again; the first flush with no frame before it is a real one.
+//! The HTTP/2 library flushes after each data frame. A list of 10,000 pods thus took 2,500 writes and woke its reader
+//! as often, and so did each event of a busy watch. Here frames are encrypted and buffered. A flush that follows a
+//! frame is deferred, and the connection is polled again. The first flush without a new frame is a real one.
 
 use std::cell::Cell;
 use std::io::{self, IoSlice, Write as _};
@@ -17,11 +17,12 @@ const FULL_FRAME: usize = 16 << 10;
 const MAX_WAITING: usize = 128 << 10;
 
 thread_local! {
-    /// By the connection that is being polled.
+    /// Set when the connection being polled has deferred a flush.
     static IS_PUT_OFF: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Polls a connection over [`Batched`] until it owes no flush. Its task could wake itself instead, but that wakes a thread, too.
+/// Polls a connection over [`Batched`] until it has no deferred flush. The task could wake itself instead, but that
+/// also wakes another thread.
 pub fn flushing<T>(mut connection: BoxFuture<'static, T>) -> impl Future<Output = T> + Send {
     std::future::poll_fn(move |cx| {
         loop {
@@ -35,7 +36,8 @@ pub fn flushing<T>(mut connection: BoxFuture<'static, T>) -> impl Future<Output 
 
 pub struct Batched<S> {
     stream: TlsStream<S>,
-    /// Only HTTP/2 flushes whenever it is polled. Who has agreed on it may still speak HTTP/1.1: the first write tells.
+    /// Whether to batch. Only HTTP/2 flushes at every poll. A client that negotiated it may still speak HTTP/1.1, so
+    /// the first write decides.
     batches: Option<bool>,
     /// Bytes since the last real flush.
     waiting: usize,

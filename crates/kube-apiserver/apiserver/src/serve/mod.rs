@@ -53,16 +53,16 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 const HEADER_TIMEOUT: Duration = Duration::from_secs(30);
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(30);
 const MAX_CONNECTIONS: usize = 16_384;
-/// Requests that a client has given up before they were looked at; one that gives up more at once loses its connection,
+/// The most streams that a client may reset before they are accepted. A client that exceeds this loses its connection,
 /// with all its watches.
 const MAX_GIVEN_UP: usize = 4_096;
-/// Bytes that wait in a socket. Left alone, Linux holds megabytes and takes more only when a third of them has gone, so that
-/// a slow reader looks like one that has stopped.
+/// The limit on unsent bytes in a socket. By default Linux buffers megabytes and accepts more only when a third has
+/// been sent, so a slow reader would look like a stalled one.
 const MAX_UNSENT: u32 = 128 << 10;
 const MAX_HEADERS: u32 = 1 << 20;
-/// Of HTTP/1.1, which every `exec` speaks: a front proxy, or who impersonates, sends one for each group.
+/// The most headers in HTTP/1.1, which every `exec` uses. Front proxies and impersonating clients send one per group.
 const MAX_HEADER_LINES: usize = 1024;
-/// After a failed accept (out of descriptors, mostly).
+/// The pause after a failed accept, which usually means that file descriptors have run out.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// Connections accepted before handshakes get a turn. Others wait in the backlog, where their timeout has not started.
 const ACCEPT_BATCH: u64 = 16;
@@ -166,7 +166,7 @@ async fn handshake(
     stream: TcpStream,
     peer: SocketAddr,
 ) -> Option<TlsStream<Socket>> {
-    // Small frames of a watch must not wait for each other.
+    // Disable Nagle's algorithm, so that the small frames of a watch are sent at once.
     let tuned =
         stream.set_nodelay(true).and_then(|()| socket2::SockRef::from(&stream).set_tcp_notsent_lowat(MAX_UNSENT));
     tuned.unwrap_or_else(|error| tracing::debug!(%peer, %error, "failed to set socket options"));
@@ -175,7 +175,7 @@ async fn handshake(
     shaken.inspect_err(|error| tracing::debug!(%peer, %error, "TLS handshake error")).ok()
 }
 
-/// The other end of a connection, by the certificate that it shows.
+/// The client of a connection, and its certificate.
 struct Peer {
     shown: PeerCertificates,
     user: Option<User>,
@@ -199,7 +199,7 @@ impl Peer {
         Box::pin(expired::confirmed_node(&*chain.api, user, expired_at)).await
     }
 
-    /// A connection may outlive the certificate it was opened with, and the authority that signed it.
+    /// Checks the certificate for each request, because a connection can outlive it or its CA.
     fn certified(&self) -> Certified<'_> {
         match &self.user {
             Some(user) if self.shown.is_trusted() => Certified::User(user),
@@ -279,7 +279,7 @@ async fn connection(
             let named = proxies.and_then(|(proxies, shown)| proxies.user(shown, request.headers()));
             let named = if named.is_some() { named } else { peer.expired_node(&chain, request.uri().path()).await };
             let certified = named.as_ref().map_or_else(|| peer.certified(), Certified::User);
-            // Anybody can show a certificate that has run out; only one that is believed raises an alarm.
+            // Any client can present an expired certificate, so only trusted ones count in the expiry metric.
             if let (Certified::User(_), Some(left)) = (certified, peer.shown.seconds_left()) {
                 chain.api.metrics.access.certificate(left);
             }

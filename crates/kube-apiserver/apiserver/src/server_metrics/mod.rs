@@ -14,7 +14,7 @@ use apiserver_request::flow_control::metrics::FlowMetrics;
 
 use self::requests::Requests;
 
-/// Of requests, to this server or to the store.
+/// The latency buckets of requests to this server and to the store.
 const SECONDS: &[f64] = &[
     0.005, 0.025, 0.05, 0.1, 0.2, 0.4, 0.6, 0.8, 1.0, 1.25, 1.5, 2.0, 3.0, 4.0, 5.0, 6.0, 8.0, 10.0, 15.0, 20.0, 30.0,
     45.0, 60.0,
@@ -80,11 +80,6 @@ impl Metrics {
 
     pub fn stored(&self, operation: &'static str, row: &Resource, begun: Instant) {
         self.store.of([operation.into(), row.group.clone(), row.plural.clone()]).observe(begun.elapsed().as_secs_f64());
-    }
-
-    /// A store that does not say has no series.
-    pub fn store_size(&self, bytes: Option<i64>) {
-        self.store_sizes(&[bytes]);
     }
 
     /// Records the sizes of all stores, starting with the main one.

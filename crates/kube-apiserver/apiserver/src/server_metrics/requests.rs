@@ -1,4 +1,4 @@
-//! Requests: how many, how long, how large.
+//! The count, latency and response size of requests.
 
 use std::time::Duration;
 
@@ -14,11 +14,10 @@ use super::SECONDS;
 
 const SERIES: [&str; 7] = ["component", "group", "version", "resource", "subresource", "scope", "verb"];
 const BYTES: &[f64] = &[1e3, 1e4, 1e5, 1e6, 1e7, 1e8, 1e9];
-/// The paths beside resources that have series of their own.
+/// The non-resource paths that have their own series.
 const PATHS: [&str; 7] = ["/healthz", "/livez", "/readyz", "/metrics", "/version", "/openapi/v2", "/openapi/v3"];
 
-/// What a request is counted as. What is not in the table gets no series of its own: names and methods are the client's
-/// to invent.
+/// The labels of a request. Unknown resources and methods get no series of their own, because clients can make them up.
 pub struct Series {
     /// In the order of `SERIES`.
     values: [Text; 7],
@@ -145,7 +144,7 @@ impl Requests {
         self.deprecated.forget(is_gone);
     }
 
-    /// `waited` is the part of `took` that others are to answer for.
+    /// Records a finished request. `waited` is the part of `took` that was spent in flow control queues and webhooks.
     pub fn answered(&self, series: &Series, code: StatusCode, took: Duration, waited: Duration) {
         let dry_run = || Text::from(if series.is_dry_run { "All" } else { "" });
         self.answered.of(series.and([dry_run(), code.as_str().to_owned().into()])).inc();
@@ -159,29 +158,29 @@ impl Requests {
         }
     }
 
-    /// The server has refused or ended it to protect itself.
+    /// Counts a request that the server has rejected or ended to protect itself.
     pub fn terminated(&self, series: &Series, code: u16) {
         self.ended.of(series.and([code.to_string().into()])).inc();
     }
 
-    /// Where the length of its answer goes, if it is a read.
+    /// Returns the recorder of the response size, if the request is a read.
     pub fn size(&self, series: &Series) -> Option<Size> {
         matches!(series.verb(), "GET" | "LIST").then(|| Size { of: self.sizes.of(series.and([])), bytes: 0 })
     }
 
-    /// Counts a request for as long as the guard lives; those that run long are counted elsewhere.
+    /// Counts an in-flight request until the guard is dropped. Long-running requests are counted separately.
     pub fn inflight(&self, info: &RequestInfo) -> Option<GaugeGuard> {
         let kind = if matches!(info.verb.as_str(), "get" | "list" | "head") { "readOnly" } else { "mutating" };
         (!info.is_long_running()).then(|| GaugeGuard::new(self.inflight.of([kind.into()])))
     }
 
-    /// The same of one that does.
+    /// Counts a long-running request until the guard is dropped.
     pub fn lasting(&self, series: &Series) -> GaugeGuard {
         GaugeGuard::new(self.lasting.of(series.and([])))
     }
 }
 
-/// The bytes of an answer, told when it is dropped.
+/// Counts the bytes of a response, and records them on drop.
 pub struct Size {
     of: Histogram,
     bytes: u64,

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use apiserver_storage::listers::Listers as _;
 use etcd_client::{GetOptions, Txn, TxnOp, WatchOptions};
 use serde_json::{Value, json};
 

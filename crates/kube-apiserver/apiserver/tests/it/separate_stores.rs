@@ -1,5 +1,6 @@
 //! `--etcd-servers-overrides`, with real stores.
 
+use apiserver_storage::listers::Listers as _;
 use etcd_client::{GetOptions, KeyValue};
 use serde_json::{Value, json};
 use tempfile::TempDir;

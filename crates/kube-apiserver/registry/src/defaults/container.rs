@@ -21,7 +21,7 @@ pub fn container(c: &mut Container) {
     }
 }
 
-/// Ephemeral containers default as containers do; their type only lacks what they may not have.
+/// Ephemeral containers get the same defaults as containers. Their type only lacks the forbidden fields.
 pub fn ephemeral_container(c: &mut EphemeralContainer) {
     pull_policy(c.image.as_deref().unwrap_or_default(), &mut c.image_pull_policy);
     fill_text(&mut c.termination_message_path, "/dev/termination-log");
@@ -51,7 +51,7 @@ pub(crate) fn pull_policy_of(image: &str) -> &'static str {
     if is_name && is_digest && tag == "latest" { "Always" } else { "IfNotPresent" }
 }
 
-/// By the grammar of the OCI distribution specification, after a host if there is one.
+/// Checks a name against the grammar of the OCI distribution specification, after an optional host.
 fn is_repository(name: &str) -> bool {
     let is_host = |first: &str| {
         let (host, port) = first.rsplit_once(':').filter(|_| !first.ends_with(']')).unwrap_or((first, "0"));
@@ -62,7 +62,7 @@ fn is_repository(name: &str) -> bool {
     let is_part =
         |part: &str| part.starts_with(is_letter) && part.ends_with(is_letter) && part.split(is_letter).all(is_joint);
     let path = name.split_once('/').filter(|(first, _)| is_host(first)).map_or(name, |(_, path)| path);
-    // With the default namespace before one that has none, a path has 255 bytes at most.
+    // A path has at most 255 bytes, including the default namespace if it has none.
     path.len() + if name.contains('/') { 0 } else { "library/".len() } <= 255 && path.split('/').all(is_part)
 }
 

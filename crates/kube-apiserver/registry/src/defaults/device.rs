@@ -1,4 +1,4 @@
-//! What claims for devices leave out.
+//! The defaults of ResourceClaims.
 
 use k8s_openapi::api::resource::v1::{DeviceToleration, ResourceClaimSpec};
 

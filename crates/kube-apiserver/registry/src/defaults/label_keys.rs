@@ -1,4 +1,4 @@
-//! `matchLabelKeys` and `mismatchLabelKeys` become part of their selector, with the labels that a pod is made with.
+//! Merges `matchLabelKeys` and `mismatchLabelKeys` into their selector, using the labels of the new pod.
 
 use std::collections::BTreeSet;
 
@@ -60,7 +60,7 @@ fn add(selector: &mut Option<LabelSelector>, keys: &Option<Vec<String>>, operato
     let Some(selector) = selector else { return };
     let alike = selector.match_expressions.iter().flatten().filter(|there| there.operator == operator);
     let there: BTreeSet<_> = alike.map(|there| (there.key.clone(), there.values.clone())).collect();
-    // A key that is repeated goes in twice, for validation to refuse, and no more often.
+    // A repeated key is added twice, so that validation rejects it, but no more often.
     let (mut once, mut twice) = (BTreeSet::new(), BTreeSet::new());
     // Labels have not been checked yet, and a long one would be copied into every term.
     let found = keys

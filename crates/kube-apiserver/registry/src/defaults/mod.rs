@@ -33,7 +33,7 @@ pub(crate) fn fill_text(field: &mut Option<String>, value: &str) {
     }
 }
 
-/// As `fill`, for numbers that upstream keeps by value: zero is absent.
+/// As `fill`, for numbers that are not pointers in Go, so that zero means absent.
 pub(crate) fn fill_number<T: Default + PartialEq>(field: &mut Option<T>, value: T) {
     if field.as_ref().is_none_or(|v| *v == T::default()) {
         *field = Some(value);
@@ -44,12 +44,12 @@ pub(crate) fn percent(value: u8) -> IntOrString {
     IntOrString::String(format!("{value}%"))
 }
 
-/// How an absent quantity reads back.
+/// The quantity that an absent one reads back as.
 pub(crate) fn zero() -> Quantity {
     Quantity("0".to_owned())
 }
 
-/// Amounts of resources are kept in thousandths, rounded up.
+/// Rounds quantities up to thousandths.
 pub(crate) fn round<const N: usize>(lists: [&mut Option<ResourceList>; N]) {
     for quantity in lists.into_iter().flatten().flat_map(|list| list.values_mut()) {
         if let Ok(amount) = quantity.0.parse::<api::quantity::Quantity>()

@@ -11,7 +11,7 @@ use crate::pod_amounts;
 
 pub(crate) const APP_ARMOR: &str = "container.apparmor.security.beta.kubernetes.io/";
 
-/// What pods and pod templates share.
+/// Applies the defaults that pods and pod templates share.
 pub fn pod_spec(spec: &mut PodSpec) {
     fill_text(&mut spec.dns_policy, "ClusterFirst");
     fill_text(&mut spec.restart_policy, "Always");
@@ -27,7 +27,7 @@ pub fn pod_spec(spec: &mut PodSpec) {
     drop_gated(spec);
 }
 
-/// What only a pod gets.
+/// Applies the defaults that only pods get.
 pub fn pod_only(spec: &mut PodSpec) {
     fill(&mut spec.enable_service_links, true);
     if spec.termination_grace_period_seconds.is_some_and(|seconds| seconds < 0) {
@@ -44,8 +44,8 @@ pub fn pod_only(spec: &mut PodSpec) {
     }
 }
 
-/// Of huge pages a pod may use as many as its containers together. What it limits it asks for: as much as its containers
-/// do, or what they leave open up to the limit.
+/// Defaults the pod-level resources. The limit of huge pages defaults to the sum of the containers' limits. If the pod
+/// has limits, each request defaults to the sum of the containers' requests, or else to the limit.
 fn whole(spec: &mut PodSpec) {
     if spec.resources.as_ref().is_none_or(|whole| whole.limits.is_none() && whole.requests.is_none()) {
         return;
@@ -89,13 +89,13 @@ fn drop_gated(spec: &mut PodSpec) {
     }
 }
 
-/// A container's AppArmor annotation becomes its field, unless it has that profile from its pod.
+/// Copies each container's AppArmor annotation to its field, unless the pod already has that profile.
 pub fn app_armor(spec: &mut PodSpec, annotations: &Labels) {
     if spec.os.as_ref().is_some_and(|os| os.name == "windows") {
         return;
     }
     let of_pod = spec.security_context.as_ref().and_then(|context| context.app_armor_profile.clone());
-    // Names have not been checked yet, and a long profile would be copied into every container of the same one.
+    // Names have not been validated yet, and a long profile would be copied into every container of the same name.
     let mut seen = BTreeSet::new();
     for c in containers(spec).filter(|c| seen.insert(c.name.clone())) {
         let profile = app_armor_profile(annotations, &c.name);
@@ -123,7 +123,7 @@ mod tests {
 
     use super::*;
 
-    /// As upstream's API server 1.34 has it.
+    /// The expected values are those of upstream's API server 1.34.
     #[test]
     fn what_a_whole_pod_asks_for() {
         let check = |whole: Value, container: Value, expected: Value| {

@@ -8,7 +8,6 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use super::{fill, fill_text};
 
-/// 0644
 const FILE_MODE: i32 = 0o644;
 
 pub fn volume(v: &mut Volume) {
@@ -43,7 +42,7 @@ pub fn volume(v: &mut Volume) {
     }
 }
 
-/// Upstream takes a volume that names no source for an emptyDir.
+/// Upstream defaults a volume without a source to an emptyDir.
 fn has_source(v: &Volume) -> bool {
     !sources(v).is_empty()
 }
@@ -109,7 +108,7 @@ pub fn claim_storage(spec: &mut PersistentVolumeClaimSpec) {
     super::round([&mut resources.limits, &mut resources.requests]);
 }
 
-/// The two name the same thing for local types; each fills the other.
+/// Fills `dataSource` and `dataSourceRef` from each other, since they are equivalent within a namespace.
 pub fn data_sources(spec: &mut PersistentVolumeClaimSpec) {
     if let (Some(source), None) = (&spec.data_source, &spec.data_source_ref) {
         spec.data_source_ref = Some(k8s_openapi::api::core::v1::TypedObjectReference {
@@ -129,7 +128,8 @@ pub fn data_sources(spec: &mut PersistentVolumeClaimSpec) {
     }
 }
 
-/// Templates of claims were once stored with both, whichever their manifest names.
+/// Fills both fields if the old PVC template has both. Templates used to be stored that way, whichever field their
+/// manifest set.
 pub fn data_sources_as_before(new: &mut PersistentVolumeClaimSpec, old: &PersistentVolumeClaimSpec) {
     if old.data_source.is_some() && old.data_source_ref.is_some() {
         data_sources(new);
@@ -152,7 +152,7 @@ fn old_drivers(v: &mut Volume) {
     }
 }
 
-/// The same drivers have types of their own in a PersistentVolume.
+/// Defaults the volume sources of a PersistentVolume, which have their own types.
 pub fn persistent(spec: &mut PersistentVolumeSpec) {
     if let Some(iscsi) = &mut spec.iscsi {
         fill_text(&mut iscsi.iscsi_interface, "default");

@@ -1,4 +1,4 @@
-//! APIService: who serves a version of a group, this server or another behind a service.
+//! APIService: whether a group version is served locally or by a Service.
 
 use api::names;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -28,7 +28,7 @@ impl Strategy for Rules {
         }
     }
 
-    /// What this server serves itself is there from the start.
+    /// A local APIService is available from its creation.
     fn prepare_create(&self, object: &mut APIService, ctx: &Context) {
         let is_local = object.spec.as_ref().is_none_or(|spec| spec.service.is_none());
         object.status = is_local.then(|| APIServiceStatus { conditions: Some(vec![local(ctx.now)]) });
@@ -109,7 +109,7 @@ fn priorities(of: &APIServiceSpec, errs: &mut ErrorList) {
     }
 }
 
-/// There is nobody whose certificate could be verified.
+/// Rejects TLS settings on a local APIService, which has no server to verify.
 fn no_security(of: &APIServiceSpec, errs: &mut ErrorList) {
     if let Some(bundle) = of.ca_bundle.as_ref().filter(|bundle| !bundle.0.is_empty()) {
         let given = format!("{} bytes", bundle.0.len());

@@ -1,4 +1,4 @@
-//! CertificateSigningRequest: asked by whoever made it, approved or denied once, and signed once.
+//! CertificateSigningRequest. It records its creator, is approved or denied once, and is signed once.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -72,7 +72,7 @@ impl Strategy for Rules {
             note_times(list, known, ctx);
         }
         if let Some(now) = new.status.as_mut().and_then(|status| status.conditions.as_mut()).filter(|_| !ctx.approval) {
-            // A signer cannot reword a decision. To add or drop one is left for validation to refuse.
+            // A signer cannot edit an approval or denial. Adding or removing one is left for validation to reject.
             for decision in ["Approved", "Denied"] {
                 let was = known.iter().filter(|condition| condition.type_ == decision);
                 now.iter_mut()
@@ -165,7 +165,7 @@ fn usages(usages: &[String], path: &Path, errs: &mut ErrorList) {
     }
 }
 
-/// What has been decided and signed, as far as it is not what it was.
+/// Validates the conditions and the certificate, as far as they have changed.
 fn given(new: &CertificateSigningRequest, old: &CertificateSigningRequest, errs: &mut ErrorList) {
     let path = status().child("conditions");
     if conditions(new) != conditions(old) {
@@ -209,7 +209,7 @@ fn well_formed(list: &[Condition], path: &Path, errs: &mut ErrorList) {
     }
 }
 
-/// Decisions stay, and only those who approve add or change them.
+/// Approvals and denials cannot be removed, and only the approval subresource can add or change them.
 fn decisions(new: &CertificateSigningRequest, old: &CertificateSigningRequest, ctx: &Context, errs: &mut ErrorList) {
     let path = status().child("conditions");
     let of = |object, kind: &str| -> Vec<&Condition> {

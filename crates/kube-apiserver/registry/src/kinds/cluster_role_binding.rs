@@ -1,4 +1,4 @@
-//! ClusterRoleBinding: the role it binds is given once.
+//! ClusterRoleBinding. Its `roleRef` is immutable.
 
 use k8s_openapi::api::rbac::v1::ClusterRoleBinding;
 

@@ -1,11 +1,11 @@
-//! ConfigMap: at most a mebibyte under keys that can be file names; frozen once `immutable` is set.
+//! ConfigMap: at most 1 MiB of data, under keys that are valid file names. It cannot change once `immutable` is set.
 
 use k8s_openapi::api::core::v1::ConfigMap;
 
 use crate::strategy::{Context, Strategy};
 use crate::validation::{Error, ErrorList, Path, each, names};
 
-/// The most a ConfigMap's or Secret's values may weigh together.
+/// The limit on the total size of the values of a ConfigMap or Secret.
 pub(super) const MAX_BYTES: usize = 1024 * 1024;
 pub(super) const FROZEN: &str = "field is immutable when `immutable` is set";
 

@@ -1,4 +1,4 @@
-//! ControllerRevision: a snapshot that never changes; only its number may.
+//! ControllerRevision. Its data is immutable, and only its revision number may change.
 
 use k8s_openapi::api::apps::v1::ControllerRevision;
 

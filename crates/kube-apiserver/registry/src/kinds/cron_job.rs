@@ -7,7 +7,7 @@ use crate::defaults::{fill, fill_text};
 use crate::strategy::{Context, Strategy};
 use crate::validation::{Error, ErrorList, cron, maybe_non_negative, metadata, one_of, spec, text};
 
-/// A job's name is its CronJob's with the scheduled minute behind it, and must still fit a label.
+/// A Job's name is the CronJob's name plus the scheduled minute, and must still fit into a label value.
 const MAX_NAME: usize = 52;
 
 pub struct Rules;
@@ -24,7 +24,7 @@ impl Strategy for Rules {
         fill(&mut spec.successful_jobs_history_limit, 3);
         fill(&mut spec.failed_jobs_history_limit, 1);
         fill(&mut spec.job_template.metadata, ObjectMeta::default());
-        // The job's own defaults are its own when it is made; only its parts are filled in here.
+        // The Job gets its own defaults when it is created. Only nested fields are defaulted here.
         super::job::part_defaults(spec.job_template.spec.get_or_insert_with(JobSpec::default));
         object.status.get_or_insert_default();
     }
@@ -98,7 +98,7 @@ fn validate(s: &CronJobSpec, had_zone: bool, errs: &mut ErrorList) {
     super::job::job_spec(&job, &path, errs);
 }
 
-/// One that was stored with its zone, when that was allowed, may go on so.
+/// Validates the schedule. It may contain a time zone only if the stored one already does.
 fn schedule(s: &CronJobSpec, had_zone: bool, errs: &mut ErrorList) {
     let at = spec().child("schedule");
     if let Err(why) = cron::parse(without_zone(&s.schedule)) {
@@ -119,7 +119,8 @@ fn without_zone(schedule: &str) -> &str {
     if zoned { schedule.split_once(' ').map_or("", |(_, rest)| rest.trim()) } else { schedule }
 }
 
-/// By the bundled database, which the controller uses too: no file of this machine decides. That one ignores case.
+/// Checks a name against the bundled time zone database, which the controller uses too, so the host's files do not
+/// matter. The lookup ignores case, so the name is compared too.
 fn is_zone(name: &str) -> bool {
     jiff::tz::TimeZoneDatabase::bundled().get(name).is_ok_and(|zone| zone.iana_name() == Some(name))
 }

@@ -1,4 +1,4 @@
-//! CSIDriver: how a driver wants to be treated.
+//! CSIDriver: the capabilities and requirements of a CSI driver.
 
 use std::collections::BTreeSet;
 
@@ -34,7 +34,7 @@ impl Strategy for Rules {
         }
     }
 
-    /// Its generation counts changes only.
+    /// A new CSIDriver has no generation, which counts only updates.
     fn prepare_create(&self, object: &mut CSIDriver, _ctx: &Context) {
         object.metadata.generation = None;
     }

@@ -1,4 +1,4 @@
-//! CSIStorageCapacity: how much room a class has in a part of the cluster.
+//! CSIStorageCapacity: the capacity that a StorageClass has in one topology segment.
 
 use k8s_openapi::api::storage::v1::CSIStorageCapacity;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;

@@ -1,4 +1,4 @@
-//! CustomResourceDefinition: what makes kinds at run time.
+//! CustomResourceDefinition.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +16,8 @@ use crate::validation::{Error, ErrorList, crd, immutable, spec, status, text};
 
 const ESTABLISHED: &str = "Established";
 
-/// The `caBundle` of a conversion webhook, if it has no certificate: manifests have a placeholder there, for somebody to replace.
+/// Returns the `caBundle` of the conversion webhook if it contains no certificate. Manifests often have a placeholder
+/// there, which another tool replaces.
 pub fn unusable_bundle(definition: &CustomResourceDefinition) -> Option<&ByteString> {
     let webhook = definition.spec.conversion.as_ref()?.webhook.as_ref()?;
     let bundle = webhook.client_config.as_ref()?.ca_bundle.as_ref().filter(|bundle| !bundle.0.is_empty())?;
@@ -89,7 +90,7 @@ impl Strategy for Rules {
         if ctx.status {
             return errs;
         }
-        // What was accepted once is not refused by newer rules.
+        // An unchanged spec is not validated again, so newer rules do not reject it.
         if new.spec != old.spec {
             errs.extend(crd::changed_spec(&new.spec, &old.spec));
         }
@@ -134,7 +135,8 @@ fn complete(names: &mut CustomResourceDefinitionNames) {
     }
 }
 
-/// A version that objects are kept in stays noted until somebody has seen to it that none is left.
+/// Adds the storage version to `storedVersions`. It stays listed until a client has migrated the objects and removed
+/// it.
 fn note_storage(object: &mut CustomResourceDefinition) {
     let Some(storage) = object.spec.versions.iter().find(|version| version.storage) else { return };
     let status = object.status.get_or_insert_with(CustomResourceDefinitionStatus::default);
@@ -149,7 +151,8 @@ fn is_established(object: &CustomResourceDefinition) -> bool {
     conditions.into_iter().any(|condition| condition.type_ == ESTABLISHED && condition.status == "True")
 }
 
-/// Go writes none of these. Decoding drops them, but not below `items` and `additionalProperties`, which have no model.
+/// Drops the zero values that Go omits. Decoding drops them too, except under `items` and `additionalProperties`, which
+/// have no schema.
 fn drop_zeros(of: &mut JSONSchemaProps) {
     for text in [&mut of.description, &mut of.title, &mut of.type_, &mut of.format, &mut of.pattern] {
         text.take_if(|text| text.is_empty());

@@ -12,7 +12,7 @@ use crate::validation::{
 };
 use crate::warnings;
 
-/// Counts changes of the template, from before `metadata.generation` and revisions did.
+/// Counts changes of the template. It predates `metadata.generation` and ControllerRevisions.
 const TEMPLATE_GENERATION: &str = "deprecated.daemonset.template.generation";
 
 pub struct Rules;
@@ -49,7 +49,7 @@ impl Strategy for Rules {
         keep_other_half!(new, old, ctx);
         let template = |set: &DaemonSet| set.spec.as_ref().map(|spec| spec.template.clone());
         let annotation = |set: &DaemonSet| template_generation(set).parse::<i64>().ok();
-        // What is no number is left for validation to refuse, unless it was stored so.
+        // A value that is not a number is left for validation to reject, unless it was already stored.
         if annotation(new).is_none() && annotation(old).is_some() {
             return;
         }
@@ -107,7 +107,7 @@ fn validate(s: &DaemonSetSpec, errs: &mut ErrorList) {
     maybe_non_negative(s.revision_history_limit, &spec().child("revisionHistoryLimit"), errs);
 }
 
-/// A node runs an extra pod or loses one while it is updated: one of the two, never both.
+/// A rolling update must use exactly one of `maxSurge` and `maxUnavailable`.
 fn validate_strategy(strategy: &DaemonSetUpdateStrategy, path: &Path, errs: &mut ErrorList) {
     match text(&strategy.type_) {
         "OnDelete" => return,

@@ -103,7 +103,7 @@ fn validate(s: &DeploymentSpec, errs: &mut ErrorList) {
     }
 }
 
-/// The revision to go back to was a field once, and refusals still call it so.
+/// Validates the rollback annotation. It used to be a field, and errors still use that field's path.
 fn rollback(object: &Deployment, errs: &mut ErrorList) {
     let asked = object.metadata.annotations.as_ref().and_then(|all| all.get("deprecated.deployment.rollback.to"));
     let Some(asked) = asked.filter(|asked| !asked.is_empty()) else { return };

@@ -1,4 +1,4 @@
-//! DeviceClass: which devices a claim for the class may get, and what their driver is told.
+//! DeviceClass: the selectors of the devices in a class, and the configuration for their driver.
 
 use k8s_openapi::api::resource::v1::DeviceClass;
 

@@ -25,7 +25,7 @@ impl Strategy for Rules {
     const PREPARES: bool = false;
 
     fn default(&self, object: &mut EndpointSlice) {
-        // It cannot be written through this version.
+        // The deprecated topology cannot be written through v1.
         object.endpoints.iter_mut().flatten().for_each(|endpoint| endpoint.deprecated_topology = None);
         for p in object.ports.iter_mut().flatten() {
             fill(&mut p.name, String::new());
@@ -118,7 +118,7 @@ fn address(value: &str, kind: &str, list: &Path, index: usize, errs: &mut ErrorL
     }
 }
 
-/// A name of two labels or more, which may end in the dot of the root.
+/// Validates a domain of at least two labels, which may end with a dot.
 fn domain(value: &str, path: &Path, errs: &mut ErrorList) {
     if value.is_empty() {
         return errs.push(Error::required(path, ""));

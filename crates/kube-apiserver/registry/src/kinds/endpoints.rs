@@ -89,8 +89,8 @@ fn ports(list: &Option<Vec<EndpointPort>>, path: &Path, errs: &mut ErrorList) {
     }
 }
 
-/// Addresses that would reach the client's own host or link are refused: an endpoint could else be used to talk to
-/// what listens there only.
+/// Rejects loopback and link-local addresses. An endpoint could otherwise be used to reach services that listen only
+/// there.
 pub(super) fn routable(value: &str, path: &Path, errs: &mut ErrorList) {
     let Some(ip) = names::lenient_ip(value) else {
         return errs.push(Error::invalid(path, value, "must be a valid IP address"));

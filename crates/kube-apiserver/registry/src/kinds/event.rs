@@ -1,5 +1,5 @@
-//! Event, as the core group has it: written by old and new recorders alike, so the stricter rules apply to those that
-//! set `eventTime`.
+//! Event of the core group. Both old and new recorders write it, so the stricter rules apply only to Events that set
+//! `eventTime`.
 
 use k8s_openapi::api::core::v1::Event;
 
@@ -44,8 +44,8 @@ impl Strategy for Rules {
     }
 }
 
-/// An event lives beside its object, or in `default` if that is cluster-wide. One with an `eventTime` may live anywhere
-/// if its object has a namespace, and also in `kube-system` if not.
+/// An Event must be in its object's namespace, or in `default` if the object is cluster-scoped. With an `eventTime`, it
+/// may be in any namespace if the object is namespaced, and also in `kube-system` if it is not.
 pub(super) fn agree(namespace: &str, involved: &str, is_timed: bool, errs: &mut ErrorList) {
     let fits = match involved {
         "" => namespace == "default" || (is_timed && namespace == "kube-system"),

@@ -31,7 +31,7 @@ impl Strategy for Rules {
         errs
     }
 
-    /// Only the series goes on. Paths are those of the core group's fields.
+    /// Only the series may change. Errors use the field paths of the core group.
     fn validate_update(&self, new: &Event, old: &Event, ctx: &Context) -> ErrorList {
         let mut errs = ErrorList::new();
         common(new, ctx, &mut errs);
@@ -52,7 +52,7 @@ impl Strategy for Rules {
     }
 }
 
-/// What the core group asks, too.
+/// Applies the rules that the core group has too.
 fn common(object: &Event, ctx: &Context, errs: &mut ErrorList) {
     let namespace = text(&object.metadata.namespace);
     let namespace = if namespace.is_empty() { ctx.namespace.as_str() } else { namespace };
@@ -77,7 +77,7 @@ fn series(object: &Event, errs: &mut ErrorList) {
     }
 }
 
-/// The deprecated fields only show what was written through the core group.
+/// The deprecated fields can be set only through the core group.
 fn unset(e: &Event, errs: &mut ErrorList) {
     let set = [
         (e.deprecated_first_timestamp.is_some(), "firstTimestamp"),
@@ -90,7 +90,7 @@ fn unset(e: &Event, errs: &mut ErrorList) {
     }
 }
 
-/// What happened, with absent and empty made the same.
+/// Returns the immutable fields, treating absent and empty as equal.
 fn recorded(e: &Event) -> [(&'static str, Value); 10] {
     [
         ("count", e.deprecated_count.unwrap_or(0).into()),

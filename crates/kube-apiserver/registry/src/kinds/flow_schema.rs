@@ -1,4 +1,4 @@
-//! FlowSchema: which requests are a flow, and of which priority level.
+//! FlowSchema: assigns requests to flows and to a priority level.
 
 use k8s_openapi::api::flowcontrol::v1::{
     FlowSchema, NonResourcePolicyRule, PolicyRulesWithSubjects, ResourcePolicyRule, ServiceAccountSubject, Subject,
@@ -94,7 +94,7 @@ fn check(rules: &PolicyRulesWithSubjects, path: &Path, errs: &mut ErrorList) {
     items(&rules.non_resource_rules, &path.child("nonResourceRules")).for_each(|(path, rule)| urls(rule, &path, errs));
 }
 
-/// Exactly what the kind names is given.
+/// Validates a subject. Exactly the field that its kind names must be set.
 fn who(subject: &Subject, path: &Path, errs: &mut ErrorList) {
     if !SUBJECTS.contains(&subject.kind.as_str()) {
         return supported(&subject.kind, SUBJECTS, &path.child("kind"), errs);
@@ -144,7 +144,7 @@ fn verbs(verbs: &[String], path: &Path, errs: &mut ErrorList) {
     }
 }
 
-/// `*` says everything; nothing else can stand beside it.
+/// A list that contains `*` may contain nothing else.
 fn alone(list: &[String], what: &str, path: &Path, errs: &mut ErrorList) {
     if list.len() > 1 && list.iter().any(|item| item == "*") {
         let why = format!("if '*' is present, must not specify other {what}");

@@ -1,4 +1,4 @@
-//! HorizontalPodAutoscaler, in its second version.
+//! HorizontalPodAutoscaler in `autoscaling/v2`.
 
 use features::{Features, Gate};
 use k8s_openapi::api::autoscaling::v2::{
@@ -184,7 +184,7 @@ fn validate(s: &HorizontalPodAutoscalerSpec, fewest_replicas: i32, errs: &mut Er
 fn scaled(r: &CrossVersionObjectReference, path: &Path, errs: &mut ErrorList) {
     reference::kind_and_name(&r.kind, &r.name, path, errs);
     reference::api_version(text(&r.api_version), path, errs);
-    // Nothing else of the core group has a scale.
+    // No other kind of the core group has a scale subresource.
     let version = text(&r.api_version);
     if r.kind != "ReplicationController" && version.split_once('/').is_none_or(|(group, _)| group.is_empty()) {
         errs.push(Error::invalid(&path.child("apiVersion"), version, "apiVersion must specify API group"));

@@ -1,4 +1,4 @@
-//! HorizontalPodAutoscaler, in its first version: what it says is checked in the second, in which it is kept.
+//! HorizontalPodAutoscaler in `autoscaling/v1`. It is validated after conversion to v2, its storage version.
 
 use k8s_openapi::api::autoscaling::v1::HorizontalPodAutoscaler;
 

@@ -1,4 +1,4 @@
-//! IngressClass: the controller behind it is given once.
+//! IngressClass. Its controller is immutable.
 
 use k8s_openapi::api::networking::v1::{IngressClass, IngressClassParametersReference};
 

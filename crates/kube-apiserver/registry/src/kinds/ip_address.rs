@@ -1,4 +1,4 @@
-//! IPAddress: an address that is taken, by the object that it refers to. Its name is the address.
+//! IPAddress: an address that is allocated to the object it refers to. Its name is the address.
 
 use std::net::IpAddr;
 
@@ -32,7 +32,7 @@ impl Strategy for Rules {
     }
 }
 
-/// In the one form in which it is written.
+/// The name must be an IP address in canonical form.
 fn address(name: &str) -> Vec<String> {
     match name.parse::<IpAddr>() {
         Ok(address) if address.to_string() != name => vec![format!("must be in canonical form (\"{address}\")")],

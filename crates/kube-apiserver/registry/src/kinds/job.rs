@@ -1,4 +1,4 @@
-//! Job. Unless its author wants otherwise, it selects its pods by its own uid, which the server must have set before
+//! Job. Unless `manualSelector` is set, it selects its pods by its own UID, which the server must set before
 //! `prepare_create`.
 
 use k8s_openapi::api::batch::v1::{Job, JobSpec, JobStatus};
@@ -19,7 +19,7 @@ const OLD_UID_LABEL: &str = "controller-uid";
 const NAME_LABEL: &str = "batch.kubernetes.io/job-name";
 const OLD_NAME_LABEL: &str = "job-name";
 const MAX_INDEXED: i32 = 100_000;
-/// Of a job with more indexes than that, so many may run at once, and so many may fail.
+/// The limit on parallelism and on failed indexes, for a Job with more than `MAX_INDEXED` completions.
 const MAX_SCATTERED: i32 = 10_000;
 const MAX_MANAGER_BYTES: usize = 63;
 
@@ -43,7 +43,7 @@ impl Strategy for Rules {
     }
 
     fn prepare_create(&self, object: &mut Job, _ctx: &Context) {
-        // Labels that were taken from the template are taken again, with the generated ones.
+        // Labels that were defaulted from the template are defaulted again, to include the generated ones.
         let of_pods = object.spec.as_ref().and_then(|spec| template::labels(&spec.template));
         object.metadata.labels.take_if(|labels| Some(&*labels) == of_pods);
         generate_selector(object);
@@ -98,7 +98,7 @@ impl Strategy for Rules {
     }
 }
 
-/// Also of a CronJob's template.
+/// Returns the warnings for a Job's spec, or a CronJob's template of one.
 pub(super) fn spec_warnings(of: &ObjectMeta, job: Option<&JobSpec>, path: &Path) -> Vec<String> {
     let advice = "In Indexed Jobs with a number of completions higher than 10^5 and a parallelism higher than 10^4, \
         Kubernetes might not be able to track completedIndexes when a big number of indexes fail";
@@ -113,7 +113,7 @@ pub(super) fn spec_warnings(of: &ObjectMeta, job: Option<&JobSpec>, path: &Path)
 }
 
 fn defaults(spec: &mut JobSpec) {
-    // A work queue counts its workers only; a job of one pod counts both.
+    // A work queue Job sets only `parallelism`. If neither field is set, both default to 1.
     if spec.completions.is_none() && spec.parallelism.is_none() {
         spec.completions = Some(1);
     }
@@ -128,7 +128,7 @@ fn defaults(spec: &mut JobSpec) {
     part_defaults(spec);
 }
 
-/// Also of a CronJob's template.
+/// Applies the defaults that a CronJob's template gets too.
 pub(super) fn part_defaults(spec: &mut JobSpec) {
     for rule in spec.pod_failure_policy.iter_mut().flat_map(|p| &mut p.rules) {
         for pattern in rule.on_pod_conditions.iter_mut().flatten() {
@@ -138,7 +138,7 @@ pub(super) fn part_defaults(spec: &mut JobSpec) {
     template::template(&mut spec.template);
 }
 
-/// A job without labels of its own wears those of its pods.
+/// A Job without labels gets those of its pod template.
 fn labels_from_template(object: &mut Job) {
     let labels = object.spec.as_ref().and_then(|s| template::labels(&s.template)).cloned();
     if object.metadata.labels.as_ref().is_none_or(|l| l.is_empty()) && labels.is_some() {
@@ -146,7 +146,7 @@ fn labels_from_template(object: &mut Job) {
     }
 }
 
-/// Labels and selector that no other job can share; a label the author set is left for validation to refuse.
+/// Generates a unique selector and labels. A conflicting label from the user is left for validation to reject.
 fn generate_selector(object: &mut Job) {
     let (name, uid) = (text(&object.metadata.name).to_owned(), text(&object.metadata.uid).to_owned());
     let Some(spec) = &mut object.spec else { return };
@@ -184,7 +184,7 @@ fn generated_selector(object: &Job, job: &JobSpec, errs: &mut ErrorList) {
     }
 }
 
-/// The pods of an indexed job have its name and their index for a host name.
+/// The pods of an indexed Job use its name and their index as their hostname, which must be valid.
 fn host_names(name: &str, job: &JobSpec, errs: &mut ErrorList) {
     let Some(count) = job.completions.filter(|n| *n > 0 && text(&job.completion_mode) == "Indexed") else { return };
     let longest = format!("{name}-{}", count - 1);
@@ -211,7 +211,7 @@ fn validate(job: &JobSpec, errs: &mut ErrorList) {
     }
 }
 
-/// What a Job's spec and a CronJob's template of one share.
+/// Validates the fields that a Job and a CronJob's template share.
 pub(super) fn job_spec(job: &JobSpec, path: &Path, errs: &mut ErrorList) {
     let numbers = [
         (job.parallelism.map(i64::from), "parallelism"),
@@ -258,7 +258,8 @@ fn failed_indexes(job: &JobSpec, path: &Path, errs: &mut ErrorList) {
     }
 }
 
-/// The status lists the indexes that have ended, and must fit into the object however they fall.
+/// Limits large indexed Jobs. The status lists the finished indexes, and must fit into the object however fragmented
+/// they are.
 fn scattered(job: &JobSpec, path: &Path, errs: &mut ErrorList) {
     if job.completions <= Some(MAX_INDEXED) || job.backoff_limit_per_index.is_none() {
         return;
@@ -305,7 +306,7 @@ fn indexes(job: &JobSpec, path: &Path, errs: &mut ErrorList) {
     }
 }
 
-/// An indexed job can grow and shrink, as long as every index keeps its worker.
+/// Only an indexed Job can change `completions`, and only together with `parallelism`.
 fn completions(now: &JobSpec, was: &JobSpec, errs: &mut ErrorList) {
     let path = spec().child("completions");
     let indexed = text(&was.completion_mode) == "Indexed";
@@ -320,7 +321,7 @@ fn completions(now: &JobSpec, was: &JobSpec, errs: &mut ErrorList) {
     }
 }
 
-/// While a job is suspended and has no pods, where they may go and what they ask for can still be set.
+/// While a Job is suspended and has no pods, the scheduling constraints and resources of its template may change.
 fn pod_template(now: &JobSpec, old: &Job, errs: &mut ErrorList) {
     let was = old.spec.clone().unwrap_or_default();
     let status = old.status.clone().unwrap_or_default();
@@ -349,7 +350,7 @@ fn pod_template(now: &JobSpec, old: &Job, errs: &mut ErrorList) {
     }
 }
 
-/// The part of the affinity that stays fixed even then.
+/// Returns the pod affinity and anti-affinity, which stay immutable even while suspended.
 fn among_pods(pod: &PodSpec) -> Affinity {
     Affinity { node_affinity: None, ..pod.affinity.clone().unwrap_or_default() }
 }

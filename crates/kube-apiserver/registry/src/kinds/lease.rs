@@ -1,4 +1,4 @@
-//! Lease: the heartbeat of a node, the seat of a leader.
+//! Lease, used for node heartbeats and leader election.
 
 use k8s_openapi::api::coordination::v1::Lease;
 

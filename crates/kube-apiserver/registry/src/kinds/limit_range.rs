@@ -1,4 +1,4 @@
-//! LimitRange: defaults and bounds for what containers, pods and claims ask for.
+//! LimitRange: defaults and limits for the resources of containers, pods and PVCs.
 
 use std::collections::BTreeSet;
 
@@ -26,7 +26,7 @@ impl Strategy for Rules {
         }
     }
 
-    /// Alone among the kinds it needs no name.
+    /// Unlike all other kinds, a LimitRange needs no name. It defaults to the UID.
     fn prepare_create(&self, object: &mut LimitRange, _ctx: &Context) {
         fill_text(&mut object.metadata.name, text(&object.metadata.uid));
     }
@@ -100,7 +100,8 @@ fn validate(item: &LimitRangeItem, path: &Path, errs: &mut ErrorList) {
     not_overcommitted(item, &path.child("defaultRequest"), errs);
 }
 
-/// With such defaults every pod that takes them would be refused.
+/// For resources that cannot be overcommitted, the default request must equal the default limit. Otherwise every pod
+/// that gets them would be rejected.
 fn not_overcommitted(item: &LimitRangeItem, path: &Path, errs: &mut ErrorList) {
     for (name, request) in item.default_request.iter().flatten().filter(|(name, _)| !resources::may_overcommit(name)) {
         let Some(limit) = item.default.as_ref().and_then(|limits| limits.get(name)) else { continue };
@@ -128,7 +129,7 @@ fn by_type(item: &LimitRangeItem, path: &Path, errs: &mut ErrorList) {
 
 fn ratios(item: &LimitRangeItem, path: &Path, errs: &mut ErrorList) {
     for (name, given) in item.max_limit_request_ratio.iter().flatten() {
-        // In thousandths, which are whole, so that 300m over 100m is exactly 3.
+        // Divide whole thousandths, so that 300m / 100m is exactly 3.
         let milli =
             |list: &Option<ResourceList>| Some(resources::value(&list.as_ref()?.get(name)?.0)?.milli_value() as f64);
         let Some(ratio) = milli(&item.max_limit_request_ratio).map(|ratio| ratio / 1000.0) else { continue };
@@ -141,9 +142,9 @@ fn ratios(item: &LimitRangeItem, path: &Path, errs: &mut ErrorList) {
     }
 }
 
-/// Every lower bound lies below every upper one.
+/// Checks that no lower bound exceeds an upper one.
 fn ordered(item: &LimitRangeItem, path: &Path, errs: &mut ErrorList) {
-    // The field that is blamed, and whether with the upper bound.
+    // The last two columns are the field that the error names, and whether it shows the upper bound.
     let pairs = [
         (&item.min, "min", &item.max, "max", "min", false),
         (&item.min, "min", &item.default_request, "default request", "defaultRequest", true),

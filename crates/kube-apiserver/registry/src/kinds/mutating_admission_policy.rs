@@ -1,4 +1,4 @@
-//! MutatingAdmissionPolicy: how objects are changed before they are written.
+//! MutatingAdmissionPolicy.
 
 use k8s_openapi::api::admissionregistration::v1::{MutatingAdmissionPolicy, MutatingAdmissionPolicySpec, Mutation};
 use schema::cel::{ResultType, Scope};

@@ -1,4 +1,4 @@
-//! MutatingAdmissionPolicyBinding: where a policy changes objects, and with which parameters.
+//! MutatingAdmissionPolicyBinding: the objects that a policy applies to, and its parameters.
 
 use k8s_openapi::api::admissionregistration::v1::MutatingAdmissionPolicyBinding;
 

@@ -1,4 +1,4 @@
-//! MutatingWebhookConfiguration: who may change objects before they are written.
+//! MutatingWebhookConfiguration.
 
 use k8s_openapi::api::admissionregistration::v1::MutatingWebhookConfiguration;
 

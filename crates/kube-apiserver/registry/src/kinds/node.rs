@@ -1,4 +1,4 @@
-//! Node. The pod networks and the provider's id are given once.
+//! Node. Its pod CIDRs and provider ID cannot change once they are set.
 
 use k8s_openapi::api::core::v1::{Node, NodeSpec, NodeStatus};
 use serde_json::{Map, Value};
@@ -87,7 +87,7 @@ fn drop_config_source(node: &mut Node) {
     node.status.iter_mut().for_each(|status| status.config = None);
 }
 
-/// No scheduler heeds the annotation any more, but its form is still held to.
+/// Validates the `preferAvoidPods` annotation. No scheduler uses it any more, but its format is still checked.
 fn avoided(json: &str, errs: &mut ErrorList) {
     let path = Path::new("metadata.annotations");
     let read = serde_json::from_str::<Option<Map<String, Value>>>(if json.is_empty() { "null" } else { json });

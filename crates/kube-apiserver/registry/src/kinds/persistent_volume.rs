@@ -1,4 +1,4 @@
-//! PersistentVolume: where it lies is given once.
+//! PersistentVolume. Its volume source is immutable.
 
 use api::volumes::OLD_CLASS;
 use k8s_openapi::api::core::v1::{
@@ -16,7 +16,7 @@ use crate::validation::{
 use crate::warnings::{self, OLD_NODE_LABELS};
 
 const OLD_OPTIONS: &str = "volume.beta.kubernetes.io/mount-options";
-/// Of several the first is checked, and the others are refused.
+/// The volume sources. If several are set, the first is validated and the others are rejected.
 const SOURCES: &str = "hostPath gcePersistentDisk awsElasticBlockStore glusterfs flocker nfs rbd quobyte cephfs iscsi \
     cinder fc flexVolume azureFile vsphereVolume photonPersistentDisk portworxVolume azureDisk scaleIO \
     local storageos csi";
@@ -53,7 +53,7 @@ impl Strategy for Rules {
     fn prepare_update(&self, new: &mut PersistentVolume, old: &PersistentVolume, ctx: &Context) {
         keep_other_half!(new, old, ctx);
         let (Some(now), Some(was)) = (&mut new.status, &old.status) else { return };
-        // A time of the client's own is believed.
+        // A transition time that the client sets is kept.
         if now.last_phase_transition_time.is_none() {
             now.last_phase_transition_time.clone_from(&was.last_phase_transition_time);
         }
@@ -78,7 +78,8 @@ impl Strategy for Rules {
         old_options(new, &mut errs);
         let (new, mut old) = (new.spec.clone().unwrap_or_default(), old.spec.clone().unwrap_or_default());
         validate(&new, &mut errs);
-        // A driver may learn to expand volumes after it has made them.
+        // The expansion Secret may be added later, because a driver can gain that capability after it has created
+        // volumes.
         if let (Some(now), Some(was)) = (&new.csi, &mut old.csi)
             && was.controller_expand_secret_ref.is_none()
         {
@@ -115,7 +116,8 @@ impl Strategy for Rules {
     }
 }
 
-/// An initiator of the volume's own gets an interface that is named after the volume and its portal.
+/// With its own initiator name, a volume gets an iSCSI interface named after the volume and its portal, which limits
+/// their length.
 fn iscsi_interface(object: &PersistentVolume, errs: &mut ErrorList) {
     const WHY: &str = "Total length of <volume name>:<iscsi.targetPortal> must be under 64 characters if \
         iscsi.initiatorName is specified.";
@@ -125,7 +127,7 @@ fn iscsi_interface(object: &PersistentVolume, errs: &mut ErrorList) {
     }
 }
 
-/// The annotation is read by the drivers that there were in its day.
+/// Only the drivers that predate the `mountOptions` field support its annotation.
 fn old_options(object: &PersistentVolume, errs: &mut ErrorList) {
     let is_set = object.metadata.annotations.as_ref().is_some_and(|all| all.contains_key(OLD_OPTIONS));
     let Some(s) = object.spec.as_ref().filter(|_| is_set) else { return };
@@ -137,7 +139,7 @@ fn old_options(object: &PersistentVolume, errs: &mut ErrorList) {
     }
 }
 
-/// The old affinity, with those of its beta labels replaced that the new one replaces.
+/// Returns the old node affinity, with beta labels replaced where the new one has their stable names.
 fn with_new_labels(old: &PersistentVolumeSpec, new: &PersistentVolumeSpec) -> Option<VolumeNodeAffinity> {
     let mut affinity = old.node_affinity.clone()?;
     let asked = new.node_affinity.iter().flat_map(|of| &of.required).flat_map(|nodes| &nodes.node_selector_terms);
@@ -151,7 +153,7 @@ fn with_new_labels(old: &PersistentVolumeSpec, new: &PersistentVolumeSpec) -> Op
     Some(affinity)
 }
 
-/// The source fields as JSON: whatever is not a setting of the volume itself.
+/// Returns the volume source fields as JSON, which is the spec without its other settings.
 fn source(s: &PersistentVolumeSpec) -> serde_json::Value {
     let own = PersistentVolumeSpec {
         access_modes: None,

@@ -1,4 +1,4 @@
-//! PersistentVolumeClaim: what is asked for is given once; a bound claim may ask for more room.
+//! PersistentVolumeClaim. Its spec is mostly immutable, but a bound PVC may request more storage.
 
 use api::volumes::OLD_CLASS;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, PersistentVolumeClaimSpec, PersistentVolumeClaimStatus};
@@ -23,7 +23,7 @@ const RESIZE_STATES: [&str; 5] = [
     "NodeResizeInfeasible",
     "NodeResizePending",
 ];
-/// All that `dataSource` alone can name; it has always ignored the rest.
+/// The only kinds that `dataSource` can name on its own. Others have always been ignored.
 const OLD_SOURCES: [(&str, &str); 2] = [("", "PersistentVolumeClaim"), ("snapshot.storage.k8s.io", "VolumeSnapshot")];
 
 pub struct Rules;
@@ -103,7 +103,7 @@ fn settle_source(spec: &mut PersistentVolumeClaimSpec, old: Option<&PersistentVo
     volume::data_sources(spec);
 }
 
-/// The new spec with what may change put back: the volume while none is bound, the size.
+/// Returns the new spec with the allowed changes undone, such as a first `volumeName` and the size.
 fn masked(new: &PersistentVolumeClaimSpec, old: &PersistentVolumeClaimSpec, bound: bool) -> PersistentVolumeClaimSpec {
     let mut spec = new.clone();
     if let (Some(now), Some(was)) = (&mut spec.resources, &old.resources) {
@@ -123,7 +123,8 @@ fn masked(new: &PersistentVolumeClaimSpec, old: &PersistentVolumeClaimSpec, boun
     spec
 }
 
-/// A class may be named once, and may move from the old annotation into the spec; there it is put back for the comparison.
+/// The class may be set once, and may move from the old annotation to the spec. Such a change is undone in `new` for
+/// the comparison.
 fn class(
     new: &mut PersistentVolumeClaimSpec,
     old: &PersistentVolumeClaimSpec,
@@ -139,7 +140,7 @@ fn class(
     new.storage_class_name.take_if(|_| is_first);
 }
 
-/// A volume that has taken on the attributes of a class can only go on to those of another.
+/// Once a VolumeAttributesClass has been applied, it can be replaced but not removed.
 fn attributes_kept(new: &PersistentVolumeClaimSpec, errs: &mut ErrorList) {
     let what = match new.volume_attributes_class_name.as_deref() {
         None => "nil",
@@ -154,7 +155,7 @@ fn storage(list: Option<&ResourceList>) -> Amount {
     list.and_then(|list| resources::value(&list.get("storage")?.0)).unwrap_or(Amount::ZERO)
 }
 
-/// A request for more room may be lowered again, as long as it stays above what the volume has.
+/// An expansion request may be lowered again, as long as it stays above the current capacity.
 fn shrunk(new: &PersistentVolumeClaimSpec, old: &PersistentVolumeClaimSpec, capacity: Amount, errs: &mut ErrorList) {
     let [now, was] = [new, old].map(|s| storage(s.resources.as_ref().and_then(|r| r.requests.as_ref())));
     if now < was && now <= capacity {

@@ -1,4 +1,4 @@
-//! Pod. Its spec is all but immutable once written; its status belongs to the kubelet.
+//! Pod. Its spec is mostly immutable, and its status belongs to the kubelet.
 
 mod additions;
 
@@ -144,7 +144,7 @@ impl Strategy for Rules {
             pod_update::status_update(new, old, &mut errs);
             return errs;
         }
-        // Whoever asks for the faults of a stored pod compares it with itself.
+        // A caller that wants the errors of a stored pod passes it as both `new` and `old`.
         if new.spec != old.spec || std::ptr::eq(new, old) {
             pod_spec::pod_spec(pod, &pod_spec::Options { is_pod: true }, &spec(), &mut errs);
             pod_update::pod_update(new, old, &spec(), &mut errs);
@@ -176,8 +176,8 @@ impl Strategy for Rules {
         true
     }
 
-    /// What the delete options leave out, the pod's own grace period fills in; a pod that never reached a node or has
-    /// ended has nothing to wait for.
+    /// Returns the pod's own grace period, used if the delete options have none. An unscheduled or finished pod needs
+    /// none.
     fn grace_period_seconds(&self, object: &Pod) -> Option<i64> {
         let pod = object.spec.as_ref()?;
         let ended = matches!(object.status.as_ref().map_or("", |s| text(&s.phase)), "Failed" | "Succeeded");
@@ -221,7 +221,7 @@ fn waiting_for_gates(now: jiff::Timestamp) -> PodCondition {
     }
 }
 
-/// Clients that are older than `observedGeneration` leave it out, and must not wipe it by that.
+/// Clients that predate `observedGeneration` omit it, which must not clear it.
 fn keep_observed(new: &mut PodStatus, old: &PodStatus) {
     new.observed_generation = new.observed_generation.filter(|n| *n != 0).or(old.observed_generation);
     let before: BTreeMap<_, _> = old.conditions.iter().flatten().map(|c| (&c.type_, c.observed_generation)).collect();

@@ -1,4 +1,4 @@
-//! PodGroup: pods that are scheduled together (KEP-4671). What it asks for is given once.
+//! PodGroup: pods that are scheduled together (KEP-4671). Its spec is immutable.
 
 use k8s_openapi::api::scheduling::v1alpha2::{PodGroup, PodGroupSchedulingPolicy, PodGroupTemplateReference};
 use serde_json::Value;
@@ -7,7 +7,7 @@ use super::{keep_metadata, keep_other_half};
 use crate::strategy::{Context, Strategy};
 use crate::validation::{Error, ErrorList, Path, condition, immutable, names, required_name, spec, status};
 
-/// Where the kinds that are built in have the spec of a pod.
+/// The pointers to pod specs in the built-in kinds.
 const POD_SPECS: [&str; 4] = ["/spec", "/template/spec", "/spec/template/spec", "/spec/jobTemplate/spec/template/spec"];
 
 pub struct Rules;
@@ -81,7 +81,7 @@ pub(super) fn policy(policy: &PodGroupSchedulingPolicy, path: &Path, errs: &mut 
     }
 }
 
-/// While the gate is off no pod and no template gets a group, unless it had one before. For kinds that are built in.
+/// Drops `schedulingGroup` from a built-in pod or pod template while the gate is off, unless the old object has one.
 pub fn drop_membership(new: &mut Value, old: Option<&Value>) {
     for pointer in POD_SPECS {
         let has = |object: &Value| names_group(object, pointer);

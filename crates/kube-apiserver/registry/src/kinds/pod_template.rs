@@ -1,4 +1,4 @@
-//! PodTemplate: a template by itself.
+//! PodTemplate.
 
 use k8s_openapi::api::core::v1::PodTemplate;
 

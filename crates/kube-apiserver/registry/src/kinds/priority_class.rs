@@ -1,4 +1,4 @@
-//! PriorityClass: its value is given once, and the highest are the system's.
+//! PriorityClass. Its value is immutable, and the highest values are reserved for the system classes.
 
 use k8s_openapi::api::scheduling::v1::PriorityClass;
 
@@ -58,7 +58,7 @@ impl Strategy for Rules {
     }
 }
 
-/// In what a class differs from the system's own of that name.
+/// Describes how a class differs from the system class of that name.
 fn unlike_system(name: &str, value: i32, is_default: bool) -> Option<String> {
     match SYSTEM.iter().find(|(known, _)| *known == name) {
         None => Some(format!("{name} is not a known system priority class")),

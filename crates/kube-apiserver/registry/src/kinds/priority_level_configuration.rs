@@ -1,4 +1,4 @@
-//! PriorityLevelConfiguration: how many requests of a level run at once, and how the others wait.
+//! PriorityLevelConfiguration: the concurrency limit and the queuing of a priority level.
 
 use k8s_openapi::api::flowcontrol::v1::{
     LimitedPriorityLevelConfiguration, PriorityLevelConfiguration, QueuingConfiguration,
@@ -89,7 +89,7 @@ impl Strategy for Rules {
     }
 }
 
-/// What a level has and what it lends, be it limited or exempt.
+/// Validates the shares and the lendable percentage of a limited or exempt level.
 fn seats(shares: Option<i32>, lends: Option<i32>, path: &Path, errs: &mut ErrorList) {
     let shares = shares.unwrap_or(0);
     if shares < 0 {

@@ -85,7 +85,7 @@ fn validate(s: &ReplicaSetSpec, errs: &mut ErrorList) {
     check::long_running(t, "ReplicaSet", &path, errs);
 }
 
-/// The counts of a status: replicas first, then what is part of them, ready before available last.
+/// Validates the counts of a status. `all` starts with `replicas`, and ends with the ready and the available ones.
 pub(super) fn counts(all: &[(Option<i32>, &str); 4], path: &Path, errs: &mut ErrorList) {
     for (count, name) in all {
         maybe_non_negative(*count, &path.child(name), errs);

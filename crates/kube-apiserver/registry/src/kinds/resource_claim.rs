@@ -1,4 +1,4 @@
-//! ResourceClaim: what is asked for never changes; which devices were given for it stands in the status.
+//! ResourceClaim. Its spec is immutable, and its status has the allocated devices.
 
 use std::collections::BTreeSet;
 
@@ -54,7 +54,7 @@ impl Strategy for Rules {
     }
 }
 
-/// What drivers said of devices that the claim no longer has goes with them.
+/// Drops the statuses of devices that are no longer allocated.
 fn forget_returned(new: &mut ResourceClaim, old: &ResourceClaim) {
     let kept = allocated(new);
     let returned: BTreeSet<_> = allocated(old).difference(&kept).cloned().collect();

@@ -1,4 +1,4 @@
-//! ResourceClaimTemplate: what the claims that are made for pods ask for.
+//! ResourceClaimTemplate: the spec of the ResourceClaims that are created for pods.
 
 use k8s_openapi::api::resource::v1::ResourceClaimTemplate;
 

@@ -89,7 +89,7 @@ fn validate(s: &ResourceQuotaSpec, errs: &mut ErrorList) {
     scope_selector(s, errs);
 }
 
-/// Requests that could never be used up.
+/// Returns a warning if the quota for requests exceeds that for limits, so that it can never be used up.
 fn beyond_limit(hard: &ResourceList, name: &str) -> Option<String> {
     let limit = &hard.get(&format!("limits.{name}"))?.0;
     let bare = hard.get_key_value(name).filter(|_| name != "ephemeral-storage");
@@ -107,7 +107,7 @@ fn is_counted(name: &str) -> bool {
     resources::is_standard(name) && name != "storage"
 }
 
-/// Whether the scope has a bearing on each standard resource that the quota limits.
+/// Returns whether the scope applies to every standard resource that the quota limits.
 fn covers(scope: &str, s: &ResourceQuotaSpec) -> bool {
     let mut standard = s.hard.iter().flatten().map(|(name, _)| name.as_str()).filter(|name| is_counted(name));
     standard.all(|name| match scope {
@@ -120,7 +120,7 @@ fn covers(scope: &str, s: &ResourceQuotaSpec) -> bool {
 fn scope_selector(s: &ResourceQuotaSpec, errs: &mut ErrorList) {
     let path = spec().child("scopeSelector.matchExpressions");
     let expressions = || s.scope_selector.iter().flat_map(|of| of.match_expressions.iter().flatten());
-    // Once: the error shows all of them.
+    // Report this only once, because the error shows the whole selector.
     if SCOPES.iter().any(|scope| expressions().any(|e| e.scope_name == *scope) && !covers(scope, s)) {
         errs.push(shown::invalid(&path, &s.scope_selector, NOT_COVERED));
     }

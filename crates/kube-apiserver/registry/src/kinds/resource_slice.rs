@@ -60,14 +60,14 @@ impl Strategy for Rules {
     }
 }
 
-/// An amount that was left out is none.
+/// An omitted quantity defaults to zero.
 fn amount(quantity: &mut Quantity) {
     if quantity.0.is_empty() {
         *quantity = zero();
     }
 }
 
-/// Taints bear the time at which they were first seen. Fields whose feature gates are off in 1.36 are dropped.
+/// Sets `timeAdded` on new taints, and drops the fields whose feature gates are off in 1.36.
 fn prepare(device: &mut Device, ctx: &Context) {
     for taint in device.taints.iter_mut().flatten() {
         fill(&mut taint.time_added, Time(ctx.now));

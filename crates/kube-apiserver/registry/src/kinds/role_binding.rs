@@ -1,4 +1,4 @@
-//! RoleBinding: the role it binds is given once.
+//! RoleBinding. Its `roleRef` is immutable.
 
 use k8s_openapi::api::rbac::v1::RoleBinding;
 

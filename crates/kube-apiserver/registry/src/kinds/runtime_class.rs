@@ -1,4 +1,4 @@
-//! RuntimeClass: its handler is given once.
+//! RuntimeClass. Its handler is immutable.
 
 use k8s_openapi::api::core::v1::ResourceRequirements;
 use k8s_openapi::api::node::v1::RuntimeClass;

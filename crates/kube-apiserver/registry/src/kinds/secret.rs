@@ -1,4 +1,4 @@
-//! Secret: its type says which keys it must hold; `stringData` is a way in, never stored.
+//! Secret. Its type decides which keys are required. `stringData` is write-only and is never stored.
 
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
@@ -70,7 +70,7 @@ impl Strategy for Rules {
     }
 }
 
-/// Why no server could present it.
+/// Returns why the certificate and key could not be used for TLS.
 fn unusable(pair: &pki::Pair) -> Option<&'static str> {
     const ANY: &str = "-----BEGIN ";
     const CERTIFICATE: &str = "-----BEGIN CERTIFICATE-----";
@@ -130,7 +130,7 @@ fn docker(object: &Secret, key: &str, at: &Path, errs: &mut ErrorList) {
         errs.push(Error::required(&at.key(key), ""));
         return;
     };
-    // Serde's words for a wrong type would quote the secret.
+    // serde's error for a wrong type would quote the secret.
     let misfit = |sort: &str| format!("json: cannot unmarshal {sort} into Go value of type map[string]interface {{}}");
     let why = match serde_json::from_slice::<Value>(&value.0) {
         Ok(Value::Null | Value::Object(_)) => return,

@@ -58,7 +58,7 @@ impl Strategy for Rules {
     }
 
     fn is_prepared(&self, new: &Service, old: Option<&Service>, ctx: &Context) -> bool {
-        // Many fields decide this, and a Service is small.
+        // Prepare a copy and compare, because many fields matter and a Service is small.
         let mut prepared = new.clone();
         match old {
             Some(old) => self.prepare_update(&mut prepared, old, ctx),
@@ -216,7 +216,7 @@ fn ips(s: &ServiceSpec) -> &[String] {
     s.cluster_ips.as_deref().unwrap_or_default()
 }
 
-/// `clusterIP` is the first of `clusterIPs`. A client that knows only the one keeps the other in step.
+/// Keeps `clusterIPs` consistent with `clusterIP`, its first item, for clients that know only that field.
 fn one_ip_first(new: &mut ServiceSpec, old: Option<&ServiceSpec>) {
     let ip = text(&new.cluster_ip).to_owned();
     let Some(old) = old else {
@@ -232,7 +232,7 @@ fn one_ip_first(new: &mut ServiceSpec, old: Option<&ServiceSpec>) {
     }
 }
 
-/// What was allocated stays, unless the client asks for something else.
+/// Keeps the allocated values that an update omits.
 fn keep_allocated(new: &mut ServiceSpec, old: &ServiceSpec) {
     if needs_cluster_ip(new) && needs_cluster_ip(old) {
         if text(&new.cluster_ip).is_empty() {
@@ -257,7 +257,7 @@ fn node_ports(s: &ServiceSpec) -> BTreeSet<i32> {
     s.ports.iter().flatten().filter_map(|p| p.node_port).filter(|n| *n != 0).collect()
 }
 
-/// A port is known by its name.
+/// Ports are matched by name.
 fn keep_node_ports(new: &mut ServiceSpec, old: &ServiceSpec) {
     let used = node_ports(new);
     let before: BTreeMap<_, _> = old.ports.iter().flatten().map(|p| (text(&p.name), p.node_port)).collect();
@@ -266,7 +266,7 @@ fn keep_node_ports(new: &mut ServiceSpec, old: &ServiceSpec) {
     }
 }
 
-/// A change of type gives up what the new type does not have, when the client did not touch it.
+/// When the type changes, drops the fields that the new type does not use, unless the client has changed them.
 fn drop_unneeded(new: &mut ServiceSpec, old: &ServiceSpec) {
     if needs_cluster_ip(old) && !needs_cluster_ip(new) {
         if text(&new.cluster_ip) == text(&old.cluster_ip) && ips(new) == ips(old) {

@@ -46,7 +46,7 @@ impl Strategy for Rules {
     }
 }
 
-/// Secrets are of the account's own namespace; of a reference to one only its name means anything.
+/// Keeps only the name of each Secret reference, since the Secrets are in the ServiceAccount's namespace.
 fn names_only(object: &mut ServiceAccount) {
     for secret in object.secrets.iter_mut().flatten() {
         *secret = ObjectReference { name: secret.name.take(), ..ObjectReference::default() };

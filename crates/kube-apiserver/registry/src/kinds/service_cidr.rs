@@ -1,4 +1,4 @@
-//! ServiceCIDR: ranges out of which services are given their addresses; one of each family at most.
+//! ServiceCIDR: the ranges from which ClusterIPs are allocated, at most one per IP family.
 
 use ipnet::IpNet;
 use k8s_openapi::api::networking::v1::{ServiceCIDR, ServiceCIDRStatus};
@@ -42,7 +42,7 @@ impl Strategy for Rules {
         }
         let (now, before) = (given(new), given(old));
         let path = spec().child("cidrs");
-        // A range of the other family may come later.
+        // A range of the other family may be added later.
         let grows = before.len() == 1 && now.len() == 2;
         if now.len() != before.len() && !grows {
             errs.push(shown::invalid(&path, &now, IMMUTABLE));

@@ -1,4 +1,4 @@
-//! StatefulSet. Its pods mount what its claim templates make, so those count as volumes of the template.
+//! StatefulSet. Its pods mount the PVCs of its `volumeClaimTemplates`, so those count as volumes of the pod template.
 
 use std::collections::BTreeSet;
 
@@ -106,7 +106,7 @@ impl Strategy for Rules {
     }
 }
 
-/// The new spec with everything that may change put back.
+/// Returns the new spec with the allowed changes undone.
 fn masked(new: &StatefulSetSpec, old: &StatefulSetSpec) -> StatefulSetSpec {
     StatefulSetSpec {
         selector: new.selector.clone(),
@@ -157,7 +157,7 @@ fn validate(s: &StatefulSetSpec, errs: &mut ErrorList) {
     check::long_running(&s.template, "StatefulSet", &path, errs);
 }
 
-/// What no update can change, and so is not checked again.
+/// Validates the immutable fields, which updates need not check again.
 fn validate_fixed(s: &StatefulSetSpec, errs: &mut ErrorList) {
     maybe_name(text(&s.service_name), names::dns_label, &spec().child("serviceName"), errs);
     for (path, claim) in items(&s.volume_claim_templates, &spec().child("volumeClaimTemplates")) {

@@ -1,4 +1,4 @@
-//! StorageClass: how it provisions is given once.
+//! StorageClass. Its provisioner and parameters are immutable.
 
 use std::collections::BTreeSet;
 
@@ -67,7 +67,7 @@ impl Strategy for Rules {
 }
 
 fn topologies(object: &StorageClass, errs: &mut ErrorList) {
-    // Upstream refuses an empty term as if it had seen one before.
+    // Upstream rejects an empty term as a duplicate.
     let mut seen = BTreeSet::from([BTreeSet::new()]);
     for (path, term) in items(&object.allowed_topologies, &Path::new("allowedTopologies")) {
         selector::topology_term(term, &path, errs);

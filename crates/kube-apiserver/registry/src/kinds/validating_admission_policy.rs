@@ -1,6 +1,6 @@
-//! ValidatingAdmissionPolicy: what objects must fulfil to be written.
+//! ValidatingAdmissionPolicy.
 //!
-//! The server that takes a policy also looks at the types of its expressions, and says in the status what it found.
+//! The server that accepts a policy also type-checks its expressions, and reports the result in the status.
 
 use api::names;
 use k8s_openapi::api::admissionregistration::v1::{
@@ -160,7 +160,7 @@ fn validate_status(of: &ValidatingAdmissionPolicyStatus) -> ErrorList {
     errs
 }
 
-/// Of this JSONPath only the beginnings of words are checked, up to the first bracket or quote.
+/// Validates a JSONPath loosely: only the first character of each word, up to the first bracket or quote.
 fn field_ref(given: &str, path: &Path, errs: &mut ErrorList) {
     required(given, path, errs);
     let words = given.split(['[', '\'', '"']).take(1).flat_map(str::split_whitespace);

@@ -1,4 +1,5 @@
-//! ValidatingAdmissionPolicyBinding: where a policy holds, with which parameters, and what becomes of who breaks it.
+//! ValidatingAdmissionPolicyBinding: the objects that a policy applies to, its parameters, and the actions on a
+//! failure.
 
 use std::collections::BTreeSet;
 

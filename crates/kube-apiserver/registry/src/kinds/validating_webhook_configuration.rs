@@ -1,4 +1,4 @@
-//! ValidatingWebhookConfiguration: who may refuse objects before they are written.
+//! ValidatingWebhookConfiguration.
 
 use k8s_openapi::api::admissionregistration::v1::{MutatingWebhook, ValidatingWebhookConfiguration};
 

@@ -1,4 +1,4 @@
-//! VolumeAttachment: a volume is to be attached to a node, by whom it was once said.
+//! VolumeAttachment: a request to attach a volume to a node. Its spec is immutable.
 
 use k8s_openapi::api::core::v1::PersistentVolumeSpec;
 use k8s_openapi::api::storage::v1::{VolumeAttachment, VolumeAttachmentSource, VolumeAttachmentStatus, VolumeError};
@@ -84,7 +84,7 @@ fn source(source: &VolumeAttachmentSource, path: &Path, errs: &mut ErrorList) {
     }
 }
 
-/// A volume that a pod names itself has a driver, and nothing by which a claim could be bound to it.
+/// An inline volume must have a CSI source, and none of the fields that bind a PV to a PVC.
 fn inline(volume: &PersistentVolumeSpec, path: &Path, errs: &mut ErrorList) {
     const HERE: &str = "in the context of inline volumes";
     let for_claims = [

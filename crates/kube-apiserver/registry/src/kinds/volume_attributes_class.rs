@@ -1,4 +1,4 @@
-//! VolumeAttributesClass: what a driver is told of volumes of this class, which does not change.
+//! VolumeAttributesClass: immutable parameters that a CSI driver applies to volumes.
 
 use std::collections::BTreeMap;
 
@@ -51,7 +51,7 @@ fn driver(name: &str, path: &Path, errs: &mut ErrorList) {
     }
 }
 
-/// Also of a StorageClass.
+/// Validates the parameters of a VolumeAttributesClass or a StorageClass.
 pub(super) fn parameters(given: &Option<BTreeMap<String, String>>, path: &Path, errs: &mut ErrorList) {
     let none = BTreeMap::new();
     let given = given.as_ref().unwrap_or(&none);

@@ -1,4 +1,4 @@
-//! Workload: the templates that controllers make PodGroups from (KEP-4671). They are given once.
+//! Workload: the immutable templates from which controllers create PodGroups (KEP-4671).
 
 use k8s_openapi::api::scheduling::v1alpha2::{PodGroupTemplate, TypedLocalObjectReference, Workload};
 

@@ -1,7 +1,7 @@
-//! The Pod Security Standards: what a namespace's labels ask of its pods, and where a pod falls short.
+//! The Pod Security Standards: the policy in a namespace's labels, and the violations of a pod.
 //!
-//! A standard is a level and a version. Restricted asks for all that baseline does, except where a stricter check of its
-//! own stands in for one of baseline. A check may have changed with a version; the newest that is not younger counts.
+//! A standard is a level and a version. Restricted includes all baseline checks, except those that a stricter check
+//! replaces. A check can have several revisions, and the newest one that is not later than the version applies.
 
 mod checks;
 mod subject;
@@ -39,7 +39,7 @@ pub struct Standard {
     pub version: Version,
 }
 
-/// What the labels of a namespace say.
+/// The standard for each mode, from the labels of a namespace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Policy {
     pub enforce: Standard,
@@ -47,7 +47,7 @@ pub struct Policy {
     pub warn: Standard,
 }
 
-/// Where a pod falls short: `privileged`, and the details in words.
+/// A violation: a short reason such as `privileged`, and its details.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Finding {
     pub reason: &'static str,
@@ -66,8 +66,8 @@ impl Policy {
         Self::default().under(label)
     }
 
-    /// This one, as far as labels do not say otherwise. What cannot be read is enforced as the strictest standard, and warned
-    /// of not at all.
+    /// Returns this policy, overridden by a namespace's labels. An invalid label selects the strictest standard for
+    /// enforcement, and none for warnings.
     pub fn under<'a>(self, label: impl Fn(&str) -> Option<&'a str>) -> (Self, ErrorList) {
         let mut errs = ErrorList::new();
         let mut standard = |mode: &str, default: Standard, otherwise: Level| {
@@ -88,7 +88,8 @@ impl Policy {
         let enforce = standard("enforce", self.enforce, Level::Restricted);
         let audit = standard("audit", self.audit, Level::Privileged);
         let mut warn = standard("warn", self.warn, Level::Privileged);
-        // Else a Deployment would be taken without a word, and its pods refused.
+        // Warnings default to the enforced level. Otherwise a Deployment would be accepted silently, and its pods
+        // rejected.
         let given = |name: &str| label(&format!("{PREFIX}{name}"));
         let asked = given("enforce").and_then(|level| Level::parse(level).ok());
         if given("warn").is_none() && asked.is_some_and(|level| level > warn.level) {
@@ -153,7 +154,7 @@ impl fmt::Display for Standard {
     }
 }
 
-/// Where a pod, or the pods of a template, fall short of a standard.
+/// Returns the violations of a standard in a pod or pod template.
 pub fn check(standard: Standard, metadata: &ObjectMeta, spec: &PodSpec) -> Vec<Finding> {
     let pod = Subject::new(metadata, spec);
     let asked = |check: &&Check| check.level <= standard.level && check.revision(standard.version).is_some();
@@ -168,13 +169,8 @@ pub fn details(findings: &[Finding]) -> String {
     findings.iter().map(one).collect::<Vec<_>>().join(", ")
 }
 
-/// What to tell who asks for a stricter standard than the pods of the namespace meet.
-pub fn warnings(namespace: &str, standard: Standard, pods: impl IntoIterator<Item = Pod>) -> Vec<String> {
-    warnings_at(features::Version::default(), namespace, standard, pods)
-}
-
-/// Like [`warnings`], for a server of the given version.
-pub fn warnings_at(
+/// Returns the warnings about the pods of a namespace that violate a new standard, on a server of the given version.
+pub fn warnings(
     server: features::Version,
     namespace: &str,
     standard: Standard,

@@ -1,4 +1,4 @@
-//! A pod as the checks see it, and the words they share.
+//! The view of a pod that the checks use, and their shared message helpers.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +14,7 @@ pub struct Subject<'a> {
     pub containers: Vec<Container<'a>>,
 }
 
-/// What all kinds of containers have.
+/// The fields that all types of containers have.
 pub struct Container<'a> {
     pub name: &'a str,
     pub security: Option<&'a SecurityContext>,
@@ -46,7 +46,7 @@ impl<'a> Subject<'a> {
         self.spec.security_context.as_ref()
     }
 
-    /// The names of the containers of which something holds.
+    /// Returns the names of the containers that satisfy `holds`.
     pub fn which(&self, holds: impl Fn(&Container<'a>) -> bool) -> Vec<&'a str> {
         self.containers.iter().filter(|c| holds(c)).map(|c| c.name).collect()
     }
@@ -55,7 +55,7 @@ impl<'a> Subject<'a> {
         self.spec.os.as_ref().is_some_and(|os| os.name == "windows")
     }
 
-    /// Its users are not those of the host.
+    /// Returns whether the pod runs in a user namespace.
     pub fn has_own_users(&self) -> bool {
         self.spec.host_users == Some(false)
     }
@@ -80,7 +80,7 @@ pub fn containers(names: &[&str]) -> String {
     format!("{} {}", plural("container", "containers", names.len()), quoted(names))
 }
 
-/// `pod and container "a"`: who has set something; `None` when nobody has.
+/// Describes where a field is set, such as `pod and container "a"`. Returns `None` if it is set nowhere.
 pub fn setters(pod: bool, names: &[&str]) -> Option<String> {
     let own = pod.then(|| "pod".to_owned());
     let parts: Vec<String> = own.into_iter().chain((!names.is_empty()).then(|| containers(names))).collect();

@@ -172,7 +172,7 @@ fn pods_that_are_there_already() {
         named("e", json!({})),
     ];
     assert_eq!(
-        warnings("ns", standard(Level::Baseline, Version::Latest), pods),
+        warnings(features::Version::default(), "ns", standard(Level::Baseline, Version::Latest), pods),
         [
             "existing pods in namespace \"ns\" violate the new PodSecurity enforce level \"baseline:latest\"",
             "a (and 3 other pods): host namespaces",

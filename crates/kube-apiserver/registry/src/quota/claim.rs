@@ -1,4 +1,4 @@
-//! PersistentVolumeClaims: how many there are and how much they ask for, altogether and by storage class.
+//! The quota usage of PVCs: their count and requested storage, in total and by StorageClass.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +13,7 @@ const CLAIMS: &str = "persistentvolumeclaims";
 const STORAGE: &str = "requests.storage";
 /// `gold.storageclass.storage.k8s.io/requests.storage`
 const OF_CLASS: &str = ".storageclass.storage.k8s.io/";
-/// Where a claim's class stood before it had a field.
+/// The annotation that preceded `storageClassName`.
 const CLASS_ANNOTATION: &str = "volume.beta.kubernetes.io/storage-class";
 
 pub fn is_measured(name: &str) -> bool {
@@ -40,7 +40,8 @@ pub fn usage(claim: &PersistentVolumeClaim) -> Amounts {
     amounts
 }
 
-/// What is asked for, or what is allocated when an expansion has failed and less is asked for now; whole bytes.
+/// Returns the storage in whole bytes: the request, or the allocated size if the request was lowered after a failed
+/// expansion.
 fn storage(claim: &PersistentVolumeClaim) -> Option<Quantity> {
     let resources = claim.spec.as_ref()?.resources.as_ref()?;
     let asked = Amounts::of(resources.requests.as_ref()).get("storage")?;
@@ -60,7 +61,7 @@ pub fn is_in_scope(claim: &PersistentVolumeClaim, scope: &Requirement) -> bool {
     classes.into_iter().any(|class| selects(scope, Some(class)))
 }
 
-/// The class that is wanted, the one that is, and the one that is on its way.
+/// Returns the desired, the current and the in-progress VolumeAttributesClass.
 fn attributes_classes(claim: &PersistentVolumeClaim) -> BTreeSet<&str> {
     let status = claim.status.as_ref();
     let modified = status.and_then(|s| s.modify_volume_status.as_ref());

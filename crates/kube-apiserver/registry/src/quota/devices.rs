@@ -1,4 +1,4 @@
-//! ResourceClaims: how many there are, and how many devices of each class they may come to hold.
+//! The quota usage of ResourceClaims: their count, and the most devices of each class that they can be allocated.
 
 use api::extended::{IMPLICIT, claim_name, class_of};
 use api::quantity::{Format, Quantity};
@@ -11,7 +11,7 @@ use crate::validation::text;
 
 /// `gpu.deviceclass.resource.k8s.io/devices`
 const OF_CLASS: &str = ".deviceclass.resource.k8s.io/devices";
-/// Who asks for all devices is charged as many as a claim can be given.
+/// A request for all devices is charged the most that a claim can be allocated.
 const MAX_ALLOCATED: i64 = 32;
 
 pub fn is_measured(name: &str) -> bool {
@@ -27,8 +27,8 @@ pub fn usage(claim: &ResourceClaim) -> Amounts {
     amounts
 }
 
-/// The same devices as the extended resources that their classes serve, or a claim would be a way around those quotas. A pod's own
-/// claim for them has been paid by the pod; `pod` is the one that the claim names as its owner.
+/// Counts the devices as the extended resources of their classes, so that a ResourceClaim cannot bypass those quotas. A
+/// pod's own claim for extended resources is already charged to the pod. `pod` is the claim's owner.
 pub fn as_extended(claim: &ResourceClaim, classes: &[&DeviceClass], pod: Option<&Pod>, now: Timestamp) -> Amounts {
     let (by_class, mut amounts) = (usage(claim), Amounts::default());
     for (class, count) in by_class.iter().filter_map(|(name, count)| Some((name.strip_suffix(OF_CLASS)?, count))) {
@@ -46,7 +46,7 @@ pub fn as_extended(claim: &ResourceClaim, classes: &[&DeviceClass], pod: Option<
     amounts.filter(|_, amount| amount > Quantity::default())
 }
 
-/// Of alternatives only one is met, and nobody knows yet which.
+/// Only one alternative is allocated, and which is not known yet, so each class is charged its maximum.
 fn at_most(request: &DeviceRequest) -> Amounts {
     let mut most = Amounts::default();
     if let Some(exact) = &request.exactly {

@@ -1,7 +1,7 @@
-//! What quotas count, and what they are charged for a write.
+//! Measures the quota usage of objects and writes.
 //!
-//! The API server charges a quota's status before it writes an object; the controller counts anew what there is. Both
-//! measure objects here, and nowhere else.
+//! The API server charges a quota's status before it writes an object, and the controller recalculates the usage. Both
+//! measure objects only through this module.
 
 mod claim;
 mod devices;
@@ -25,12 +25,12 @@ use crate::amounts::Amounts;
 use crate::decode::from_value;
 use crate::validation::text;
 
-/// How quotas name the claims for devices.
+/// The resource name of ResourceClaims in quotas.
 pub const DEVICE_CLAIMS: &str = "resourceclaims.resource.k8s.io";
-/// Counted by their plain names before there was `count/`.
+/// The resources that are also counted by their plain names, which predate `count/`.
 const OLD_NAMES: [&str; 4] = ["configmaps", "replicationcontrollers", "resourcequotas", "secrets"];
 
-/// Whose objects a name in a quota is about.
+/// The objects that a name in a quota tracks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Tracked<'a> {
     Pods,
@@ -42,7 +42,7 @@ pub enum Tracked<'a> {
 }
 
 impl<'a> Tracked<'a> {
-    /// The objects of the resource that is called so.
+    /// Classifies a resource by its quota name.
     pub fn of(resource: &'a str) -> Self {
         match resource {
             "pods" => Self::Pods,
@@ -53,14 +53,14 @@ impl<'a> Tracked<'a> {
         }
     }
 
-    /// Extended resources are held by pods, and by claims for devices.
+    /// Extended resources are used by both pods and ResourceClaims.
     pub fn is_limited_by(self, name: &str) -> bool {
         let is_extended = || name.starts_with("requests.") && name.contains('/');
         tracked(name).is_some_and(|of| of == self || (of, self) == (Self::Pods, Self::DeviceClaims) && is_extended())
     }
 }
 
-/// `None` for a name that nothing gives a meaning to.
+/// Returns the objects that a name in a quota tracks, or `None` for an unknown name.
 pub fn tracked(name: &str) -> Option<Tracked<'_>> {
     match name.strip_prefix("count/") {
         Some(resource) => Some(Tracked::of(resource)),
@@ -91,13 +91,13 @@ pub enum Subject<'a> {
     Pod(Cow<'a, Pod>),
     Service(Cow<'a, Service>),
     Claim(Cow<'a, PersistentVolumeClaim>),
-    /// With what it counts [`as_extended`] resources.
+    /// A ResourceClaim, with its usage [`as_extended`] resources.
     DeviceClaim(Cow<'a, ResourceClaim>, Amounts),
     Object(Cow<'a, str>),
 }
 
 impl Subject<'static> {
-    /// An object of the resource that is called so.
+    /// Decodes an object of the resource with this quota name.
     pub fn read(resource: &str, object: &Value) -> Result<Self, Error> {
         Ok(match resource {
             "pods" => Self::Pod(Cow::Owned(from_value(object)?)),
@@ -121,7 +121,7 @@ impl Subject<'_> {
         own.is_limited_by(name)
     }
 
-    /// Everything that may be counted of it.
+    /// Returns the object's usage of every resource that a quota can limit.
     pub fn usage(&self, now: Timestamp) -> Amounts {
         match self {
             Self::Pod(pod) => pod::usage(pod, now),
@@ -165,7 +165,7 @@ impl Subject<'_> {
     }
 }
 
-/// Whether a value meets a condition on it; what has none is not among any.
+/// Returns whether a value matches a scope selector. An absent value is in no list.
 fn selects(scope: &Requirement, value: Option<&str>) -> bool {
     let among = || value.is_some_and(|value| scope.values.iter().flatten().any(|v| v == value));
     match scope.operator.as_str() {
@@ -181,13 +181,13 @@ fn selects(scope: &Requirement, value: Option<&str>) -> bool {
 #[derive(Clone, Debug)]
 pub struct Demand {
     pub new: Subject<'static>,
-    /// What the write replaces.
+    /// The object that an update replaces.
     pub old: Option<Subject<'static>>,
-    /// What has happened already is counted and not refused.
+    /// Whether usage above the limit is counted instead of rejected, because it has already happened.
     pub lenient: bool,
 }
 
-/// What the write adds to what a quota has given out, or why it may not.
+/// Returns the usage that a write adds to a quota, or why the quota rejects it.
 pub fn charge(quota: &ResourceQuota, demand: &Demand, now: Timestamp) -> Result<Amounts, String> {
     let Some(status) = &quota.status else { return Ok(Amounts::default()) };
     let (hard, used) = (Amounts::of(status.hard.as_ref()), Amounts::of(status.used.as_ref()));
@@ -217,12 +217,12 @@ pub fn charge(quota: &ResourceQuota, demand: &Demand, now: Timestamp) -> Result<
     Err(format!("exceeded quota: {name}, requested: {exceeded}, used: {}, limited: {}", only(&used), only(&hard)))
 }
 
-/// What a write adds to each of these quotas, if all of them have room for it.
+/// Returns the usage that a write adds to each quota, if all of them allow it.
 pub fn admit(quotas: &[ResourceQuota], demand: &Demand, now: Timestamp) -> Result<Vec<Amounts>, String> {
     quotas.iter().map(|quota| charge(quota, demand, now)).collect()
 }
 
-/// Counts `added` as given out.
+/// Adds to the quota's usage.
 pub fn add(quota: &mut ResourceQuota, added: &Amounts) {
     let used = &mut quota.status.get_or_insert_default().used;
     let mut sum = Amounts::of(used.as_ref());
@@ -230,7 +230,7 @@ pub fn add(quota: &mut ResourceQuota, added: &Amounts) {
     *used = Some(sum.into());
 }
 
-/// Takes back what [`add`] did.
+/// Reverts [`add`].
 pub fn give_back(quota: &mut ResourceQuota, added: &Amounts) {
     let used = &mut quota.status.get_or_insert_default().used;
     let mut rest = Amounts::of(used.as_ref());

@@ -1,4 +1,4 @@
-//! Pods: their number and what they ask for, as long as they may run.
+//! The quota usage of pods: their count, and their resources while they can still run.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,7 +28,7 @@ const MEASURED: [&str; 10] = [
     "requests.ephemeral-storage",
     "requests.memory",
 ];
-/// Where one of these is limited, every container has to say how much it wants.
+/// If a quota limits one of these, every container must specify it.
 const DEMANDED: [&str; 6] = ["cpu", "limits.cpu", "limits.memory", "memory", "requests.cpu", "requests.memory"];
 
 pub fn is_measured(name: &str) -> bool {
@@ -45,7 +45,7 @@ pub fn usage(pod: &Pod, now: Timestamp) -> Amounts {
     amounts
 }
 
-/// One that has ended does not, nor one that should have been gone by now: its node may be lost.
+/// Returns false for a finished pod, and for one whose deletion grace period has passed, since its node may be lost.
 fn holds_resources(pod: &Pod, now: Timestamp) -> bool {
     let phase = pod.status.as_ref().map_or("", |s| text(&s.phase));
     if matches!(phase, "Failed" | "Succeeded") {
@@ -81,7 +81,7 @@ fn measured(amounts: &PodAmounts) -> Amounts {
     out
 }
 
-/// Refuses a pod with containers that leave open what a quota limits. Amounts for the whole pod are enough.
+/// Rejects a pod whose containers omit a resource that a quota limits. Pod-level resources are enough.
 pub fn check_asks_for(pod: &Pod, limited: &Amounts) -> Result<(), String> {
     let Some(spec) = &pod.spec else { return Ok(()) };
     let whole = pod_amounts::of_requirements(spec.resources.as_ref());

@@ -1,4 +1,4 @@
-//! Services: how many there are, and how many ports and load balancers they take.
+//! The quota usage of Services: their count, node ports and load balancers.
 
 use k8s_openapi::api::core::v1::Service;
 
@@ -20,7 +20,7 @@ pub fn usage(service: &Service) -> Amounts {
         "LoadBalancer" if spec.allocate_load_balancer_node_ports == Some(false) => {
             ports.filter(|port| port.node_port.unwrap_or(0) != 0).count()
         }
-        // They may not have been given yet: it is the intent that counts.
+        // Count the ports in the spec, because node ports may not have been allocated yet.
         "LoadBalancer" | "NodePort" => ports.count(),
         _ => 0,
     };

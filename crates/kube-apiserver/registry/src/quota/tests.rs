@@ -153,7 +153,7 @@ fn a_change_is_charged_for_the_difference() {
     check("ClusterIP", "NodePort", false, Err(why));
     check("ClusterIP", "NodePort", true, Ok("services.nodeports=1"));
 
-    // What comes into a quota's scope counts whole.
+    // An object that enters a quota's scope is charged in full.
     let pod = |deadline: Value| json!({"spec": {"activeDeadlineSeconds": deadline, "containers": [{"name": "c"}]}});
     let (new, old) = (read("pods", &pod(json!(5))), Some(read("pods", &pod(Value::Null))));
     let ending = quota(&json!({"scopes": ["Terminating"]}), &json!({"pods": "1"}), &json!({"pods": "0"}));

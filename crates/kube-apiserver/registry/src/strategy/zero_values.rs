@@ -1,7 +1,7 @@
-//! The form in which Go writes an object. The generated types leave out whatever is absent; Go writes some fields
-//! regardless, as `null` or empty. The schema says which ([`Field::always`]).
+//! Adds the zero values that Go always writes. The generated types omit absent fields, but Go writes some of them as
+//! `null` or empty. The schema says which ([`Field::always`]).
 //!
-//! This runs on every write, so each kind's schema is cut down once to the few paths that lead to such a field.
+//! This runs on every write, so each kind's schema is reduced once to the few paths that lead to such a field.
 
 use std::collections::HashMap;
 use std::sync::LazyLock;
@@ -12,12 +12,12 @@ use serde_json::{Map, Value, json};
 
 use super::changes::Changed;
 
-/// What there is to do at one field of an object.
+/// The work for one field of an object.
 struct Step {
     name: &'static str,
-    /// What stands for the field when it is absent or an empty list.
+    /// The value to write if the field is absent or an empty list.
     zero: Option<Value>,
-    /// For the field's value, or for each of its items.
+    /// The steps for the field's value, or for each of its items.
     inside: Vec<Step>,
 }
 
@@ -45,7 +45,8 @@ static PLANS: LazyLock<HashMap<[&str; 3], Vec<Step>>> = LazyLock::new(|| {
     KINDS.iter().filter_map(with_plan).collect()
 });
 
-/// `written` is what a generated type made of an object, which had a `spec.selector` or had none.
+/// Adds the zero values to `written`, the encoding of a generated type. `had_selector` says whether the original object
+/// had a `spec.selector`.
 ///
 /// Returns the parts that may now decode to something other than that object.
 pub(crate) fn fill(written: &mut Value, had_selector: bool) -> Changed {
@@ -60,7 +61,7 @@ pub(crate) fn fill(written: &mut Value, had_selector: bool) -> Changed {
             changed = changed.max(if step.name == "spec" { Changed::Spec } else { Changed::Anything });
         }
     }
-    // A workload without a selector is refused in other words than one with `{}`, and the types read both alike.
+    // A missing selector gets a different error than `{}`, but both decode to the same value.
     if group == "apps" && written["spec"]["selector"].as_object().is_some_and(Map::is_empty) {
         let marked = had_selector.then(|| json!({"matchLabels": {}}));
         written["spec"]["selector"] = marked.into();
@@ -95,14 +96,14 @@ fn follow(steps: &[Step], value: &mut Value, is_exact: &mut bool) {
 
 fn plan(node: &'static Node) -> Vec<Step> {
     let step = |field: &'static Field| {
-        // The types write required fields themselves, but a list without items as `[]`.
+        // The generated types write required fields themselves, but an empty list as `[]` instead of null.
         let is_list = matches!(field.node.resolve().shape, Shape::List(_));
         let zero = (field.always && (is_list || !field.required)).then(|| zero(field));
         let inside = plan(&field.node);
         (zero.is_some() || !inside.is_empty()).then_some(Step { name: &field.name, zero, inside })
     };
     match &node.resolve().shape {
-        // The only type that contains itself has no such field.
+        // This is the only recursive type, and it has no such field.
         _ if node.definition().is_some_and(|of| of.short_name() == "JSONSchemaProps") => Vec::new(),
         Shape::List(item) => plan(item),
         Shape::Object(object) => object.fields.iter().filter_map(step).collect(),
@@ -110,7 +111,7 @@ fn plan(node: &'static Node) -> Vec<Step> {
     }
 }
 
-/// Go's zero value of the field. A text whose being empty says something is a pointer there.
+/// Returns Go's zero value of the field. A string whose empty value is meaningful is a pointer in Go.
 pub(crate) fn zero(field: &Field) -> Value {
     match &field.node.resolve().shape {
         Shape::Object(object) if field.always => {

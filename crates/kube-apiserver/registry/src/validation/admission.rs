@@ -1,4 +1,4 @@
-//! Shared by webhook configurations and admission policies: what they are asked about, and under which conditions.
+//! The validation that webhook configurations and admission policies share: rules and match conditions.
 
 pub mod matching;
 pub mod policy;
@@ -18,7 +18,7 @@ pub(crate) const MATCH_POLICIES: &[&str] = &["Equivalent", "Exact"];
 pub(crate) const REINVOCATION_POLICIES: &[&str] = &["IfNeeded", "Never"];
 const MAX_CONDITIONS: usize = 64;
 
-/// What an expression may name, with the types of the variables defined so far.
+/// The names that an expression may use, and the types of the variables defined so far.
 pub struct Names {
     pub scope: Scope,
     models: Models<'static>,
@@ -30,7 +30,7 @@ impl From<Scope> for Names {
     }
 }
 
-/// An expression that must be there, and must compile. Of which kind its objects will be is not known here.
+/// Validates a required expression by compiling it. The kind of its objects is not known here.
 pub(crate) fn expression(
     text: &str,
     known: &Names,

@@ -92,7 +92,8 @@ pub(super) fn label_keys(keys: &Option<Vec<String>>, has_selector: bool, path: &
     }
 }
 
-/// A key of `matchLabelKeys` is added to the selector when a pod is made; a second mention is the author's.
+/// Rejects a key of `matchLabelKeys` that the selector also has. Creating a pod adds it once, so a second occurrence is
+/// the user's.
 pub(super) fn selected_once(
     keys: &Option<Vec<String>>,
     selector: &Option<LabelSelector>,

@@ -1,4 +1,4 @@
-//! Load balancers: what a service asks of one, and where services and ingresses are said to be reached.
+//! The load balancer fields of a Service's spec, and the load balancer status of Services and Ingresses.
 
 use k8s_openapi::api::core::v1::{ServiceSpec, ServiceStatus};
 
@@ -8,7 +8,7 @@ use super::{
     status, text,
 };
 
-/// Upstream's path has the capital.
+/// Upstream's error path is capitalized.
 const RANGES: &str = "LoadBalancerSourceRanges";
 const OLD_RANGES: &str = "service.beta.kubernetes.io/load-balancer-source-ranges";
 const ONLY_BALANCED: &str = "may only be used when `type` is 'LoadBalancer'";
@@ -29,7 +29,7 @@ pub fn asked(s: &ServiceSpec, errs: &mut ErrorList) {
     }
 }
 
-/// The annotation counts where the field is empty.
+/// Validates the source ranges annotation, which applies if the field is empty.
 pub fn annotated_ranges(all: &Labels, s: &ServiceSpec, errs: &mut ErrorList) {
     let has_field = s.load_balancer_source_ranges.as_ref().is_some_and(|ranges| !ranges.is_empty());
     let Some(ranges) = all.get(OLD_RANGES).filter(|_| !has_field) else { return };
@@ -42,7 +42,7 @@ pub fn annotated_ranges(all: &Labels, s: &ServiceSpec, errs: &mut ErrorList) {
     }
 }
 
-/// What the balancer was set up with stays as long as it does.
+/// The fields that a load balancer was created with are immutable while the type is LoadBalancer.
 pub fn kept(new: &ServiceSpec, old: &ServiceSpec, errs: &mut ErrorList) {
     if text(&new.type_) != "LoadBalancer" || text(&old.type_) != "LoadBalancer" {
         return;

@@ -1,4 +1,4 @@
-//! Conditions, as the statuses of most kinds have them. One without its time is not even read.
+//! Validates the conditions that most statuses have.
 
 use std::collections::BTreeSet;
 
@@ -6,7 +6,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 
 use super::{Error, ErrorList, Path, each, items, names, repeated, required};
 
-/// What Go's time is when it was never set: the beginning of the year 1.
+/// Go's zero time, the start of the year 1, in Unix seconds.
 const NO_TIME: i64 = -62_135_596_800;
 const MAX_REASON: usize = 1 << 10;
 const MAX_MESSAGE: usize = 32 << 10;
@@ -21,7 +21,7 @@ pub fn conditions(list: &Option<Vec<Condition>>, path: &Path, errs: &mut ErrorLi
     }
 }
 
-/// All that flow control asks of its conditions: each has a type of its own.
+/// Checks only that the types are set and unique, which is all that flow control requires of its conditions.
 pub fn types(list: &[&str], path: &Path, errs: &mut ErrorList) {
     repeated(list).for_each(|(i, kind)| errs.push(Error::duplicate(&path.index(i).child("type"), *kind)));
     list.iter().enumerate().for_each(|(i, kind)| required(kind, &path.index(i).child("type"), errs));

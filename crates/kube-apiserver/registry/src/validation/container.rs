@@ -53,7 +53,8 @@ pub fn init_containers(list: &[Container], main: &[Container], pod: &Pod<'_>, pa
             not_for_init(c, &path, errs);
         }
     }
-    // Each has the host's ports to itself. Upstream so blames the first, whichever it was.
+    // Init containers run one at a time, so each is checked on its own. As in upstream, the error therefore always has
+    // index 0.
     list.chunks(1).for_each(|one| host_port_conflicts(one, path, errs));
 }
 
@@ -75,7 +76,8 @@ fn not_for_init(c: &Container, path: &Path, errs: &mut ErrorList) {
     }
 }
 
-/// Ephemeral containers share the name space of the others and may have no ports, probes, hooks or resources.
+/// Ephemeral containers need names distinct from all other containers, and may have no ports, probes, hooks or
+/// resources.
 pub fn ephemeral_containers(
     list: &[EphemeralContainer],
     others: &[&Container],
@@ -160,7 +162,7 @@ fn common(c: &Container, pod: &Pod<'_>, path: &Path, errs: &mut ErrorList) {
     }
 }
 
-/// That of a template may be a placeholder, for whatever fills it in.
+/// Validates an image. A template may have a placeholder, which something else fills in.
 fn image(image: &str, is_pod: bool, path: &Path, errs: &mut ErrorList) {
     if image.is_empty() {
         errs.push(Error::required(path, ""));
@@ -259,7 +261,7 @@ fn ports(list: &Option<Vec<ContainerPort>>, path: &Path, errs: &mut ErrorList) {
     }
 }
 
-/// In the host's network no port is mapped to another. A template may leave that unsaid.
+/// With `hostNetwork`, each `hostPort` must equal its `containerPort`. A template may omit it.
 fn own_ports(c: &Container, is_pod: bool, path: &Path, errs: &mut ErrorList) {
     for (path, p) in items(&c.ports, &path.child("ports")) {
         let host_port = p.host_port.unwrap_or(0);

@@ -1,7 +1,7 @@
 //! The spec of a CustomResourceDefinition.
 //!
-//! What all versions have in common upstream moves to the spec itself before it is checked, so that is where its
-//! errors are said to be: `spec.validation.openAPIV3Schema`, not `spec.versions[0].schema.openAPIV3Schema`.
+//! Before validation, upstream moves the fields that all versions share to the spec itself. Their errors therefore have
+//! paths such as `spec.validation.openAPIV3Schema`, not `spec.versions[0].schema.openAPIV3Schema`.
 
 mod conversion;
 pub mod names;
@@ -37,11 +37,12 @@ pub fn spec(spec: &CustomResourceDefinitionSpec, errs: &mut ErrorList) {
     }
 }
 
-/// Only the faults that the change brings in: a definition stored under laxer limits must still take a new `caBundle`.
+/// Returns only the errors that the change introduces. A CRD stored under looser limits must still accept a new
+/// `caBundle`.
 pub fn changed_spec(new: &CustomResourceDefinitionSpec, old: &CustomResourceDefinitionSpec) -> ErrorList {
     let (mut found, mut known) = (ErrorList::new(), ErrorList::new());
     spec(new, &mut found);
-    // Pruning must not begin by a schema that is unfit for it.
+    // Pruning may be turned on only if the schema is fully valid.
     let begins_to_prune = old.preserve_unknown_fields == Some(true) && new.preserve_unknown_fields != Some(true);
     if !found.is_empty() && !begins_to_prune {
         spec(old, &mut known);
@@ -106,7 +107,7 @@ fn without_parts(of: &CustomResourceDefinitionVersion) -> CustomResourceDefiniti
     }
 }
 
-/// Of each part there is either one for all, or one for each.
+/// Validates each per-version field, once if all versions share it and otherwise for each version.
 fn all_parts(versions: &[CustomResourceDefinitionVersion], spec: &Path, errs: &mut ErrorList) {
     parts(versions, |v| v.schema.as_ref(), spec, ("validation", "schema"), errs, version::schema);
     parts(versions, |v| v.subresources.as_ref(), spec, ("subresources", "subresources"), errs, version::subresources);
@@ -130,7 +131,7 @@ fn parts<T: PartialEq>(
     errs: &mut ErrorList,
     check: Check<T>,
 ) {
-    // What all share must suit the strictest: one that has a status.
+    // A shared field must be valid for the strictest version, which is one with a status subresource.
     let strictest = versions.iter().find(|version| version.subresources.as_ref().is_some_and(|of| of.status.is_some()));
     let Some(first) = strictest.or(versions.first()) else { return };
     if versions.iter().all(|version| part(version) == part(first)) {
@@ -146,7 +147,7 @@ fn parts<T: PartialEq>(
     }
 }
 
-/// No version goes while objects may be kept in it.
+/// A version cannot be removed while objects may be stored in it.
 pub fn stored_versions(object: &CustomResourceDefinition, errs: &mut ErrorList) {
     let path = Path::new("status").child("storedVersions");
     let stored = object.status.as_ref().and_then(|status| status.stored_versions.as_deref()).unwrap_or_default();
@@ -171,7 +172,7 @@ pub fn stored_versions(object: &CustomResourceDefinition, errs: &mut ErrorList) 
     }
 }
 
-/// Groups of the community are given out by its reviewers.
+/// Groups under `k8s.io` and `kubernetes.io` need the API approval annotation.
 pub fn approval(object: &CustomResourceDefinition, errs: &mut ErrorList) {
     let group = &object.spec.group;
     if !["k8s.io", "kubernetes.io"].iter().any(|domain| group == domain || group.ends_with(&format!(".{domain}"))) {

@@ -1,6 +1,6 @@
-//! Cron schedules: five fields or a descriptor, refused in the words of the parser upstream uses.
+//! Cron schedules: five fields or a descriptor. Errors have the messages of the parser that upstream uses.
 
-/// One field: its bounds and the names its numbers have.
+/// The range of one field, and the names of its values.
 struct Bounds {
     min: u32,
     max: u32,
@@ -47,8 +47,8 @@ fn descriptor(text: &str) -> Result<(), String> {
     }
 }
 
-/// The seconds between two runs of `@every 1h30m`: one at least. The controller reads it here too, so that what is
-/// accepted also runs.
+/// Returns the interval of `@every 1h30m` in seconds, at least one. The controller uses this too, so every accepted
+/// schedule can run.
 pub fn period(text: &str) -> Option<u64> {
     let nanoseconds = schema::cel::duration::strict(text)?;
     Some((nanoseconds / 1_000_000_000).max(1).unsigned_abs())

@@ -1,4 +1,4 @@
-//! Devices that are allocated dynamically: what the kinds of `resource.k8s.io` have in common.
+//! The validation that the DRA kinds in `resource.k8s.io` share.
 
 pub mod capacity;
 pub mod claim;
@@ -25,7 +25,7 @@ const MAX_TOLERATIONS: usize = 16;
 const MAX_BINDING_CONDITIONS: usize = 4;
 const EFFECTS: [&str; 3] = ["NoExecute", "NoSchedule", "None"];
 
-/// Checks each item, unless there are too many to look at: then that is all there is to say.
+/// Checks each item. If there are too many, that is the only error.
 pub(crate) fn each_of<T>(
     list: &Option<Vec<T>>,
     max: usize,
@@ -64,7 +64,7 @@ pub(crate) fn each_once<T>(
     }
 }
 
-/// What is stored already was checked when it was new, perhaps by other rules, and is left alone.
+/// Unchanged fields are not validated again, because the rules may have changed since they were written.
 pub fn class(new: &DeviceClassSpec, old: Option<&DeviceClassSpec>, path: &Path, errs: &mut ErrorList) {
     let stored = old.is_some_and(|old| old.selectors == new.selectors);
     selectors(&new.selectors, stored, &path.child("selectors"), errs);
@@ -103,7 +103,7 @@ fn expression(text: &str, path: &Path, errs: &mut ErrorList) {
     });
 }
 
-/// What a driver is told; only the driver knows what it means.
+/// Validates a driver's opaque configuration.
 pub(crate) fn configuration(
     given: Option<&OpaqueDeviceConfiguration>,
     stored: bool,
@@ -119,7 +119,7 @@ pub(crate) fn configuration(
     object(&given.parameters.0, max, &path.child("parameters"), errs);
 }
 
-/// Any object in JSON, if it is not too long.
+/// Accepts any JSON object up to `max` bytes.
 pub(crate) fn object(value: &Value, max: usize, path: &Path, errs: &mut ErrorList) {
     if value.is_null() {
         errs.push(Error::required(path, ""));
@@ -155,7 +155,8 @@ pub(crate) fn taint(t: &DeviceTaint, path: &Path, errs: &mut ErrorList) {
     one_of(&t.effect, &EFFECTS, &path.child("effect"), errs);
 }
 
-/// Which conditions a device must have before a pod is bound to its node, and which of them mean that it never will.
+/// Validates the conditions that a device needs before a pod is bound to its node, and those that mean that binding has
+/// failed.
 pub(crate) fn binding_conditions(
     good: &Option<Vec<String>>,
     bad: &Option<Vec<String>>,

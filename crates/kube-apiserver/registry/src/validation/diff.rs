@@ -1,4 +1,4 @@
-//! The unified diff that ends the refusal of a change to an immutable spec.
+//! The unified diff at the end of the error about a changed immutable spec.
 
 use std::fmt::Write as _;
 
@@ -41,12 +41,12 @@ fn all<'a>(sign: char, lines: &[&'a str]) -> Vec<Line<'a>> {
     lines.iter().map(|line| (sign, *line)).collect()
 }
 
-/// Keeps as many lines as the two have in common.
+/// Aligns the lines by their longest common subsequence.
 fn aligned<'a>(old: &[&'a str], new: &[&'a str]) -> Vec<Line<'a>> {
     if (old.len() + 1).saturating_mul(new.len() + 1) > MAX_PAIRS {
         return [all('-', old), all('+', new)].concat();
     }
-    // How many that is from line `i` of the one and line `j` of the other on.
+    // `common[i][j]` is the length of that subsequence for `old[i..]` and `new[j..]`.
     let mut common = vec![vec![0_u16; new.len() + 1]; old.len() + 1];
     for i in (0..old.len()).rev() {
         for j in (0..new.len()).rev() {

@@ -113,7 +113,7 @@ pub(crate) fn field_ref(field: &ObjectFieldSelector, allowed: &[&str], path: &Pa
     }
 }
 
-/// Every pod field that has a label, whatever may select it.
+/// All pod fields that upstream knows as field labels, whether or not they may be selected here.
 const KNOWN_FIELDS: [&str; 15] = [
     "metadata.annotations",
     "metadata.labels",
@@ -202,7 +202,7 @@ pub fn env_from(sources: &Option<Vec<EnvFromSource>>, list: &Path, errs: &mut Er
     }
 }
 
-/// Upstream checks it as the beginning of a name.
+/// Upstream validates it as a name prefix.
 fn source_name(name: &str) -> Vec<String> {
     api::names::NameRule::Subdomain.check(name, true)
 }

@@ -1,4 +1,4 @@
-//! The policies of a job: which failures count, when a pod is replaced, and which successes are enough.
+//! Validates a Job's failure policy, pod replacement policy and success policy.
 
 use k8s_openapi::api::batch::v1::{
     JobSpec, PodFailurePolicyOnExitCodesRequirement, PodFailurePolicyRule, SuccessPolicy, SuccessPolicyRule,
@@ -24,13 +24,13 @@ pub fn policies(job: &JobSpec, path: &Path, errs: &mut ErrorList) {
     if let Some(policy) = &job.success_policy {
         success(policy, job, &path.child("successPolicy"), errs);
     }
-    // How a pod failed is known only when it has ended.
+    // A failure policy needs the pod to have terminated, to know how it failed.
     let allowed: &[&str] =
         if job.pod_failure_policy.is_some() { &["Failed"] } else { &["Failed", "TerminatingOrFailed"] };
     absent_or_one_of(&job.pod_replacement_policy, allowed, &path.child("podReplacementPolicy"), errs);
 }
 
-/// How many indexes a text such as `1,3-5` names. They must rise, and stay below `bound`.
+/// Counts the indexes in a list such as `1,3-5`. They must be increasing and below `bound`.
 pub(super) fn count_indexes(list: &str, bound: i32) -> Result<i32, String> {
     if list.is_empty() {
         return Ok(0);

@@ -1,5 +1,5 @@
-//! The status of a job. Any controller may manage one, and whoever waits for it relies on these rules: a verdict comes
-//! before the end, neither is taken back, and at the end nothing runs.
+//! Validates the status of a Job. Any controller may manage a Job, and clients rely on these rules: an interim
+//! condition precedes the terminal one, neither is ever removed, and a finished Job has no active pods.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,7 @@ use super::{Error, ErrorList, IMMUTABLE, items, job_policy, json, maybe_non_nega
 
 const MET: &str = "SuccessCriteriaMet";
 const TARGET: &str = "FailureTarget";
-/// A condition that holds, another, and whether that one must hold with it or must not.
+/// A true condition, another condition, and whether that one is then required or forbidden.
 const PAIRS: [(&str, &str, bool, &str); 6] = [
     ("Complete", "Failed", false, "cannot set Complete=True and Failed=true conditions"),
     ("Complete", TARGET, false, "cannot set Complete=True and FailureTarget=true conditions"),
@@ -53,7 +53,7 @@ fn running(now: &JobStatus, errs: &mut ErrorList) {
 }
 
 fn ended(now: &JobStatus, was: &JobStatus, job: &JobSpec, errs: &mut ErrorList) {
-    // An indexed job that shrinks loses successes with their indexes.
+    // An indexed Job that is scaled down loses the successes of the removed indexes.
     let elastic = text(&job.completion_mode) == "Indexed" && job.completions == job.parallelism;
     for (count, least, name) in [
         (now.succeeded, was.succeeded.or(Some(0)).filter(|_| !elastic), "succeeded"),
@@ -100,11 +100,11 @@ fn conditions(now: &JobStatus, was: &JobStatus, errs: &mut ErrorList) {
 
 fn start(now: &JobStatus, was: &JobStatus, job: &JobSpec, errs: &mut ErrorList) {
     let (path, suspended) = (status().child("startTime"), job.suspend == Some(true));
-    // A job with nothing to do is complete without having been resumed.
+    // A suspended Job with zero completions can complete without having started.
     if is_finished(now) && now.start_time.is_none() && !(suspended && job.completions == Some(0)) {
         errs.push(Error::required(&path, "startTime is required for finished job"));
     }
-    // A job that is resumed starts anew.
+    // A resumed Job gets a new start time.
     let resumes = holds(was, "Suspended") && now.start_time.is_some();
     if was.start_time.is_some() && now.start_time != was.start_time && !resumes && !suspended {
         errs.push(Error::required(&path, "startTime cannot be removed for unsuspended job"));

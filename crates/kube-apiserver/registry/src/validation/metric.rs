@@ -48,7 +48,7 @@ fn of_resources(m: &MetricSpec, path: &Path, errs: &mut ErrorList) {
     }
 }
 
-/// A resource has a share of the request as its target, or a plain amount per pod.
+/// The target of a resource metric is a utilization of the request, or an average value per pod.
 fn resource(name: &str, of: &MetricTarget, path: &Path, errs: &mut ErrorList) {
     if name.is_empty() {
         errs.push(Error::required(&path.child("name"), "must specify a resource name"));

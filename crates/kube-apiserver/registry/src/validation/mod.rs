@@ -84,7 +84,7 @@ pub(crate) fn maybe_non_negative<T: Into<i64> + Copy>(value: Option<T>, path: &P
     }
 }
 
-/// Zero is allowed to stand for absent only where the caller says so.
+/// Validates a port number. Callers that accept zero as absent must check for it first.
 pub(crate) fn port(value: i32, path: &Path, errs: &mut ErrorList) {
     if !(1..=65535).contains(&value) {
         errs.push(Error::invalid(path, value, PORT_RANGE));
@@ -148,7 +148,7 @@ pub(crate) fn forbid_set(fields: &[(bool, &str)], why: &str, path: &Path, errs: 
     }
 }
 
-/// The items that are equal to one before them, with their places.
+/// Returns the items that equal an earlier one, with their indexes.
 pub(crate) fn repeated<T: Ord + Clone>(list: impl IntoIterator<Item = T>) -> impl Iterator<Item = (usize, T)> {
     let mut seen = std::collections::BTreeSet::new();
     list.into_iter().enumerate().filter(move |(_, item)| !seen.insert(item.clone()))

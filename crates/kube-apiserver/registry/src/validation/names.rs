@@ -1,4 +1,4 @@
-//! What a name of each sort must look like: `api::names` under the short names this crate uses, and addresses.
+//! Validates names and IP addresses. It re-exports `api::names` under the short names that this crate uses.
 
 use std::net::IpAddr;
 
@@ -10,7 +10,7 @@ pub use api::names::{
 
 const IP: &str = "must be a valid IP address, (e.g. 10.9.8.7 or 2001:db8::ffff)";
 
-/// Notations that programs read in different ways are refused.
+/// Validates an IP address, rejecting notations that programs parse differently.
 pub fn ip(value: &str) -> Vec<String> {
     let why = match value.parse::<IpAddr>() {
         Ok(ip) if ip.to_canonical() != ip => "must not be an IPv4-mapped IPv6 address",

@@ -38,9 +38,9 @@ pub fn annotations(all: &Option<Labels>, spec: &PodSpec, path: &Path, errs: &mut
     }
 }
 
-/// The list that an annotation holds as JSON, from the time before there was a field for it.
+/// Parses a list that an annotation holds as JSON, from before there was a field for it.
 pub fn embedded<T: serde::de::DeserializeOwned>(key: &str, json: &str, path: &Path, errs: &mut ErrorList) -> Option<T> {
-    // Go finds a field in whatever case it is written, and people wrote `Key` and `Effect`.
+    // Go matches field names case-insensitively, and manifests have `Key` and `Effect`.
     let folded = |item: Map<String, Value>| -> Value {
         let fold = |name: &str| {
             name.char_indices().map(|(at, c)| if at == 0 { c.to_ascii_lowercase() } else { c }).collect::<String>()
@@ -59,7 +59,7 @@ pub fn embedded<T: serde::de::DeserializeOwned>(key: &str, json: &str, path: &Pa
     })
 }
 
-/// A mirror pod stands for a static one, which is bound to its node from the start.
+/// A mirror pod must have a node name, like the static pod that it represents.
 pub fn mirror(all: &Option<Labels>, spec: &PodSpec, path: &Path, errs: &mut ErrorList) {
     if let Some(value) = all.as_ref().and_then(|all| all.get(MIRROR)).filter(|_| text(&spec.node_name).is_empty()) {
         let detail = "must set spec.nodeName if mirror pod annotation is set";
@@ -110,7 +110,7 @@ fn mismatch(module: &str, said: &str, kind: &str, file: &Option<String>, path: &
     Some(Error::forbidden(&path.child(field), &format!("{module} {what} in annotation and field must match")))
 }
 
-/// A pod was admitted for what these said, so no write changes them, not one of its status either.
+/// These annotations are immutable, even in a status write, because the pod was admitted based on them.
 pub fn update(new: &Option<Labels>, old: &Option<Labels>, errs: &mut ErrorList) {
     let changed = old.iter().flatten().filter(|(key, value)| new.as_ref().and_then(|new| new.get(*key)) != Some(value));
     let added = new.iter().flatten().filter(|(key, _)| old.as_ref().is_none_or(|old| !old.contains_key(*key)));

@@ -1,4 +1,4 @@
-//! The device claims of a pod, and what its containers and its status say of them.
+//! Validates a pod's ResourceClaims, and the references to them in its containers and status.
 
 use std::collections::BTreeSet;
 
@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::{PodResourceClaim, PodResourceClaimStatus, Resou
 
 use super::{Error, ErrorList, Path, each, items, names, shown, text};
 
-/// Every refusal of an unknown claim names so many of the pod's.
+/// The most claims of the pod that an error about an unknown claim lists.
 const MAX_NAMED: usize = 100;
 
 pub fn claims(list: &Option<Vec<PodResourceClaim>>, path: &Path, errs: &mut ErrorList) {
@@ -45,7 +45,7 @@ fn source(claim: &PodResourceClaim, path: &Path, errs: &mut ErrorList) {
     }
 }
 
-/// What a container uses: a claim of its pod as a whole, or one request of it.
+/// Validates the claims that a container uses. Each is a whole claim of its pod, or one request of it.
 pub fn used(list: &Option<Vec<ResourceClaim>>, of_pod: &BTreeSet<&str>, path: &Path, errs: &mut ErrorList) {
     let mut seen = BTreeSet::<(&str, &str)>::new();
     for (path, claim) in items(list, path) {
@@ -76,7 +76,7 @@ pub fn used(list: &Option<Vec<ResourceClaim>>, of_pod: &BTreeSet<&str>, path: &P
     }
 }
 
-/// Which claims were made or found for those of the spec.
+/// Validates the statuses of the claims in the spec.
 pub fn statuses(
     list: &Option<Vec<PodResourceClaimStatus>>,
     claims: &Option<Vec<PodResourceClaim>>,

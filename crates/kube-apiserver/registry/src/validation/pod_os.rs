@@ -1,4 +1,4 @@
-//! What a pod may not say once it names its operating system, and the options of Windows.
+//! Validates the fields that `spec.os` forbids, and the Windows options.
 
 use k8s_openapi::api::core::v1::{PodSecurityContext, PodSpec, SecurityContext, WindowsSecurityContextOptions};
 
@@ -122,7 +122,7 @@ fn user_fault(name: &str) -> Option<String> {
     Some(why)
 }
 
-/// Either all containers of a pod are processes of the host, or none.
+/// Either all containers of a pod are HostProcess containers, or none is.
 fn host_processes(pod: &PodSpec, path: &Path, errs: &mut ErrorList) {
     let of_pod = pod.security_context.as_ref().and_then(|of| of.windows_options.as_ref()?.host_process);
     let (mut any, mut all) = (false, true);

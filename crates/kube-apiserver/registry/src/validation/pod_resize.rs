@@ -41,7 +41,7 @@ pub fn pod_resize(new: &Pod, old: &Pod, errs: &mut ErrorList) {
     pod_resources::resized(spec, before, &path, errs);
 }
 
-/// A node that can resize tells what its containers have.
+/// A kubelet that supports resizing reports the resources of containers in their statuses.
 fn is_supported(pod: &Pod) -> bool {
     let statuses = pod.status.iter().flat_map(|s| s.container_statuses.iter().flatten());
     let mut running = statuses.filter(|s| s.state.as_ref().is_some_and(|state| state.running.is_some()));
@@ -97,7 +97,7 @@ fn resized(new: &Container, old: &Container, path: &Path, errs: &mut ErrorList) 
     }
 }
 
-/// The container with the CPU and memory that it had.
+/// Returns the new container with the old CPU and memory.
 fn put_back(new: &Container, old: &Container) -> Container {
     let list = |new: Option<&ResourceList>, old: Option<&ResourceList>| {
         let others = new.into_iter().flatten().filter(|(name, _)| !RESIZABLE.contains(&name.as_str()));

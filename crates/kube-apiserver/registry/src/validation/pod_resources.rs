@@ -1,4 +1,4 @@
-//! What a pod says of its resources as a whole, beside what its containers say (KEP-2837).
+//! Validates pod-level resources, also against those of the containers (KEP-2837).
 
 use k8s_openapi::api::core::v1::{PodSpec, ResourceRequirements};
 
@@ -57,7 +57,7 @@ fn limits_bound_each(spec: &PodSpec, whole: &ResourceRequirements, path: &Path, 
     }
 }
 
-/// What `pods/resize` may change of them: CPU and memory may be added and changed (KEP-5419).
+/// Validates a resize of pod-level resources. CPU and memory may be added and changed (KEP-5419).
 pub fn resized(new: &PodSpec, old: &PodSpec, spec: &Path, errs: &mut ErrorList) {
     let path = spec.child("resources");
     pod_resources(new, &path, errs);
@@ -92,7 +92,7 @@ mod tests {
         errs.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ")
     }
 
-    /// The words of upstream's API server 1.34.
+    /// The expected messages are those of upstream's API server 1.34.
     #[test]
     fn beside_what_containers_say() {
         let check = |whole: Value, containers: Value, expected: &str| {

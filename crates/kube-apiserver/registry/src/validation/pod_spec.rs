@@ -17,18 +17,18 @@ const MAX_SEARCH_BYTES: usize = 2048;
 /// The kernel's limit.
 const MAX_HOSTNAME_BYTES: usize = 64;
 
-/// Where the spec stands.
+/// The context of the validated spec.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Options {
     /// In a pod, not in a template.
     pub is_pod: bool,
 }
 
-/// What the rules of a container need to know of its pod.
+/// The properties of a pod that the validation of its containers needs.
 pub struct Pod<'a> {
     pub is_pod: bool,
     pub volumes: BTreeSet<&'a str>,
-    /// The volumes that may hold files of variables.
+    /// The emptyDir volumes, which may hold environment files.
     pub empty_dirs: BTreeSet<&'a str>,
     /// The volumes that may serve as block devices.
     pub claims: BTreeSet<&'a str>,

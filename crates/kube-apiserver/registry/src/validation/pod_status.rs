@@ -1,4 +1,4 @@
-//! What a pod's status must be, whatever it was before.
+//! The rules for a pod's status that do not depend on the old status.
 
 use std::collections::BTreeMap;
 
@@ -28,7 +28,7 @@ pub fn reported(now: &PodStatus, path: &Path, errs: &mut ErrorList) {
     }
 }
 
-/// The claim for extended resources serves only what containers ask for.
+/// The mappings of the extended resource claim may name only resources that containers request.
 pub fn mappings(now: &PodStatus, spec: &PodSpec, path: &Path, errs: &mut ErrorList) {
     const CONTAINER: &str = "must match the name of an entry in spec.initContainers.name or spec.containers.name";
     const RESOURCE: &str = "must match the extended resource name of an entry in \
@@ -67,7 +67,7 @@ fn users(now: &PodStatus, path: &Path, errs: &mut ErrorList) {
     for (list, field) in lists {
         for (i, of) in list.iter().flatten().enumerate() {
             let Some(user) = of.user.as_ref().and_then(|user| user.linux.as_ref()) else { continue };
-            // An image may name a user beyond what a pod can ask for, and its status must still be written.
+            // An image can use IDs beyond those that a pod spec allows, and the status must still be accepted.
             for (id, name) in
                 [(user.uid, "uid"), (user.gid, "gid")].into_iter().filter(|(id, _)| u32::try_from(*id).is_err())
             {

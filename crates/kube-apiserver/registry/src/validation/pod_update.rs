@@ -1,4 +1,4 @@
-//! What a write to an existing pod may change: images, the deadline, more tolerations, scheduling gates taken away.
+//! Validates pod updates, which may change images and the deadline, add tolerations and remove scheduling gates.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -31,7 +31,7 @@ pub fn pod_update(new: &Pod, old: &Pod, path: &Path, errs: &mut ErrorList) {
     }
 }
 
-/// Containers cannot come or go; comparing their fields makes sense only when they did not.
+/// Checks that no container is added or removed. Their fields are compared only if this holds.
 fn same_containers(new: &PodSpec, old: &PodSpec, path: &Path, errs: &mut ErrorList) -> bool {
     let count = |list: &Option<Vec<Container>>| list.as_ref().map_or(0, Vec::len);
     let detail = "pod updates may not add or remove containers";
@@ -87,7 +87,7 @@ fn gates(new: &PodSpec, old: &PodSpec, path: &Path, errs: &mut ErrorList) {
     }
 }
 
-/// The new spec with everything that may change put back to what it was; what still differs may not.
+/// Returns the new spec with the allowed changes undone. Any remaining difference is forbidden.
 fn masked(new: &PodSpec, old: &PodSpec) -> PodSpec {
     let mut spec = new.clone();
     respell(&mut spec, old);
@@ -108,14 +108,14 @@ fn masked(new: &PodSpec, old: &PodSpec) -> PodSpec {
         }
     }
     spec.scheduling_gates.clone_from(&old.scheduling_gates);
-    // The binding and the priority admission plugins write through their own paths.
+    // Defaulting turns a stored negative grace period into 1, so that change is allowed.
     if old.termination_grace_period_seconds.is_some_and(|s| s < 0) && spec.termination_grace_period_seconds == Some(1) {
         spec.termination_grace_period_seconds = old.termination_grace_period_seconds;
     }
     spec
 }
 
-/// What is only written in another way is written as before.
+/// Restores the old notation of values that are equal but written differently.
 pub(crate) fn respell(new: &mut PodSpec, old: &PodSpec) {
     let containers = new.containers.iter_mut().chain(new.init_containers.iter_mut().flatten());
     for (new, old) in containers.zip(old.containers.iter().chain(old.init_containers.iter().flatten())) {
@@ -139,7 +139,8 @@ fn is_gated(spec: &PodSpec) -> bool {
     spec.scheduling_gates.as_ref().is_some_and(|gates| !gates.is_empty())
 }
 
-/// While gates hold a pod back, where it may go can still be narrowed. Terms are alternatives: one more would widen it.
+/// While a pod has scheduling gates, its node selection may be narrowed. Terms are alternatives, so adding one would
+/// widen it.
 fn narrowed(new: &PodSpec, old: &PodSpec, path: &Path, errs: &mut ErrorList) {
     let now = new.node_selector.clone().unwrap_or_default();
     if old.node_selector.iter().flatten().any(|(key, value)| now.get(key) != Some(value)) {
@@ -178,8 +179,8 @@ fn narrows(now: &NodeSelectorTerm, was: &NodeSelectorTerm) -> bool {
     now.iter().zip(was).all(|(now, was)| now.starts_with(was))
 }
 
-/// The node of a pod, and everything else that a status write must leave alone, is kept by `prepare_update`; what is
-/// left to check is the status itself.
+/// Validates the new status. `prepare_update` has already restored the node and all other fields that a status write
+/// may not change.
 pub fn status_update(new: &Pod, old: &Pod, errs: &mut ErrorList) {
     let path = Path::new("status");
     let empty = PodStatus::default();
@@ -206,7 +207,7 @@ pub fn status_update(new: &Pod, old: &Pod, errs: &mut ErrorList) {
     old.spec.iter().for_each(|spec| super::resource_health::reported(now, spec, &path, errs));
 }
 
-/// A container that terminated for good cannot be reported as living again.
+/// A container that has terminated and may not restart cannot be reported as running again.
 fn restarts(now: &PodStatus, before: &PodStatus, spec: &PodSpec, path: &Path, errs: &mut ErrorList) {
     let mut check = |field: &str, now: &Option<Vec<ContainerStatus>>, before: &Option<Vec<ContainerStatus>>, specs| {
         let ended = ended_for_good(before, spec, specs);

@@ -4,7 +4,7 @@ use k8s_openapi::api::core::v1::{ExecAction, GRPCAction, HTTPGetAction, Lifecycl
 
 use super::{Error, ErrorList, Path, each, maybe_non_negative, names, one_of, port, port_or_name, required, text};
 
-/// The longest a `sleep` hook may take is the pod's grace period.
+/// The action of a probe or a lifecycle hook. A `sleep` may not exceed the pod's grace period.
 pub struct Handler<'a> {
     pub exec: Option<&'a ExecAction>,
     pub http_get: Option<&'a HTTPGetAction>,

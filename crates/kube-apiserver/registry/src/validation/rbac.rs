@@ -10,7 +10,7 @@ pub fn default_ref(role: &mut RoleRef) {
     crate::defaults::fill_text(&mut role.api_group, GROUP);
 }
 
-/// Users and groups are RBAC's own; service accounts are of the core group.
+/// Defaults the API group of subjects: RBAC's for users and groups, and the core group for ServiceAccounts.
 pub fn default_subjects(subjects: &mut Option<Vec<Subject>>) {
     for subject in subjects.iter_mut().flatten() {
         if matches!(subject.kind.as_str(), "User" | "Group") {

@@ -44,7 +44,7 @@ fn claims(container: &Container) -> Claims<'_> {
     all.map(|claim| (claim.name.as_str(), text(&claim.request))).collect()
 }
 
-/// Health is reported only of what the container asks for.
+/// Health may be reported only for resources that the container requests.
 fn name(name: &str, container: &Container, claims: &Claims<'_>, path: &Path, errs: &mut ErrorList) {
     let asked = container.resources.as_ref();
     let Some(claim) = name.strip_prefix("claim:") else {

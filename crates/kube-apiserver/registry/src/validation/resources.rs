@@ -46,12 +46,12 @@ const INTEGER_RESOURCES: [&str; 9] = [
     "services.nodeports",
 ];
 
-/// The number a quantity stands for; `None` for text that is no quantity, which decoding refuses before this.
+/// Parses a quantity. Returns `None` for an invalid one, which decoding has already rejected.
 pub(crate) fn value(text: &str) -> Option<Amount> {
     text.parse().ok()
 }
 
-/// Writes an amount as it was written before, if it is the same: `1Ki` to `1024` is no change.
+/// Restores the old notation of an equal quantity, so that `1Ki` to `1024` is not a change.
 pub(super) fn respell(new: Option<&mut Quantity>, old: Option<&Quantity>) {
     if let Some((new, old)) = new.zip(old).filter(|(new, old)| value(&new.0) == value(&old.0)) {
         new.clone_from(old);
@@ -70,7 +70,7 @@ pub(super) fn respell_all(new: Option<&mut ResourceRequirements>, old: Option<&R
     respell_list(&mut new.requests, &old.requests);
 }
 
-/// Names without a domain, or in Kubernetes' own, are its own.
+/// Returns whether a resource is defined by Kubernetes: it has no domain, or one under `kubernetes.io`.
 pub(crate) fn is_native(name: &str) -> bool {
     !name.contains('/') || name.contains("kubernetes.io/")
 }
@@ -88,12 +88,12 @@ pub(crate) fn is_standard(name: &str) -> bool {
     STANDARD_RESOURCES.contains(&name) || name.starts_with(HUGE_PAGES) || name.starts_with("requests.hugepages-")
 }
 
-/// Only native resources other than huge pages may be promised more than once.
+/// Only native resources other than huge pages may be overcommitted.
 pub(crate) fn may_overcommit(name: &str) -> bool {
     is_native(name) && !name.starts_with(HUGE_PAGES)
 }
 
-/// Counted things: pods, services and every extended resource.
+/// Returns whether a resource must be a whole number, like pods, Services and extended resources.
 fn is_integer(name: &str) -> bool {
     INTEGER_RESOURCES.contains(&name) || is_extended(name)
 }
@@ -190,7 +190,7 @@ fn splits_a_page(name: &str, quantity: &Quantity) -> bool {
     value(&quantity.0).zip(size).and_then(|(amount, size)| amount.value().checked_rem(size.value())) != Some(0)
 }
 
-/// The quality of service that a pod's requests and limits earn it.
+/// Returns the pod's QoS class.
 pub fn qos_class(spec: &k8s_openapi::api::core::v1::PodSpec) -> &'static str {
     let counted = |list: Option<&ResourceList>| -> [Option<Amount>; 2] {
         ["cpu", "memory"].map(|name| value(&list?.get(name)?.0).filter(|v| !v.is_zero() && !v.is_negative()))

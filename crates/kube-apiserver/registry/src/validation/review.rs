@@ -1,4 +1,4 @@
-//! What a review of access may say beside its question: selectors, and no name.
+//! Validates the selectors and the metadata of access reviews.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelectorRequirement;
 use serde::Deserialize as _;
@@ -21,7 +21,7 @@ pub fn access_review(review: &Value, errs: &mut ErrorList) {
     }
 }
 
-/// What the answer says of selectors with an operator that is not known here.
+/// Returns the evaluation error for selectors with an unknown operator.
 pub fn ignored_selectors(review: &Value) -> Option<String> {
     let is_known = |of: &Value| matches!(of["operator"].as_str(), Some("In" | "NotIn" | "Exists" | "DoesNotExist"));
     let said = |field: &str| {

@@ -31,7 +31,7 @@ pub fn at_most_all(value: &IntOrString, path: &Path, errs: &mut ErrorList) {
     }
 }
 
-/// Nothing at all, whichever way it is written; what cannot be read counts as nothing.
+/// Returns whether a number or percentage is zero. An invalid one counts as zero.
 pub fn is_zero(value: &IntOrString) -> bool {
     match value {
         IntOrString::Int(number) => *number == 0,

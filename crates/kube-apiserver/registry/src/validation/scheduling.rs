@@ -1,4 +1,4 @@
-//! What steers a pod to a node beside affinity: tolerations, taints, spread constraints, gates.
+//! Validates the scheduling fields other than affinity: tolerations, taints, spread constraints and scheduling gates.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -57,7 +57,7 @@ pub fn spread_constraints(list: &Option<Vec<TopologySpreadConstraint>>, path: &P
     let mut seen = BTreeMap::new();
     for (path, c) in items(list, path) {
         spread_constraint(c, &path, errs);
-        // The earlier of two is blamed.
+        // The error names the earlier of the two.
         if let Some(path) = seen.insert((&c.topology_key, &c.when_unsatisfiable), path) {
             let pair = format!("{{{}, {}}}", c.topology_key, c.when_unsatisfiable);
             errs.push(Error::duplicate(&path.child("{topologyKey, whenUnsatisfiable}"), pair));

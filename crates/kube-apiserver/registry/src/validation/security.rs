@@ -10,7 +10,7 @@ const ID_RANGE: &str = "must be between 0 and 2147483647, inclusive";
 const MAX_PROFILE_BYTES: usize = 4095;
 const PROFILE_TYPES: [&str; 3] = ["Localhost", "RuntimeDefault", "Unconfined"];
 
-/// Of every container its name, its context and the path of that. `spec_path` is the path of the pod's spec.
+/// Returns the name, security context and context path of every container. `spec_path` is the path of the pod's spec.
 pub(super) fn contexts<'a>(spec: &'a PodSpec, spec_path: &Path) -> Vec<(&'a str, Option<&'a SecurityContext>, Path)> {
     let at = |field: &str, i: usize| spec_path.child(field).index(i).child("securityContext");
     let mut all = Vec::new();
@@ -104,7 +104,7 @@ fn profile_type(kind: &str, field: &str, path: &Path, errs: &mut ErrorList) {
     maybe_one_of(kind, &PROFILE_TYPES, path, errs);
 }
 
-/// The pod's own context, and what of it goes with the host's namespaces.
+/// Validates the pod's security context, also against its use of host namespaces.
 pub fn pod(c: &PodSecurityContext, spec: &PodSpec, path: &Path, errs: &mut ErrorList) {
     id(c.fs_group, &path.child("fsGroup"), errs);
     id(c.run_as_user, &path.child("runAsUser"), errs);

@@ -54,7 +54,7 @@ pub fn is_sound(selector: &LabelSelector) -> bool {
     errs.is_empty()
 }
 
-/// Whether nothing is asked for at all; such a selector matches everything.
+/// Returns whether a selector has no requirements, and so matches everything.
 pub fn is_empty(selector: &LabelSelector) -> bool {
     selector.match_labels.as_ref().is_none_or(BTreeMap::is_empty)
         && selector.match_expressions.as_ref().is_none_or(Vec::is_empty)

@@ -38,7 +38,7 @@ pub fn not_supported(path: &Path, value: &impl Show, supported: &[&str]) -> Erro
     Error::shown(Kind::NotSupported, path, &text(value), &format!("supported values: \"{}\"", supported.join("\", \"")))
 }
 
-/// Refuses a change, and shows which lines it is in.
+/// Returns a Forbidden error with a diff of the change.
 pub fn changed<T: Show>(path: &Path, why: &str, new: &T, old: &T) -> Error {
     Error::forbidden(path, &format!("{why}\n{}", diff::unified(&indented(old), &indented(new))))
 }
@@ -67,7 +67,7 @@ type Holder<'a> = (&'a Value, &'a Definition);
 impl Shown {
     fn of<T: Show>(value: &T) -> Self {
         let (value, name) = (json(value), T::schema_name());
-        // The name of an option or a list ends in that of what it holds.
+        // The schema name of an option or a list ends with that of its item.
         let definition = name.find("io.k8s.").and_then(|at| Schemas::builtin().definition(&name[at..]));
         if value.to_string().len() > MAX_BYTES {
             return Self::Plain(value);

@@ -1,4 +1,4 @@
-//! What signers are called, and the PEM that they are given and give.
+//! Validates signer names, and the PEM of requests and certificates.
 
 use x509_parser::pem::Pem;
 
@@ -31,7 +31,7 @@ pub fn name(value: &str, path: &Path, errs: &mut ErrorList) {
     }
 }
 
-/// What the first wrong one between the dots is wrong with.
+/// Reports the errors of the first invalid dot-separated label.
 fn labels(text: &str, rule: fn(&str) -> Vec<String>, path: &Path, errs: &mut ErrorList) {
     let found = text.split('.').map(|label| (label, rule(label))).find(|(_, wrong)| !wrong.is_empty());
     let Some((label, wrong)) = found else { return };
@@ -44,9 +44,10 @@ fn blocks(pem: &[u8]) -> impl Iterator<Item = Pem> {
     Pem::iter_from_buffer(pem).map_while(Result::ok)
 }
 
-/// A request, signed by the key that it is for.
+/// Validates a PEM certificate request, including its signature.
 pub fn request(pem: &[u8]) -> Result<(), String> {
-    // Readers of PEM differ in which damaged blocks they skip: a signer must not see another request than admission did.
+    // PEM parsers differ in which damaged blocks they skip, and a signer must not see a different request than
+    // admission did.
     if String::from_utf8_lossy(pem).matches("-----BEGIN").count() > 1 {
         return Err("must contain a single PEM block".to_owned());
     }

@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::{Error, ErrorList, Path, immutable, json, pod_annotations, pod_spec, selector, shown, spec, text};
 
-/// A template by itself.
+/// Validates a pod template.
 pub fn template(t: &PodTemplateSpec, path: &Path, errs: &mut ErrorList) {
     let metadata = t.metadata.clone().unwrap_or_default();
     selector::labels(&metadata.labels, &path.child("labels"), errs);
@@ -24,7 +24,7 @@ pub fn template(t: &PodTemplateSpec, path: &Path, errs: &mut ErrorList) {
     }
 }
 
-/// The labels must be what the owner selects, or it would make pods for ever.
+/// The template's labels must match the selector, or the controller would create pods forever.
 pub fn selected(t: &PodTemplateSpec, selector: &LabelSelector, path: &Path, errs: &mut ErrorList) {
     let given = t.metadata.as_ref().and_then(|m| m.labels.as_ref());
     let labels = given.cloned().unwrap_or_default();
@@ -34,7 +34,7 @@ pub fn selected(t: &PodTemplateSpec, selector: &LabelSelector, path: &Path, errs
     }
 }
 
-/// Pods of a workload that keeps them running restart always and have no deadline.
+/// The pods of a long-running workload must have `restartPolicy: Always` and no deadline.
 pub fn long_running(t: &PodTemplateSpec, kind: &str, path: &Path, errs: &mut ErrorList) {
     let Some(spec) = &t.spec else { return };
     let policy = text(&spec.restart_policy);
@@ -47,7 +47,8 @@ pub fn long_running(t: &PodTemplateSpec, kind: &str, path: &Path, errs: &mut Err
     }
 }
 
-/// The selector of a workload and what it says of the template. A malformed one is not held against the labels.
+/// Validates a workload's selector, and its template's labels against it. The labels are not compared with an invalid
+/// selector.
 pub fn workload(s: &LabelSelector, t: &PodTemplateSpec, kind: &str, errs: &mut ErrorList) {
     let (path, before) = (spec().child("selector"), errs.len());
     selector::label_selector(s, &path, errs);
@@ -71,7 +72,8 @@ pub fn same_selector(new: &LabelSelector, old: &LabelSelector, errs: &mut ErrorL
     immutable(&given(new), &given(old), &spec().child("selector"), errs);
 }
 
-/// `form` gives a selector that was sent as `{}` an empty map of labels, which one that was left out lacks.
+/// Returns `None` for an omitted selector. `strategy::zero_values` marks one that was sent as `{}` with an empty map of
+/// labels.
 fn given(s: &LabelSelector) -> Option<&LabelSelector> {
     (*s != LabelSelector::default()).then_some(s)
 }

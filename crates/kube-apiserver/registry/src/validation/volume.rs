@@ -19,7 +19,7 @@ const HOST_PATH_TYPES: [&str; 8] =
     ["", "BlockDevice", "CharDevice", "Directory", "DirectoryOrCreate", "File", "FileOrCreate", "Socket"];
 const MODE_RANGE: &str = "must be a number between 0 and 0777 (octal), both inclusive";
 
-/// The names of those without a fault, which alone can be mounted.
+/// Validates the volumes, and returns the names of the valid ones. Only those can be mounted.
 pub fn volumes<'a>(
     list: &'a Option<Vec<Volume>>,
     is_pod: bool,
@@ -47,7 +47,7 @@ pub fn volumes<'a>(
     sound
 }
 
-/// The claim of an ephemeral volume is named after the pod and the volume.
+/// Validates the PVC names of ephemeral volumes, which are made from the names of the pod and the volume.
 pub fn claims_made(pod: &str, list: &Option<Vec<Volume>>, path: &Path, errs: &mut ErrorList) {
     // A longer name is refused by itself, and would be repeated here for every volume.
     if pod.len() > api::names::SUBDOMAIN_MAX {
@@ -68,7 +68,8 @@ pub fn claims_made(pod: &str, list: &Option<Vec<Volume>>, path: &Path, errs: &mu
     }
 }
 
-/// A token is that of the pod's account. A template's pods may still be given one by admission.
+/// Rejects ServiceAccount token volumes in a pod without a ServiceAccount. Templates are exempt, because admission may
+/// still give their pods one.
 pub fn no_tokens(list: &Option<Vec<Volume>>, path: &Path, errs: &mut ErrorList) {
     for (path, of) in items(list, path).filter_map(|(path, v)| Some((path, v.projected.as_ref()?))) {
         for (path, source) in items(&of.sources, &path.child("projected.sources")) {
@@ -142,7 +143,7 @@ fn ephemeral(e: &EphemeralVolumeSource, path: &Path, errs: &mut ErrorList) {
     super::volume_claim::claim_spec(&template.spec, &path.child("spec"), errs);
 }
 
-/// The template of a claim, for a volume or for devices, has only labels and annotations.
+/// The template of a PVC or a ResourceClaim may have only labels and annotations in its metadata.
 pub(crate) fn claim_metadata(of: &ObjectMeta, path: &Path, errs: &mut ErrorList) {
     selector::labels(&of.labels, &path.child("metadata.labels"), errs);
     selector::annotations(&of.annotations, &path.child("metadata.annotations"), errs);
@@ -164,7 +165,7 @@ pub(crate) fn claim_metadata(of: &ObjectMeta, path: &Path, errs: &mut ErrorList)
     forbid_set(&set, "cannot be set", &path.child("metadata"), errs);
 }
 
-/// A template may leave the reference to whatever fills it in.
+/// A template may omit the image reference, which something else fills in.
 fn image(v: &Volume, is_pod: bool, path: &Path, errs: &mut ErrorList) {
     let Some(image) = &v.image else { return };
     if is_pod {
@@ -173,7 +174,7 @@ fn image(v: &Volume, is_pod: bool, path: &Path, errs: &mut ErrorList) {
     maybe_one_of(text(&image.pull_policy), &super::container::PULL_POLICIES, &path.child("pullPolicy"), errs);
 }
 
-/// The volumes that are trees of files.
+/// Validates the volume sources that project files.
 fn files(v: &Volume, path: &Path, errs: &mut ErrorList) {
     if let Some(secret) = &v.secret {
         let path = path.child("secret");

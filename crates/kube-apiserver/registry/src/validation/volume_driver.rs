@@ -7,7 +7,7 @@ use super::{Error, ErrorList, Path, each, maybe_name, names, supported, volume_m
 
 const MAX_DRIVER_BYTES: usize = 63;
 const PAIRS: &str = "must be a host:port pair or multiple pairs separated by commas";
-/// What each source cannot do without.
+/// The required fields of each source.
 const NEEDED: &[(&str, &[&str])] = &[
     ("awsElasticBlockStore", &["volumeID"]),
     ("azureDisk", &["diskName", "diskURI"]),
@@ -84,7 +84,7 @@ fn particular(kind: &str, source: &Value, path: &Path, errs: &mut ErrorList) {
     }
 }
 
-/// A PersistentVolume has no namespace in which these drivers could look for their secrets.
+/// These drivers' Secret references need a namespace, because a PersistentVolume has none.
 pub fn secret_namespaces(spec: &Value, path: &Path, errs: &mut ErrorList) {
     ["cinder", "storageos"].into_iter().for_each(|kind| secret(&spec[kind], "namespace", &path.child(kind), errs));
 }
@@ -136,7 +136,7 @@ pub(crate) fn driver_name(name: &str, path: &Path, errs: &mut ErrorList) {
     each(names::dns_subdomain(&name.to_lowercase()), name, path, errs);
 }
 
-/// The kubelet tells the driver of the pod and its secrets under these keys, so nobody else may.
+/// These keys are reserved, because the kubelet uses them to pass the pod and its Secrets to the driver.
 fn flex_options(source: &Value, path: &Path, errs: &mut ErrorList) {
     for (key, _) in source["options"].as_object().into_iter().flatten() {
         let domain = format!(".{}", key.split('/').next().unwrap_or_default().to_lowercase());

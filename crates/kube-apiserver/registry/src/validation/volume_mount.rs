@@ -62,7 +62,7 @@ fn sub_paths(mount: &VolumeMount, path: &Path, list: &Path, errs: &mut ErrorList
     }
 }
 
-/// A relative path that does not climb.
+/// Requires a relative path without `..`.
 pub(crate) fn descending(target: &str, path: &Path, errs: &mut ErrorList) {
     if target.starts_with('/') {
         errs.push(Error::invalid(path, target, "must be a relative path"));

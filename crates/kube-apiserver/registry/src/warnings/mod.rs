@@ -1,4 +1,4 @@
-//! What a client is warned about while its write goes through: pod specs that mean less than they say.
+//! Warnings for accepted writes, mostly about fields of pod specs that are deprecated or have no effect.
 
 mod placement;
 mod volume;
@@ -16,9 +16,9 @@ pub use placement::{node_terms, old_node_key, old_node_label};
 pub(crate) use volume::gone_drivers;
 pub use volume::{claim, superseded};
 
-/// Of the advice about pairs of things, which could be as much as their number squared.
+/// The most warnings about pairs of items, whose number can grow quadratically.
 const MAX_TOLD: usize = 16;
-/// More than an answer carries.
+/// More warnings than a response can carry.
 const MAX_PORT_ADVICE: usize = 256;
 const OLD_ANNOTATIONS: [(&str, &str); 2] = [
     (
@@ -28,19 +28,19 @@ const OLD_ANNOTATIONS: [(&str, &str); 2] = [
     ("security.alpha.kubernetes.io/sysctls", "non-functional in v1.11+; use the \"sysctls\" field instead"),
 ];
 
-/// Whether the object is being made: advice about what cannot be changed is given once.
+/// Returns whether the object is being created. Warnings about immutable fields are given only then.
 pub fn is_new(of: &ObjectMeta) -> bool {
     text(&of.resource_version).is_empty()
 }
 
-/// `used_in` says where the name ends up.
+/// Warns about a name that is not a DNS label. `used_in` says where the name is used.
 pub fn host_name(of: &ObjectMeta, used_in: &str) -> Option<String> {
     const ADVICE: &str = "which can result in surprising behavior; a DNS label is recommended";
     let faults = names::dns_label(of.name.as_ref().filter(|_| is_new(of))?).join(" ");
     (!faults.is_empty()).then(|| format!("metadata.name: this is used in {used_in}, {ADVICE}: [{faults}]"))
 }
 
-/// Of an object that names pods after itself.
+/// Returns the warnings for a workload that names its pods after itself.
 pub fn workload(of: &ObjectMeta, pods: Option<&PodTemplateSpec>, path: &Path) -> Vec<String> {
     host_name(of, "Pod names and hostnames")
         .into_iter()
@@ -61,7 +61,7 @@ pub fn range(given: &str, path: &Path) -> Option<String> {
         .then(|| format!("{path}: IPv6 CIDR value {given:?} should be in RFC 5952 canonical format ({canonical:?})"))
 }
 
-/// Of the addresses in the status of a Service or an Ingress.
+/// Returns the warnings for the addresses in the status of a Service or an Ingress.
 pub fn balancer<'a>(addresses: impl Iterator<Item = &'a Option<String>>) -> Vec<String> {
     let path = Path::new("status.loadBalancer.ingress");
     addresses.enumerate().filter_map(|(at, ip)| address(text(ip), &path.index(at))).collect()
@@ -78,7 +78,8 @@ pub fn template(t: &PodTemplateSpec, path: &Path) -> Vec<String> {
     found
 }
 
-/// Those that no field beside them says anew. A pod's containers have been given the AppArmor profiles of its annotations.
+/// Warns about deprecated annotations that no field repeats. In a pod, the AppArmor annotations have already been
+/// copied to the containers.
 pub fn old_annotations(of: &ObjectMeta, spec: &PodSpec, is_pod: bool, path: &Path, found: &mut Vec<String>) {
     const SECCOMP: &str = "non-functional in v1.27+; use the \"seccompProfile\" field instead";
     const APP_ARMOR: &str = "deprecated since v1.30; use the \"appArmorProfile\" field instead";
@@ -180,7 +181,7 @@ fn addresses(spec: &PodSpec, path: &Path, found: &mut Vec<String>) {
     }
 }
 
-/// The same port and protocol twice in one pod: within a container it is dropped by apply, across them it clashes.
+/// Warns about a repeated port and protocol. Within a container, apply drops one. Across containers, they conflict.
 fn ports(spec: &PodSpec, path: &Path, found: &mut Vec<String>) {
     let (mut by_number, mut by_name) = (BTreeMap::new(), BTreeMap::new());
     let init = spec.init_containers.iter().flatten().enumerate().map(|one| ("initContainers", one));

@@ -1,4 +1,4 @@
-//! Advice about where something asks to be: labels that nodes no longer have, and selectors that select nothing.
+//! Warnings about placement: deprecated node labels, and selectors that match nothing.
 
 use api::Path;
 use k8s_openapi::api::core::v1::{NodeSelectorTerm, PodAffinityTerm, PodSpec, WeightedPodAffinityTerm};
@@ -8,7 +8,7 @@ use crate::validation::{items, names};
 const REQUIRED: &str = "requiredDuringSchedulingIgnoredDuringExecution";
 const PREFERRED: &str = "preferredDuringSchedulingIgnoredDuringExecution";
 
-/// Node labels that had other names before.
+/// Each deprecated node label, the version that deprecated it, and its replacement.
 pub(crate) const OLD_NODE_LABELS: [(&str, &str, &str); 5] = [
     ("beta.kubernetes.io/arch", "v1.14", "kubernetes.io/arch"),
     ("beta.kubernetes.io/os", "v1.14", "kubernetes.io/os"),
@@ -29,7 +29,7 @@ pub fn old_node_label(key: &str, path: &Path) -> Option<String> {
     Some(format!("{path}: {}", advice(key)?))
 }
 
-/// The same with the label's name.
+/// Warns about a deprecated node label, and names it in the message.
 pub fn old_node_key(key: &str, path: &Path) -> Option<String> {
     Some(format!("{path}: {key} is {}", advice(key)?))
 }

@@ -1,4 +1,4 @@
-//! Advice about volumes and claims: drivers that have gone, sizes in parts of bytes, files that hide each other.
+//! Warnings about volumes and PVCs: removed drivers, fractional byte sizes, and overlapping files.
 
 use api::Path;
 use k8s_openapi::api::core::v1::{KeyToPath, PersistentVolumeClaimSpec, PodSpec, Volume, VolumeProjection};
@@ -7,10 +7,10 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use super::fractional;
 use crate::validation::{items, text};
 
-/// Each file is compared with all before it, so only the first ones are.
+/// Only this many files are checked, because each is compared with all before it.
 const MAX_FILES: usize = 256;
 
-/// What `$source`, of a pod or a PersistentVolume, says of drivers that have gone.
+/// Returns the warnings about removed drivers in `$source`, a pod's volume or a PersistentVolume's spec.
 macro_rules! gone_drivers {
     ($source:expr, $path:expr) => {
         [
@@ -36,7 +36,7 @@ pub fn claim(spec: &PersistentVolumeClaimSpec, path: &Path) -> Vec<String> {
     sizes.filter_map(|(size, name)| fractional(&size.0, &path.child("resources").child(name).key("storage"))).collect()
 }
 
-/// Of an annotation whose place a field has taken.
+/// Warns about an annotation that a field has replaced.
 pub fn superseded(of: &ObjectMeta, annotation: &str, since: &str, field: &str) -> Option<String> {
     of.annotations.as_ref()?.get(annotation)?;
     Some(format!("metadata.annotations[{annotation}]: deprecated since {since}; use {field:?} attribute instead"))
@@ -55,7 +55,7 @@ pub(super) fn pod_spec(spec: &PodSpec, path: &Path, found: &mut Vec<String>) {
     }
 }
 
-/// The paths of one source of files, and the source: its sort and, if it has one, its name.
+/// The paths of one projected source, with its type and its name, if it has one.
 type Source<'a> = (Vec<&'a str>, &'static str, Option<&'a str>);
 
 fn keys<'a>(items: &'a Option<Vec<KeyToPath>>, sort: &'static str, name: &'a str) -> Source<'a> {
@@ -117,7 +117,7 @@ fn files(volume: &Volume, found: &mut Vec<String>) {
     }
 }
 
-/// Files that are at the same place or one in the other, the later of them first.
+/// Returns the pairs of paths that are equal or nested, the later one first.
 fn overlaps<'s, 'a>(sources: &'s [Source<'a>]) -> Vec<[(&'a str, &'s Source<'a>); 2]> {
     let of_source = |source: &'s Source<'a>| source.0.iter().map(move |path| (path.trim_end_matches('/'), source));
     let all: Vec<_> = sources.iter().flat_map(of_source).take(MAX_FILES).collect();

@@ -1,4 +1,4 @@
-//! Impersonation: who may may act as someone else, by header; every part of the other identity is authorized.
+//! Impersonation through request headers. Every part of the impersonated identity is authorized.
 
 mod mode;
 
@@ -24,7 +24,7 @@ const GROUP: &str = "impersonate-group";
 const EXTRA: &str = "impersonate-extra-";
 const SERVICE_ACCOUNT: &str = "system:serviceaccount:";
 
-/// The other user that a request is to be carried out as, and the constrained mode that allows it, if one does.
+/// Returns the impersonated user, if any, and the constrained mode that allowed it, if any.
 pub async fn apply(
     authorizer: &Authorizer,
     metrics: &AuthMetrics,
@@ -43,7 +43,7 @@ pub async fn apply(
         }
     }
     attempts.note("", false, begun);
-    // Where the user got furthest is most likely what they were meant to have.
+    // Report the mode that passed the most checks, which is most likely the one that the user was meant to have.
     let furthest = refusals.into_iter().min_by_key(|(passed, _)| Reverse(*passed));
     Err(furthest.expect("the unconstrained mode is always tried").1)
 }
@@ -115,7 +115,7 @@ fn go_syntax(User { name, uid, groups, extra }: &User) -> String {
     )
 }
 
-/// The namespace and the name, if it is one.
+/// Returns the namespace and name of a ServiceAccount user.
 fn account(user: &str) -> Option<(&str, &str)> {
     let parts = user.strip_prefix(SERVICE_ACCOUNT)?.split_once(':');
     parts.filter(|(namespace, name)| {
@@ -123,7 +123,7 @@ fn account(user: &str) -> Option<(&str, &str)> {
     })
 }
 
-/// Groups that the identity has by itself.
+/// Adds the groups that the identity implies.
 fn complete(mut user: User) -> User {
     let account = account(&user.name);
     if let Some((namespace, _)) = account.filter(|_| user.groups.is_empty()) {

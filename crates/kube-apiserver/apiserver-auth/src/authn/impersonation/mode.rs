@@ -1,5 +1,5 @@
-//! The ways to be allowed to impersonate (KEP-5284). A constrained one takes two rights: `impersonate:MODE` of the
-//! identity, and `impersonate-on:MODE:VERB` of what the request does. The verb `impersonate` holds for all requests.
+//! The impersonation modes (KEP-5284). A constrained mode needs two permissions: `impersonate:MODE` on the identity,
+//! and `impersonate-on:MODE:VERB` on the target of the request. The legacy verb `impersonate` covers all requests.
 
 use std::borrow::Cow;
 
@@ -17,22 +17,22 @@ const MANY: usize = 4;
 /// Lists the keys of the requester's extras in the `associated-node` mode.
 const ASSOCIATED_NODE_KEYS: &str = "authentication.kubernetes.io/associated-node-keys";
 
-/// A question for the authorizer, or a refusal whatever the roles say.
+/// An authorization check, or an error that no permission can override.
 pub type Step = Result<Attributes, ApiError>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {
-    /// A service account acts as the node that it runs on.
+    /// A ServiceAccount impersonates the node that its pod runs on.
     AssociatedNode,
     ArbitraryNode,
     ServiceAccount,
-    /// Anybody who is neither a node nor a service account.
+    /// Impersonates a user that is neither a node nor a ServiceAccount.
     UserInfo,
     Unconstrained,
 }
 
 impl Mode {
-    /// Those that can lead from one user to the other, the narrowest first.
+    /// Returns the modes in which `user` could impersonate `wanted`, the narrowest first.
     pub fn all(user: &User, wanted: &User) -> impl Iterator<Item = Self> + use<> {
         let is_bare = wanted.uid.is_empty() && wanted.groups.is_empty() && wanted.extra.is_empty();
         let (node, is_account) = (node(&wanted.name), account(&wanted.name).is_some());
@@ -46,7 +46,7 @@ impl Mode {
         modes.into_iter().filter_map(|(mode, applies)| applies.then_some(mode))
     }
 
-    /// All that must pass: the request, then each part of the identity.
+    /// Returns the checks that must all pass: the request, then each part of the identity.
     pub fn steps(self, wanted: &User, info: &RequestInfo) -> Vec<Step> {
         let Some(mode) = self.name() else {
             return self.parts(wanted, "impersonate", "").into_iter().map(Ok).collect();
@@ -78,7 +78,7 @@ impl Mode {
         Cow::Owned(User { extra: [(ASSOCIATED_NODE_KEYS.to_owned(), keys)].into(), ..user.clone() })
     }
 
-    /// A node is asked for by its name alone.
+    /// Returns the resulting user. The request gives only a node's name, so its group is added here.
     pub fn identity(self, mut wanted: User) -> User {
         if matches!(self, Self::AssociatedNode | Self::ArbitraryNode) {
             wanted.groups = vec!["system:nodes".to_owned()];
@@ -86,12 +86,12 @@ impl Mode {
         wanted
     }
 
-    /// In metrics.
+    /// Returns the mode's label in metrics.
     pub fn label(self) -> &'static str {
         self.name().unwrap_or("legacy")
     }
 
-    /// Of those that are constrained.
+    /// Returns the name of a constrained mode.
     pub fn name(self) -> Option<&'static str> {
         match self {
             Self::AssociatedNode => Some("associated-node"),
@@ -102,11 +102,11 @@ impl Mode {
         }
     }
 
-    /// `group` is the API group of names and groups.
+    /// Returns one check for each part of the identity. `group` is the API group of the `users` and `groups` resources.
     fn parts(self, wanted: &User, verb: &str, group: &str) -> Vec<Attributes> {
         let ask = |group: &str, resource: &str, name: &str| Attributes::resource(verb, group, resource, "", name);
         let mut asked = vec![match (self, node(&wanted.name), account(&wanted.name)) {
-            // The right is to one's own node, whichever that is.
+            // The permission is for the requester's own node, whatever its name is.
             (Self::AssociatedNode, ..) => ask(group, "nodes", "*"),
             (Self::ArbitraryNode, Some(node), _) => ask(group, "nodes", node),
             (.., Some((namespace, name))) => Attributes::resource(verb, group, "serviceaccounts", namespace, name),
@@ -129,7 +129,7 @@ fn node(user: &str) -> Option<&str> {
     user.strip_prefix("system:node:").filter(|name| names::dns_1123_subdomain(name).is_empty())
 }
 
-/// Refuses what no constrained right can give.
+/// Rejects identities that no constrained mode may impersonate.
 fn constrained(part: Attributes) -> Step {
     let what = match (part.resource.as_str(), part.name.as_str()) {
         ("groups", "") => "the empty string group",
@@ -142,7 +142,7 @@ fn constrained(part: Attributes) -> Step {
     Err(ApiError::forbidden(GroupResource { group: &part.group, resource: &part.resource }, &part.name, &why))
 }
 
-/// A path below a domain, in lower case.
+/// Returns whether the key is a lowercase, domain-prefixed path.
 fn is_extra_key(key: &str) -> bool {
     let is_plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || "/-._~%!$&'()*+,;=:".contains(c);
     key.split_once('/').is_some_and(|(domain, path)| {

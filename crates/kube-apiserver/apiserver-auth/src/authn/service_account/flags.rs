@@ -1,4 +1,4 @@
-//! The flags of service account tokens, and how long a token holds by them.
+//! The flags of ServiceAccount tokens, and the token lifetimes that they set.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use clap::Args;
 use daemon::flags::BooleanArg as _;
 use gosyntax::duration::parse as duration;
 
-/// What the ServiceAccount plugin asks for in every pod, and by which its tokens are told from all others (KEP-1205).
+/// The lifetime that the ServiceAccount admission plugin requests for every pod. It identifies those tokens (KEP-1205).
 const OF_EVERY_POD_SECONDS: i64 = 3607;
 const EXTENDED_SECONDS: i64 = 365 * 24 * 3600;
 /// The shortest lifetime that a TokenRequest can ask for.
@@ -65,7 +65,7 @@ impl Flags {
         asked.min(self.longest_seconds)
     }
 
-    /// For how long a pod's token for the API really holds, if that is longer than its kubelet is told.
+    /// Returns the real lifetime of a pod's API token, if it is longer than the one reported to the kubelet.
     pub fn extended_seconds(&self, granted: i64) -> Option<i64> {
         (self.extends && granted == OF_EVERY_POD_SECONDS).then_some(self.extension_seconds)
     }

@@ -1,5 +1,5 @@
-//! Service account tokens: signed here (the one place that signs), verified here, and checked against the cache every
-//! time, so that a token dies with the account, pod, secret or node it is bound to.
+//! Signs and verifies ServiceAccount tokens. No other module signs them. Each use is checked against the cache, so a
+//! token becomes invalid when the ServiceAccount, pod, Secret or node that it is bound to is deleted.
 
 mod audit;
 mod external;
@@ -34,9 +34,9 @@ use super::{issuer, legacy_token};
 pub use self::flags::Flags;
 
 pub(super) const PREFIX: &str = "system:serviceaccount:";
-/// Clocks of token issuers and users may differ by this.
+/// The allowed clock skew.
 const LEEWAY_SECONDS: u64 = 60;
-/// Tokens remembered as verified; all are forgotten when there are more.
+/// The most cached verified tokens. The cache is cleared when it exceeds this.
 const MAX_KNOWN: usize = 4096;
 /// Longer than any token that we or upstream make.
 pub(super) const MAX_TOKEN: usize = 16 << 10;
@@ -63,7 +63,7 @@ pub enum Error {
     Gone(String),
     #[error("the token does not match the server's copy")]
     Replaced,
-    /// By an issuer of others, or by the webhook.
+    /// An external issuer or the webhook has rejected the token.
     #[error("{0}")]
     Refused(String),
     #[error(
@@ -152,8 +152,8 @@ struct RegisteredClaims {
     nbf: Option<i64>,
 }
 
-/// What tokens say whose signatures have been verified. Verifying costs more than most requests, and a client shows the same
-/// token again and again.
+/// Caches the claims of tokens with verified signatures. Verification costs more than most requests, and clients reuse
+/// their tokens.
 struct Known<C>(Mutex<HashMap<[u8; 32], C>>);
 
 impl<C: Clone> Known<C> {
@@ -194,7 +194,7 @@ pub struct Private {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secret: Option<Ref>,
     pub serviceaccount: Ref,
-    /// Of a token that holds longer than was asked for: when it would have ended, in seconds of Unix.
+    /// For a token with an extended lifetime, the requested expiry in Unix seconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub warnafter: Option<i64>,
 }
@@ -214,7 +214,7 @@ pub struct Claims {
     pub sub: String,
 }
 
-/// A token that holds: whose it is, and for which of the asked audiences.
+/// A valid token's user, and those of the requested audiences that it is valid for.
 #[derive(Debug)]
 pub struct Authenticated {
     pub user: User,
@@ -276,7 +276,7 @@ impl Tokens {
         &self.legacy_uses
     }
 
-    /// The first is named in new tokens.
+    /// Returns the accepted issuers. New tokens use the first.
     pub fn issuers(&self) -> &[String] {
         &self.issuers
     }
@@ -354,7 +354,7 @@ impl Tokens {
         self.keys.load_full()
     }
 
-    /// Whose token this is. `audiences`: those that the asker serves; empty means the API server's own.
+    /// Authenticates a token for any of `audiences`, or for the API server's own if that is empty.
     pub async fn authenticate(&self, token: &str, audiences: &[String]) -> Result<Authenticated, Error> {
         if token.len() > MAX_TOKEN {
             return Err(Error::Foreign);
@@ -376,7 +376,7 @@ impl Tokens {
         }
         let audiences = self.common(&claims.aud, audiences)?;
         if self.check_bound(&claims).is_err() {
-            // What it is bound to may be newer than the cache.
+            // The bound object may be newer than the cache.
             drop(self.caches.fresh().await);
             self.check_bound(&claims)?;
         }
@@ -386,7 +386,7 @@ impl Tokens {
         Ok(Authenticated { user: user(&claims), audiences })
     }
 
-    /// A token kept in a Secret is for the API server, and for nobody else.
+    /// Authenticates a token from a Secret, which is valid only for the API server.
     async fn authenticate_legacy(&self, token: &str, audiences: &[String]) -> Result<Authenticated, Error> {
         let keys = self.keys_for(token).await;
         let verify = || keys.verify::<legacy_token::Claims>(token, &[legacy_token::ISSUER.to_owned()]);
@@ -419,7 +419,7 @@ impl Tokens {
         checked
     }
 
-    /// The audiences of a token among those that the asker serves.
+    /// Returns the token's audiences that are also `wanted`.
     pub(super) fn common(&self, given: &[String], wanted: &[String]) -> Result<Vec<String>, Error> {
         let wanted = if wanted.is_empty() { &self.audiences } else { wanted };
         let common = intersection(wanted, given);
@@ -429,7 +429,7 @@ impl Tokens {
         Ok(common)
     }
 
-    /// Everything that the token names must still be there, and be the same.
+    /// Checks that every object that the token is bound to still exists, with the same UID.
     fn check_bound(&self, claims: &Claims) -> Result<(), Error> {
         let private = &claims.private;
         let within = |name: &str| format!("{}/{name}", private.namespace);
@@ -441,7 +441,8 @@ impl Tokens {
             self.check("secrets", &within(&secret.name), secret)?;
         }
         match &private.node {
-            // A pod's token names the node for information; only a token bound to the node alone dies with it.
+            // In a pod's token the node is only informational. It is checked only if the token is bound to the node
+            // itself.
             Some(node) if private.pod.is_none() => self.check("minions", &node.name, node),
             _ => Ok(()),
         }
@@ -471,7 +472,7 @@ fn quoted(all: &[String]) -> String {
     Vec::from_iter(all.iter().map(|one| format!("{one:?}"))).join(" ")
 }
 
-/// It was deleted a while ago, and only finalizers hold it.
+/// Returns whether the object was deleted more than a minute ago, and remains only because of finalizers.
 fn is_overdue(entry: &Entry, now: Timestamp) -> bool {
     const GRACE_SECONDS: i64 = 60;
     let deleted =

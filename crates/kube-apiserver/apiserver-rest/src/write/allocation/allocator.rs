@@ -1,14 +1,14 @@
-//! Numbers out of a range, each at most once. Upstream's split: what is chosen for a user comes from the upper part of
-//! the range, so that numbers a user picks by hand from the lower part rarely collide.
+//! Allocates unique numbers from a range. As in upstream, dynamic allocation uses the upper part, so that numbers that
+//! users pick from the lower part rarely collide.
 
 use std::collections::BTreeSet;
 
 #[derive(Debug)]
 pub struct Allocator {
     from: u32,
-    /// Included.
+    /// The last number of the range, inclusive.
     to: u32,
-    /// Numbers below this are only given when asked for, or when nothing else is left.
+    /// Numbers below this are allocated only on request, or when no others are left.
     reserved_to: u32,
     taken: BTreeSet<u32>,
 }
@@ -23,12 +23,12 @@ pub enum Error {
 impl Allocator {
     pub fn new(from: u32, to: u32) -> Self {
         let size = to - from + 1;
-        // KEP-3668: of the usual range, 30000 to 30085.
+        // KEP-3668. For the default range, this reserves 30000 to 30085.
         let reserved = if size <= 16 { 0 } else { (size / 32).clamp(16, 128) };
         Self { from, to, reserved_to: from + reserved, taken: BTreeSet::new() }
     }
 
-    /// As people write it: `30000-32767`.
+    /// Formats the range, such as `30000-32767`.
     pub fn range(&self) -> String {
         format!("{}-{}", self.from, self.to)
     }
@@ -71,7 +71,7 @@ mod tests {
         let mut numbers = Allocator::new(100, 611);
         let mut given: Vec<u32> = (0..512).map(|seed| numbers.next(seed * 7).expect("room")).collect();
         assert_eq!(numbers.next(0), Err(Error::Full));
-        // 512 / 32 = 16 numbers are kept for those who ask.
+        // 512 / 32 = 16 numbers are reserved for explicit requests.
         assert!(given[..496].iter().all(|n| *n >= 116) && given[496..].iter().all(|n| *n < 116));
         given.sort_unstable();
         given.dedup();

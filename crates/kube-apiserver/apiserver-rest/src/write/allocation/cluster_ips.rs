@@ -1,5 +1,5 @@
-//! Which addresses services have: an IPAddress object each, whose name is the address. Whoever creates it has the
-//! address, so any number of API servers may give them; the ranges are those of the ServiceCIDRs.
+//! Allocates ClusterIPs from the ServiceCIDRs. Each allocation is an IPAddress object named by the address. Creating
+//! the object claims the address, so any number of API servers can allocate.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -22,7 +22,7 @@ pub const DEFAULT_RANGE: &str = "kubernetes";
 const FAMILY: &str = "ipaddress.kubernetes.io/ip-family";
 const MANAGED_BY: &str = "ipaddress.kubernetes.io/managed-by";
 const MANAGER: &str = "ipallocator.k8s.io";
-/// A service is written after its address.
+/// How long an IPAddress may lack its Service, which is written after it.
 const GRACE: SignedDuration = SignedDuration::from_secs(60);
 
 #[derive(Debug)]
@@ -33,7 +33,7 @@ pub enum Error {
     Api(ApiError),
 }
 
-/// Ranges that give addresses: those that are to go, or said not to be ready, give none.
+/// Returns the ranges to allocate from. ServiceCIDRs that are terminating or not ready are skipped.
 fn ranges(api: &dyn WriteContext) -> Vec<IpNet> {
     let all = api.cached("servicecidrs").all().into_iter().map(|entry| entry.value());
     let of = |range: Value| -> Vec<IpNet> {
@@ -50,7 +50,8 @@ fn ranges(api: &dyn WriteContext) -> Vec<IpNet> {
     found
 }
 
-/// The first and the last address that a range gives, unless it has none: its own is nobody's, nor that of a broadcast.
+/// Returns the first and last usable address of a range, if it has any. The network and broadcast addresses are
+/// excluded.
 pub fn bounds(range: IpNet) -> Option<(IpAddr, IpAddr)> {
     let first = number(range.network()).checked_add(1)?;
     let last = number(range.broadcast()).checked_sub(range.addr().is_ipv4().into())?;
@@ -75,7 +76,7 @@ fn address(range: IpNet, number: u128) -> IpAddr {
     }
 }
 
-/// What this server has written itself is seen: a range that was added, an address that was given back.
+/// Waits until the caches have this server's own writes, such as an added range or a released address.
 async fn catch_up(api: &dyn WriteContext) -> Result<(), Error> {
     for path in ["servicecidrs", "ipaddresses"] {
         api.caches().own_writes(api.cached(path)).await.map_err(Error::Api)?;
@@ -83,7 +84,7 @@ async fn catch_up(api: &dyn WriteContext) -> Result<(), Error> {
     Ok(())
 }
 
-/// Takes one address for a service.
+/// Allocates a specific address to a Service.
 pub async fn take(api: &dyn WriteContext, address: IpAddr, service: &Value, dry_run: bool) -> Result<(), Error> {
     catch_up(api).await?;
     if !ranges(api).into_iter().any(|range| contains(range, address)) {
@@ -96,7 +97,7 @@ pub async fn take(api: &dyn WriteContext, address: IpAddr, service: &Value, dry_
     }
 }
 
-/// Takes any of a family: one that nobody is known to have, from a place that `seed` says.
+/// Allocates a free address of an IP family. `seed` chooses where the search begins.
 pub async fn next(
     api: &dyn WriteContext,
     family: &str,
@@ -123,8 +124,8 @@ pub async fn next(
     Err(Error::Full)
 }
 
-/// What is chosen for a user comes from the upper part of the range, so that addresses which users pick by hand from the
-/// lower part rarely collide: min(max(16, size/16), 256) are kept back, none of a small range (KEP-3070).
+/// Returns the addresses in allocation order. The lowest min(max(16, size/16), 256) come last, so that addresses that
+/// users pick there rarely collide. A small range reserves none (KEP-3070).
 fn order(range: IpNet, seed: u64) -> impl Iterator<Item = IpAddr> {
     let numbers = bounds(range).into_iter().flat_map(move |(first, last)| {
         let (first, last) = (number(first), number(last));
@@ -154,7 +155,7 @@ fn on_own_account(user: &User) -> Writer<'_> {
     Writer { user, now: Timestamp::now(), dry_run: false, request: None }
 }
 
-/// Gives addresses back; what fails now the next repair does.
+/// Releases addresses. Failures are left to the next repair.
 pub async fn release(api: &dyn WriteContext, addresses: &[IpAddr]) {
     for address in addresses {
         Box::pin(release_one(api, &address.to_string(), None)).await;
@@ -170,14 +171,14 @@ async fn release_one(api: &dyn WriteContext, address: &str, uid: Option<String>)
     }
 }
 
-/// Each service has its address written down, and what no service has is given back: after a crash between two writes,
-/// and for services from before there were such objects.
+/// Creates the missing IPAddresses of Services, and deletes those without a Service. Both occur after a crash between
+/// two writes, and Services that predate IPAddress objects have none.
 pub fn repair(api: &dyn WriteContext) -> BoxFuture<'_, Result<(), ApiError>> {
     Box::pin(async move {
         api.caches().fresh().await?;
         // Objects are decoded one at a time, because a decoded one is many times its cached size.
         let mut held: BTreeMap<IpAddr, Arc<Entry>> = BTreeMap::new();
-        // One that cannot be read keeps its address.
+        // Skip the repair while a Service is unreadable, so that it keeps its address.
         let Ok(services) = api.cached("services/specs").whole("") else { return Ok(()) };
         for service in services {
             held.extend(of(&service.value()).into_iter().map(|address| (address, service.clone())));
@@ -204,7 +205,7 @@ pub fn repair(api: &dyn WriteContext) -> BoxFuture<'_, Result<(), ApiError>> {
             let object = &entry.value();
             if ours(object) && old(object) {
                 tracing::warn!(address = meta::name(object), "releasing leaked ClusterIP that no Service uses");
-                // Another server may have been faster, and have given it out again.
+                // Check the UID, because another server may have released the address and allocated it again.
                 Box::pin(release_one(api, meta::name(object), Some(meta::uid(object).to_owned()))).await;
             }
         }
@@ -236,7 +237,7 @@ mod tests {
         assert_eq!(given("fd00::/64", 0).next().as_deref(), Some("fd00::101"));
     }
 
-    /// Whoever may make ranges may make these, too.
+    /// A user who can create ServiceCIDRs can create these extreme ones too.
     #[test]
     fn ranges_at_the_ends() {
         let top = "ffff:ffff:ffff:ffff:ffff:ffff:ffff:ffff/128";

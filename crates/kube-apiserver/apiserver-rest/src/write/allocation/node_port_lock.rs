@@ -1,22 +1,22 @@
-//! Among several API servers, one at a time gives out node ports: the one whose key is in the store.
+//! A lock in the store, so that only one API server at a time allocates node ports.
 
 use std::time::{Duration, Instant};
 
 use apiserver_storage::store::{Error, Store, Written};
 use tokio::sync::oneshot::{self, Receiver, Sender};
 
-/// Who has the turn writes its key so often; one that has not for the longest time has died with it.
+/// The holder rewrites the key every `RENEWAL`. A holder that has not done so for `LONGEST` is presumed dead.
 const RENEWAL: Duration = Duration::from_secs(2);
 const LONGEST: Duration = Duration::from_secs(10);
 const ASK_AGAIN: Duration = Duration::from_millis(20);
 
-/// Given back when dropped.
+/// The lock, which is released on drop.
 pub struct NodePortLock {
     _held: Receiver<()>,
 }
 
 impl NodePortLock {
-    /// By a task of its own, so that a request which ends at any point leaves no key behind.
+    /// Takes the lock in a separate task, so that a request that is cancelled at any point leaves no key behind.
     pub async fn take(store: &Store) -> Result<Self, Error> {
         let ((wanted, held), (tell, told)) = (oneshot::channel(), oneshot::channel());
         let key = Key {

@@ -26,23 +26,24 @@ use super::shared_ports::{self, Snapshot, ports_of};
 use crate::write::{WriteContext, loopback};
 
 pub struct ServiceAllocator {
-    /// Of the cluster, the first one first.
+    /// The cluster's IP families, the primary one first.
     families: Vec<&'static str>,
     range: (u16, u16),
     ports: Arc<Mutex<Ports>>,
-    /// Another server has been seen.
+    /// Whether another API server has been seen.
     is_shared: AtomicBool,
 }
 
 #[derive(Default)]
 struct Ports {
-    /// By a service's key: its revision and its ports, as they were last read.
+    /// The last seen revision and node ports of each Service, by key.
     known: HashMap<Box<str>, (u64, Vec<u32>)>,
-    /// Of the writes that are under way.
+    /// The ports of writes in flight.
     pending: Vec<Weak<Vec<u32>>>,
 }
 
-/// The addresses that a write has taken, given back unless it goes through; those that it gives up are only given up if it does.
+/// The allocations of one write. New ones are released if the write fails, and those that it drops are released only if
+/// it succeeds.
 #[must_use = "addresses are given back by settling"]
 #[derive(Default)]
 pub struct Allocated {
@@ -62,7 +63,8 @@ impl Allocated {
             let unused: &[u32] = if outcome == Ok(true) { &self.ports_given_up } else { &self.ports };
             shared_ports::release(api, unused).await;
         }
-        // The store may have taken it without being heard. What cannot be found out is left to the repair.
+        // The write may have succeeded although its response was lost. If that cannot be checked, leave it to the
+        // repair.
         if !self.taken.is_empty() && outcome.is_err_and(|error| error.code() >= 500) {
             let live =
                 objects::live(api, api.kind("", "v1", "services"), meta::namespace(service), meta::name(service));
@@ -98,7 +100,7 @@ impl ServiceAllocator {
 
     /// Returns the range with the ports of all Services and of this server's writes in flight marked as taken.
     async fn pool(&self, api: &dyn WriteContext, Ports { known, pending }: &mut Ports) -> Result<Allocator, ApiError> {
-        // First: a write that has ended by now is in the cache afterwards.
+        // Do this first, so that a write that has finished by now is in the cache when that is read.
         pending.retain(|ports| ports.strong_count() > 0);
         let under_way = Vec::from_iter(pending.iter().filter_map(Weak::upgrade));
         api.caches().fresh().await?;
@@ -156,7 +158,8 @@ impl ServiceAllocator {
         Err(shared_ports::contended())
     }
 
-    /// Gives back what a deleted service had. Its Endpoints go, too: a namesake must not inherit those that were written by hand.
+    /// Releases the allocations of a deleted Service. It also deletes the Endpoints, so that a new Service of the same
+    /// name does not inherit manually written ones.
     pub async fn release(&self, api: &dyn WriteContext, kind: &Kind, service: &Value, dry_run: bool) {
         if dry_run || !kind.is("", "services") {
             return;
@@ -169,7 +172,7 @@ impl ServiceAllocator {
         }
     }
 
-    /// Completes a service with addresses and ports.
+    /// Fills in the ClusterIPs and node ports of a Service.
     pub async fn allocate(
         &self,
         api: &dyn WriteContext,
@@ -215,7 +218,8 @@ impl ServiceAllocator {
         allocated.ports = Arc::new(taken);
         let is_needed = !allocated.ports.is_empty();
         ports.pending.push(Arc::downgrade(&allocated.ports));
-        // Other servers do not know what is pending here. Else nobody waits for this write's webhooks.
+        // Hold the locks until the write ends only if there are other servers, which cannot see the pending ports.
+        // Otherwise no request should wait for this write's webhooks.
         allocated.turn = turn.filter(|_| is_needed).map(|turn| (turn, ports));
         Ok(())
     }
@@ -225,7 +229,7 @@ fn refused(service: &Value, errors: &ErrorList) -> ApiError {
     ApiError::invalid("", "Service", meta::name(service), errors)
 }
 
-/// One for each family that has none yet.
+/// Allocates a ClusterIP for each IP family that has none yet.
 async fn allocate_addresses(
     api: &dyn WriteContext,
     old: Option<&Value>,
@@ -271,13 +275,14 @@ fn unallocated(service: &Value, given: Option<IpAddr>, error: cluster_ips::Error
     refused(service, &ErrorList::from_iter([error]))
 }
 
-/// Fields that follow from the type and from the cluster's families. What an update keeps or gives up, the strategy has seen to.
+/// Sets the fields that depend on the Service's type and the cluster's IP families. The strategy has already handled
+/// what an update keeps or drops.
 fn settle(service: &mut Value, old: Option<&Value>, served: &[&str]) -> Result<(), ApiError> {
     let read = |spec: &Value| ServiceSpec::deserialize(spec).map_err(ApiError::internal);
     let mut spec = read(&service["spec"])?;
     families::settle(&mut spec, old.map(read).transpose()?.as_ref(), served).map_err(|all| refused(service, &all))?;
     if spec.type_.as_deref() == Some("ExternalName") {
-        // A policy says nothing here; a misspelt one is left for validation to refuse.
+        // An ExternalName has no traffic policy. An invalid value is left for validation to reject.
         spec.internal_traffic_policy.take_if(|policy| policy == "Cluster" || policy == "Local");
     }
     service["spec"] = serde_json::to_value(spec).map_err(ApiError::internal)?;
@@ -289,12 +294,12 @@ fn wants_ports(spec: &Value) -> bool {
         || (spec["type"] == "LoadBalancer" && spec["allocateLoadBalancerNodePorts"] != Value::Bool(false))
 }
 
-/// Whether load balancers ask the nodes on a port of its own which of them have endpoints.
+/// Returns whether the Service needs a `healthCheckNodePort`, on which load balancers check which nodes have endpoints.
 fn wants_health_check(spec: &Value) -> bool {
     spec["type"] == "LoadBalancer" && spec["externalTrafficPolicy"] == "Local"
 }
 
-/// The error is in upstream's words.
+/// Allocates the health check node port. Errors have upstream's messages.
 fn allocate_health_check(
     pool: &mut Allocator,
     spec: &mut Value,
@@ -304,7 +309,7 @@ fn allocate_health_check(
     if !wants_health_check(spec) {
         return Ok(());
     }
-    // What is no port, or another than before, is left for validation to refuse.
+    // An invalid or changed port is left for validation to reject.
     let Ok(given) = u16::try_from(spec["healthCheckNodePort"].as_i64().unwrap_or(0)).map(u32::from) else {
         return Ok(());
     };
@@ -327,7 +332,7 @@ fn allocate_ports(
     taken: &mut Vec<u32>,
     errors: &mut ErrorList,
 ) {
-    // Validation refuses any that it names.
+    // Validation rejects any node port on this type.
     if service["spec"]["type"] == "ClusterIP" {
         return;
     }
@@ -341,7 +346,7 @@ fn allocate_ports(
     for (at, port) in ports.iter_mut().enumerate() {
         let (key, path) = (port["port"].as_i64(), Path::new("spec.ports").index(at).child("nodePort"));
         let given = node_port(port).or(shared.get(&key).copied().filter(|_| wanted && old.is_none()));
-        // No range has what is negative.
+        // A negative port is outside every range.
         let asked = given.map(|number| u32::try_from(number).unwrap_or(u32::MAX));
         let allocated = match given {
             None if !wanted => continue,
@@ -366,7 +371,7 @@ fn node_port(port: &Value) -> Option<i64> {
     port["nodePort"].as_i64().filter(|number| *number != 0)
 }
 
-/// That one or any.
+/// Allocates the given port, or any free one.
 fn take(pool: &mut Allocator, given: Option<u32>) -> Result<u32, String> {
     let allocated = match given {
         Some(given) => pool.take(given).map(|()| given),

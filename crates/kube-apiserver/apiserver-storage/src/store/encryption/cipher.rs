@@ -1,4 +1,4 @@
-//! The providers whose keys are in the configuration. A value is its random nonce, then the ciphertext.
+//! The providers whose keys are in the configuration file. A stored value is a random nonce followed by the ciphertext.
 
 use aes::cipher::block_padding::Pkcs7;
 use aes::cipher::{BlockModeDecrypt as _, BlockModeEncrypt as _, KeyIvInit as _};
@@ -12,10 +12,10 @@ use zeroize::Zeroizing;
 const WRONG: &str = "wrong encryption key, or the stored value is corrupt";
 
 pub enum Cipher {
-    /// Bound to the key in the store: a value cannot be moved to another object.
+    /// Authenticates the etcd key too, so a value cannot be moved to another object.
     Gcm(Box<LessSafeKey>),
     Secretbox(XSalsa20Poly1305),
-    /// Not authenticated; for clusters that have used it.
+    /// Not authenticated. Supported for clusters that already use it.
     Cbc(Zeroizing<Vec<u8>>),
 }
 
@@ -25,7 +25,7 @@ pub fn random(length: usize) -> Result<Vec<u8>, String> {
     Ok(bytes)
 }
 
-/// Chooses the AES for the length of a key.
+/// Selects the AES variant by the length of the key.
 macro_rules! by_length {
     ($key:expr, $aes:ident => $work:expr) => {
         match $key.len() {
@@ -103,7 +103,7 @@ impl Cipher {
     }
 }
 
-/// In JSON, or in protobuf as upstream stores it.
+/// Returns whether the bytes look like an object in JSON, or in upstream's protobuf storage format.
 fn is_object(plain: &[u8]) -> bool {
     plain.starts_with(b"{\"") || protobuf::envelope(plain).is_ok()
 }

@@ -70,7 +70,7 @@ pub(super) fn read(path: &Path, builtin: &[(String, String)]) -> anyhow::Result<
 }
 
 fn decode(text: &str) -> anyhow::Result<File> {
-    daemon::config::yaml(text).map_err(|error| anyhow!(without_keys(&daemon::config::yaml_fault(&error))))
+    daemon::config::yaml(text).map_err(|error| anyhow!(without_keys(&daemon::config::yaml_error_message(&error))))
 }
 
 /// Parses a configuration, assuming that every resource it names exists.

@@ -1,5 +1,5 @@
-//! KMS v2 (KEP-3299): a plugin wraps one seed for each of its keys, and every value has a key of its own, derived from
-//! that seed. So the plugin is asked once for a seed, not once for a value.
+//! KMS v2 (KEP-3299). The plugin encrypts one seed per KMS key, and each value is encrypted with its own key derived
+//! from that seed. So the plugin is called once per seed, not once per value.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -15,14 +15,15 @@ use zeroize::Zeroizing;
 
 use super::cipher::{Cipher, random};
 
-/// As upstream: how often the plugin is asked which key it has, and for how long its last answer counts.
+/// How often the plugin's key ID is polled, and how long the last result stays valid. Both are upstream's values.
 const ASK_AGAIN: Duration = Duration::from_secs(60);
 const VALID_FOR: Duration = Duration::from_secs(180);
-/// After it has not answered.
+/// The polling interval after a failure.
 const RETRY: Duration = Duration::from_secs(5);
 const MAX_SEEDS: usize = 4096;
 const SEED: usize = 32;
-/// `HKDF_SHA256_XNONCE_AES_GCM_SEED`; with 0, as 1.27 wrote, what is wrapped is the key itself.
+/// The source type `HKDF_SHA256_XNONCE_AES_GCM_SEED`. With type 0, which 1.27 wrote, the plugin encrypts the data key
+/// itself.
 const DERIVED: i32 = 1;
 
 type Seed = Arc<Zeroizing<Vec<u8>>>;
@@ -37,7 +38,7 @@ struct Status {
     key_id: String,
 }
 
-/// The request to encrypt, and the answer to decrypt.
+/// The message of both the Encrypt request and the Decrypt response.
 #[derive(Clone, PartialEq, Message)]
 struct Plain {
     #[prost(bytes, tag = 1)]
@@ -68,7 +69,7 @@ struct Unwrap {
     annotations: BTreeMap<String, Vec<u8>>,
 }
 
-/// What is stored.
+/// The stored form of an encrypted value.
 #[derive(Clone, PartialEq, Message)]
 struct Envelope {
     #[prost(bytes, tag = 1)]
@@ -95,13 +96,13 @@ impl Envelope {
 pub struct Kms {
     channel: Channel,
     timeout: Duration,
-    /// With the time at which the plugin last said that its key is still that one.
+    /// The current seed, encrypted and plain, and when the plugin last confirmed its key ID.
     current: Mutex<Option<(Wrapped, Seed, Instant)>>,
-    /// Held while the plugin is asked. Only who has no valid seed waits for it.
+    /// Held while the plugin is called. Only callers without a valid seed wait for it.
     asking: tokio::sync::Mutex<Asking>,
-    /// Why nothing could be encrypted when that was last tried.
+    /// The error of the last attempt to encrypt, if it failed.
     trouble: Mutex<Option<String>>,
-    /// By what the plugin has made of them.
+    /// Decrypted seeds, by their ciphertext.
     seeds: Mutex<HashMap<Vec<u8>, Seed>>,
 }
 
@@ -111,7 +112,7 @@ struct Asking {
 }
 
 impl Kms {
-    /// `/@name` is a socket without a file.
+    /// A `socket` of the form `/@name` is an abstract socket.
     pub fn new(socket: &str, timeout: Duration) -> Arc<Self> {
         let socket = socket.strip_prefix("/@").map_or(socket.to_owned(), |name| format!("\0{name}"));
         let dial = tower::service_fn(move |_: http::Uri| {
@@ -124,7 +125,7 @@ impl Kms {
         let this =
             Arc::new(Self { channel, timeout, asking, trouble, current: Mutex::default(), seeds: Mutex::default() });
         let weak = Arc::downgrade(&this);
-        // A plugin does not tell when it has another key, and no request is to wait for the question.
+        // Poll in the background: plugins do not announce key rotation, and requests must not wait for the poll.
         tokio::spawn(async move {
             while let Some(kms) = weak.upgrade() {
                 if let Err(error) = kms.check().await {
@@ -137,7 +138,7 @@ impl Kms {
         this
     }
 
-    /// Asks the plugin if that is due; [`Kms::health`] says the same afterwards.
+    /// Polls the plugin if a poll is due. [`Kms::health`] reports the same result afterwards.
     pub async fn check(&self) -> Result<(), String> {
         let tried = self.ask().await.map(drop);
         *self.trouble.lock() = tried.clone().err();
@@ -159,7 +160,7 @@ impl Kms {
             .encode_to_vec())
     }
 
-    /// With whether the plugin has another key by now.
+    /// Decrypts a value. Also returns whether the plugin's key has been rotated since it was encrypted.
     pub async fn open(&self, store_key: &str, value: &[u8]) -> Result<(Vec<u8>, bool), String> {
         let envelope = Envelope::decode(value).map_err(|error| error.to_string())?;
         let plain = envelope.open(store_key, &self.unwrap(&envelope).await?)?;
@@ -210,7 +211,7 @@ impl Kms {
         (confirmed.elapsed() < VALID_FOR).then_some((wrapped, seed))
     }
 
-    /// If that is due.
+    /// Polls the plugin if a poll is due, and returns the current seed.
     async fn ask(&self) -> Result<(Wrapped, Seed), String> {
         let mut asking = self.asking.lock().await;
         if Instant::now() >= asking.ask_at {
@@ -277,7 +278,7 @@ impl From<CallFailure> for String {
 
 fn is_transient(status: &tonic::Status) -> bool {
     use tonic::Code::{Aborted, Cancelled, DeadlineExceeded, ResourceExhausted, Unauthenticated, Unavailable};
-    // Only an error of the connection has a source.
+    // Only transport errors have a source.
     std::error::Error::source(status).is_some()
         || matches!(
             status.code(),

@@ -1,7 +1,8 @@
-//! Encryption at rest, with upstream's configuration and upstream's bytes in the store: the first provider of a kind
-//! writes, any of them reads. https://kubernetes.io/docs/tasks/administer-cluster/encrypt-data/
+//! Encryption at rest, with upstream's configuration and storage format. The first provider of a resource encrypts, and
+//! any of them decrypts. https://kubernetes.io/docs/tasks/administer-cluster/encrypt-data/
 //!
-//! What cannot be decrypted is an error, never an object that is missing: controllers would act on its absence.
+//! An object that cannot be decrypted is an error. It is never reported as missing, because controllers would act on
+//! that.
 
 mod cipher;
 mod file;
@@ -34,7 +35,7 @@ pub struct Encryption {
 struct Rule {
     /// (group, plural); either may be `*`.
     resources: Vec<(String, String)>,
-    /// With what their values begin.
+    /// Each provider, with the prefix of the values that it writes.
     providers: Vec<(String, Provider)>,
 }
 
@@ -83,12 +84,12 @@ impl Encryption {
         Ok(Self { prefix: format!("{prefix}/"), builtin, rules, done: metrics.register(Transformations::register) })
     }
 
-    /// Of the KMS plugins.
+    /// Returns an error if a KMS plugin is unhealthy.
     pub fn health(&self) -> Result<(), String> {
         plugins(&self.rules.as_ref().map(Reloadable::get).unwrap_or_default().0).try_for_each(Kms::health)
     }
 
-    /// Group and plural; none of a key that is no object's.
+    /// Returns the group and plural of an etcd key, or `None` if it is not the key of an object.
     fn resource<'a>(&'a self, key: &'a str) -> Option<(&'a str, &'a str)> {
         let path = key.strip_prefix(&self.prefix)?;
         let (first, rest) = path.split_once('/')?;
@@ -99,7 +100,8 @@ impl Encryption {
         }
     }
 
-    /// Of all rules that have the first name which fits.
+    /// Finds the first resource pattern that matches the key, and returns the providers of all rules that list that
+    /// pattern.
     fn providers<'r>(&self, rules: &'r [Rule], key: &str) -> Vec<&'r (String, Provider)> {
         let Some((group, plural)) = self.resource(key) else { return Vec::new() };
         let fits = |(g, p): &&(String, String)| (g == "*" || g == group) && (p == "*" || p == plural);
@@ -107,13 +109,13 @@ impl Encryption {
         rules.iter().filter(|rule| rule.resources.contains(name)).flat_map(|rule| &rule.providers).collect()
     }
 
-    /// Whether [`Encryption::open`] may have something to do.
+    /// Returns false if [`Encryption::open`] would certainly leave the value unchanged.
     pub fn may_concern(&self, stored: &Stored) -> bool {
         let is_ruled = |rules: &Reloadable<Rules>| !self.providers(&rules.get().0, &stored.key).is_empty();
         stored.value.starts_with(ENCRYPTED) || self.rules.as_ref().is_some_and(is_ruled)
     }
 
-    /// `None`: it is stored as it is.
+    /// Encrypts a value. Returns `None` if it is to be stored unencrypted.
     pub async fn seal(&self, key: &str, plain: &[u8]) -> Result<Option<Vec<u8>>, Error> {
         let Some(rules) = self.rules.as_ref().map(Reloadable::get) else { return Ok(None) };
         let Some((prefix, provider)) = self.providers(&rules.0, key).first().copied() else { return Ok(None) };

@@ -1,4 +1,4 @@
-//! What the spec of a service is refused for.
+//! Validates the spec of a Service.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -92,7 +92,7 @@ fn ports(s: &ServiceSpec, path: &Path, errs: &mut ErrorList) {
             each(names::qualified_name(protocol), protocol, &path.child("appProtocol"), errs);
         }
         if !taken.insert((text(&p.protocol), p.port)) {
-            // The words of upstream's internal type, field names and all.
+            // The message prints upstream's internal type, with its field names.
             let (protocol, port) = (shown(&p.protocol), p.port);
             let key = format!(
                 r#"{{"Name":"","Protocol":{protocol},"AppProtocol":null,"Port":{port},"TargetPort":0,"NodePort":0}}"#
@@ -230,7 +230,7 @@ fn families(s: &ServiceSpec, at: &Path, errs: &mut ErrorList) {
     absent_or_one_of(&s.ip_family_policy, &policies, &at.child("ipFamilyPolicy"), errs);
 }
 
-/// The first address is the service's identity; only a change of type may give it up. A second one may come and go.
+/// The primary ClusterIP is immutable, except when the type changes. A secondary one may be added or removed.
 pub(super) fn kept_ips(new: &ServiceSpec, old: &ServiceSpec, errs: &mut ErrorList) {
     const KEPT: &str = "may not change once set";
     if !needs_cluster_ip(new) || !needs_cluster_ip(old) {

@@ -1,5 +1,5 @@
-//! Which IP families a service has, by what it asks for and what the cluster has ranges of (KEP-563). Addresses are given
-//! afterwards, one for each family.
+//! Chooses the IP families of a Service, from its spec and the cluster's ranges (KEP-563). ClusterIPs are allocated
+//! afterwards, one per family.
 
 use std::net::IpAddr;
 
@@ -14,15 +14,15 @@ const SINGLE: &str = "SingleStack";
 const PREFER: &str = "PreferDualStack";
 const REQUIRE: &str = "RequireDualStack";
 
-/// As `ipFamilies` calls it.
+/// Returns the family of an address, as `ipFamilies` names it.
 pub fn of(address: IpAddr) -> &'static str {
     if address.is_ipv4() { IPV4 } else { IPV6 }
 }
 
-/// Completes `ipFamilyPolicy` and `ipFamilies`, and takes the second address from a service that gives up its second family.
-/// `served` are the families of the cluster, its first one first.
+/// Fills in `ipFamilyPolicy` and `ipFamilies`, and removes the secondary ClusterIP from a Service that drops that
+/// family. `served` are the cluster's families, the primary one first.
 pub fn settle(new: &mut ServiceSpec, old: Option<&ServiceSpec>, served: &[&str]) -> Result<(), ErrorList> {
-    // A cluster that gains or loses a family changes no service by that.
+    // Adding or removing a family in the cluster does not change existing Services.
     if !needs_cluster_ip(new) || old.is_some_and(|old| asks_the_same(new, old)) {
         return Ok(());
     }
@@ -62,7 +62,8 @@ fn is_single(s: &ServiceSpec) -> bool {
     text(&s.ip_family_policy) == SINGLE
 }
 
-/// It has no address, and its endpoints are its author's affair: of whatever family.
+/// Returns whether the Service is headless and has no selector. Its endpoints are then managed manually, and may be of
+/// any family.
 fn is_free(s: &ServiceSpec) -> bool {
     is_headless(s) && s.selector.as_ref().is_none_or(|selector| selector.is_empty())
 }
@@ -78,7 +79,7 @@ fn refuse_policy(s: &ServiceSpec, why: &str, errs: &mut ErrorList) {
     errs.push(Error::invalid(&Path::new("spec.ipFamilyPolicy"), text(&s.ip_family_policy), why));
 }
 
-/// The second family goes with the policy that asked for it, and only so.
+/// The secondary family is removed when the policy changes to SingleStack, and cannot be removed otherwise.
 fn release(new: &mut ServiceSpec, old: &ServiceSpec, errs: &mut ErrorList) {
     if is_single(new) {
         for (now, was) in [(&mut new.cluster_ips, ips(old)), (&mut new.ip_families, named(old))] {
@@ -101,7 +102,7 @@ fn fit_policy(s: &ServiceSpec, errs: &mut ErrorList) {
     }
 }
 
-/// An address says its family.
+/// Derives the families from the given ClusterIPs.
 fn follow_addresses(s: &mut ServiceSpec, served: &[&str], errs: &mut ErrorList) {
     let families: Vec<&str> = ips(s).iter().map_while(|ip| ip.parse().ok()).map(of).collect();
     for (at, family) in families.into_iter().enumerate().skip(named(s).len()) {

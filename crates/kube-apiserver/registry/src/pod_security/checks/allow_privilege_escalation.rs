@@ -1,4 +1,4 @@
-//! No process gains more rights than its parent has.
+//! Requires `allowPrivilegeEscalation: false`.
 
 use super::Finding;
 use crate::pod_security::subject::{Subject, containers};

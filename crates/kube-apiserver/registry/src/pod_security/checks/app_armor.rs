@@ -1,11 +1,11 @@
-//! AppArmor's default profile, or one of the node's own, is not turned off.
+//! Allows only the default AppArmor profile, or one installed on the node.
 
 use std::collections::BTreeSet;
 
 use super::Finding;
 use crate::pod_security::subject::{Subject, containers, plural, quoted};
 
-/// Where the profile stood before it had a field.
+/// The annotation that preceded the field.
 const ANNOTATION: &str = "container.apparmor.security.beta.kubernetes.io/";
 
 fn is_forbidden(profile: &str) -> bool {

@@ -1,4 +1,4 @@
-//! No capabilities beside those that a container has by default.
+//! Forbids adding capabilities beyond the default set.
 
 use std::collections::BTreeSet;
 
@@ -28,7 +28,7 @@ pub fn check(pod: &Subject<'_>) -> Option<Finding> {
     (!names.is_empty()).then(|| Finding { reason: "non-default capabilities", detail: detail() })
 }
 
-/// The containers that add a forbidden capability, and all of these.
+/// Returns the containers that add a forbidden capability, and those capabilities.
 pub fn adding<'a>(pod: &Subject<'a>, is_forbidden: impl Fn(&str) -> bool) -> (Vec<&'a str>, BTreeSet<&'a str>) {
     let (mut names, mut added) = (Vec::new(), BTreeSet::new());
     for container in &pod.containers {

@@ -1,4 +1,4 @@
-//! All capabilities are dropped; only the one to listen on low ports may come back.
+//! Requires dropping all capabilities. Only `NET_BIND_SERVICE` may be added.
 
 use super::Finding;
 use super::capabilities_baseline::adding;

@@ -1,4 +1,4 @@
-//! Nothing of the host's namespaces is shared.
+//! Forbids sharing the host's namespaces.
 
 use super::Finding;
 use crate::pod_security::subject::Subject;

@@ -1,4 +1,4 @@
-//! No folders of the host.
+//! Forbids hostPath volumes.
 
 use super::Finding;
 use crate::pod_security::subject::{Subject, plural, quoted};

@@ -1,4 +1,4 @@
-//! No ports of the host.
+//! Forbids host ports.
 
 use std::collections::BTreeSet;
 

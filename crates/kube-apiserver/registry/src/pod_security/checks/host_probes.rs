@@ -1,4 +1,4 @@
-//! Probes and hooks go to the pod itself: the kubelet would otherwise reach out for whoever writes them.
+//! Forbids `host` in probes and hooks, with which a pod could make the kubelet connect to any address.
 
 use std::collections::BTreeSet;
 

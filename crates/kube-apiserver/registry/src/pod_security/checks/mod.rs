@@ -25,12 +25,12 @@ use super::{Finding, Level, Version};
 type Rule = fn(&Subject<'_>) -> Option<Finding>;
 
 pub struct Check {
-    /// Upstream's.
+    /// Upstream's ID of the check.
     pub id: &'static str,
     pub level: Level,
-    /// By the minor version since which it holds, the newest last.
+    /// Each revision with the minor version from which it applies, the newest last.
     pub revisions: &'static [(u64, Rule)],
-    /// Checks of baseline that it makes superfluous.
+    /// The baseline checks that this one replaces.
     pub replaces: &'static [&'static str],
 }
 
@@ -48,7 +48,7 @@ const fn restricted(id: &'static str, replaces: &'static [&'static str], revisio
     Check { id, level: Level::Restricted, revisions, replaces }
 }
 
-/// In the order in which findings are told.
+/// In the order in which violations are reported.
 pub static TABLE: &[Check] = &[
     baseline("appArmorProfile", &[(0, app_armor::check)]),
     baseline("capabilities_baseline", &[(0, capabilities_baseline::check)]),

@@ -1,4 +1,4 @@
-//! No container that is as good as root on the host.
+//! Forbids privileged containers.
 
 use super::Finding;
 use crate::pod_security::subject::{Subject, containers};

@@ -1,4 +1,4 @@
-//! What the runtime hides of `/proc` stays hidden.
+//! Requires the default `/proc` masks.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +16,7 @@ pub fn check(pod: &Subject<'_>) -> Option<Finding> {
     (!names.is_empty()).then(|| Finding { reason: "procMount", detail: detail() })
 }
 
-/// With users of its own a pod cannot do harm there.
+/// A pod in a user namespace is exempt.
 pub fn check_host_users(pod: &Subject<'_>) -> Option<Finding> {
     if pod.has_own_users() { None } else { check(pod) }
 }

@@ -1,4 +1,4 @@
-//! Volumes of the kinds that are made for pods; all others come through a PersistentVolumeClaim.
+//! Allows only the volume types meant for pods. All others must be used through a PVC.
 
 use std::collections::BTreeSet;
 

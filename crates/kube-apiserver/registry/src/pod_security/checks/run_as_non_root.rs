@@ -1,4 +1,4 @@
-//! The runtime refuses to start what would run as root.
+//! Requires `runAsNonRoot: true`.
 
 use super::Finding;
 use crate::pod_security::subject::{Subject, containers, setters};
@@ -20,7 +20,7 @@ pub fn check(pod: &Subject<'_>) -> Option<Finding> {
     Some(Finding { reason: REASON, detail })
 }
 
-/// With users of its own, a pod's root is nobody on the host.
+/// A pod in a user namespace is exempt, because its root user is unprivileged on the host.
 pub fn check_host_users(pod: &Subject<'_>) -> Option<Finding> {
     if pod.has_own_users() { None } else { check(pod) }
 }

@@ -1,4 +1,4 @@
-//! Nobody asks to be root.
+//! Forbids `runAsUser: 0`.
 
 use super::Finding;
 use crate::pod_security::subject::{Subject, setters};
@@ -9,7 +9,7 @@ pub fn check(pod: &Subject<'_>) -> Option<Finding> {
     Some(Finding { reason: "runAsUser=0", detail: format!("{setters} must not set runAsUser=0") })
 }
 
-/// With users of its own, a pod's root is nobody on the host.
+/// A pod in a user namespace is exempt, because its root user is unprivileged on the host.
 pub fn check_host_users(pod: &Subject<'_>) -> Option<Finding> {
     if pod.has_own_users() { None } else { check(pod) }
 }

@@ -1,4 +1,4 @@
-//! SELinux confines containers as such, with no user or role of their own.
+//! Allows only the container SELinux types, and no custom user or role.
 
 use std::collections::BTreeSet;
 

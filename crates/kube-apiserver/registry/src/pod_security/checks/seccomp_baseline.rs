@@ -1,4 +1,4 @@
-//! The filter of system calls is not turned off.
+//! Forbids turning seccomp off.
 
 use std::collections::BTreeSet;
 
@@ -6,7 +6,7 @@ use super::Finding;
 use crate::pod_security::subject::{Container, Subject, plural, quoted, setters};
 
 pub const REASON: &str = "seccompProfile";
-/// Where the profile stood before it had a field.
+/// The annotations that preceded the field.
 const OF_POD: &str = "seccomp.security.alpha.kubernetes.io/pod";
 const OF_CONTAINER: &str = "container.seccomp.security.alpha.kubernetes.io/";
 

@@ -1,4 +1,4 @@
-//! The filter of system calls is turned on.
+//! Requires a seccomp profile.
 
 use super::Finding;
 use super::seccomp_baseline::{REASON, check_19, of_container, of_pod};
@@ -16,7 +16,7 @@ pub fn check(pod: &Subject<'_>) -> Option<Finding> {
     Some(Finding { reason: REASON, detail: format!("pod or {} {must}", containers(&silent)) })
 }
 
-/// Windows has no such filter.
+/// Windows has no seccomp.
 pub fn check_linux(pod: &Subject<'_>) -> Option<Finding> {
     if pod.is_windows() { None } else { check(pod) }
 }

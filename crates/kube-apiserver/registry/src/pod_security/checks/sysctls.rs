@@ -1,9 +1,9 @@
-//! Only kernel parameters that touch nothing outside the pod.
+//! Allows only the sysctls that affect nothing outside the pod.
 
 use super::Finding;
 use crate::pod_security::subject::Subject;
 
-/// In the order in which they came to be held safe.
+/// In the order in which they were added to the safe set.
 const SAFE: [&str; 14] = [
     "kernel.shm_rmid_forced",
     "net.ipv4.ip_local_port_range",

@@ -1,4 +1,4 @@
-//! No Windows container that is a process of the host.
+//! Forbids Windows HostProcess containers.
 
 use super::Finding;
 use crate::pod_security::subject::{Subject, setters};

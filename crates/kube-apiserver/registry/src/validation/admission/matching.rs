@@ -1,4 +1,4 @@
-//! What a policy or its binding is about: `matchConstraints`, `matchResources`.
+//! Validates `matchConstraints` of a policy, and `matchResources` of a binding.
 
 use k8s_openapi::api::admissionregistration::v1::MatchResources;
 
@@ -6,7 +6,7 @@ use super::{MATCH_POLICIES, rules};
 use crate::defaults::fill;
 use crate::validation::{Error, ErrorList, Path, items, selector, supported};
 
-/// A deletion brings no object that could be changed; `*` stands for the others.
+/// The operations of a mutating policy. A deletion has no object to mutate, so `*` means only the others.
 const MUTABLE: &[&str] = &["*", "CONNECT", "CREATE", "UPDATE"];
 
 pub fn default(matching: &mut MatchResources) {
@@ -35,7 +35,7 @@ pub fn check(matching: &MatchResources, path: &Path, errs: &mut ErrorList) {
     }
 }
 
-/// The same of what changes objects.
+/// Like [`check`], for a mutating policy or its binding.
 pub fn check_mutable(matching: &MatchResources, path: &Path, errs: &mut ErrorList) {
     check(matching, path, errs);
     let operations = matching.resource_rules.iter().flatten().flat_map(|rule| rule.operations.iter().flatten());
@@ -45,7 +45,7 @@ pub fn check_mutable(matching: &MatchResources, path: &Path, errs: &mut ErrorLis
     }
 }
 
-/// Of a policy, which says what it is about.
+/// Validates the `matchConstraints` of a policy, which are required.
 pub fn constraints(
     given: &Option<MatchResources>,
     path: &Path,

@@ -1,4 +1,4 @@
-//! What policies of both sorts have: parameters and variables.
+//! The fields that validating and mutating policies share: parameters and variables.
 
 use api::names;
 use k8s_openapi::api::admissionregistration::v1::{ParamKind, ParamRef, Variable};
@@ -8,7 +8,7 @@ use super::{Names, expression};
 use crate::validation::{Error, ErrorList, Path, each, items, one_of, selector, text};
 
 const NOT_FOUND_ACTIONS: &[&str] = &["Deny", "Allow"];
-/// CEL's own words.
+/// CEL's reserved words.
 const RESERVED: &[&str] = &[
     "true",
     "false",
@@ -59,7 +59,7 @@ pub fn param_kind(kind: &ParamKind, path: &Path, errs: &mut ErrorList) {
     }
 }
 
-/// All complaints in one.
+/// Reports all messages as one error.
 fn joined(complaints: &[String], value: &str, before: &str, path: &Path, errs: &mut ErrorList) {
     if !complaints.is_empty() {
         errs.push(Error::invalid(path, value, &format!("{before}{}", complaints.join(","))));
@@ -111,7 +111,7 @@ pub fn variables(list: &Option<Vec<Variable>>, scope: Scope, path: &Path, errs: 
     known
 }
 
-/// Which policy a binding is for.
+/// Validates the `policyName` of a binding.
 pub fn policy_name(name: &str, path: &Path, errs: &mut ErrorList) {
     if name.is_empty() {
         return errs.push(Error::required(path, ""));

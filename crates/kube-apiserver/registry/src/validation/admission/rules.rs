@@ -1,4 +1,4 @@
-//! Which operations on which resources.
+//! Validates the rules that match operations and resources.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +11,7 @@ use crate::validation::{Error, ErrorList, Path, absent_or_one_of, each, repeated
 const OPERATIONS: &[&str] = &["*", "CONNECT", "CREATE", "DELETE", "UPDATE"];
 const SCOPES: &[&str] = &["*", "Cluster", "Namespaced"];
 
-/// Every rule is one with names; a webhook's has none.
+/// Converts a webhook's rule to a policy's rule without resource names.
 pub fn named(rule: &RuleWithOperations) -> NamedRuleWithOperations {
     let RuleWithOperations { api_groups, api_versions, operations, resources, scope } = rule.clone();
     NamedRuleWithOperations { api_groups, api_versions, operations, resources, scope, resource_names: None }
@@ -48,7 +48,7 @@ pub fn rule(rule: &NamedRuleWithOperations, path: &Path, errs: &mut ErrorList) {
     absent_or_one_of(&rule.scope, SCOPES, &path.child("scope"), errs);
 }
 
-/// There is something, and `*` stands alone.
+/// The list must not be empty, and may contain `*` only on its own.
 fn alone(given: &[String], what: &str, path: &Path, errs: &mut ErrorList) {
     if given.is_empty() {
         errs.push(Error::required(path, ""));
@@ -65,7 +65,7 @@ fn filled(given: &[String], path: &Path, errs: &mut ErrorList) {
     }
 }
 
-/// `pods`, `pods/status`, `pods/*`, `*/scale`, `*` and `*/*`; nothing that another of them has said already.
+/// Accepts `pods`, `pods/status`, `pods/*`, `*/scale`, `*` and `*/*`, unless another entry already covers them.
 fn resources_of(given: &[String], path: &Path, errs: &mut ErrorList) {
     if given.is_empty() {
         errs.push(Error::required(path, ""));
@@ -86,7 +86,7 @@ fn resources_of(given: &[String], path: &Path, errs: &mut ErrorList) {
     if given.len() > 1 && has("*/*") {
         errs.push(Error::invalid(path, given.to_vec(), "if '*/*' is present, must not specify other resources"));
     }
-    // Upstream takes a `*` that comes after the others, so manifests may have that.
+    // Upstream accepts a `*` after the other entries, so manifests may have that.
     let last = given.iter().rfind(|one| !one.is_empty() && !one.contains('/'));
     if has("*") && last.is_some_and(|one| one != "*") {
         let why = "if '*' is present, must not specify other resources without subresources";

@@ -1,5 +1,5 @@
-//! One webhook of a configuration. A validating webhook is a mutating one that is never called again, and is defaulted
-//! and checked as such.
+//! One webhook of a configuration. A validating webhook is defaulted and validated as a mutating one that is never
+//! reinvoked.
 
 use std::collections::BTreeSet;
 
@@ -19,7 +19,7 @@ const REVIEWS: &[&str] = &["v1", "v1beta1"];
 const SIDE_EFFECTS: &[&str] = &["None", "NoneOnDryRun"];
 const TIMEOUTS: std::ops::RangeInclusive<i32> = 1..=30;
 const DEFAULT_TIMEOUT_SECONDS: i32 = 10;
-/// Each of them shows the whole path.
+/// The most errors about one path, because each quotes all of it.
 const MAX_PATH_FAULTS: usize = 16;
 const HTTPS_PORT: i32 = 443;
 const FORM: &str = "desired format: https://host[/path]";
@@ -106,7 +106,7 @@ fn one(hook: &MutatingWebhook, path: &Path, errs: &mut ErrorList) {
     reviews(&hook.admission_review_versions, &path.child("admissionReviewVersions"), errs);
 }
 
-/// Three parts at least: whose webhook it is, and which.
+/// A webhook's name must be a domain of at least three labels.
 fn full_name(name: &str, path: &Path, errs: &mut ErrorList) {
     let complaints = names::dns_1123_subdomain(name);
     if name.is_empty() {
@@ -171,7 +171,7 @@ pub(crate) fn url(url: &str, path: &Path, errs: &mut ErrorList) {
     }
 }
 
-/// Why Go would not read a URL at all. `rest` is its authority and its path.
+/// Returns the error with which Go would fail to parse a URL. `rest` is its authority and path.
 fn malformed(rest: &str, host: &str) -> Option<String> {
     if rest.contains(|c: char| c.is_ascii_control()) {
         return Some("net/url: invalid control character in URL".to_owned());
@@ -180,7 +180,7 @@ fn malformed(rest: &str, host: &str) -> Option<String> {
         return Some("missing ']' in host".to_owned());
     }
     let port = host.rsplit_once(':').map_or("", |(_, port)| port);
-    // The colons within brackets are those of an address.
+    // Colons within brackets belong to an IPv6 address.
     if !port.ends_with(']') && !port.bytes().all(|byte| byte.is_ascii_digit()) {
         return Some(format!("invalid port \":{port}\" after host"));
     }

@@ -1,4 +1,4 @@
-//! How objects are made of one version from another.
+//! Validates `spec.conversion` of a CRD.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +12,7 @@ use crate::validation::admission::webhook;
 use crate::validation::{Error, ErrorList, Path, forbid_set, one_of};
 
 const STRATEGIES: &[&str] = &["None", "Webhook"];
-/// Of ConversionReview.
+/// The supported versions of ConversionReview.
 const REVIEWS: &[&str] = &["v1", "v1beta1"];
 
 pub fn check(conversion: &CustomResourceConversion, path: &Path, errs: &mut ErrorList) {
@@ -28,7 +28,7 @@ pub fn check(conversion: &CustomResourceConversion, path: &Path, errs: &mut Erro
     }
 }
 
-/// By the rules of an admission webhook.
+/// Validates the client configuration like that of an admission webhook.
 fn client_config(config: Option<&WebhookClientConfig>, path: &Path, errs: &mut ErrorList) {
     let Some(config) = config else {
         return errs.push(Error::required(path, "required when strategy is set to Webhook"));

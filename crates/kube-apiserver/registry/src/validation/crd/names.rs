@@ -1,4 +1,4 @@
-//! What a kind is called.
+//! Validates the names of a CRD.
 
 use api::names as rules;
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
@@ -10,7 +10,7 @@ use crate::validation::{Error, ErrorList, Path, items, metadata, required, text}
 /// Limits `shortNames` and `categories`, which every version copies into its discovery entry.
 const MAX_NAMES: usize = 256;
 
-/// The definition is named after what it defines.
+/// The name of a CRD must be its plural and its group.
 pub fn whole(object: &CustomResourceDefinition, errs: &mut ErrorList) {
     let name = text(&object.metadata.name);
     let spec = &object.spec;

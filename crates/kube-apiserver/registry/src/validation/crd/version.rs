@@ -1,4 +1,4 @@
-//! What each version of a kind has of its own.
+//! Validates the fields of one version of a CRD.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -47,7 +47,7 @@ pub fn schema(
     }
 }
 
-/// A write to the status is checked against its own schema alone, so the root may not say more of it.
+/// Limits the keywords at the root, because a status write is validated only against the schema of the status.
 fn root(schema: &JSONSchemaProps, path: &Path, errs: &mut ErrorList) {
     const ALLOWED: &str = "Description Type Format Title Maximum ExclusiveMaximum Minimum ExclusiveMinimum MaxLength \
         MinLength Pattern MaxItems MinItems UniqueItems MultipleOf Required Items Properties ExternalDocs Example \
@@ -176,7 +176,7 @@ pub fn selectable(version: &CustomResourceDefinitionVersion, path: &Path, errs: 
     }
 }
 
-/// The schema of what a path leads to.
+/// Returns the schema at a JSONPath.
 fn found<'a>(schema: &'a JSONSchemaProps, path: &str) -> Result<&'a JSONSchemaProps, String> {
     if !path.starts_with(['.', '[']) {
         return Err(format!("expected [ or . but got: {}", path.split(['.', '[']).next().unwrap_or_default()));

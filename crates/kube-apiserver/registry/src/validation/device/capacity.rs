@@ -1,4 +1,4 @@
-//! How much of a shared device one request may take.
+//! Validates the request policy of a shared device's capacity.
 
 use api::quantity::Quantity;
 use k8s_openapi::api::resource::v1::{CapacityRequestPolicy, CapacityRequestPolicyRange, DeviceCapacity};
@@ -8,7 +8,7 @@ use crate::validation::{NOT_NEGATIVE, resources::value};
 
 const MAX_VALUES: usize = 10;
 
-/// Only of a device that is given to several claims can a request take a part.
+/// Only a device that allows multiple allocations may have a request policy.
 pub fn capacity(of: &DeviceCapacity, shared: bool, path: &Path, errs: &mut ErrorList) {
     let Some(policy) = &of.request_policy else { return };
     let path = path.child("requestPolicy");
@@ -84,7 +84,7 @@ fn range(range: &CapacityRequestPolicyRange, default: Quantity, most: Quantity, 
     }
 }
 
-/// From the least on, what may be taken goes up in steps.
+/// Validates the step of a range, which counts from its minimum.
 fn step(step: Quantity, [default, min, max]: [Option<Quantity>; 3], most: Quantity, path: &Path, errs: &mut ErrorList) {
     let (at, min) = (path.child("step"), min.unwrap_or(Quantity::ZERO));
     if step.is_zero() || step.is_negative() {

@@ -1,4 +1,4 @@
-//! What a claim asks for.
+//! Validates the spec of a ResourceClaim.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -88,7 +88,7 @@ fn request(request: &DeviceRequest, path: &Path, errs: &mut ErrorList) {
 
 fn alternative(sub: &DeviceSubRequest, path: &Path, errs: &mut ErrorList) {
     names::label(&sub.name, &path.child("name"), errs);
-    // All that an alternative may ask for, an exact request may.
+    // An alternative has a subset of the fields of an exact request.
     let same = ExactDeviceRequest {
         admin_access: None,
         allocation_mode: sub.allocation_mode.clone(),
@@ -135,7 +135,7 @@ fn constraint(given: &DeviceConstraint, requests: &Requests<'_>, path: &Path, er
         (Some(name), _) => names::fully_qualified(name, &path.child("matchAttribute"), errs),
         (None, Some(name)) => names::fully_qualified(name, &path.child("distinctAttribute"), errs),
         (None, None) => {
-            // Upstream's words, though nothing is set.
+            // This is upstream's message, although no field is set.
             let detail = "exactly one of \"matchAttribute\" or \"distinctAttribute\" is required, but multiple fields \
                           are set";
             errs.push(Error::required(path, detail));

@@ -1,4 +1,4 @@
-//! What a driver says of one of its devices.
+//! Validates one device of a ResourceSlice.
 
 use k8s_openapi::api::resource::v1::{Device, DeviceAttribute, DeviceCounterConsumption};
 use serde_json::Value;
@@ -74,7 +74,7 @@ fn consumption(c: &DeviceCounterConsumption, path: &Path, errs: &mut ErrorList) 
     slice::counter_names(&c.counter_set, "counterSet", &c.counters, path, errs);
 }
 
-/// Where a device is, when the slice leaves that to each of them; otherwise it may not say.
+/// Validates a device's node selection, which is allowed only with `perDeviceNodeSelection`.
 pub fn nodes(device: &Device, each_says: bool, path: &Path, errs: &mut ErrorList) {
     if !each_says {
         if device.node_name.is_some() || device.node_selector.is_some() || device.all_nodes.is_some() {

@@ -32,7 +32,7 @@ pub(crate) fn pool(name: &str, path: &Path, errs: &mut ErrorList) {
     }
 }
 
-/// Of a device, a request or a counter.
+/// Validates the name of a device, a request or a counter.
 pub(crate) fn label(name: &str, path: &Path, errs: &mut ErrorList) {
     each(names::dns_label(name), name, path, errs);
 }
@@ -45,7 +45,7 @@ pub(crate) fn label_value(value: &str, path: &Path, errs: &mut ErrorList) {
     each(names::label_value(value), value, path, errs);
 }
 
-/// Of an attribute or a capacity; without a domain it is in the driver's own.
+/// Validates the name of an attribute or a capacity. Without a domain, it is in the driver's domain.
 pub(crate) fn qualified(name: &str, path: &Path, errs: &mut ErrorList) {
     let Some((domain, identifier)) = name.split_once('/') else {
         return self::identifier(name, path, errs);
@@ -80,7 +80,7 @@ fn identifier(name: &str, path: &Path, errs: &mut ErrorList) {
     each(api::names::c_identifier(name), name, path, errs);
 }
 
-/// The path of a member of a map whose keys may be far too long to be shown: those lose their middle.
+/// Returns the path of a map entry. A key that is too long to show is shortened in the middle.
 pub(crate) fn member(path: &Path, key: &str) -> Path {
     if key.len() <= MAX_QUALIFIED {
         return path.key(key);
@@ -90,7 +90,7 @@ pub(crate) fn member(path: &Path, key: &str) -> Path {
     path.key(&format!("{}...{}", String::from_utf8_lossy(head), String::from_utf8_lossy(tail)))
 }
 
-/// Which share of a device is meant.
+/// Validates the ID of a device share.
 pub(crate) fn share(id: &str, path: &Path, errs: &mut ErrorList) {
     const NORMAL: &str = "uid must be in RFC 4122 normalized form, `xxxxxxxx-xxxx-xxxx-xxxx-xxxxxxxxxxxx` with lowercase \
                           hexadecimal characters";

@@ -1,4 +1,4 @@
-//! A part of a driver's devices: where they are, and the counters that they draw on.
+//! Validates a ResourceSlice: its devices, their nodes, and the counters that they consume.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use super::{Error, ErrorList, Path, description, each_once, names};
 use crate::validation::{each, immutable, names as common, selector, shown};
 
 const MAX_DEVICES: usize = 128;
-/// When some of them have taints or draw on counters.
+/// The limit on devices if any of them has taints or consumes counters.
 const MAX_INVOLVED_DEVICES: usize = 64;
 const MAX_COUNTER_SETS: usize = 8;
 const MAX_COUNTERS: usize = 32;
@@ -51,7 +51,7 @@ fn pool(pool: &ResourcePool, path: &Path, errs: &mut ErrorList) {
     }
 }
 
-/// Devices that stay as they are were checked when they were new, perhaps by other rules.
+/// Unchanged devices are not validated again, because the rules may have changed since they were written.
 fn devices(new: &ResourceSliceSpec, old: Option<&ResourceSliceSpec>, path: &Path, errs: &mut ErrorList) {
     let changed = old.is_none_or(|old| old.devices != new.devices);
     if changed {
@@ -75,7 +75,7 @@ fn counter_set(set: &CounterSet, path: &Path, errs: &mut ErrorList) {
     counter_names(&set.name, "name", &set.counters, path, errs);
 }
 
-/// The name of a set of counters, which stands in `field`, and those of its counters.
+/// Validates the name of a counter set, which is in `field`, and the names of its counters.
 pub fn counter_names(set: &str, field: &str, counters: &BTreeMap<String, Counter>, path: &Path, errs: &mut ErrorList) {
     let (named, path) = (path.child(field), path.child("counters"));
     if set.is_empty() {
@@ -92,7 +92,7 @@ pub fn counter_names(set: &str, field: &str, counters: &BTreeMap<String, Counter
     }
 }
 
-/// The ways to say from which nodes devices can be reached, of which one is to be taken.
+/// The fields that select the nodes from which devices can be used. Exactly one must be set.
 pub struct Places<'a> {
     pub node_name: Option<&'a str>,
     pub node_selector: Option<&'a NodeSelector>,
@@ -133,7 +133,7 @@ impl Places<'_> {
     }
 }
 
-/// With one term each, selectors of several slices can be joined.
+/// A node selector must have one term, so that the selectors of several slices can be combined.
 fn one_term(nodes: &NodeSelector, path: &Path, errs: &mut ErrorList) {
     selector::node_selector(nodes, path, errs);
     if nodes.node_selector_terms.len() != 1 {

@@ -1,4 +1,4 @@
-//! What a claim got, who uses it, and what the driver says of it.
+//! Validates the status of a ResourceClaim: its allocation, its consumers and the driver's device statuses.
 
 use std::collections::BTreeSet;
 
@@ -41,7 +41,7 @@ impl<'a> Id<'a> {
         Self { driver: &of.driver, pool: &of.pool, device: &of.device, share: text(&of.share_id) }
     }
 
-    /// As upstream's type is written.
+    /// Formats the ID as upstream prints its type.
     fn shown(&self) -> String {
         let Self { driver, pool, device, share } = self;
         format!("{{\"Driver\":{driver:?},\"Pool\":{pool:?},\"Device\":{device:?},\"ShareID\":{share:?}}}")
@@ -69,7 +69,7 @@ fn consumer(consumer: &ResourceClaimConsumerReference, path: &Path, errs: &mut E
     required(&consumer.uid, &path.child("uid"), errs);
 }
 
-/// Only what is allocated can be used, and what is being deleted gets no new users.
+/// Only an allocated claim can be reserved, and one that is being deleted gets no new consumers.
 fn reservations(
     now: &ResourceClaimStatus,
     before: &ResourceClaimStatus,
@@ -93,7 +93,7 @@ fn allocation(given: &AllocationResult, requests: &Requests<'_>, path: &Path, er
         each_of(&devices.results, MAX_RESULTS, &path.child("results"), errs, |given, path, errs| {
             result(given, requests, path, errs);
         });
-        // Those of the class and those of the claim.
+        // The limit covers the configurations of both the class and the claim.
         each_of(&devices.config, 2 * MAX_CONFIGS, &path.child("config"), errs, |config, path, errs| {
             one_of(&config.source, &["FromClaim", "FromClass"], &path.child("source"), errs);
             requests.references(&config.requests, &path.child("requests"), errs);

@@ -1,4 +1,4 @@
-//! What services are given.
+//! The node ports and fields that Services are given.
 
 use serde_json::json;
 
