@@ -52,7 +52,7 @@ mod tests {
 
     use super::*;
 
-    /// Takes the webhook's label off, and carries its annotation along.
+    /// Returns an update that removes the webhook's label and keeps its annotation.
     fn update(version: u64, changes: &Value) -> Vec<Op> {
         let stamp = json!({"at": version.to_string()});
         let metadata =

@@ -1,4 +1,4 @@
-//! What the tests of several controllers stand on.
+//! Helpers that the tests of several controllers share.
 
 use std::sync::mpsc::{Receiver, channel};
 
@@ -11,7 +11,7 @@ use serde_json::Value;
 use crate::executor::Executor;
 use crate::work::{Metrics, Work};
 
-/// With an API server that has one answer to everything, and the methods and paths that it was asked.
+/// Returns an executor whose API server gives one response to everything, and the methods and paths of its requests.
 pub fn executor(code: u16, answer: Value) -> (Executor, Receiver<String>) {
     let (tell, asked) = channel::<String>();
     let service = tower::service_fn(move |request: http::Request<Body>| {

@@ -253,7 +253,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::testing::{object, said, status};
+    use crate::testing::{event_lines, object, status};
 
     fn service(name: &str, spec: Value, ingress: &[&str]) -> Arc<Service> {
         let mut spec = spec;
@@ -269,7 +269,7 @@ mod tests {
         ["10.0.0.1-10.0.0.2", "fd00::/126"].iter().map(|range| range.parse().expect("a range")).collect()
     }
 
-    /// What the first service is shown under afterwards; `None` where nothing changes.
+    /// Checks the addresses that the plan writes to the first Service's status. `None` means no write.
     fn check(services: &[Arc<Service>], reserved: &mut Reserved, expected: Option<&[&str]>) -> Plan {
         let plan = plan(&Observed { service: &services[0], services, pool: &pool() }, reserved);
         let shown = status(&plan).map(|status| {
@@ -285,10 +285,10 @@ mod tests {
         let reserved = &mut Reserved::new();
         let [a, b, c] = ["a", "b", "c"].map(|name| service(name, json!({}), &[]));
         check(&[a.clone(), b.clone(), c.clone()], reserved, Some(&["10.0.0.1"]));
-        // Not in the cache yet, but handed out.
+        // The first address is reserved, although the cache does not show it yet.
         check(&[b.clone(), a.clone(), c.clone()], reserved, Some(&["10.0.0.2"]));
         let failed = check(&[c.clone(), a.clone(), b], reserved, None);
-        assert!(said(&failed)[0].contains("no free IP in --load-balancer-addresses"), "{failed:?}");
+        assert!(event_lines(&failed)[0].contains("no free IP in --load-balancer-addresses"), "{failed:?}");
         let shown = service("a", json!({}), &["10.0.0.1"]);
         check(&[shown, c.clone()], reserved, None);
         check(&[c], reserved, Some(&["10.0.0.1"]));
@@ -306,7 +306,7 @@ mod tests {
         let both = json!({"ipFamilies": ["IPv6", "IPv4"]});
         check(&[service("a", both, &[])], &mut reserved(), Some(&["fd00::", "10.0.0.1"]));
         check(&[service("a", json!({"loadBalancerClass": "example.com/lb"}), &["10.0.0.1"])], &mut reserved(), None);
-        // It is no load balancer any more.
+        // The Service is no longer of type LoadBalancer.
         check(&[service("a", json!({"type": "ClusterIP"}), &["10.0.0.1"])], &mut reserved(), Some(&[]));
         check(&[service("a", json!({"type": "ClusterIP"}), &["192.0.2.1"])], &mut reserved(), None);
     }

@@ -215,10 +215,10 @@ mod tests {
     use super::*;
     use crate::testing::{at, line, object, status};
 
-    /// Signs whatever it is asked to; who asks is the request's text.
-    struct Easy;
+    /// A fake signer that signs every request. It takes the subject from the request's text.
+    struct FakeSigner;
 
-    impl Signer for Easy {
+    impl Signer for FakeSigner {
         fn subject(&self, request: &str) -> Result<Subject, String> {
             let (name, organization) = request.split_once('@').ok_or("no request")?;
             let organizations = vec![organization.to_owned()];
@@ -248,7 +248,7 @@ mod tests {
     fn what_is_approved_is_signed_or_refused() {
         let approved = || json!([{"type": "Approved", "status": "True"}]);
         let check = |signer: &str, text: &str, conditions: Value, expected: Result<&str, &str>| {
-            let plan = sign(&request(signer, text, conditions), &Easy, at(0));
+            let plan = sign(&request(signer, text, conditions), &FakeSigner, at(0));
             let status = status(&plan).expect("a status");
             match expected {
                 Ok(made) => assert_eq!(status["certificate"], json!(ByteString(made.as_bytes().to_vec()))),
@@ -266,8 +266,8 @@ mod tests {
         check("kube-apiserver-client-kubelet", "system:node:a@people", approved(), Err(why));
         check("kubelet-serving", "system:node:a@system:nodes", approved(), Err("DNS or IP subjectAltName is required"));
         check("kube-apiserver-client", "nonsense", approved(), Err("no request"));
-        assert!(sign(&request("kube-apiserver-client", "a@b", json!([])), &Easy, at(0)).is_empty());
-        assert!(sign(&request("somebody-else", "a@b", approved()), &Easy, at(0)).is_empty());
+        assert!(sign(&request("kube-apiserver-client", "a@b", json!([])), &FakeSigner, at(0)).is_empty());
+        assert!(sign(&request("somebody-else", "a@b", approved()), &FakeSigner, at(0)).is_empty());
     }
 
     #[test]
@@ -275,7 +275,7 @@ mod tests {
         let asked = |signer: &str, text: &str, username: &str, conditions: Value| {
             let mut request = request(signer, text, conditions);
             request.spec.username = Some(username.to_owned());
-            let plan = approve(&request, &Easy, at(0));
+            let plan = approve(&request, &FakeSigner, at(0));
             let Some(Guard::Permitted(reviews)) = plan.ops.first().and_then(|op| op.guard.clone()) else {
                 return Vec::new();
             };

@@ -340,7 +340,7 @@ impl CronJobSync<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::{object, said, status, writes};
+    use crate::testing::{event_lines, object, status, writes};
     use serde_json::{Value, json};
 
     fn cron_job(spec: Value) -> CronJob {
@@ -380,7 +380,7 @@ mod tests {
         check(json!({}), &[], "2026-01-01T00:10:00Z", &["create jobs/c-29453770"]);
         check(json!({}), &[job("c-29453770", Some("Complete"))], "2026-01-01T00:10:01Z", &[]);
         check(json!({"suspend": true}), &[], "2026-01-01T00:10:00Z", &[]);
-        // After an outage only the latest time is made up for.
+        // After an outage, only the latest missed run is started.
         check(json!({}), &[], "2026-01-01T00:35:00Z", &["create jobs/c-29453790"]);
         check(json!({"startingDeadlineSeconds": 60}), &[], "2026-01-01T00:35:00Z", &[]);
         let plan = run(json!({}), &[], "2026-01-01T00:12:00Z");
@@ -407,16 +407,16 @@ mod tests {
     #[test]
     fn nonsense_is_said() {
         let plan = run(json!({"schedule": "x"}), &[], "2026-01-01T00:10:00Z");
-        assert!(said(&plan)[0].starts_with("UnparseableSchedule: unparseable schedule: \"x\" : "));
+        assert!(event_lines(&plan)[0].starts_with("UnparseableSchedule: unparseable schedule: \"x\" : "));
         let plan = run(json!({"timeZone": "Mars"}), &[], "2026-01-01T00:10:00Z");
-        assert!(said(&plan)[0].starts_with("UnknownTimeZone"));
+        assert!(event_lines(&plan)[0].starts_with("UnknownTimeZone"));
     }
 
     #[test]
     fn a_long_outage_costs_few_steps() {
         let plan = run(json!({"schedule": "* * * * *"}), &[], "2027-06-01T00:00:00Z");
         assert_eq!(writes(&plan).len(), 1);
-        assert!(said(&plan).iter().any(|line| line.starts_with("TooManyMissedTimes")));
+        assert!(event_lines(&plan).iter().any(|line| line.starts_with("TooManyMissedTimes")));
     }
 
     #[test]
@@ -425,7 +425,7 @@ mod tests {
         for policy in ["Forbid", "Replace"] {
             let plan = run(json!({"concurrencyPolicy": policy}), &[job("by-hand", None)], now);
             assert_eq!(writes(&plan), ["create jobs/c-29453770"]);
-            assert!(said(&plan)[0].starts_with("UnexpectedJob"));
+            assert!(event_lines(&plan)[0].starts_with("UnexpectedJob"));
         }
         let mut unlisted = job("c-29453770", None);
         Arc::make_mut(&mut unlisted).metadata.annotations = object(json!({SCHEDULED_TIMESTAMP: now}));
@@ -444,7 +444,7 @@ mod tests {
     #[test]
     fn a_vast_deadline_is_none_and_a_hundred_are_not_too_many() {
         let spec = json!({"schedule": "* * * * *", "startingDeadlineSeconds": i64::MAX});
-        assert_eq!(said(&run(spec, &[], "2026-01-01T01:45:00Z")), ["SuccessfulCreate: Created job c-29453865"]);
+        assert_eq!(event_lines(&run(spec, &[], "2026-01-01T01:45:00Z")), ["SuccessfulCreate: Created job c-29453865"]);
     }
 
     #[test]

@@ -117,7 +117,8 @@ mod tests {
     use super::*;
     use crate::testing::{at, object, pod, writes};
 
-    /// At second 110, of a taint of second 100: whether the pod goes, and in how many seconds to look again.
+    /// Syncs at second 110 with a taint from second 100. `expected` is whether the pod is evicted, and the requeue
+    /// delay.
     fn check(effect: &str, tolerations: Value, expected: (bool, Option<u64>)) {
         let taint = json!({"key": "k", "effect": effect, "timeAdded": "1970-01-01T00:01:40Z"});
         let pool = json!({"name": "p", "generation": 1, "resourceSliceCount": 1});

@@ -411,7 +411,7 @@ mod tests {
         plan(&observed(service, slices, pods))
     }
 
-    /// The slices a plan leaves behind, from nothing.
+    /// Returns the EndpointSlices that the plan creates.
     fn created(plan: &Plan) -> Vec<Arc<EndpointSlice>> {
         let objects = plan.ops.iter().filter_map(|op| match &op.verb {
             crate::plan::Verb::Create(value) => Some(value.clone()),
@@ -434,7 +434,7 @@ mod tests {
         let sizes: Vec<usize> = slices.iter().map(|slice| slice.endpoints.as_ref().map_or(0, Vec::len)).collect();
         assert_eq!(sizes, [100, 50]);
         assert!(run(&service, &slices, &pods).ops.is_empty());
-        // One gone from the full slice: one update. One new: it fills the slice with room.
+        // Removing a pod updates only its slice. A new pod goes into the slice that has room.
         assert_eq!(writes(&run(&service, &slices, &pods[..149])), ["update endpointslices/web-0"]);
         let more: Vec<Arc<Pod>> = (0..151).map(|index| pod(index, true)).collect();
         assert_eq!(writes(&run(&service, &slices, &more)), ["update endpointslices/web-1"]);

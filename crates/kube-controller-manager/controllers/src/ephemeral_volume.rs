@@ -66,7 +66,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::testing::{line, object, said};
+    use crate::testing::{event_lines, line, object};
 
     #[test]
     fn a_claim_for_each() {
@@ -83,7 +83,7 @@ mod tests {
         assert!(plan(&pod, |_| Some(of("u"))).is_empty());
         let strange = plan(&pod, |_| Some(of("other")));
         assert_eq!(
-            said(&strange),
+            event_lines(&strange),
             ["FailedBinding: ephemeral volume v: PVC ns/p-v was not created for pod ns/p (pod is not owner)"]
         );
     }

@@ -333,7 +333,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::testing::{object, said, writes};
+    use crate::testing::{event_lines, object, writes};
 
     fn node(uid: &str, namespace: Option<&str>, owners: Value) -> Node {
         let meta = object(json!({"name": uid, "uid": uid, "namespace": namespace, "ownerReferences": owners}));
@@ -350,7 +350,7 @@ mod tests {
             graph.observe(dependent.clone());
             let (plan, _) = graph.plan("d", &|owner| graph.owner_state(&dependent, owner));
             assert_eq!(writes(&plan), expected, "{namespace:?}");
-            assert_eq!(said(&plan).len(), warnings);
+            assert_eq!(event_lines(&plan).len(), warnings);
         };
         check(Some("here"), &[], 0);
         check(Some("there"), &["delete configmaps/d"], 1);

@@ -162,7 +162,7 @@ mod tests {
             let said = status(&run(Value::Null, &findings)).expect("written");
             let troubles = said["conditions"].as_array().into_iter().flatten().filter(|said| said["status"] == "True");
             assert_eq!(Vec::from_iter(troubles.map(|trouble| &trouble["reason"])), [reason]);
-            assert_eq!(run(said, &findings).ops, []);
+            assert_eq!(run(event_lines, &findings).ops, []);
         }
         let last = run(Value::Null, &DeletionResult::default());
         assert_eq!(Vec::from_iter(last.ops.iter().map(line)), ["update namespaces/n/finalize"]);

@@ -153,7 +153,7 @@ mod tests {
         let mut reserved = Reserved::new();
         let taken = node("b", Some("10.244.0.0/24"));
         check(&[node("a", None), taken.clone()], &mut reserved, Some("10.244.1.0/24"));
-        // Not in the cache yet, but handed out.
+        // The first CIDR is reserved, although the cache does not show it yet.
         check(&[node("c", None), taken.clone(), node("a", None)], &mut reserved, Some("10.244.2.0/24"));
         check(&[node("a", None), taken.clone(), node("c", None)], &mut reserved, Some("10.244.1.0/24"));
         check(&[node("a", Some("10.244.1.0/24"))], &mut reserved, None);

@@ -345,7 +345,7 @@ mod tests {
         check(&node("True", both.clone()), 999, EvictionPermit::Now, &["patch nodes/n"]);
         check(&node("False", both.clone()), 999, EvictionPermit::Now, &[]);
         check(&node("False", json!([])), 999, EvictionPermit::Now, &["patch nodes/n"]);
-        // With no node ready anywhere nobody is driven out, so the second taint goes.
+        // If no node is ready, no pods are evicted, so the NoExecute taint is removed.
         check(&node("False", both), 999, EvictionPermit::AllNodesUnready, &["patch nodes/n"]);
         check(&node("True", json!([taint("mine", "NoExecute")])), 999, EvictionPermit::Now, &[]);
     }
@@ -360,7 +360,7 @@ mod tests {
         let later = EvictionPermit::Later(Some(Duration::from_secs(9)));
         check(&node("False", one.clone()), 999, later, &[]);
         check(&node("False", one), 999, EvictionPermit::Now, &["patch nodes/n"]);
-        // Who has been given up stays so.
+        // A node that already has the NoExecute taint keeps it.
         check(&node("False", both), 999, later, &[]);
     }
 

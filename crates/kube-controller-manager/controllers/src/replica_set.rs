@@ -87,7 +87,7 @@ fn conditions(
 mod tests {
     use super::*;
     use crate::replication_controller;
-    use crate::testing::{at, object, said, status, writes};
+    use crate::testing::{at, event_lines, object, status, writes};
     use crate::testing::{rejected, workload};
     use serde_json::{Value, json};
 
@@ -175,7 +175,7 @@ mod tests {
         assert_eq!((&status["readyReplicas"], &status["availableReplicas"]), (&json!(1), &json!(1)));
         assert_eq!((&status["observedGeneration"], &status["terminatingReplicas"]), (&json!(3), &json!(0)));
         assert_eq!(status["conditions"][0]["reason"], "FailedCreate");
-        assert_eq!(said(&plan), ["SuccessfulCreate: Created pod: {name}"]);
+        assert_eq!(event_lines(&plan), ["SuccessfulCreate: Created pod: {name}"]);
     }
 
     #[test]

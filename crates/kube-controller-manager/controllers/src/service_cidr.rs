@@ -139,14 +139,14 @@ mod tests {
         let going = range("a", "10.0.0.0/24", metadata.clone(), ready());
         check(&going, &[], &["10.0.0.7"], 60, &["update servicecidrs/a/status"]);
         check(&going, &[], &["10.0.1.7"], 60, &["update servicecidrs/a"]);
-        // Another range has the address, too; but not one that goes as well.
+        // Another ServiceCIDR covers the address. That counts only if it is not being deleted too.
         let other = range("b", "10.0.0.0/25", json!({}), json!({}));
         check(&going, std::slice::from_ref(&other), &["10.0.0.7"], 60, &["update servicecidrs/a"]);
         check(&going, std::slice::from_ref(&other), &["10.0.0.127"], 60, &["update servicecidrs/a/status"]);
         check(&going, &[other], &["10.0.0.200"], 60, &["update servicecidrs/a/status"]);
         let also = range("b", "10.0.0.0/25", metadata, json!({}));
         check(&going, &[also], &["10.0.0.7"], 60, &["update servicecidrs/a/status"]);
-        // Not before everyone has heard.
+        // The finalizer stays until all API servers have had time to see the deletion.
         let soon = check(&going, &[], &[], 4, &[]);
         assert_eq!(soon.requeue_after, Some(std::time::Duration::from_secs(6)));
     }

@@ -1,4 +1,4 @@
-//! Plans as short lines, for tables of expectations.
+//! Test helpers that build objects and summarize plans as short lines.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ pub fn at(seconds: i64) -> Timestamp {
     Timestamp::from_second(seconds).expect("in range")
 }
 
-/// A pod owned by `owner`: `phase` and whether it is ready, since second 0.
+/// Returns a pod of `owner` that has had this phase and readiness since second 0.
 pub fn pod(name: &str, owner: &str, labels: Value, phase: &str, ready: bool) -> Arc<Pod> {
     let status = if ready { "True" } else { "False" };
     Arc::new(object(json!({
@@ -34,7 +34,7 @@ pub fn pod(name: &str, owner: &str, labels: Value, phase: &str, ready: bool) -> 
     })))
 }
 
-/// What a create or an update would leave.
+/// Returns the object of a create or an update.
 pub fn written<K: DeserializeOwned>(op: &Op) -> K {
     let (Verb::Create(value) | Verb::Update { object: value, .. }) = &op.verb else { panic!("no object: {op:?}") };
     object(value.clone())
@@ -72,8 +72,8 @@ pub fn status(plan: &Plan) -> Option<Value> {
     })
 }
 
-/// What a plan says aloud, whether at once or with a write.
-pub fn said(plan: &Plan) -> Vec<String> {
+/// Returns the plan's events, including those that are emitted when a write succeeds.
+pub fn event_lines(plan: &Plan) -> Vec<String> {
     let with_writes = plan.ops.iter().filter_map(|op| op.events.success.as_ref());
     plan.events.iter().chain(with_writes).map(|event| format!("{}: {}", event.reason, event.message)).collect()
 }

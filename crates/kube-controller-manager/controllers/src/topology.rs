@@ -117,7 +117,7 @@ mod tests {
         zones.iter().map(node).collect()
     }
 
-    /// The zones of ready endpoints, and those they are for afterwards.
+    /// `own` has the zone of each ready endpoint, and `expected` the zone that each is hinted for.
     fn check(nodes: &[Arc<Node>], own: &[&str], expected: Result<&[&str], &str>) {
         let endpoint = |zone: &&str| Endpoint { zone: Some((*zone).to_owned()), ..Endpoint::default() };
         let mut endpoints: Vec<Endpoint> = own.iter().map(endpoint).collect();

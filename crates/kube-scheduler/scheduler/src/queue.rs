@@ -449,7 +449,7 @@ mod tests {
         queue.fail("a", Failure::Unschedulable(vec!["NodeResourcesFit"]), now);
         assert_eq!(queue.wake(now, |_, plugins, _| plugins.contains(&"NodeAffinity")), []);
         assert_eq!(queue.wake(now, |_, plugins, _| plugins.contains(&"NodeResourcesFit")), [Place::Backoff]);
-        // Nothing else to do: it need not wait for the end of its back-off.
+        // The active queue is empty, so the pod need not wait for its backoff to end.
         assert_eq!(pop(&mut queue, now).as_deref(), Some("a"));
         queue.fail("a", Failure::Unschedulable(vec!["NodeResourcesFit"]), now);
         let later = now + SECOND * 30;

@@ -282,7 +282,7 @@ mod tests {
         assert_eq!(waiting_patch(&report(known(), Nomination::Clear), now), None);
         let patch = waiting_patch(&report(known(), Nomination::Set("n".into())), now).expect("a nomination");
         assert_eq!(patch["nominatedNodeName"], "n");
-        // The condition stays false: when it became so does not change.
+        // The condition stays false, so its `lastTransitionTime` does not change.
         assert_eq!(patch["conditions"][0]["lastTransitionTime"], "1970-01-01T00:00:00Z");
         let nominated = PodInfo { nominated_node: "n".into(), ..known() };
         let patch = waiting_patch(&report(nominated, Nomination::Clear), now).expect("a change");

@@ -39,7 +39,7 @@ struct State {
     down: bool,
 }
 
-/// Keeps what it is told, tells watchers, and remembers writes.
+/// A fake API server that stores objects, notifies watchers, and logs writes.
 #[derive(Clone, Default)]
 struct Api(Arc<(Mutex<State>, Notify)>);
 
@@ -74,7 +74,7 @@ impl Api {
         state.watchers.retain(|(watched, sender)| watched != plural || sender.unbounded_send(frame(&event)).is_ok());
     }
 
-    /// Cuts every watch; until it is up again, every request fails.
+    /// Takes the server down or up, and ends all watches. All requests fail while it is down.
     fn set_down(&self, down: bool) {
         let mut state = self.0.0.lock();
         state.down = down;
@@ -143,7 +143,7 @@ impl Api {
         }
     }
 
-    /// Waits for a write whose method and path start so, and whose body passes.
+    /// Waits for a write whose method and path start with `what`, and whose body satisfies `passes`.
     async fn written(&self, what: &str, passes: impl Fn(&Value) -> bool) -> Value {
         let find = || {
             let state = self.0.0.lock();
@@ -283,7 +283,7 @@ async fn an_outage_is_survived() {
     running.stop().await;
 }
 
-/// An extender that answers each verb with the same; its URL.
+/// Starts an extender with a fixed response for each verb, and returns its URL.
 async fn extender(answers: Value) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = listener.local_addr().expect("bound");

@@ -1,4 +1,4 @@
-//! Shorthand for tests: objects as the JSON a user would write, filled up with what a valid object needs.
+//! Builds test objects from short JSON, and fills in the fields that a valid object needs.
 
 use serde_json::{Value, json};
 

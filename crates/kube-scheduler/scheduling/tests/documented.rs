@@ -53,7 +53,8 @@ fn check(what: &str, nodes: &[Value], running: &[Value], incoming: &Value, fits:
     check_in(&[], what, nodes, running, incoming, fits);
 }
 
-/// Among these other objects. A node that fits only after a preemption is given as `evict on NODE`.
+/// Checks the feasible nodes in a cluster that also has `objects`. A node that fits only after a preemption is given as
+/// `evict on NODE`.
 fn check_in(objects: &[Value], what: &str, nodes: &[Value], running: &[Value], incoming: &Value, fits: &[&str]) {
     let mut snapshot = Snapshot::default();
     for namespace in ["default", "other"] {
@@ -146,13 +147,13 @@ fn nodes_are_chosen_by_their_labels() {
         selects(json!({"affinity": required(json!([{"matchExpressions": expressions}]))}), fits);
     };
     matches(json!([expression("disktype", "In", &["ssd", "hdd"])]), &["hdd-east", "ssd-east"]);
-    // What has no such label is not in the set either.
+    // A node without the label satisfies NotIn.
     matches(json!([expression("disktype", "NotIn", &["ssd"])]), &["hdd-east", "plain-west"]);
     matches(json!([expression("disktype", "Exists", &[])]), &["hdd-east", "ssd-east"]);
     matches(json!([expression("disktype", "DoesNotExist", &[])]), &["plain-west"]);
     matches(json!([expression("cores", "Gt", &["8"])]), &["hdd-east"]);
     matches(json!([expression("cores", "Lt", &["16"])]), &["ssd-east"]);
-    // Expressions must all hold, one of the terms must, and the selector beside them.
+    // All expressions of a term must match, as must one of the terms and the node selector.
     let (east, ssd) = (expression(ZONE, "In", &["east"]), expression("disktype", "In", &["ssd"]));
     matches(json!([east, ssd]), &["ssd-east"]);
     let either =
@@ -161,7 +162,7 @@ fn nodes_are_chosen_by_their_labels() {
     selects(json!({"affinity": either, "nodeSelector": {ZONE: "east"}}), &["ssd-east"]);
     let named = required(json!([{"matchFields": [expression("metadata.name", "In", &["hdd-east"])]}]));
     selects(json!({"affinity": named}), &["hdd-east"]);
-    // A preference excludes nobody.
+    // A preference excludes no node.
     let prefers = json!({"weight": 1, "preference": {"matchExpressions": [ssd]}});
     selects(
         json!({"affinity": {"nodeAffinity": {"preferredDuringSchedulingIgnoredDuringExecution": [prefers]}}}),
@@ -202,7 +203,7 @@ fn pods_are_drawn_to_others_or_kept_apart() {
     check("all of them", &nodes, others, &of(json!({"namespaceSelector": {}})), &["node1"]);
 }
 
-/// The web servers that each want a cache beside them: one of both on each of three nodes.
+/// Each web server needs a cache on its node, so each of three nodes gets one of each.
 #[test]
 fn a_cache_beside_each_web_server() {
     let nodes = ["node1", "node2", "node3"].map(|name| node(name, json!({})));
@@ -219,7 +220,7 @@ fn a_cache_beside_each_web_server() {
     check("the first server", &nodes, &two, &server, &["node1", "node2"]);
     let more = [two.as_slice(), &[placed(&server, "node2")]].concat();
     check("the second server", &nodes, &more, &server, &["node1"]);
-    // Who wants to be alone keeps others away, too; and the first of a group that wants to be together is let in.
+    // An existing pod's anti-affinity also repels new pods. The first pod of a group with self-affinity is admitted.
     check("another store", &nodes, &two, &on("", store.clone()), &["node3"]);
     let together = pod(store.clone(), json!({"affinity": near("podAffinity", store, ZONE)}));
     check("the first of a group", &four_nodes(), &[], &together, &["node1", "node2", "node3", "node4"]);
@@ -243,7 +244,7 @@ fn taints_keep_pods_away_that_do_not_tolerate_them() {
     tolerates(&one, json!([{"key": "key1", "operator": "Exists"}]), true);
     tolerates(&one, json!([{"operator": "Exists"}]), true);
     tolerates(&one, json!([{"key": "key1", "operator": "Exists", "effect": "NoExecute"}]), false);
-    // Three taints of which two are tolerated: the third is one that only keeps others from coming.
+    // Two of three taints are tolerated. The third is NoSchedule, so it only keeps new pods away.
     let three = [("key1", "NoSchedule"), ("key1", "NoExecute"), ("key2", "NoSchedule")];
     let three: Value = three.iter().map(|(key, effect)| taint(key, "value", effect)).collect();
     let two = ["NoSchedule", "NoExecute"].map(|effect| json!({"key": "key1", "value": "value", "effect": effect}));
@@ -281,7 +282,7 @@ fn pods_are_spread_evenly() {
     let wide = json!([spread(ZONE, json!({"maxSkew": 2}))]);
     check("a larger skew", &nodes, &running, &spreads(wide), &["node1", "node2", "node3", "node4"]);
 
-    // A zone that the pod does not want does not count.
+    // A zone that the pod's node affinity excludes does not count.
     let five = [nodes.as_slice(), &[node("node5", json!({ZONE: "c"}))]].concat();
     let mut picky = spreads(json!([spread(ZONE, json!({}))]));
     let not_c = json!([{"matchExpressions": [expression(ZONE, "NotIn", &["c"])]}]);
@@ -292,7 +293,7 @@ fn pods_are_spread_evenly() {
     check("an affinity that is ignored", &five, &running, &picky, &[]);
 }
 
-/// Fewer domains than asked for count as empty ones; nodes that are tainted count unless they are not to.
+/// Domains missing from `minDomains` count as empty. Tainted nodes count unless `nodeTaintsPolicy` is Honor.
 #[test]
 fn domains_that_are_missing_or_tainted() {
     let foo = || json!({"foo": "bar"});
@@ -329,7 +330,7 @@ fn what_pods_ask_for_must_be_left() {
     asks(json!({"containers": [container("2")]}), &["node1", "node2"]);
     asks(json!({"containers": [container("2"), container("1")]}), &["node1"]);
     asks(json!({"containers": [container("3500m")]}), &[]);
-    // The largest of those that run first, or the sum of those that stay, with the sidecars.
+    // The request is the larger of the biggest init container and the sum of the containers, each plus the sidecars.
     asks(json!({"containers": [container("1")], "initContainers": [container("3"), container("2")]}), &["node1"]);
     let sidecar = with(container("2"), "restartPolicy", json!("Always"));
     asks(json!({"containers": [container("1")], "initContainers": [sidecar]}), &["node1"]);

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 type Log = Arc<Mutex<Vec<String>>>;
 
-/// An API server that answers creates of pods with `code` from the `fails_from`th on, and everything else well.
+/// Uses a fake API server that fails pod creations with `code`, from number `fails_from` on, and accepts all else.
 fn executor(fails_from: usize, code: u16) -> (Executor, Log) {
     let log = Log::default();
     let seen = log.clone();

@@ -1,6 +1,7 @@
-//! A webhook that denies, or is down: at most once in a world, one sort of write is refused for a while.
+//! Simulates a webhook that denies writes or is down. At most once per run, one class of write is refused for a while.
 //!
-//! The sort is that of a write which happens to come by, so no seed spends the fault on what nobody writes.
+//! The class is taken from a write that actually occurs, so that no seed wastes the fault on something that is never
+//! written.
 
 use api::ApiError;
 use http::Method;
@@ -9,10 +10,10 @@ use tokio::time::Instant;
 use crate::world::World;
 
 /// Verb, kind and subresource.
-type Sort = (Method, usize, String);
+type WriteClass = (Method, usize, String);
 
 pub struct Outage {
-    sort: Sort,
+    sort: WriteClass,
     error: fn() -> ApiError,
     until: Instant,
 }
@@ -20,12 +21,12 @@ pub struct Outage {
 const ERRORS: [fn() -> ApiError; 2] =
     [|| ApiError::new(403, "Forbidden", "a webhook denies it"), || ApiError::internal("a webhook is down")];
 
-pub fn refuse(world: &World, sort: &Sort) -> Option<ApiError> {
-    if !world.is_rough() {
+pub fn refuse(world: &World, sort: &WriteClass) -> Option<ApiError> {
+    if !world.has_faults() {
         return None;
     }
-    let (dice, now) = (&world.dice, Instant::now());
-    let begin = || Outage { sort: sort.clone(), error: dice.one(ERRORS), until: now + dice.millis(1_000..30_000) };
-    let outage = world.outage.get().or_else(|| dice.percent(2).then(|| world.outage.get_or_init(begin)))?;
+    let (rng, now) = (&world.rng, Instant::now());
+    let begin = || Outage { sort: sort.clone(), error: rng.one(ERRORS), until: now + rng.millis(1_000..30_000) };
+    let outage = world.outage.get().or_else(|| rng.percent(2).then(|| world.outage.get_or_init(begin)))?;
     (outage.sort == *sort && now < outage.until).then(outage.error)
 }

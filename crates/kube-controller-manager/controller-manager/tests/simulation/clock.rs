@@ -1,4 +1,4 @@
-//! The time of day in a world: it stands while there is work and jumps to the next timer.
+//! The simulated wall clock. It stands still while tasks are runnable, and then jumps to the next timer.
 
 use std::cell::Cell;
 
@@ -9,7 +9,7 @@ thread_local! {
     static START: Cell<Option<Instant>> = const { Cell::new(None) };
 }
 
-/// Every world begins at the same moment.
+/// Starts the clock. Every simulation starts at the same time of day.
 pub fn start() {
     START.set(Some(Instant::now()));
 }

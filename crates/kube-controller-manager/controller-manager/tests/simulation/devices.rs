@@ -1,15 +1,15 @@
-//! Devices: the nodes have them, the pods of some workloads claim them, and none is ever given twice.
+//! Simulates DRA. Nodes publish devices, some workloads claim them, and no device may be allocated twice.
 
 use std::collections::HashMap;
 
 use api::meta;
 use serde_json::{Value, json};
 
-use crate::rules::{Api, of};
+use crate::verbs::{Api, of};
 use crate::world::{World, named};
 
 const EXTENDED: &str = "example.com/gpu";
-/// On each node. A workload's pods and those that replace them must fit, in two namespaces.
+/// The number of devices per node. It is enough for a workload's pods and their replacements in two namespaces.
 const DEVICES: usize = 9;
 
 pub fn publish(world: &World, nodes: &[&str], namespaces: &[&str]) {
@@ -31,20 +31,20 @@ pub fn publish(world: &World, nodes: &[&str], namespaces: &[&str]) {
     }
 }
 
-/// Has each pod of a workload claim a device of its own, or all the same one, or ask for one as an extended resource.
+/// Makes each pod of the workload use its own claim, a shared claim, or an extended resource.
 pub fn claim(world: &World, workload: &mut Value) {
-    if world.dice.percent(35) {
+    if world.rng.percent(35) {
         workload["spec"]["template"]["spec"]["containers"][0]["resources"]["limits"][EXTENDED] = "1".into();
         return;
     }
-    let entry = match world.dice.percent(60) {
+    let entry = match world.rng.percent(60) {
         true => json!({"name": "gpu", "resourceClaimTemplateName": "own"}),
         false => json!({"name": "gpu", "resourceClaimName": "shared"}),
     };
     workload["spec"]["template"]["spec"]["resourceClaims"] = json!([entry]);
 }
 
-/// The first device of a node breaks: who has it must go.
+/// Taints the first device of a random node with NoExecute.
 pub fn taint(world: &World) {
     let slice = world.any("resourceslices").expect("each node has one");
     let mut devices = slice["spec"]["devices"].clone();
@@ -74,7 +74,8 @@ fn is_reserved(claim: &Value, pod: &Value) -> bool {
     claim["status"]["reservedFor"].as_array().into_iter().flatten().any(|consumer| consumer["uid"] == meta::uid(pod))
 }
 
-/// No device was in two claims at once, and no pod got a node before it had a device there. How many did get one.
+/// Checks that no device was in two claims at once, and that no pod was bound before it had a device on that node.
+/// Returns the number of pods bound with a device.
 pub fn bound(api: &Api) -> Result<usize, String> {
     let (mut claims, mut bound) = (HashMap::<&str, &Value>::new(), 0);
     for change in &api.store.log {
@@ -100,7 +101,7 @@ pub fn bound(api: &Api) -> Result<usize, String> {
     Ok(bound)
 }
 
-/// At rest a claim has its device exactly if a pod that has not ended uses it.
+/// In a converged cluster, a claim is allocated if and only if an unfinished pod uses it.
 pub fn left_over(api: &Api, claim: &Value) -> Vec<String> {
     let runs = |pod: &Value| !matches!(pod["status"]["phase"].as_str(), Some("Succeeded" | "Failed"));
     let users = api.store.list(of("pods")).filter(|pod| runs(pod) && is_reserved(claim, pod)).count();

@@ -1,4 +1,4 @@
-//! Who waits takes over: at once when the leader says that it goes, and soon when it is killed.
+//! Leader election: a standby takes over at once if the leader releases its Lease, and soon if the leader is killed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,9 +9,9 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::processes::{Outcome, run_all};
-use crate::server::Line;
-use crate::world::{Figures, World};
-use crate::{clock, run, scenes};
+use crate::server::Connection;
+use crate::world::{Counters, World};
+use crate::{clock, run, scenarios};
 
 /// The fast failover setting of the manual.
 fn election(identity: &str) -> Election {
@@ -23,7 +23,8 @@ fn election(identity: &str) -> Election {
     }
 }
 
-/// Takes part, and says when it leads. `killed` ends its connections, `asked` only asks it to go.
+/// Starts a candidate that sends its name when it becomes the leader. Cancelling `killed` cuts its connections, and
+/// cancelling `asked` shuts it down gracefully.
 fn contend(
     world: &Arc<World>,
     name: &'static str,
@@ -31,7 +32,8 @@ fn contend(
     lingers: Duration,
 ) -> [CancellationToken; 2] {
     let (killed, asked) = (CancellationToken::new(), CancellationToken::new());
-    let (client, token, leads) = (Line::new(world, &killed, 0).client("kube-scheduler"), asked.clone(), leads.clone());
+    let (client, token, leads) =
+        (Connection::new(world, &killed, 0).client("kube-scheduler"), asked.clone(), leads.clone());
     tokio::spawn(leader::run(client, election(name), token, move |leading| async move {
         leads.send(name).expect("somebody listens");
         leading.cancelled().await;
@@ -40,12 +42,12 @@ fn contend(
     [killed, asked]
 }
 
-/// How long it takes until the other one leads, when the first ends like that.
+/// Returns how long the second candidate takes to become the leader after `end` has stopped the first.
 async fn takes(end: fn(&[CancellationToken; 2]), lingers: Duration) -> Duration {
     clock::start();
     let world = World::new(1);
-    world.calm();
-    scenes::found(&world);
+    world.stop_faults();
+    scenarios::create_namespaces(&world);
     let (leads, mut leader) = mpsc::unbounded_channel();
     let first = contend(&world, "first", &leads, lingers);
     assert_eq!(leader.recv().await, Some("first"));
@@ -61,28 +63,28 @@ async fn takes(end: fn(&[CancellationToken; 2]), lingers: Duration) -> Duration 
 
 fn replaced(end: fn(&[CancellationToken; 2]), within: Duration) -> Outcome {
     let took = run(takes(end, Duration::ZERO));
-    if took <= within { Ok(Figures::new()) } else { Err(format!("took {took:?}")) }
+    if took <= within { Ok(Counters::new()) } else { Err(format!("took {took:?}")) }
 }
 
 #[test]
 fn a_leader_that_is_killed_is_replaced_within_three_seconds() {
     let killed = |_| replaced(|[killed, _]| killed.cancel(), Duration::from_secs(3));
-    assert_eq!(run_all(1..20, killed), Ok(Figures::new()));
+    assert_eq!(run_all(1..20, killed), Ok(Counters::new()));
 }
 
 #[test]
 fn a_leader_that_goes_is_replaced_at_once() {
     let asked = |_| replaced(|[_, asked]| asked.cancel(), Duration::from_millis(200));
-    assert_eq!(run_all(1..20, asked), Ok(Figures::new()));
+    assert_eq!(run_all(1..20, asked), Ok(Counters::new()));
 }
 
 #[test]
 fn a_leader_that_is_slow_to_go_is_waited_for_while_its_lease_lasts() {
     for (lingers, least, most) in [(700, 700, 900), (10_000, 1_500, 3_000)] {
         let slow = move |_| match run(takes(|[_, asked]| asked.cancel(), Duration::from_millis(lingers))).as_millis() {
-            took if (least..most).contains(&took) => Ok(Figures::new()),
+            took if (least..most).contains(&took) => Ok(Counters::new()),
             took => Err(format!("the next leads after {took} ms")),
         };
-        assert_eq!(run_all(1..3, slow), Ok(Figures::new()));
+        assert_eq!(run_all(1..3, slow), Ok(Counters::new()));
     }
 }

@@ -1,5 +1,4 @@
-//! What must never have happened, read from all that was written: a slot was never filled twice, and nothing was counted
-//! twice.
+//! Checks invariants over the log of all writes: no controller created a surplus pod, and no Job counted a pod twice.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
@@ -7,14 +6,14 @@ use api::meta;
 use serde::Deserialize as _;
 use serde_json::Value;
 
-use crate::goals::condition;
-use crate::rules::{Api, kind, of};
+use crate::convergence::condition;
 use crate::store::Change;
+use crate::verbs::{Api, kind, of};
 
-/// What is known of an owner of pods.
+/// The tracked state of an owner of pods.
 #[derive(Default)]
 struct Owner {
-    /// The most replicas that it has wanted since the controller last saw how many.
+    /// The highest desired replica count since the controller last observed the spec.
     most: i64,
     made: usize,
     succeeded: i64,
@@ -22,16 +21,16 @@ struct Owner {
     finished: bool,
 }
 
-/// The pods of an owner that succeeded, and those that may count as failed: they did, or were deleted before their end.
-type Over = HashMap<(String, bool), HashSet<String>>;
+/// Finished pod UIDs by owner and success. Pods that were deleted before they finished may count as failed.
+type Finished = HashMap<(String, bool), HashSet<String>>;
 
-/// Pods made for an owner, as long as they are neither over nor being deleted: uid and slot.
+/// The UID and slot of each owner's pods that are neither finished nor terminating.
 type Live = HashMap<String, BTreeSet<(String, String)>>;
 
-pub fn broken(api: &Api) -> Result<(), String> {
+pub fn check(api: &Api) -> Result<(), String> {
     let mut owners: HashMap<String, Owner> = HashMap::new();
     let mut live = Live::new();
-    let mut over = Over::new();
+    let mut finished_pods = Finished::new();
     let mut done = BTreeSet::new();
     let pods = of("pods");
     let counted = [of("replicasets"), of("replicationcontrollers"), of("jobs")];
@@ -40,13 +39,15 @@ pub fn broken(api: &Api) -> Result<(), String> {
         match &change.new {
             _ if change.kind == pods => {
                 let new = change.new.as_ref().or(change.old.as_ref()).expect("a change has an object");
-                if let Err(what) = pod(change.old.as_deref(), new, &mut owners, &mut live, &mut over, &mut done) {
+                if let Err(what) =
+                    pod(change.old.as_deref(), new, &mut owners, &mut live, &mut finished_pods, &mut done)
+                {
                     return at(what);
                 }
             }
             Some(new) if counted.contains(&change.kind) => {
                 let owner = owners.entry(meta::uid(new).to_owned()).or_default();
-                if let Err(what) = owner.follow(new, &over) {
+                if let Err(what) = owner.follow(new, &finished_pods) {
                     return at(format!("{}: {what}", meta::name(new)));
                 }
             }
@@ -57,17 +58,19 @@ pub fn broken(api: &Api) -> Result<(), String> {
 }
 
 impl Owner {
-    fn follow(&mut self, object: &Value, over: &Over) -> Result<(), String> {
+    fn follow(&mut self, object: &Value, finished_pods: &Finished) -> Result<(), String> {
         let spec = &object["spec"];
         let wanted = spec["replicas"].as_i64().or_else(|| spec["parallelism"].as_i64()).unwrap_or(1);
         let is_seen = object["status"]["observedGeneration"] == meta::generation(object);
         self.most = if is_seen { wanted } else { self.most.max(wanted) };
-        for (field, before, well) in [("succeeded", &mut self.succeeded, true), ("failed", &mut self.failed, false)] {
+        for (field, before, is_success) in
+            [("succeeded", &mut self.succeeded, true), ("failed", &mut self.failed, false)]
+        {
             let now = object["status"][field].as_i64().unwrap_or(0);
             let ended = match condition(object, "FailureTarget", "True") {
-                // What is stopped because its Job has failed has failed with it, however it ends.
-                Some(_) if !well => self.made - usize::deserialize(&object["status"]["succeeded"]).unwrap_or(0),
-                _ => over.get(&(meta::uid(object).to_owned(), well)).map_or(0, HashSet::len),
+                // A pod that is stopped because its Job has failed counts as failed, whatever its phase.
+                Some(_) if !is_success => self.made - usize::deserialize(&object["status"]["succeeded"]).unwrap_or(0),
+                _ => finished_pods.get(&(meta::uid(object).to_owned(), is_success)).map_or(0, HashSet::len),
             };
             if now < *before {
                 return Err(format!("{field} went from {before} to {now}"));
@@ -92,7 +95,7 @@ fn pod(
     new: &Value,
     owners: &mut HashMap<String, Owner>,
     live: &mut Live,
-    over: &mut Over,
+    finished_pods: &mut Finished,
     done: &mut BTreeSet<(String, String)>,
 ) -> Result<(), String> {
     let phase = |pod: &Value| pod["status"]["phase"].as_str().unwrap_or_default().to_owned();
@@ -102,8 +105,8 @@ fn pod(
         return Ok(());
     };
     if ends(new) || meta::is_deleting(new) {
-        over.entry((owner.clone(), phase(new) == "Succeeded")).or_default().insert(meta::uid(new).to_owned());
-        // One without its finalizer was dismissed before.
+        finished_pods.entry((owner.clone(), phase(new) == "Succeeded")).or_default().insert(meta::uid(new).to_owned());
+        // A pod without its finalizer was deleted without being counted.
         if phase(new) == "Succeeded" && !index(new).is_empty() && !meta::finalizers(new).is_empty() {
             done.insert((owner.clone(), index(new)));
         }
@@ -136,8 +139,8 @@ fn conditions(object: &Value) -> String {
     all.filter_map(pair).collect::<Vec<_>>().join(",")
 }
 
-/// All that was written, a line each.
-pub fn story(log: &[Change]) -> String {
+/// Formats the log with one line per write.
+pub fn format_log(log: &[Change]) -> String {
     let line = |change: &Change| {
         let (word, object) = match (&change.old, &change.new) {
             (None, Some(new)) => ("made", new),
@@ -176,7 +179,7 @@ fn index(pod: &Value) -> String {
     meta::annotation(pod, "batch.kubernetes.io/job-completion-index").unwrap_or_default().to_owned()
 }
 
-/// The one place this pod is for, if there is one: an index of a Job, or a node of a DaemonSet.
+/// Returns the Job index or the DaemonSet node that the pod was created for, or an empty string.
 fn slot(pod: &Value) -> String {
     const NODE: &str = "/spec/affinity/nodeAffinity/requiredDuringSchedulingIgnoredDuringExecution/nodeSelectorTerms/0/\
                         matchFields/0/values/0";

@@ -1,4 +1,4 @@
-//! Kubelets without containers: pods start after a while, end as they like, and are gone some time after they are deleted.
+//! Fake kubelets. Pods start after a delay, succeed or fail at random, and disappear some time after their deletion.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -11,24 +11,24 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 
 use crate::clock;
-use crate::rules::{Patch, of};
+use crate::verbs::{Patch, of};
 use crate::world::World;
 
 const LEASES: &str = "kube-node-lease";
 const RENEW: Duration = Duration::from_secs(20);
-/// How often in a hundred times a pod that is to end fails.
+/// The percentage of finishing pods that fail.
 const FAILURES: u64 = 15;
 
 pub struct Nodes {
     world: Arc<World>,
-    /// Those that run.
+    /// Whether each node's kubelet is running.
     running: Mutex<HashMap<String, bool>>,
-    /// Rung when one of them goes or comes back.
-    turned: Notify,
+    /// Notified when a kubelet stops or starts.
+    toggled: Notify,
     back: Notify,
 }
 
-/// What comes next for a pod, and when.
+/// The next transition of a pod.
 #[derive(Clone, Copy, PartialEq)]
 enum Step {
     Start,
@@ -38,7 +38,7 @@ enum Step {
 
 impl Nodes {
     pub fn new(world: &Arc<World>) -> Arc<Self> {
-        Arc::new(Self { world: world.clone(), running: Mutex::default(), turned: Notify::new(), back: Notify::new() })
+        Arc::new(Self { world: world.clone(), running: Mutex::default(), toggled: Notify::new(), back: Notify::new() })
     }
 
     pub fn join(&self, name: &str) {
@@ -49,26 +49,26 @@ impl Nodes {
         self.set_running(name, true);
     }
 
-    /// For good, unless it joins again.
+    /// Stops the node's kubelet until the node joins again.
     pub fn switch_off(&self, name: &str) {
         self.running.lock().remove(name);
     }
 
-    /// One of them is silent for up to some minutes.
-    pub fn lose_any(self: &Arc<Self>) {
-        let Some(name) = self.world.dice.pick(&self.names()).cloned() else { return };
+    /// Stops a random kubelet for up to four minutes.
+    pub fn interrupt_any(self: &Arc<Self>) {
+        let Some(name) = self.world.rng.pick(&self.names()).cloned() else { return };
         self.world.count("nodes lost");
         self.set_running(&name, false);
         let nodes = self.clone();
         tokio::spawn(async move {
-            tokio::time::sleep(nodes.world.dice.millis(5_000..240_000)).await;
+            tokio::time::sleep(nodes.world.rng.millis(5_000..240_000)).await;
             nodes.set_running(&name, true);
         });
     }
 
     pub fn set_running(&self, name: &str, runs: bool) {
         self.running.lock().insert(name.to_owned(), runs);
-        self.turned.notify_one();
+        self.toggled.notify_one();
         self.back.notify_one();
     }
 
@@ -82,13 +82,13 @@ impl Nodes {
         self.running.lock().get(name) == Some(&true)
     }
 
-    /// Renews the leases, and says that the nodes are ready.
-    pub async fn beat(self: Arc<Self>) {
+    /// Renews the Leases and reports the nodes as ready.
+    pub async fn heartbeat(self: Arc<Self>) {
         loop {
             for name in self.names().iter().filter(|name| self.runs(name)) {
                 self.report(name);
             }
-            // Who comes back says so at once.
+            // A kubelet that comes back reports at once.
             tokio::select! { () = tokio::time::sleep(RENEW) => {}, () = self.back.notified() => {} }
         }
     }
@@ -119,7 +119,7 @@ impl Nodes {
         let mut plans: HashMap<String, (Instant, Step)> = HashMap::new();
         loop {
             changes.mark_unchanged();
-            self.look(&mut plans);
+            self.sync(&mut plans);
             let next = plans.values().map(|(at, _)| *at).min();
             let due = async {
                 match next {
@@ -129,14 +129,14 @@ impl Nodes {
             };
             tokio::select! {
                 changed = changes.changed() => changed.expect("the world stands"),
-                () = self.turned.notified() => {}
+                () = self.toggled.notified() => {}
                 () = due => {}
             }
         }
     }
 
-    /// Does what is due, and plans what is to come.
-    fn look(&self, plans: &mut HashMap<String, (Instant, Step)>) {
+    /// Performs the pod transitions that are due, and schedules the next ones.
+    fn sync(&self, plans: &mut HashMap<String, (Instant, Step)>) {
         let pods: Vec<Arc<Value>> = self.world.api.lock().store.list(of("pods")).cloned().collect();
         plans.retain(|uid, _| pods.iter().any(|pod| meta::uid(pod) == uid));
         for pod in pods {
@@ -162,17 +162,17 @@ impl Nodes {
             Step::End => 500..20_000,
             Step::Stop => 50..3_000,
         };
-        Instant::now() + self.world.dice.millis(range)
+        Instant::now() + self.world.rng.millis(range)
     }
 
     fn take(&self, pod: &Value, step: Step) {
-        let failed = self.world.dice.percent(FAILURES);
+        let failed = self.world.rng.percent(FAILURES);
         let mut api = self.world.api.lock();
         let (pods, name) = (of("pods"), (meta::namespace(pod), meta::name(pod)));
         let status = match step {
             Step::Start => running(pod),
             Step::End => ended(pod, failed),
-            Step::Stop if is_over(pod) => {
+            Step::Stop if is_finished(pod) => {
                 let now = json!({"gracePeriodSeconds": 0, "preconditions": {"uid": meta::uid(pod)}});
                 api.delete(pods, name, &now).expect("the pod is there");
                 return;
@@ -183,22 +183,22 @@ impl Nodes {
     }
 }
 
-pub fn is_over(pod: &Value) -> bool {
+pub fn is_finished(pod: &Value) -> bool {
     matches!(pod["status"]["phase"].as_str(), Some("Succeeded" | "Failed"))
 }
 
 fn next_step(pod: &Value) -> Option<Step> {
-    // A node that was thought lost has to say again that its pods are ready.
+    // After a node was considered unreachable, its kubelet must report its pods as ready again.
     let conditions = pod["status"]["conditions"].as_array().into_iter().flatten();
     let ready = conditions.into_iter().any(|c| c["type"] == "Ready" && c["status"] == "True");
     let started = pod["status"]["phase"] == "Running" && ready;
     match () {
         () if meta::is_deleting(pod) => {
-            // What is over and kept by a finalizer has been asked to go already.
+            // A finished pod that only a finalizer keeps has already had its final deletion.
             let asked = pod["metadata"]["deletionGracePeriodSeconds"] == 0;
-            (!(is_over(pod) && asked)).then_some(Step::Stop)
+            (!(is_finished(pod) && asked)).then_some(Step::Stop)
         }
-        () if is_over(pod) => None,
+        () if is_finished(pod) => None,
         () if !started => Some(Step::Start),
         () => (pod["spec"]["restartPolicy"] == "Never").then_some(Step::End),
     }

@@ -1,4 +1,4 @@
-//! What the API server of a world keeps: objects, and every change since the beginning.
+//! The simulated API server's storage: the current objects, and a log of all changes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,12 +9,12 @@ use serde_json::Value;
 use tokio::sync::watch;
 
 use crate::clock;
-use crate::rules::of;
+use crate::verbs::of;
 
-/// The kind's place in the table, namespace and name.
+/// The kind's index, the namespace and the name.
 pub type Id = (usize, String, String);
 
-/// One change: `new` is missing after a deletion, and `old` holds the object as it was last.
+/// One change. After a deletion, `new` is `None` and `old` is the object's last state.
 pub struct Change {
     pub revision: u64,
     pub at: Timestamp,
@@ -24,7 +24,7 @@ pub struct Change {
 }
 
 impl Change {
-    /// The object after it, if that is of this kind.
+    /// Returns the new object, if it is of this kind.
     pub fn written(&self, plural: &str) -> Option<&Value> {
         self.new.as_deref().filter(|_| self.kind == of(plural))
     }
@@ -46,7 +46,7 @@ pub struct Store {
     objects: BTreeMap<Id, Arc<Value>>,
     pub log: Vec<Change>,
     revision: u64,
-    /// One for each kind: nobody is woken by what does not concern him.
+    /// The latest revision of each kind, so that a change wakes only that kind's watchers.
     newest: Vec<watch::Sender<u64>>,
 }
 
@@ -60,7 +60,7 @@ impl Store {
         self.revision
     }
 
-    /// Tells of every change of a kind.
+    /// Returns a receiver that is notified of every change to a kind.
     pub fn follow(&self, kind: usize) -> watch::Receiver<u64> {
         self.newest[kind].subscribe()
     }
@@ -78,12 +78,13 @@ impl Store {
         self.list(of(plural)).map(|object| &**object)
     }
 
-    /// In whichever namespace. The name is a field of another object.
+    /// Finds an object in any namespace. `name` is a JSON value because it comes from another object.
     pub fn named(&self, plural: &str, name: &Value) -> Option<&Value> {
         self.each(plural).find(|object| *name == meta::name(object))
     }
 
-    /// The first change that `forbids` has words for. It sees the objects as they were after that, and all changes before.
+    /// Replays the log and fails at the first change that `forbids` rejects. `forbids` gets the objects after that
+    /// change, and all earlier changes.
     pub fn review(&self, forbids: fn(&Store, &Change, &[Change]) -> Option<String>) -> Result<(), String> {
         let mut then = Self::new(0);
         for (at, change) in self.log.iter().enumerate() {
@@ -109,7 +110,7 @@ impl Store {
         new
     }
 
-    /// The last state is the object with the revision at which it went.
+    /// Removes the object, and returns its last state with the revision of the deletion.
     pub fn remove(&mut self, kind: usize, mut last: Value) -> Arc<Value> {
         let revision = self.revision + 1;
         meta::set_resource_version(&mut last, revision);

@@ -1,4 +1,4 @@
-//! A cluster in one thread: the real controllers and the real scheduler, with an API server and kubelets that are simulated.
+//! A single-threaded cluster with the real controllers and scheduler, and a simulated API server and kubelets.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -23,65 +23,65 @@ use tokio::time::sleep;
 
 use crate::admission::Outage;
 use crate::clock;
-use crate::dice::Dice;
-use crate::rules::{Api, Patch, of};
-use crate::scenes::Scene;
-use crate::server::Line;
+use crate::rng::Rng;
+use crate::scenarios::Scenario;
+use crate::server::Connection;
+use crate::verbs::{Api, Patch, of};
 
-pub type Figures = BTreeMap<String, u64>;
+pub type Counters = BTreeMap<String, u64>;
 
 pub struct World {
-    pub scene: &'static Scene,
+    pub scenario: &'static Scenario,
     pub api: Mutex<Api>,
-    pub dice: Dice,
+    pub rng: Rng,
     /// The kind whose watches are often far behind the others.
-    pub laggard: usize,
+    pub lagging_kind: usize,
     pub outage: OnceLock<Outage>,
-    rough: AtomicBool,
-    figures: Mutex<Figures>,
+    has_faults: AtomicBool,
+    counters: Mutex<Counters>,
 }
 
 impl World {
     pub fn new(seed: u64) -> Arc<Self> {
-        let (scene, dice) = (Scene::of(seed), Dice::new(!seed));
-        let laggard = of(dice.pick(&Vec::from_iter(scene.kinds.split_whitespace())).expect("there are some"));
+        let (scenario, rng) = (Scenario::of(seed), Rng::new(!seed));
+        let lagging_kind = of(rng.pick(&Vec::from_iter(scenario.kinds.split_whitespace())).expect("there are some"));
         Arc::new(Self {
-            scene,
-            laggard,
+            scenario,
+            lagging_kind,
             api: Mutex::new(Api::new(seed)),
-            dice,
+            rng,
             outage: OnceLock::new(),
-            rough: AtomicBool::new(true),
-            figures: Mutex::default(),
+            has_faults: AtomicBool::new(true),
+            counters: Mutex::default(),
         })
     }
 
-    /// Whether things go wrong.
-    pub fn is_rough(&self) -> bool {
-        self.rough.load(Ordering::Relaxed)
+    /// Whether faults are being injected.
+    pub fn has_faults(&self) -> bool {
+        self.has_faults.load(Ordering::Relaxed)
     }
 
-    pub fn calm(&self) {
-        self.rough.store(false, Ordering::Relaxed);
+    pub fn stop_faults(&self) {
+        self.has_faults.store(false, Ordering::Relaxed);
     }
 
     pub fn count(&self, what: &'static str) {
-        *self.figures.lock().entry(what.to_owned()).or_default() += 1;
+        *self.counters.lock().entry(what.to_owned()).or_default() += 1;
     }
 
-    pub fn figures(&self) -> Figures {
-        self.figures.lock().clone()
+    pub fn counters(&self) -> Counters {
+        self.counters.lock().clone()
     }
 }
 
-/// What people do. An object that they name may have come or gone meanwhile; what they send is valid.
+/// User actions. Their requests must be valid, but may fail because an object was created or deleted meanwhile.
 impl World {
     pub fn all(&self, plural: &str) -> Vec<Arc<Value>> {
         self.api.lock().store.list(of(plural)).cloned().collect()
     }
 
     pub fn any(&self, plural: &str) -> Option<Arc<Value>> {
-        self.dice.pick(&self.all(plural)).cloned()
+        self.rng.pick(&self.all(plural)).cloned()
     }
 
     pub fn make(&self, plural: &str, namespace: &str, object: Value) {
@@ -118,18 +118,18 @@ pub struct Daemon {
 impl Daemon {
     pub fn keep<F, Fut>(world: &Arc<World>, run: F) -> Self
     where
-        F: Fn(Arc<World>, Arc<Line>, CancellationToken) -> Fut + Send + 'static,
+        F: Fn(Arc<World>, Arc<Connection>, CancellationToken) -> Fut + Send + 'static,
         Fut: Future<Output = ()> + Send,
     {
         let world = world.clone();
         let task = tokio::spawn(async move {
             loop {
                 let killed = CancellationToken::new();
-                let writes = if world.is_rough() { world.dice.within(1..60) } else { 0 };
+                let writes = if world.has_faults() { world.rng.within(1..60) } else { 0 };
                 killed
-                    .run_until_cancelled(run(world.clone(), Line::new(&world, &killed, writes), killed.clone()))
+                    .run_until_cancelled(run(world.clone(), Connection::new(&world, &killed, writes), killed.clone()))
                     .await;
-                sleep(world.dice.millis(0..3_000)).await;
+                sleep(world.rng.millis(0..3_000)).await;
             }
         });
         Self { task }
@@ -142,35 +142,35 @@ impl Drop for Daemon {
     }
 }
 
-/// For the controller manager of this process's world, if that is to do without one.
+/// The controller to disable in this process's simulation, if any.
 pub static LEFT_OUT: OnceLock<&str> = OnceLock::new();
 
-fn flags(scene: &Scene) -> Arc<Flags> {
+fn flags(scenario: &Scenario) -> Arc<Flags> {
     let off = LEFT_OUT.get().map(|name| format!("-{name},")).unwrap_or_default();
     let all = format!("--controllers={off}*,bootstrapsigner,tokencleaner");
-    let args = Args::parse_from(["kube-controller-manager", "--kubeconfig=none", &all].iter().chain(scene.flags));
+    let args = Args::parse_from(["kube-controller-manager", "--kubeconfig=none", &all].iter().chain(scenario.flags));
     let mut flags = Flags::check(args, &controller_manager::controllers::names()).expect("valid flags");
-    (scene.equip)(&mut flags);
+    (scenario.configure)(&mut flags);
     Arc::new(flags)
 }
 
-/// Now and then two of them: one is stopped or killed, and the other, who has stood by, takes over.
-pub async fn controllers(world: Arc<World>, line: Arc<Line>, token: CancellationToken) {
+/// Runs the controller manager. Sometimes it runs two: the first is stopped or killed, and the standby takes over.
+pub async fn controllers(world: Arc<World>, connection: Arc<Connection>, token: CancellationToken) {
     static FLAGS: OnceLock<Arc<Flags>> = OnceLock::new();
-    let flags = FLAGS.get_or_init(|| flags(world.scene));
-    let manager = |line: Arc<Line>| {
-        let own = line.client("kube-controller-manager");
-        let accounts = Some(move |account: &str| line.client(account));
+    let flags = FLAGS.get_or_init(|| flags(world.scenario));
+    let manager = |connection: Arc<Connection>| {
+        let own = connection.client("kube-controller-manager");
+        let accounts = Some(move |account: &str| connection.client(account));
         Manager::new(own, flags.clone(), &Health::new()).with_clock(clock::now).with_accounts(accounts)
     };
-    if !(world.is_rough() && world.dice.percent(15)) {
-        return manager(line).run(token).await;
+    if !(world.has_faults() && world.rng.percent(15)) {
+        return manager(connection).run(token).await;
     }
     let (killed, stop) = (token.child_token(), token.child_token());
-    let (first, second) = (manager(Line::new(&world, &killed, world.dice.within(1..40))), manager(line));
+    let (first, second) = (manager(Connection::new(&world, &killed, world.rng.within(1..40))), manager(connection));
     let Some(standby) = second.stand_by(&token).await else { return };
     let stopping = async {
-        sleep(world.dice.millis(2_000..15_000)).await;
+        sleep(world.rng.millis(2_000..15_000)).await;
         stop.cancel();
     };
     let stopped = killed.run_until_cancelled(futures::future::join(first.run(stop.clone()), stopping)).await;
@@ -179,24 +179,24 @@ pub async fn controllers(world: Arc<World>, line: Arc<Line>, token: Cancellation
     standby.take_over(token).await;
 }
 
-pub async fn schedulers(world: Arc<World>, line: Arc<Line>, token: CancellationToken) {
-    let client = line.client("kube-scheduler");
-    let config = Config::load(None, world.scene.features()).expect("the defaults are valid");
+pub async fn schedulers(world: Arc<World>, connection: Arc<Connection>, token: CancellationToken) {
+    let client = connection.client("kube-scheduler");
+    let config = Config::load(None, world.scenario.features()).expect("the defaults are valid");
     let health = Health::new();
     let names = config.profiles.iter().map(|profile| &*profile.scheduler_name);
     let writer = Arc::new(Writer::new(client.clone(), names, None));
-    let core = Core::new(config.profiles, config.backoff, world.dice.roll(), Metrics::new(health.metrics()));
+    let core = Core::new(config.profiles, config.backoff, world.rng.next_u64(), Metrics::new(health.metrics()));
     let shared = Shared::new(core);
-    let informers = scheduler::informers::start(&client, &shared, world.scene.features(), &token);
+    let informers = scheduler::informers::start(&client, &shared, world.scenario.features(), &token);
     tokio::select! { () = informers.synced() => {}, () = token.cancelled() => return }
     scheduler::scheduler::run(shared, writer, token).await;
 }
 
-/// Waits until `holds` says nothing any more; what it said last if that takes too long.
-pub async fn settles(limit: Duration, holds: impl Fn() -> Vec<String>) -> Result<(), Vec<String>> {
+/// Waits until `unmet` returns nothing. On a timeout, the error is its last result.
+pub async fn converge(limit: Duration, unmet: impl Fn() -> Vec<String>) -> Result<(), Vec<String>> {
     let deadline = tokio::time::Instant::now() + limit;
     loop {
-        let missing = holds();
+        let missing = unmet();
         if missing.is_empty() {
             return Ok(());
         }

@@ -141,7 +141,7 @@ mod tests {
     fn policies_bound_a_change() {
         let mut history = ScaleHistory::default();
         assert_eq!(ScaleHistory::default().apply_behavior(None, 1, 50, at(0)), (4, 50));
-        // Twice as many or four more in 15 seconds, whichever is more.
+        // The default allows doubling, or four more pods, per 15 seconds, whichever is more.
         let usual = Some(&HorizontalPodAutoscalerBehavior::default());
         assert_eq!(history.apply_behavior(usual, 2, 50, at(0)), (6, 50));
         history.record_scale(4, at(0));

@@ -97,13 +97,13 @@ mod tests {
     use crate::testing::{at, object, status};
 
     /// An autoscaler with a target of one queued job per pod.
-    struct Rig {
+    struct Fixture {
         hpa: Value,
         replicas: i32,
         features: Features,
     }
 
-    impl Rig {
+    impl Fixture {
         fn new(replicas: i32) -> Self {
             let target = json!({"type": "AverageValue", "averageValue": "1"});
             let metrics = json!([{"type": "External", "external": {"metric": {"name": "jobs"}, "target": target}}]);
@@ -146,43 +146,44 @@ mod tests {
 
     #[test]
     fn the_condition_is_stored_before_the_target_is_scaled_to_zero() {
-        let mut rig = Rig::new(2);
-        assert_eq!(rig.replicas_after(0), 2);
-        assert_eq!(rig.condition(SCALED_TO_ZERO)["status"], "True");
-        assert_eq!([0, 0, 3].map(|jobs| rig.replicas_after(jobs)), [0, 0, 3]);
-        assert_eq!(rig.condition(SCALED_TO_ZERO)["status"], "False");
+        let mut fixture = Fixture::new(2);
+        assert_eq!(fixture.replicas_after(0), 2);
+        assert_eq!(fixture.condition(SCALED_TO_ZERO)["status"], "True");
+        assert_eq!([0, 0, 3].map(|jobs| fixture.replicas_after(jobs)), [0, 0, 3]);
+        assert_eq!(fixture.condition(SCALED_TO_ZERO)["status"], "False");
     }
 
     #[test]
     fn a_manual_scale_to_zero_pauses_the_autoscaler() {
-        let mut rig = Rig::new(1);
-        assert_eq!([0, 0].map(|jobs| rig.replicas_after(jobs)), [1, 0]);
-        rig.replicas = 2;
-        assert_eq!(rig.replicas_after(2), 2);
-        rig.replicas = 0;
-        assert_eq!(rig.replicas_after(3), 0);
-        assert_eq!(rig.condition("ScalingActive")["reason"], "ScalingDisabled");
+        let mut fixture = Fixture::new(1);
+        assert_eq!([0, 0].map(|jobs| fixture.replicas_after(jobs)), [1, 0]);
+        fixture.replicas = 2;
+        assert_eq!(fixture.replicas_after(2), 2);
+        fixture.replicas = 0;
+        assert_eq!(fixture.replicas_after(3), 0);
+        assert_eq!(fixture.condition("ScalingActive")["reason"], "ScalingDisabled");
     }
 
     #[test]
     fn raising_min_replicas_leaves_zero() {
-        let mut rig = Rig::new(1);
-        assert_eq!([0, 0].map(|jobs| rig.replicas_after(jobs)), [1, 0]);
-        rig.hpa["spec"]["minReplicas"] = 2.into();
-        assert_eq!(rig.replicas_after(0), 2);
+        let mut fixture = Fixture::new(1);
+        assert_eq!([0, 0].map(|jobs| fixture.replicas_after(jobs)), [1, 0]);
+        fixture.hpa["spec"]["minReplicas"] = 2.into();
+        assert_eq!(fixture.replicas_after(0), 2);
     }
 
     #[test]
     fn conditions_have_the_generation_that_they_were_set_for() {
-        let mut rig = Rig::new(2);
-        assert_eq!([rig.sync(2), rig.sync(2)], [true, false]);
-        (rig.hpa["metadata"]["generation"], rig.replicas) = (2.into(), 0);
-        assert_eq!([rig.sync(2), rig.sync(2)], [true, false]);
-        let generations =
-            |rig: &Rig| ["ScalingActive", "ScalingLimited"].map(|it| rig.condition(it)[GENERATION].as_i64());
-        assert_eq!(generations(&rig), [Some(2), Some(1)]);
-        (rig.features, rig.replicas) = (Features::DEFAULT, 2);
-        assert_eq!([rig.sync(2), rig.sync(2)], [true, false]);
-        assert_eq!(generations(&rig), [None, None]);
+        let mut fixture = Fixture::new(2);
+        assert_eq!([fixture.sync(2), fixture.sync(2)], [true, false]);
+        (fixture.hpa["metadata"]["generation"], fixture.replicas) = (2.into(), 0);
+        assert_eq!([fixture.sync(2), fixture.sync(2)], [true, false]);
+        let generations = |fixture: &Fixture| {
+            ["ScalingActive", "ScalingLimited"].map(|it| fixture.condition(it)[GENERATION].as_i64())
+        };
+        assert_eq!(generations(&fixture), [Some(2), Some(1)]);
+        (fixture.features, fixture.replicas) = (Features::DEFAULT, 2);
+        assert_eq!([fixture.sync(2), fixture.sync(2)], [true, false]);
+        assert_eq!(generations(&fixture), [None, None]);
     }
 }

@@ -185,7 +185,7 @@ mod tests {
 
     #[test]
     fn who_says_nothing_makes_it_less_extreme() {
-        // Three times as much as wanted, but of one pod in two.
+        // Usage is three times the target, but only one of the two pods has metrics.
         check(2, &[share(Some(3.0), true), share(None, true)], 3);
         check(2, &[share(Some(1.5), true), share(None, true)], 2);
         check(2, &[share(Some(0.1), true), share(None, true)], 2);

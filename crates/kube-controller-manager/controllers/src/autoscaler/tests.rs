@@ -2,7 +2,7 @@ use serde_json::{Value, json};
 
 use super::resource::request;
 use super::*;
-use crate::testing::{at, object, said, status};
+use crate::testing::{at, event_lines, object, status};
 
 const NOW: i64 = 100_000;
 
@@ -77,7 +77,7 @@ fn as_many_as_bring_the_use_to_its_target() {
     let busy = run(json!({}), 2, Ok(usage(&[0.1, 0.1])));
     assert_eq!(busy.replicas, Some(4));
     let why = "SuccessfulRescale: New size: 4; reason: cpu resource utilization (percentage of request) above target";
-    assert_eq!(said(&busy.plan), [why]);
+    assert_eq!(event_lines(&busy.plan), [why]);
     let shown = status(&busy.plan).expect("a status");
     let metric = json!([{"type": "Resource", "resource": {"name": "cpu",
         "current": {"averageUtilization": 100, "averageValue": "100m"}}}]);
@@ -101,13 +101,13 @@ fn without_metrics_nothing_changes() {
     assert_eq!(condition(&blind, "ScalingActive")["reason"], "FailedGetResourceMetric");
 }
 
-/// One metric that others serve, of two pods: the replicas, what is shown of it, and why.
+/// Checks one custom or external metric with two pods. `expected` is the replicas, the metric's status and the reason.
 fn check_custom(metric: Value, values: Values, expected: (Option<i32>, Value, &str)) {
     let custom = CustomMetrics::from([(0, Ok(values))]);
     let decision = run_with(json!({"metrics": [metric]}), 2, Ok(Usage::new()), &custom);
     let shown = status(&decision.plan).expect("a status")["currentMetrics"][0].clone();
     let kind = shown["type"].as_str().unwrap_or_default().to_lowercase();
-    let why = said(&decision.plan).first().cloned().unwrap_or_default();
+    let why = event_lines(&decision.plan).first().cloned().unwrap_or_default();
     assert_eq!((decision.replicas, &shown[kind]["current"]), (expected.0, &expected.1));
     assert!(why.contains(expected.2), "{why}");
 }
@@ -169,7 +169,7 @@ fn what_keeps_it_from_scaling_is_said() {
     let busy = |change| run_changed(json!({}), 2, Ok(usage(&[0.1, 0.1])), &CustomMetrics::new(), change);
     let refused = busy(|observed| observed.update_error = Some("denied"));
     assert_eq!((refused.replicas, &condition(&refused, "AbleToScale")["reason"]), (None, &json!("FailedUpdateScale")));
-    assert!(said(&refused.plan)[0].starts_with("FailedRescale: New size: 4;"));
+    assert!(event_lines(&refused.plan)[0].starts_with("FailedRescale: New size: 4;"));
     let shared = busy(|observed| observed.selecting_hpas = vec!["ns/a".into(), "ns/b".into()].leak());
     assert_eq!((shared.replicas, &condition(&shared, "ScalingActive")["reason"]), (None, &json!("AmbiguousSelector")));
 }
@@ -184,8 +184,8 @@ fn a_metric_that_fails_keeps_its_place_and_is_told() {
     let decision = run(json!({"metrics": metrics}), 2, Ok(usage(&[0.1, 0.1])));
     assert_eq!(decision.replicas, Some(4));
     assert_eq!(status(&decision.plan).expect("a status")["currentMetrics"][1]["type"], "Resource");
-    assert!(said(&decision.plan)[0].starts_with("FailedGetContainerResourceMetric"));
-    assert!(said(&decision.plan)[0].ends_with("container none not found in Pod p0"));
+    assert!(event_lines(&decision.plan)[0].starts_with("FailedGetContainerResourceMetric"));
+    assert!(event_lines(&decision.plan)[0].ends_with("container none not found in Pod p0"));
 }
 
 #[test]
@@ -198,7 +198,7 @@ fn a_target_whose_pods_are_not_found_is_not_scaled_to_the_least() {
     let decision = run_changed(spec, 4, Ok(Usage::new()), &custom, |observed| observed.pods = &[]);
     assert_eq!(decision.replicas, None);
     assert!(
-        said(&decision.plan)[1]
+        event_lines(&decision.plan)[1]
             .contains("q external metric value: failed to get external metric q: unable to calculate ready")
     );
 }
@@ -260,7 +260,7 @@ fn a_part_of_a_pod_does_not_stand_for_it() {
 fn of_metrics_that_agree_the_first_is_named() {
     let custom = CustomMetrics::from([(0, Ok(Values::One(4000))), (1, Ok(Values::One(4000)))]);
     let spec = json!({"metrics": [external("a", "1"), external("b", "1")]});
-    assert!(said(&run_with(spec, 2, Ok(Usage::new()), &custom).plan)[0].contains("external metric a("));
+    assert!(event_lines(&run_with(spec, 2, Ok(Usage::new()), &custom).plan)[0].contains("external metric a("));
 }
 
 #[test]

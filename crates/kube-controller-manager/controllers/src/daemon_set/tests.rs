@@ -110,7 +110,7 @@ fn rolling(surge: i32) -> DaemonSet {
     }))
 }
 
-/// The nodes are `a`, `b` and the tainted `t`. A pod's name tells its node, and then what it is like.
+/// The nodes are `a`, `b` and the tainted `t`. A pod's name is its node followed by its properties.
 fn run(set: &DaemonSet, names: &[&str], backoff: &mut Backoff) -> Plan {
     let template = set.spec.clone().unwrap_or_default().template;
     let current = Arc::new(revision::ensure(set, &template, &[], None, &|_| false).expect("no collision").revision);
@@ -152,7 +152,7 @@ fn an_old_pod_goes_though_a_taint_denies_it_a_successor() {
     }
 }
 
-/// The end of the old pod may have brought the node down, or a pod of an earlier attempt.
+/// Stopping the old pod, or a pod of an earlier attempt, may be what brought the node down.
 #[test]
 fn a_pod_of_a_lost_node_counts_as_unavailable_until_it_is_gone() {
     for pod in ["t-old-going", "t-going", "t-old-unready-going", "deleted-unready", "deleted-old-going"] {

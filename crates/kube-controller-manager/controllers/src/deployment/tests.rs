@@ -3,7 +3,7 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::testing::{at, object, said, status, writes};
+use crate::testing::{at, event_lines, object, status, writes};
 
 fn deployment(replicas: i32, strategy: Value) -> Deployment {
     object(json!({
@@ -20,7 +20,7 @@ fn rolling(surge: Value, unavailable: Value) -> Value {
     json!({"type": "RollingUpdate", "rollingUpdate": {"maxSurge": surge, "maxUnavailable": unavailable}})
 }
 
-/// (image, wanted, available), marked as scaled for `desired` with a surge of one
+/// Returns a ReplicaSet that is annotated as scaled for `desired` replicas with a surge of one.
 fn set(image: &str, wanted: i32, available: i32, desired: i32) -> Arc<ReplicaSet> {
     Arc::new(object(json!({
         "metadata": {
@@ -48,7 +48,7 @@ fn run(deployment: &Deployment, sets: &[Arc<ReplicaSet>]) -> Plan {
 }
 
 fn check(deployment: &Deployment, sets: &[Arc<ReplicaSet>], expected: &[&str]) {
-    let lines: Vec<String> = said(&run(deployment, sets))
+    let lines: Vec<String> = event_lines(&run(deployment, sets))
         .into_iter()
         .filter_map(|line| line.strip_prefix("ScalingReplicaSet: Scaled ").map(str::to_owned))
         .collect();
@@ -62,7 +62,7 @@ fn a_new_deployment_gets_its_first_set() {
     assert!(create.starts_with("create replicasets/web-"), "{create}");
     assert!(format!("{:?}", plan.ops[0]).contains(REVISION), "it goes with the status");
     let name = create.trim_start_matches("create replicasets/");
-    assert_eq!(said(&plan), [format!("ScalingReplicaSet: Scaled up replica set {name} from 0 to 3")]);
+    assert_eq!(event_lines(&plan), [format!("ScalingReplicaSet: Scaled up replica set {name} from 0 to 3")]);
     let status = status(&plan).expect("written");
     assert_eq!(status["conditions"][0]["reason"], "MinimumReplicasUnavailable");
 }
@@ -79,13 +79,13 @@ fn rolling_steps() {
         &[set("v1", 3, 3, 3), set("v2", 1, 1, 3)],
         &["down replica set web-v1 from 3 to 2"],
     );
-    // Broken old pods make room at once.
+    // Unavailable old pods are removed at once.
     check(
         &with(json!(1), json!(1)),
         &[set("v1", 3, 0, 3), set("v2", 1, 0, 3)],
         &["down replica set web-v1 from 3 to 2"],
     );
-    // 25 % of three: one above, none below.
+    // 25 % of three rounds up to a surge of one, and down to no unavailable pod.
     check(
         &with(json!("25%"), json!("25%")),
         &[set("v1", 3, 3, 3), set("v2", 0, 0, 3)],
@@ -116,7 +116,7 @@ fn recreate_waits_for_the_old() {
     let sets = [set("v1", 0, 0, 2)];
     let observed =
         Observed { deployment: &deployment, sets: &sets, pods: &pods, name_taken: &|_| false, failure: None };
-    assert!(said(&plan(&observed, at(1000))).is_empty());
+    assert!(event_lines(&plan(&observed, at(1000))).is_empty());
 }
 
 #[test]

@@ -2,7 +2,7 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::plan::Verb;
-use crate::testing::{at, line, object, said, status, writes};
+use crate::testing::{at, event_lines, line, object, status, writes};
 
 fn job(spec: Value, status: Value) -> Job {
     let mut full = json!({
@@ -86,7 +86,7 @@ fn the_deadline_ends_a_job_in_two_steps() {
     assert_eq!(failure_action["conditions"][0]["type"], "FailureTarget");
     let last = run(&late(failure_action), &[]);
     assert_eq!(status(&last).expect("written")["conditions"][1]["type"], "Failed");
-    assert_eq!(said(&last), ["DeadlineExceeded: Job was active longer than specified deadline"]);
+    assert_eq!(event_lines(&last), ["DeadlineExceeded: Job was active longer than specified deadline"]);
     assert!(last.events.is_empty(), "it is said only if the status is written");
 }
 
@@ -108,7 +108,7 @@ fn failed(name: &str, index: i32, failures: i32) -> Arc<Pod> {
 fn each_index_has_its_own_limit() {
     let spec = json!({"completionMode": "Indexed", "completions": 3, "parallelism": 3, "backoffLimitPerIndex": 1});
     let first = run(&job(spec.clone(), json!({})), &[failed("a", 0, 0), failed("b", 1, 1)]);
-    // The first may be tried again, so its pod stays until the next one is there; the second may not.
+    // The first index can be retried, so its pod is kept until the replacement exists. The second cannot.
     assert_eq!(writes(&first), ["patch pods/b", "create pods/j-0-", "create pods/j-2-"]);
     assert_eq!(status(&first).expect("written")["failedIndexes"], "1");
     let Verb::Create(next) = &first.ops.iter().find(|op| line(op) == "create pods/j-0-").expect("made").verb else {

@@ -2,7 +2,7 @@ use serde_json::Value;
 
 use super::*;
 use crate::plan::Verb;
-use crate::testing::{line, object, said};
+use crate::testing::{event_lines, line, object};
 
 fn user(entry: Value, node: &str, status: Value) -> Arc<Pod> {
     let spec = json!({"containers": [], "nodeName": node, "resourceClaims": [entry]});
@@ -61,7 +61,7 @@ fn a_claim_is_made_once_and_then_named() {
     assert!(matches!(for_pod(&named, &[], true).ops[0].guard, Some(Guard::Absent { .. })));
     assert!(for_pod(&from_template(json!({"phase": "Failed"})), &[], true).is_empty());
     let missing = "FailedResourceClaimCreation: PodResourceClaim gpu: resource claim template \"t\": resourceclaimtemplate.resource.k8s.io \"t\" not found";
-    assert_eq!(said(&for_pod(&new, &[], false)), [missing]);
+    assert_eq!(event_lines(&for_pod(&new, &[], false)), [missing]);
     assert!(prefix(&"p".repeat(253), &"e".repeat(63)).len() <= MAX_PREFIX + 2);
 }
 

@@ -1,7 +1,7 @@
 use serde_json::{Value, json};
 
 use super::*;
-use crate::testing::{at, object, said, writes};
+use crate::testing::{at, event_lines, object, writes};
 
 /// (ordinal, phase, ready, revision)
 type Given<'a> = (i32, &'a str, bool, &'a str);
@@ -106,12 +106,12 @@ fn creating_is_announced() {
     }));
     let observed = Observed { set: &set, pods: &[], revisions: &[], name_taken: &|_| false, claims: &[] };
     let expected = ["SuccessfulCreate: create Pod db-0 in StatefulSet db successful"];
-    assert_eq!(said(&plan(Features::DEFAULT, &observed, &|_| false, at(0))), expected);
+    assert_eq!(event_lines(&plan(Features::DEFAULT, &observed, &|_| false, at(0))), expected);
 }
 
 #[test]
 fn claims_are_owned_by_what_they_go_with() {
-    // The uid of the owner of the claim of ordinal 0, before and after; and what else is written.
+    // Checks the owner UID of ordinal 0's PVC before and after the sync, and the other writes.
     let check = |[deleted, scaled]: [&str; 2], replicas: i32, has_pod: bool, before: &str, expected: &[&str]| {
         let spec = json!({"replicas": replicas, "volumeClaimTemplates": [{"metadata": {"name": "d"}}],
             "persistentVolumeClaimRetentionPolicy": {"whenDeleted": deleted, "whenScaled": scaled}});

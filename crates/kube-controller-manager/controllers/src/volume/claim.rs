@@ -248,7 +248,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::testing::{line, object, said, written};
+    use crate::testing::{event_lines, line, object, written};
 
     fn volume(name: &str, size: &str, claim_ref: Value) -> Arc<PersistentVolume> {
         let status = json!({"phase": if claim_ref["uid"].is_null() { "Available" } else { "Bound" }});
@@ -269,8 +269,8 @@ mod tests {
         let plan = plan(claim, &Observed { volumes, class: None, classes: &[], node: None, users: &[] }, false);
         assert_eq!(plan.ops.iter().map(line).collect::<Vec<_>>(), ops);
         let said: Vec<String> =
-            said(&plan).iter().map(|e| e.split(':').next().unwrap_or_default().to_owned()).collect();
-        assert_eq!(said, events);
+            event_lines(&plan).iter().map(|e| e.split(':').next().unwrap_or_default().to_owned()).collect();
+        assert_eq!(event_lines, events);
     }
 
     #[test]

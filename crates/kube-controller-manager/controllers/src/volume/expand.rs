@@ -53,7 +53,7 @@ pub fn plan(claim: &PersistentVolumeClaim, volume: &PersistentVolume) -> Plan {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::{line, object, said};
+    use crate::testing::{event_lines, line, object};
 
     fn check(asked: &str, has: &str, volume: &str, by: &str, ops: &[&str], event: &str) {
         let claim: PersistentVolumeClaim = object(json!({"metadata": {"name": "x", "namespace": "ns", "uid": "u"},
@@ -64,7 +64,7 @@ mod tests {
             "spec": {"capacity": {"storage": volume}, "claimRef": of}}));
         let plan = plan(&claim, &volume);
         assert_eq!(plan.ops.iter().map(line).collect::<Vec<_>>(), ops);
-        assert!(said(&plan).first().map_or("", String::as_str).starts_with(event), "{plan:?}");
+        assert!(event_lines(&plan).first().map_or("", String::as_str).starts_with(event), "{plan:?}");
     }
 
     #[test]

@@ -79,7 +79,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::testing::{object, said, written};
+    use crate::testing::{event_lines, object, written};
 
     const UID: &str = "00000000-0000-0000-0000-00000000000a";
 
@@ -96,7 +96,7 @@ mod tests {
     #[test]
     fn provisioning_needs_the_flag() {
         let plan = provisioned(false);
-        assert!(plan.ops.is_empty() && said(&plan)[0].contains("--enable-hostpath-provisioner"), "{plan:?}");
+        assert!(plan.ops.is_empty() && event_lines(&plan)[0].contains("--enable-hostpath-provisioner"), "{plan:?}");
     }
 
     #[test]

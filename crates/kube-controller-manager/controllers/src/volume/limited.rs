@@ -91,7 +91,7 @@ mod tests {
     use serde_json::Value;
 
     use super::*;
-    use crate::testing::{line, object, said};
+    use crate::testing::{event_lines, line, object};
     use crate::volume::{claim, expand};
 
     fn class() -> StorageClass {
@@ -119,7 +119,7 @@ mod tests {
         let refused = |volume: PersistentVolume| refuse(&selected, &class(), &nodes, &[Arc::new(volume)]);
         let plan = refused(volume("2Gi", "other")).expect("refused");
         assert_eq!(line(&plan.ops[0]), "update persistentvolumeclaims/x");
-        assert!(said(&plan)[0].ends_with("volume of 2Gi: node a has room for only 1Gi"), "{plan:?}");
+        assert!(event_lines(&plan)[0].ends_with("volume of 2Gi: node a has room for only 1Gi"), "{plan:?}");
         assert!(refused(volume("1Gi", "other")).is_none());
         assert!(refused(volume("2Gi", "x")).is_none(), "its own PV does not count against it");
         let mut created = volume("2Gi", "other");
@@ -132,7 +132,10 @@ mod tests {
         let (waiting, mut nodes) =
             (claim(json!({}), json!({})), vec![node("a", json!("no loop")), node("b", json!(0))]);
         let plan = refuse(&waiting, &class(), &nodes, &[]).expect("refused");
-        assert!(plan.ops.is_empty() && said(&plan)[0].contains("node a cannot enforce volume sizes: no loop; node b"));
+        assert!(
+            plan.ops.is_empty()
+                && event_lines(&plan)[0].contains("node a cannot enforce volume sizes: no loop; node b")
+        );
         nodes.push(node("c", json!(2u64 << 30)));
         assert!(refuse(&waiting, &class(), &nodes, &[]).is_none());
     }

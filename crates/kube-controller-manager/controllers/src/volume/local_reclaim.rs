@@ -97,7 +97,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::testing::{line, object, said, written};
+    use crate::testing::{event_lines, line, object, written};
 
     fn volume(phase: &str, policy: &str, has_finalizer: bool) -> PersistentVolume {
         let spec = json!({"claimRef": {"namespace": "ns", "name": "x", "uid": "c"}, "persistentVolumeReclaimPolicy": policy,
@@ -127,7 +127,7 @@ mod tests {
         let released = volume("Released", "Delete", true);
         assert!(plan(&released, None, Some(&node("u"))).ops.is_empty());
         let older = plan(&released, None, Some(&Node::default()));
-        assert!(older.ops.is_empty() && said(&older)[0].contains("must be upgraded"));
+        assert!(older.ops.is_empty() && event_lines(&older)[0].contains("must be upgraded"));
         for node in [Some(node("other")), None] {
             let freed = plan(&released, None, node.as_ref());
             assert!(freed.ops[0].guard.is_some(), "the cached Node may be stale");

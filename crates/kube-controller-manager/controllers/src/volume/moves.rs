@@ -158,7 +158,7 @@ mod tests {
     use serde_json::Value;
 
     use super::*;
-    use crate::testing::{at, object, said, writes, written};
+    use crate::testing::{at, event_lines, object, writes, written};
 
     /// Returns a source whose deadline is second 60.
     fn source(phase: &str, run: &str, follows: Option<&str>) -> PersistentVolume {
@@ -210,7 +210,7 @@ mod tests {
     fn the_switch_waits_until_the_source_node_knows_of_it() {
         let plan = |node| plan_at(60, &source("Switching", "r", None), None, node);
         let waiting = plan(json!({HELD: "u", SUPERSEDED: ""}));
-        assert!(waiting.ops.is_empty() && said(&waiting)[0].starts_with("VolumeMoveBlocked"));
+        assert!(waiting.ops.is_empty() && event_lines(&waiting)[0].starts_with("VolumeMoveBlocked"));
         for node in [json!({HELD: "u", SUPERSEDED: "u"}), json!({HELD: "u"}), json!({HELD: "", SUPERSEDED: ""})] {
             assert_eq!(writes(&plan(node)), ["create persistentvolumeclaims/x"]);
         }

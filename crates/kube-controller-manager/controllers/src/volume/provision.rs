@@ -121,7 +121,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::testing::{line, object, said};
+    use crate::testing::{event_lines, line, object};
 
     #[test]
     fn who_makes_a_volume() {
@@ -132,7 +132,7 @@ mod tests {
             let mut made = Plan::default();
             plan(&claim, &class, node, &mut made);
             assert_eq!(made.ops.iter().map(line).collect::<Vec<_>>(), ops);
-            assert!(said(&made).first().map_or("", String::as_str).starts_with(event), "{made:?}");
+            assert!(event_lines(&made).first().map_or("", String::as_str).starts_with(event), "{made:?}");
         };
         check(LOCAL, Some(&Node::default()), &["create persistentvolumes/pvc-u"], "");
         check(local_volumes::limited::PROVISIONER, Some(&Node::default()), &["create persistentvolumes/pvc-u"], "");
@@ -165,7 +165,7 @@ mod tests {
         for spec in [tuned, json!({"dataSource": source}), json!({"volumeMode": "Block"}), json!({"selector": {}})] {
             let mut made = Plan::default();
             plan(&object(json!({"spec": spec})), &class, Some(&Node::default()), &mut made);
-            assert!(made.ops.is_empty() && said(&made)[0].starts_with("ProvisioningFailed"), "{made:?}");
+            assert!(made.ops.is_empty() && event_lines(&made)[0].starts_with("ProvisioningFailed"), "{made:?}");
         }
     }
 
@@ -174,6 +174,6 @@ mod tests {
         let annotations = BTreeMap::from(PROVISIONER_ANNOTATIONS.map(|name| (name, "example.com/p")));
         let mut made = Plan::default();
         request_external(&object(json!({"metadata": {"annotations": annotations}})), "example.com/p", &mut made);
-        assert!(made.ops.is_empty() && said(&made)[0].starts_with("ExternalProvisioning"), "{made:?}");
+        assert!(made.ops.is_empty() && event_lines(&made)[0].starts_with("ExternalProvisioning"), "{made:?}");
     }
 }

@@ -151,7 +151,7 @@ mod tests {
         check(of(), "Available", claim("u", ""), &[]);
         check(of(), "Available", claim("u", "other"), &status);
         check(of(), "Released", claim("u", "other"), &["delete persistentvolumes/v"]);
-        // Another claim of the same name is not the one.
+        // A PVC with the same name but another UID is not the bound one.
         check(of(), "Bound", claim("w", "v"), &status);
         check(of(), "Released", None, &["delete persistentvolumes/v"]);
     }

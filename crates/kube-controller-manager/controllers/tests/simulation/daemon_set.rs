@@ -46,7 +46,7 @@ fn sync(world: &mut World) {
     world.apply(&plan);
 }
 
-/// The scheduler's part: a pinned pod lands on its node.
+/// Stands in for the scheduler: binds each pod to its target node.
 fn bind_pods(world: &mut World) {
     for pod in world.list::<Pod>().iter().filter(|pod| pods::node_name(pod).is_empty()) {
         let node = daemon_set::placement::target_node(pod);
@@ -90,7 +90,7 @@ fn settle(world: &mut World, check: impl Fn(&World)) {
     panic!("not settled: {:#?}", world.get::<DaemonSet>(NAME).and_then(|found| found.status));
 }
 
-fn story(seed: u64) {
+fn scenario(seed: u64) {
     let mut world = World::new(seed);
     for index in 0..NODES {
         let node = json!({"metadata": {"name": format!("n{index}")}, "spec": {}});
@@ -116,5 +116,5 @@ fn story(seed: u64) {
 
 #[test]
 fn one_pod_per_node_within_the_limits() {
-    for_seeds(story);
+    for_seeds(scenario);
 }

@@ -9,7 +9,7 @@ use serde_json::json;
 use crate::for_seeds;
 use crate::world::{World, kind_of};
 
-/// A graph that knows all of the world, though it heard of it in random order.
+/// Returns a graph of all objects, which are added in random order.
 fn graph(world: &mut World) -> (Graph, Vec<String>) {
     let kind: Kind = kind_of::<ConfigMap>();
     let mut nodes: Vec<Node> =

@@ -35,7 +35,7 @@ fn sync(world: &mut World) {
     world.apply(&plan);
 }
 
-/// Runs to the end; counts how every pod ended, by uid, as a witness.
+/// Runs the Job to its end, and independently records the outcome of each pod by UID.
 fn run(world: &mut World, failing_percent: u32) -> Job {
     let mut ended: BTreeMap<String, &'static str> = BTreeMap::new();
     for _ in 0..20_000 {
@@ -48,7 +48,7 @@ fn run(world: &mut World, failing_percent: u32) -> Job {
             }),
             _ => world.tick(10),
         }
-        // Finished pods are deleted by somebody now and then; that must not lose their count.
+        // Finished pods are deleted now and then. They must still be counted.
         if world.chance(2) {
             delete_some_finished_pod(world);
         }

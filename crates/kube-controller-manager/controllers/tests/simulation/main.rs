@@ -1,5 +1,5 @@
-//! Controllers against a small world: random order, crashes between any two writes, and invariants that hold after
-//! every step. Each seed is a different story; a failing one prints itself.
+//! Runs controllers against a small fake cluster in random order, with crashes between any two writes, and checks
+//! invariants after every step. A failure names its seed.
 
 mod daemon_set;
 mod deployment;
@@ -8,10 +8,10 @@ mod job;
 mod stateful_set;
 mod world;
 
-/// Runs a story for many seeds.
-fn for_seeds(story: fn(u64)) {
+/// Runs a scenario with several seeds.
+fn for_seeds(scenario: fn(u64)) {
     for seed in 0..12 {
-        let outcome = std::panic::catch_unwind(|| story(seed));
+        let outcome = std::panic::catch_unwind(|| scenario(seed));
         assert!(outcome.is_ok(), "seed {seed} failed");
     }
 }

@@ -75,7 +75,7 @@ fn settle(world: &mut World, check: impl Fn(&World)) {
     panic!("not settled: {:#?}", world.get::<StatefulSet>(NAME).and_then(|found| found.status));
 }
 
-/// In order: whoever exists, all below exist and are ready, but for the one being worked on.
+/// Checks OrderedReady: all pods below an existing ordinal exist and are ready, except the one being replaced.
 fn check_order(world: &World) {
     let ready = ordinals(world, |pod| pods::is_ready(pod) && !pod.deleting());
     let starting = ordinals(world, |pod| !pods::is_ready(pod) && !pod.deleting());

@@ -63,7 +63,7 @@ impl World {
         assert!(self.write(&Op::update(&object)), "nobody else writes");
     }
 
-    /// Carries out a plan, or the beginning of it: one time in ten the process dies in the middle.
+    /// Executes a plan. One time in ten, a simulated crash ends it early.
     pub fn apply(&mut self, plan: &Plan) {
         let crash = if self.chance(10) { self.rng.random_range(0..=plan.ops.len()) } else { plan.ops.len() };
         self.events.extend(plan.events.iter().map(|event| format!("{} {}", event.reason, event.message)));
@@ -76,7 +76,7 @@ impl World {
         }
     }
 
-    /// One request; false when its preconditions do not hold.
+    /// Executes one write. Returns false if its preconditions fail.
     pub fn write(&mut self, op: &Op) -> bool {
         let plural = op.target.kind.plural.to_string();
         self.serial += 1;
@@ -153,7 +153,7 @@ impl World {
             new["metadata"]["generation"] = json!(generation + 1);
         }
         let empty = new["metadata"]["finalizers"].as_array().is_none_or(Vec::is_empty);
-        // Pods go when the kubelet says so, everything else with its last finalizer.
+        // A pod is removed only by the kubelet, and any other object when its last finalizer is removed.
         if !new["metadata"]["deletionTimestamp"].is_null() && empty && plural != "pods" {
             self.objects.remove(&(plural, name));
         } else {
@@ -184,7 +184,8 @@ impl World {
         self.store(key.0, key.1, &old, new);
     }
 
-    /// A kubelet and a scheduler in one: some pod makes a step. `outcome` says how a running pod goes on.
+    /// Stands in for the scheduler and the kubelet: advances one random pod. `outcome` returns a running pod's next
+    /// phase.
     pub fn run_some_pod(&mut self, outcome: impl FnOnce(&mut Self, &Pod) -> &'static str) {
         let pods = self.list::<Pod>();
         if pods.is_empty() {
@@ -230,7 +231,7 @@ fn running(now: Timestamp) -> Value {
     })
 }
 
-/// A merge patch; a strategic one knows the two keyed lists that plans patch.
+/// Applies a merge patch. A strategic patch supports only the two keyed lists that plans patch.
 fn merge(target: &mut Value, patch: &Value, strategic: bool) {
     let Some(fields) = patch.as_object() else {
         *target = patch.clone();

@@ -24,7 +24,7 @@ use crate::queue::{Failure, Place};
 use crate::report::Report;
 
 impl Core {
-    /// Continues a preemption with the extenders' response to [`Effect::ProcessPreemption`](super::Effect::Plead).
+    /// Continues a preemption with the extenders' response to [`Effect::ProcessPreemption`](super::Effect::ProcessPreemption).
     ///
     /// Returns `None` if the pod was deleted.
     pub fn handle_preempt_response(

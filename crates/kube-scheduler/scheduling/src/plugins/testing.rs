@@ -25,7 +25,7 @@ pub fn cluster(
     snapshot
 }
 
-/// What one plugin says about each node: `None` when it lets the pod through.
+/// Returns one plugin's rejection for each node, or `None` where the pod fits.
 pub fn verdicts(plugin: &str, args: Value, snapshot: &Snapshot, pod: &PodInfo) -> Vec<Option<String>> {
     let plugin = plugins::build(plugin, &args).expect("the plugin");
     let cycle = Cycle { snapshot, pod };

@@ -19,7 +19,7 @@ use crate::testing::{labelled, pod};
 const NONE: &str = "cannot allocate all claims";
 
 /// Nodes `a` and `b`, and the class `gpu` of the driver `d.io`.
-struct Rig(Snapshot);
+struct Fixture(Snapshot);
 
 fn typed<T: serde::de::DeserializeOwned>(value: Value) -> T {
     serde_json::from_value(value).expect("the right shape")
@@ -54,15 +54,15 @@ fn user(claim: &str) -> PodInfo {
     pod("p", json!({"spec": {"resourceClaims": [{"name": "c", "resourceClaimName": claim}]}}))
 }
 
-impl Rig {
-    /// With these devices on `a`.
+impl Fixture {
+    /// Creates a cluster with these devices on node `a`.
     fn new(devices: Value) -> Self {
-        let mut rig = Rig(cluster([labelled("a", json!({"rack": "1"})), labelled("b", json!({}))], []));
+        let mut fixture = Fixture(cluster([labelled("a", json!({"rack": "1"})), labelled("b", json!({}))], []));
         let config = json!({"config": [{"opaque": {"driver": "d.io", "parameters": {}}}]});
         let class = json!({"spec": with(selects("device.driver == 'd.io'"), config)});
-        rig.0.devices.set_class("gpu", Some(&typed(class)));
-        rig.slice("a", json!({"nodeName": "a", "devices": devices}));
-        rig
+        fixture.0.devices.set_class("gpu", Some(&typed(class)));
+        fixture.slice("a", json!({"nodeName": "a", "devices": devices}));
+        fixture
     }
 
     fn slice(&mut self, name: &str, spec: Value) -> Arc<ResourceSlice> {
@@ -89,7 +89,7 @@ impl Rig {
         )
     }
 
-    /// A new claim gets its devices on `a`, and keeps them.
+    /// Allocates devices on node `a` to a new claim, and stores the allocation.
     fn allocate(&mut self, devices: Value) -> Result<Arc<AllocationResult>, String> {
         let is_unused = |name: &String| self.0.devices.claim("default", name).is_none();
         let name = (0..usize::MAX).map(|n| format!("claim-{n}")).find(is_unused).expect("an unused name");
@@ -123,35 +123,35 @@ impl Rig {
 
 #[test]
 fn a_device_is_given_once_and_again_when_it_is_back() {
-    let mut rig = Rig::new(json!([gpu("x", 0), gpu("y", 1), gpu("z", 1)]));
-    rig.check(only(selects("device.attributes['d.io'].numa == 1")), "r=y");
-    rig.check(only(json!({"allocationMode": "All"})), NONE);
-    rig.check(only(json!({"allocationMode": "All", "adminAccess": true})), "r=x r=y r=z");
-    rig.check(only(json!({"count": 3})), NONE);
-    rig.check(only(json!({"count": 2})), "r=x r=z");
-    rig.check(only(json!({})), NONE);
-    assert!(rig.0.devices.set_claim(&key("claim-0"), None));
-    rig.check(only(json!({})), "r=y");
+    let mut fixture = Fixture::new(json!([gpu("x", 0), gpu("y", 1), gpu("z", 1)]));
+    fixture.check(only(selects("device.attributes['d.io'].numa == 1")), "r=y");
+    fixture.check(only(json!({"allocationMode": "All"})), NONE);
+    fixture.check(only(json!({"allocationMode": "All", "adminAccess": true})), "r=x r=y r=z");
+    fixture.check(only(json!({"count": 3})), NONE);
+    fixture.check(only(json!({"count": 2})), "r=x r=z");
+    fixture.check(only(json!({})), NONE);
+    assert!(fixture.0.devices.set_claim(&key("claim-0"), None));
+    fixture.check(only(json!({})), "r=y");
 }
 
 #[test]
 fn what_is_wrong_with_a_claim_is_said() {
-    let mut rig = Rig::new(json!([gpu("x", 0)]));
-    rig.check(only(json!({"deviceClassName": "tpu"})), "request r: device class tpu does not exist");
+    let mut fixture = Fixture::new(json!([gpu("x", 0)]));
+    fixture.check(only(json!({"deviceClassName": "tpu"})), "request r: device class tpu does not exist");
     let failed = "request r: selector #0: CEL runtime error: no such key: model";
-    rig.check(only(selects("device.attributes['d.io'].model == 'a'")), failed);
-    rig.check(only(with(selects("false"), json!({"allocationMode": "All"}))), NONE);
-    assert_eq!(rig.steps("none").expect_err("it is missing"), "could not find ResourceClaim \"default/none\"");
+    fixture.check(only(selects("device.attributes['d.io'].model == 'a'")), failed);
+    fixture.check(only(with(selects("false"), json!({"allocationMode": "All"}))), NONE);
+    assert_eq!(fixture.steps("none").expect_err("it is missing"), "could not find ResourceClaim \"default/none\"");
 }
 
 #[test]
 fn a_first_choice_is_taken_back_for_a_constraint() {
     let pair = |constraint: Value| json!({"requests": [ask("r", json!({})), ask("s", json!({}))], "constraints": [constraint]});
-    let rig = || Rig::new(json!([gpu("w", 0), {"name": "x"}, gpu("y", 1), gpu("z", 1)]));
-    rig().check(pair(json!({"matchAttribute": "d.io/numa"})), "r=y s=z");
-    rig().check(pair(json!({"distinctAttribute": "d.io/numa"})), "r=w s=y");
-    rig().check(pair(json!({"matchAttribute": "d.io/numa", "requests": ["r"]})), "r=w s=x");
-    rig().check(pair(json!({"matchAttribute": "e.io/numa"})), NONE);
+    let fixture = || Fixture::new(json!([gpu("w", 0), {"name": "x"}, gpu("y", 1), gpu("z", 1)]));
+    fixture().check(pair(json!({"matchAttribute": "d.io/numa"})), "r=y s=z");
+    fixture().check(pair(json!({"distinctAttribute": "d.io/numa"})), "r=w s=y");
+    fixture().check(pair(json!({"matchAttribute": "d.io/numa", "requests": ["r"]})), "r=w s=x");
+    fixture().check(pair(json!({"matchAttribute": "e.io/numa"})), NONE);
 }
 
 #[test]
@@ -161,11 +161,11 @@ fn alternatives_are_tried_in_order_and_the_better_node_scores_higher() {
     let config = |request: &str| json!({"requests": [request], "opaque": {"driver": "d.io", "parameters": {}}});
     let claim =
         json!({"requests": [{"name": "r", "firstAvailable": alternatives}], "config": [config("r/two"), config("r")]});
-    let mut rig = Rig::new(json!([gpu("x", 0)]));
-    rig.slice("b", json!({"nodeName": "b", "devices": [gpu("x", 0), gpu("y", 0)]}));
-    rig.claim("c", claim.clone(), Value::Null);
-    assert_eq!(scores("DynamicResources", Value::Null, &rig.0, &user("c")), Some(vec![87, 100]));
-    let allocation = json!(*rig.allocate(claim).expect("one is there"));
+    let mut fixture = Fixture::new(json!([gpu("x", 0)]));
+    fixture.slice("b", json!({"nodeName": "b", "devices": [gpu("x", 0), gpu("y", 0)]}));
+    fixture.claim("c", claim.clone(), Value::Null);
+    assert_eq!(scores("DynamicResources", Value::Null, &fixture.0, &user("c")), Some(vec![87, 100]));
+    let allocation = json!(*fixture.allocate(claim).expect("one is there"));
     assert_eq!(allocation["devices"]["results"][0]["request"], "r/one");
     let config = allocation["devices"]["config"].as_array().expect("a list").iter();
     let config = Vec::from_iter(config.map(|one| json!([one["source"], one["requests"][0]])));
@@ -175,10 +175,10 @@ fn alternatives_are_tried_in_order_and_the_better_node_scores_higher() {
 #[test]
 fn taints_must_be_tolerated() {
     let tainted = |name: &str, effect: &str| json!({"name": name, "taints": [{"key": "k", "effect": effect}]});
-    let mut rig = Rig::new(json!([tainted("x", "NoSchedule"), tainted("y", "None")]));
-    rig.check(only(json!({})), "r=y");
-    rig.check(only(json!({"tolerations": [{"key": "other", "operator": "Exists"}]})), NONE);
-    rig.check(only(json!({"tolerations": [{"key": "k", "operator": "Exists"}]})), "r=x");
+    let mut fixture = Fixture::new(json!([tainted("x", "NoSchedule"), tainted("y", "None")]));
+    fixture.check(only(json!({})), "r=y");
+    fixture.check(only(json!({"tolerations": [{"key": "other", "operator": "Exists"}]})), NONE);
+    fixture.check(only(json!({"tolerations": [{"key": "k", "operator": "Exists"}]})), "r=x");
 }
 
 #[test]
@@ -186,37 +186,37 @@ fn rules_taint_the_devices_that_they_select() {
     let rule = |selector: Value| {
         typed(json!({"spec": {"deviceSelector": selector, "taint": {"key": "k", "effect": "NoSchedule"}}}))
     };
-    let mut rig = Rig::new(json!([gpu("x", 0), gpu("y", 0), gpu("z", 0)]));
-    rig.0.devices.set_taint_rule("none", Some(&rule(Value::Null)));
-    rig.0.devices.set_taint_rule("other", Some(&rule(json!({"pool": "b"}))));
-    rig.0.devices.set_taint_rule("r", Some(&rule(json!({"driver": "d.io", "pool": "a", "device": "x"}))));
-    rig.check(only(json!({})), "r=y");
-    rig.0.devices.set_taint_rule("r", Some(&rule(json!({}))));
-    rig.0.devices = typed(json!(rig.0.devices));
-    rig.check(only(json!({})), NONE);
-    rig.check(only(json!({"tolerations": [{"key": "k", "operator": "Exists"}]})), "r=x");
-    rig.0.devices.set_taint_rule("r", None);
-    rig.check(only(json!({})), "r=z");
+    let mut fixture = Fixture::new(json!([gpu("x", 0), gpu("y", 0), gpu("z", 0)]));
+    fixture.0.devices.set_taint_rule("none", Some(&rule(Value::Null)));
+    fixture.0.devices.set_taint_rule("other", Some(&rule(json!({"pool": "b"}))));
+    fixture.0.devices.set_taint_rule("r", Some(&rule(json!({"driver": "d.io", "pool": "a", "device": "x"}))));
+    fixture.check(only(json!({})), "r=y");
+    fixture.0.devices.set_taint_rule("r", Some(&rule(json!({}))));
+    fixture.0.devices = typed(json!(fixture.0.devices));
+    fixture.check(only(json!({})), NONE);
+    fixture.check(only(json!({"tolerations": [{"key": "k", "operator": "Exists"}]})), "r=x");
+    fixture.0.devices.set_taint_rule("r", None);
+    fixture.check(only(json!({})), "r=z");
 }
 
 #[test]
 fn partitions_share_the_counters_of_their_pool() {
     let part = |name: &str, memory: &str| json!({"name": name, "consumesCounters": [{"counterSet": "card", "counters": {"memory": {"value": memory}}}]});
     let pool = json!({"name": "p", "generation": 2, "resourceSliceCount": 2});
-    let mut rig = Rig::new(json!([]));
-    rig.slice(
+    let mut fixture = Fixture::new(json!([]));
+    fixture.slice(
         "old",
         json!({"nodeName": "a", "pool": with(pool.clone(), json!({"generation": 1})), "devices": [gpu("old", 0)]}),
     );
-    rig.slice(
+    fixture.slice(
         "parts",
         json!({"nodeName": "a", "pool": pool, "devices": [part("whole", "8"), part("left", "4"), part("right", "4")]}),
     );
-    rig.check(only(json!({})), NONE);
+    fixture.check(only(json!({})), NONE);
     let counters = json!([{"name": "card", "counters": {"memory": {"value": "8"}}}]);
-    rig.slice("counters", json!({"nodeName": "a", "pool": pool, "sharedCounters": counters}));
-    rig.check(only(json!({"count": 2})), "r=left r=right");
-    rig.check(only(json!({})), NONE);
+    fixture.slice("counters", json!({"nodeName": "a", "pool": pool, "sharedCounters": counters}));
+    fixture.check(only(json!({"count": 2})), "r=left r=right");
+    fixture.check(only(json!({})), NONE);
 }
 
 #[test]
@@ -224,57 +224,57 @@ fn capacity_is_shared_in_the_amounts_of_its_policy() {
     let policy = json!({"default": "1", "validRange": {"min": "1", "step": "3", "max": "7"}});
     let link = json!({"name": "x", "allowMultipleAllocations": true, "capacity": {"band": {"value": "10", "requestPolicy": policy}}});
     let band = |amount: &str| only(json!({"capacity": {"requests": {"band": amount}}}));
-    let mut rig = Rig::new(json!([link]));
-    rig.check(band("8"), NONE);
-    rig.check(band("2"), "r=x:4");
-    rig.check(band("5"), NONE);
-    rig.check(band("4"), "r=x:4");
-    rig.check(only(json!({"capacity": {"requests": {"other": "1"}}})), NONE);
-    rig.check(json!({"requests": [ask("r", json!({})), ask("s", json!({}))]}), "r=x:1 s=x:1");
-    rig.check(only(json!({})), NONE);
+    let mut fixture = Fixture::new(json!([link]));
+    fixture.check(band("8"), NONE);
+    fixture.check(band("2"), "r=x:4");
+    fixture.check(band("5"), NONE);
+    fixture.check(band("4"), "r=x:4");
+    fixture.check(only(json!({"capacity": {"requests": {"other": "1"}}})), NONE);
+    fixture.check(json!({"requests": [ask("r", json!({})), ask("s", json!({}))]}), "r=x:1 s=x:1");
+    fixture.check(only(json!({})), NONE);
 }
 
 #[test]
 fn an_allocation_reaches_as_far_as_its_devices() {
     let rack = json!({"nodeSelectorTerms": [{"matchExpressions": [{"key": "rack", "operator": "Exists"}]}]});
-    let mut rig = Rig::new(json!([gpu("x", 0)]));
-    rig.slice("b-rack", json!({"nodeSelector": rack, "devices": [gpu("y", 0)]}));
-    let everywhere = rig.slice("c-all", json!({"allNodes": true, "devices": [gpu("z", 0), gpu("zz", 0)]}));
-    let mut reach = || json!(rig.allocate(only(json!({}))).expect("one is free").node_selector);
+    let mut fixture = Fixture::new(json!([gpu("x", 0)]));
+    fixture.slice("b-rack", json!({"nodeSelector": rack, "devices": [gpu("y", 0)]}));
+    let everywhere = fixture.slice("c-all", json!({"allNodes": true, "devices": [gpu("z", 0), gpu("zz", 0)]}));
+    let mut reach = || json!(fixture.allocate(only(json!({}))).expect("one is free").node_selector);
     assert_eq!(reach()["nodeSelectorTerms"][0]["matchFields"][0]["values"], json!(["a"]));
     assert_eq!((reach(), reach()), (rack, Value::Null));
-    assert_eq!((rig.fits("claim-1"), rig.fits("claim-2")), (vec![true, false], vec![true, true]));
-    rig.0.devices.set_slice(Some(&everywhere), None);
-    rig.check(only(json!({})), NONE);
+    assert_eq!((fixture.fits("claim-1"), fixture.fits("claim-2")), (vec![true, false], vec![true, true]));
+    fixture.0.devices.set_slice(Some(&everywhere), None);
+    fixture.check(only(json!({})), NONE);
 }
 
 #[test]
 fn a_search_without_end_is_given_up() {
-    let mut rig = Rig::new((0..31).map(|n| gpu(&format!("x{n}"), 0)).collect());
+    let mut fixture = Fixture::new((0..31).map(|n| gpu(&format!("x{n}"), 0)).collect());
     let halves = json!({"requests": [ask("r", json!({"count": 16})), ask("s", json!({"count": 16}))]});
-    rig.check(halves, "timed out trying to allocate devices");
+    fixture.check(halves, "timed out trying to allocate devices");
 }
 
 #[test]
 fn a_pod_is_bound_when_its_claim_is_written_reserved_and_prepared() {
     let conditions = json!({"bindingConditions": ["Attached"], "bindingFailureConditions": ["Broken"]});
-    let mut rig = Rig::new(json!([with(gpu("x", 0), conditions)]));
-    let allocation = json!(*rig.allocate(only(json!({}))).expect("one is free"));
-    assert!(matches!(rig.steps("claim-0").as_deref(), Ok([Step::Await(_)])));
-    assert!(!rig.claim("claim-0", only(json!({})), json!({"allocation": allocation})));
-    assert!(!rig.assume_nothing("claim-0"));
-    assert!(matches!(rig.steps("claim-0").as_deref(), Ok([Step::Reserve(_)])));
+    let mut fixture = Fixture::new(json!([with(gpu("x", 0), conditions)]));
+    let allocation = json!(*fixture.allocate(only(json!({}))).expect("one is free"));
+    assert!(matches!(fixture.steps("claim-0").as_deref(), Ok([Step::Await(_)])));
+    assert!(!fixture.claim("claim-0", only(json!({})), json!({"allocation": allocation})));
+    assert!(!fixture.assume_nothing("claim-0"));
+    assert!(matches!(fixture.steps("claim-0").as_deref(), Ok([Step::Reserve(_)])));
     let mut report = |condition: &str, consumer: &str| {
         let said = json!({"type": condition, "status": "True", "reason": "", "message": "", "lastTransitionTime": "2026-01-01T00:00:00Z"});
         let devices = json!([{"driver": "d.io", "pool": "a", "device": "x", "conditions": [said]}]);
         let reserved = json!([{"resource": "pods", "name": consumer, "uid": consumer}]);
-        rig.claim(
+        fixture.claim(
             "claim-0",
             only(json!({})),
             json!({"allocation": allocation, "reservedFor": reserved, "devices": devices}),
         );
-        let outcome = schedule(&Profile::default(), &rig.0, &user("claim-0"), 1).outcome;
-        (rig.steps("claim-0").expect("it has its devices").len(), outcome)
+        let outcome = schedule(&Profile::default(), &fixture.0, &user("claim-0"), 1).outcome;
+        (fixture.steps("claim-0").expect("it has its devices").len(), outcome)
     };
     assert!(matches!(report("Other", "p"), (1, Outcome::Bind(_))));
     assert!(matches!(report("Attached", "p"), (0, Outcome::Bind(_))));
@@ -284,26 +284,26 @@ fn a_pod_is_bound_when_its_claim_is_written_reserved_and_prepared() {
 
 #[test]
 fn a_watch_that_lags_does_not_undo_an_answer() {
-    let mut rig = Rig::new(json!([gpu("x", 0)]));
-    let allocation = json!(*rig.allocate(only(json!({}))).expect("one is free"));
+    let mut fixture = Fixture::new(json!([gpu("x", 0)]));
+    let allocation = json!(*fixture.allocate(only(json!({}))).expect("one is free"));
     let at = |version: &str, status: Value| {
         Some(Arc::new(typed(
             json!({"metadata": {"uid": "claim-0", "resourceVersion": version}, "spec": {}, "status": status}),
         )))
     };
-    rig.0.devices.set_written_claim(&key("claim-0"), at("9", json!({"allocation": allocation})));
-    rig.assume_nothing("claim-0");
-    assert!(!rig.0.devices.set_claim(&key("claim-0"), at("8", Value::Null)));
-    rig.check(only(json!({})), NONE);
-    assert!(rig.0.devices.set_claim(&key("claim-0"), at("10", Value::Null)));
-    assert!(!rig.0.devices.has_allocations());
+    fixture.0.devices.set_written_claim(&key("claim-0"), at("9", json!({"allocation": allocation})));
+    fixture.assume_nothing("claim-0");
+    assert!(!fixture.0.devices.set_claim(&key("claim-0"), at("8", Value::Null)));
+    fixture.check(only(json!({})), NONE);
+    assert!(fixture.0.devices.set_claim(&key("claim-0"), at("10", Value::Null)));
+    assert!(!fixture.0.devices.has_allocations());
 }
 
 #[test]
 fn sets_that_cannot_be_filled_are_not_gone_through() {
-    let mut rig = Rig::new((0..43).map(|n| gpu(&format!("x{n}"), i64::from(n > 10))).collect());
+    let mut fixture = Fixture::new((0..43).map(|n| gpu(&format!("x{n}"), i64::from(n > 10))).collect());
     let alike = with(only(json!({"count": 12})), json!({"constraints": [{"matchAttribute": "d.io/numa"}]}));
-    assert_eq!(results(&rig.allocate(alike).expect("there are 32"))[0].device, "x11");
+    assert_eq!(results(&fixture.allocate(alike).expect("there are 32"))[0].device, "x11");
 }
 
 #[test]
@@ -313,9 +313,9 @@ fn each_pod_lets_go_of_devices_that_are_not_prepared_in_time() {
         let allocation = json!({"allocationTimestamp": since, "devices": {"results": [result]}});
         let reserved: Value =
             consumers.iter().map(|uid| json!({"resource": "pods", "name": uid, "uid": uid})).collect();
-        let mut rig = Rig::new(json!([]));
-        rig.claim("c", only(json!({})), json!({"allocation": allocation, "reservedFor": reserved}));
-        rig.steps("c").expect("it has its devices").remove(0)
+        let mut fixture = Fixture::new(json!([]));
+        fixture.claim("c", only(json!({})), json!({"allocation": allocation, "reservedFor": reserved}));
+        fixture.steps("c").expect("it has its devices").remove(0)
     };
     assert!(matches!(step("2026-01-01T00:00:01Z", &["p"]), Step::Await(_)));
     assert!(matches!(step("2026-01-01T00:00:00Z", &["p", "q"]), Step::Release(_)));
@@ -326,27 +326,27 @@ fn each_pod_lets_go_of_devices_that_are_not_prepared_in_time() {
 fn a_pod_lets_go_of_a_claim_that_is_deleted() {
     let status = json!({"allocation": {}, "reservedFor": [{"resource": "pods", "name": "p", "uid": "p"}]});
     let going = json!({"metadata": {"deletionTimestamp": "2026-01-01T00:00:00Z"}, "spec": {}, "status": status});
-    let mut rig = Rig::new(json!([]));
-    rig.0.devices.set_claim(&key("c"), Some(Arc::new(typed(going))));
-    let outcome = schedule(&Profile::default(), &rig.0, &user("c"), 1).outcome;
+    let mut fixture = Fixture::new(json!([]));
+    fixture.0.devices.set_claim(&key("c"), Some(Arc::new(typed(going))));
+    let outcome = schedule(&Profile::default(), &fixture.0, &user("c"), 1).outcome;
     assert!(matches!(outcome, Outcome::Unfit(_, post) if post.release.is_some()));
 }
 
 #[test]
 fn a_record_knows_who_has_which() {
-    let mut rig = Rig::new(json!([gpu("x", 0)]));
-    rig.claim("mine", only(json!({})), Value::Null);
-    assert!(crate::record::tests::replayed(&rig.0, &user("mine")).contains("goes to a"));
-    rig.check(only(json!({})), "r=x");
-    assert!(crate::record::tests::replayed(&rig.0, &user("mine")).iter().all(|said| said.contains(NONE)));
+    let mut fixture = Fixture::new(json!([gpu("x", 0)]));
+    fixture.claim("mine", only(json!({})), Value::Null);
+    assert!(crate::record::tests::replayed(&fixture.0, &user("mine")).contains("goes to a"));
+    fixture.check(only(json!({})), "r=x");
+    assert!(crate::record::tests::replayed(&fixture.0, &user("mine")).iter().all(|said| said.contains(NONE)));
 }
 
 /// The class serves `x.io/gpu`.
-fn serving(devices: Value) -> Rig {
-    let mut rig = Rig::new(devices);
+fn serving(devices: Value) -> Fixture {
+    let mut fixture = Fixture::new(devices);
     let class = json!({"metadata": {"name": "gpu"}, "spec": {"extendedResourceName": "x.io/gpu"}});
-    rig.0.devices.set_class("gpu", Some(&typed(class)));
-    rig
+    fixture.0.devices.set_class("gpu", Some(&typed(class)));
+    fixture
 }
 
 fn counting(name: &str, gpus: i64) -> Value {
@@ -355,30 +355,34 @@ fn counting(name: &str, gpus: i64) -> Value {
 
 #[test]
 fn a_claim_is_made_where_no_plugin_serves_and_discarded_where_one_does() {
-    let mut rig = serving(json!([gpu("x", 0)]));
+    let mut fixture = serving(json!([gpu("x", 0)]));
     let [p, q] = ["p", "q"].map(|name| pod(name, json!({"spec": {"containers": [counting("c", 1)]}})));
-    let fits =
-        |rig: &Rig, plugin, pod| Vec::from_iter(verdicts(plugin, Value::Null, &rig.0, pod).iter().map(Option::is_none));
-    assert_eq!([fits(&rig, "NodeResourcesFit", &p), fits(&rig, "DynamicResources", &p)], [[true, true], [true, false]]);
-    let (bare, now) = (rig.0.nodes()[0].clone(), jiff::Timestamp::UNIX_EPOCH);
-    let next = |rig: &Rig, node: &NodeInfo| {
-        steps(&rig.0.devices, &p, node, 1, BINDING_TIMEOUT, now).expect("it fits").remove(0)
+    let fits = |fixture: &Fixture, plugin, pod| {
+        Vec::from_iter(verdicts(plugin, Value::Null, &fixture.0, pod).iter().map(Option::is_none))
     };
-    let Step::Allocate(new, allocation) = next(&rig, &bare) else { panic!("it has no claim yet") };
+    assert_eq!(
+        [fits(&fixture, "NodeResourcesFit", &p), fits(&fixture, "DynamicResources", &p)],
+        [[true, true], [true, false]]
+    );
+    let (bare, now) = (fixture.0.nodes()[0].clone(), jiff::Timestamp::UNIX_EPOCH);
+    let next = |fixture: &Fixture, node: &NodeInfo| {
+        steps(&fixture.0.devices, &p, node, 1, BINDING_TIMEOUT, now).expect("it fits").remove(0)
+    };
+    let Step::Allocate(new, allocation) = next(&fixture, &bare) else { panic!("it has no claim yet") };
     let name = key(new.metadata.name.as_deref().expect("a name"));
-    rig.0.devices.assume(&name, &new, Some(allocation));
-    assert_eq!(fits(&rig, "DynamicResources", &q), [false, false], "taken before the claim is made");
+    fixture.0.devices.assume(&name, &new, Some(allocation));
+    assert_eq!(fits(&fixture, "DynamicResources", &q), [false, false], "taken before the claim is made");
     let mut made = ResourceClaim::clone(&new);
     made.metadata.uid = Some("u".into());
-    rig.0.devices.set_claim(&name, Some(Arc::new(made)));
-    assert_eq!(fits(&rig, "DynamicResources", &q), [false, false], "and when it is seen");
-    assert!(rig.0.devices.assume(&name, &new, None), "the allocation was not written");
-    assert!(matches!(next(&rig, &bare), Step::Allocate(again, _) if again.metadata.uid.is_some()));
+    fixture.0.devices.set_claim(&name, Some(Arc::new(made)));
+    assert_eq!(fits(&fixture, "DynamicResources", &q), [false, false], "and when it is seen");
+    assert!(fixture.0.devices.assume(&name, &new, None), "the allocation was not written");
+    assert!(matches!(next(&fixture, &bare), Step::Allocate(again, _) if again.metadata.uid.is_some()));
 
     let mut with_plugin = NodeInfo::clone(&bare);
     with_plugin.allocatable.scalars.insert("x.io/gpu".into(), 1);
-    assert!(matches!(next(&rig, &with_plugin), Step::Discard(_)));
-    assert_eq!(extended_status(&rig.0.devices, &p, &with_plugin), Some(None));
+    assert!(matches!(next(&fixture, &with_plugin), Step::Discard(_)));
+    assert_eq!(extended_status(&fixture.0.devices, &p, &with_plugin), Some(None));
 }
 
 #[test]
@@ -396,18 +400,18 @@ fn an_allocation_error_on_one_node_fails_the_attempt() {
         (&all, json!({"devices": many}), Some("33 exceeds the claim limit of 32")),
         (&alike, json!({"devices": [gpu("x", 0), gpu("y", 1)]}), Some("cannot add device d.io/b/y because")),
     ] {
-        let mut rig = Rig::new(json!([gpu("x", 0)]));
-        rig.slice("b", with(on_b, json!({"nodeName": "b"})));
-        rig.claim("c", claim.clone(), Value::Null);
+        let mut fixture = Fixture::new(json!([gpu("x", 0)]));
+        fixture.slice("b", with(on_b, json!({"nodeName": "b"})));
+        fixture.claim("c", claim.clone(), Value::Null);
         for seed in 0..4 {
-            let outcome = schedule(&Profile::default(), &rig.0, &user("c"), seed).outcome;
+            let outcome = schedule(&Profile::default(), &fixture.0, &user("c"), seed).outcome;
             match (outcome.message(), expected) {
                 (None, None) => {}
                 (Some(message), Some(part)) if outcome.is_error() && message.contains(part) => {}
                 other => panic!("{claim}: {other:?}"),
             }
         }
-        let explanation = crate::explain::explain(&Profile::default(), &rig.0, &user("c"), None);
+        let explanation = crate::explain::explain(&Profile::default(), &fixture.0, &user("c"), None);
         assert_eq!(explanation.anywhere.is_empty(), expected.is_none());
     }
 }
@@ -416,12 +420,12 @@ fn an_allocation_error_on_one_node_fails_the_attempt() {
 fn the_binding_timeout_is_configurable() {
     let result = json!({"request": "r", "driver": "d.io", "pool": "a", "device": "x", "bindingConditions": ["On"]});
     let allocation = json!({"allocationTimestamp": "2026-01-01T00:00:00Z", "devices": {"results": [result]}});
-    let mut rig = Rig::new(json!([]));
-    rig.claim("c", only(json!({})), json!({"allocation": allocation}));
+    let mut fixture = Fixture::new(json!([]));
+    fixture.claim("c", only(json!({})), json!({"allocation": allocation}));
     let now = "2026-01-01T00:00:30Z".parse().expect("a time");
     for (seconds, is_late) in [(30, true), (31, false)] {
         let timeout = std::time::Duration::from_secs(seconds);
-        let steps = steps_within(&rig.0.devices, &user("c"), &rig.0.nodes()[0], 1, timeout, now);
+        let steps = steps_within(&fixture.0.devices, &user("c"), &fixture.0.nodes()[0], 1, timeout, now);
         assert_eq!(matches!(steps.as_deref(), Ok([Step::Release(_)])), is_late);
     }
 }

@@ -14,7 +14,7 @@ use crate::selector::Selector;
 use crate::snapshot::{Budget, Snapshot};
 use crate::testing::{node, pod, sized};
 
-/// Numbers that look random.
+/// A pseudo-random number generator.
 struct Rng(u64);
 
 impl Rng {
@@ -72,7 +72,7 @@ fn asking(name: &str, rng: &mut Rng) -> PodInfo {
     }
 }
 
-/// Whatever happens to the cluster, who remembers decides as who does not.
+/// After any change to the cluster, scheduling with the cache gives the same decision as without it.
 #[test]
 fn the_cache_changes_no_decision() {
     (0..8).for_each(|seed| compare(Rng(seed << 32)));
@@ -104,7 +104,7 @@ fn compare(mut rng: Rng) {
                 placed.push((name, new.clone()));
             }
         }
-        // One that is promised a node already among them.
+        // The pod may already be nominated to a node.
         let asked = if rng.roll(2) == 0 { new } else { Arc::new(asking("other", &mut rng)) };
         let expected = schedule(&profile, &snapshot, &asked, turn);
         let decided = schedule_cached(&profile, &snapshot, &asked, turn, &mut cache);
@@ -112,7 +112,7 @@ fn compare(mut rng: Rng) {
     }
 }
 
-/// All of it but which rejections are shared.
+/// Formats the decision in a way that does not depend on which rejections share memory.
 fn describe(decision: &Decision) -> String {
     let Decision { outcome: Outcome::Unfit(diagnosis, post), evaluated, .. } = decision else {
         return format!("{decision:?}");

@@ -2,13 +2,13 @@ use serde_json::Value;
 
 use super::*;
 use crate::plan::Verb;
-use crate::testing::{at, object, said, writes};
+use crate::testing::{at, event_lines, object, writes};
 
 const UNIQUE: &str = "kubernetes.io/csi/d^h";
 /// SHA-256 of `hda`.
 const ON_A: &str = "csi-c7e15073db8a31851603fca8ebbbef87d485d00357b279084c86b1900878603f";
 
-/// One volume; nodes that are all alike; a pod on each of `pods`.
+/// One volume, identical nodes, and a pod on each node in `pods`.
 #[derive(Clone)]
 struct World {
     node: Value,
@@ -77,14 +77,14 @@ impl World {
         Arc::new(VolumeAttachment { status, ..made })
     }
 
-    /// Of the volume.
+    /// Returns the volume's plan.
     fn plan(&self, attached_to: &[&str]) -> Plan {
         let attachments = Vec::from_iter(attached_to.iter().map(|node| self.attached(node, true)));
         let users = Vec::from_iter(self.pods.iter().flat_map(|node| self.pods_on(node)));
         volume(&Observed { volume: &self.volume("v").expect("there"), attachments: &attachments, users: &users }, self)
     }
 
-    /// Of the attachment's node at second 400; if it is unneeded, then since `since`.
+    /// Returns the plan for the attachment's node at second 400. An unneeded attachment has been so since `since`.
     fn plan_node(&self, attachment: &Arc<VolumeAttachment>, since: i64) -> Plan {
         let (name, attachments) = (&attachment.spec.node_name, std::slice::from_ref(attachment));
         let mut unneeded = Unneeded { since: [(attachment.uid().to_owned(), at(since))].into(), ..Unneeded::default() };
@@ -111,7 +111,7 @@ impl World {
         self.after(&first).plan_node(attachment, since).ops.iter().any(Op::is_delete)
     }
 
-    /// The list that node `a` gets, if another.
+    /// Returns the length of node `a`'s `volumesAttached`, if the plan changes it.
     fn list(&self, attached: bool) -> Option<usize> {
         let plan = self.plan_node(&self.attached("a", attached), 400);
         let Verb::Patch { patch, .. } = &plan.ops.first()?.verb else { panic!("it is a patch") };
@@ -124,7 +124,7 @@ fn a_volume_goes_to_as_many_nodes_as_its_modes_allow() {
     let once = world(&["a", "b"], json!({}));
     let first = once.plan(&[]);
     assert_eq!(writes(&first), [format!("create volumeattachments/{ON_A}")]);
-    assert!(said(&first)[0].starts_with("FailedAttachVolume: Multi-Attach error for volume \"v\""));
+    assert!(event_lines(&first)[0].starts_with("FailedAttachVolume: Multi-Attach error for volume \"v\""));
     assert!(once.plan(&["a"]).ops.is_empty());
     assert_eq!(World { mode: "ReadWriteMany", ..world(once.pods, json!({})) }.plan(&[]).ops.len(), 2);
     assert!(World { attach_required: false, ..world(once.pods, json!({})) }.plan(&[]).is_empty());

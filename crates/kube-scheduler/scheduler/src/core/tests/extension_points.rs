@@ -1,4 +1,4 @@
-//! A plugin of the test's own at the points that no default plugin, or only one, extends.
+//! Runs a test plugin at the extension points that at most one default plugin uses.
 
 use std::cell::RefCell;
 
@@ -18,7 +18,7 @@ fn note(point: &str, pod: &str) {
     CALLS.with_borrow_mut(|calls| calls.push(format!("{point} {pod}")));
 }
 
-/// Small pods go first. What else becomes of a pod is in its name.
+/// Sorts small pods first. The pod's name selects the behavior at the other extension points.
 #[derive(Debug)]
 struct TestPlugin;
 
@@ -74,7 +74,7 @@ fn noted<'a, T: Send + 'a>(point: &'a str, binding: &'a Binding, outcome: T) -> 
     }))
 }
 
-fn rig() -> Rig {
+fn fixture() -> Fixture {
     let points = &[Point::QueueSort, Point::Reserve, Point::Permit, Point::PreBind, Point::Bind, Point::PostBind];
     let table =
         [plugins::TABLE, &[Row { name: "Own", points, weight: 0, build: |_| Ok(Box::new(TestPlugin)) }]].concat();
@@ -84,84 +84,84 @@ fn rig() -> Rig {
     let profile = Profile::from_table(&config, &table).expect("a valid profile");
     let core = Core::new(vec![profile], Backoff::default(), 1, Metrics::new(&daemon::metrics::Metrics::default()));
     let binders = [&[&TestPlugin as &dyn Binder], binder::TABLE].concat();
-    let mut rig = Rig { core: core.with_binders(&binders), now: Instant::now() };
-    rig.node("n", json!({}));
+    let mut fixture = Fixture { core: core.with_binders(&binders), now: Instant::now() };
+    fixture.node("n", json!({}));
     CALLS.take();
-    rig
+    fixture
 }
 
 #[test]
 fn the_plugin_at_queue_sort_says_who_is_next() {
-    let mut rig = rig();
-    rig.pod(&pod("large", 500, 9));
-    rig.pod(&pod("small", 100, 0));
-    assert_eq!(&*rig.binding().pod.name, "small");
+    let mut fixture = fixture();
+    fixture.pod(&pod("large", 500, 9));
+    fixture.pod(&pod("small", 100, 0));
+    assert_eq!(&*fixture.binding().pod.name, "small");
 }
 
 #[tokio::test]
 async fn a_pod_passes_the_points_in_their_order() {
-    let mut rig = rig();
-    rig.pod(&pod("p", 100, 0));
+    let mut fixture = fixture();
+    fixture.pod(&pod("p", 100, 0));
     let nowhere =
         tower::service_fn(|_| std::future::pending::<Result<http::Response<kube::client::Body>, std::io::Error>>());
     let writer = Writer::new(kube::Client::new(nowhere, "default"), [].into_iter(), None);
-    let binding = rig.binding();
+    let binding = fixture.binding();
     assert_eq!(writer.bind(&binding).await, Bound::Yes);
     writer.post_bind(&binding).await;
-    rig.pod(&on(&pod("p", 100, 0), "n"));
+    fixture.pod(&on(&pod("p", 100, 0), "n"));
     assert_eq!(CALLS.take(), ["reserve p", "preBind p", "bind p", "postBind p"]);
 }
 
 #[test]
 fn what_is_reserved_in_vain_is_given_back() {
-    let mut rig = rig();
+    let mut fixture = fixture();
     for (name, expected) in [
         ("fails", r#"running Reserve plugin "Own": out of stock"#),
         ("denied", "0/1 nodes are available: 1 not today."),
     ] {
-        rig.pod(&pod(name, 100, 0));
-        assert_eq!((&*rig.report().message, rig.milli_cpu("n")), (expected, 0));
+        fixture.pod(&pod(name, 100, 0));
+        assert_eq!((&*fixture.report().message, fixture.milli_cpu("n")), (expected, 0));
         assert_eq!(CALLS.take(), [format!("reserve {name}"), format!("unreserve {name}")]);
-        rig.core.pod_deleted(&pod(name, 100, 0), rig.now);
+        fixture.core.pod_deleted(&pod(name, 100, 0), fixture.now);
     }
-    let ends: [fn(&mut Rig, &Binding); 3] = [
-        |rig, binding| rig.core.not_bound(binding, false, rig.now),
-        |rig, binding| rig.core.pod_deleted(&binding.pod, rig.now),
-        |rig, binding| rig.pod(&on(&binding.pod, "elsewhere")),
+    let ends: [fn(&mut Fixture, &Binding); 3] = [
+        |fixture, binding| fixture.core.not_bound(binding, false, fixture.now),
+        |fixture, binding| fixture.core.pod_deleted(&binding.pod, fixture.now),
+        |fixture, binding| fixture.pod(&on(&binding.pod, "elsewhere")),
     ];
     for end in ends {
-        rig.pod(&pod("p", 100, 0));
-        let binding = rig.binding();
-        end(&mut rig, &binding);
-        rig.core.pod_deleted(&binding.pod, rig.now);
+        fixture.pod(&pod("p", 100, 0));
+        let binding = fixture.binding();
+        end(&mut fixture, &binding);
+        fixture.core.pod_deleted(&binding.pod, fixture.now);
         assert_eq!(CALLS.take(), ["reserve p", "unreserve p"]);
     }
 }
 
-fn waiting() -> Rig {
-    let mut rig = rig();
-    rig.pod(&pod("waits", 600, 0));
-    assert!(matches!(rig.step(), Some(Effect::BindVolumes(_))));
-    assert!(rig.step().is_none() && rig.milli_cpu("n") == 600);
-    rig
+fn waiting() -> Fixture {
+    let mut fixture = fixture();
+    fixture.pod(&pod("waits", 600, 0));
+    assert!(matches!(fixture.step(), Some(Effect::BindVolumes(_))));
+    assert!(fixture.step().is_none() && fixture.milli_cpu("n") == 600);
+    fixture
 }
 
 #[test]
 fn a_pod_keeps_its_node_until_it_is_permitted() {
-    let mut rig = waiting();
-    rig.node("signal", json!({}));
-    assert_eq!((&*rig.binding().node, rig.milli_cpu("n")), ("n", 600));
+    let mut fixture = waiting();
+    fixture.node("signal", json!({}));
+    assert_eq!((&*fixture.binding().node, fixture.milli_cpu("n")), ("n", 600));
     assert_eq!(CALLS.take(), ["reserve waits", "reserve waits"]);
 }
 
 #[test]
 fn being_woken_does_not_prolong_the_wait_for_a_permit() {
-    let mut rig = waiting();
-    rig.now += 20 * SECOND;
-    rig.node("other", json!({}));
-    assert!(matches!(rig.step(), Some(Effect::BindVolumes(_))));
-    rig.now += 10 * SECOND;
-    assert_eq!(rig.core.deadline(), Some(rig.now));
-    assert!(rig.report().message.ends_with("rejected due to timeout after waiting 30s at plugin Own."));
-    assert_eq!((rig.milli_cpu("n"), CALLS.take().pop().as_deref()), (0, Some("unreserve waits")));
+    let mut fixture = waiting();
+    fixture.now += 20 * SECOND;
+    fixture.node("other", json!({}));
+    assert!(matches!(fixture.step(), Some(Effect::BindVolumes(_))));
+    fixture.now += 10 * SECOND;
+    assert_eq!(fixture.core.deadline(), Some(fixture.now));
+    assert!(fixture.report().message.ends_with("rejected due to timeout after waiting 30s at plugin Own."));
+    assert_eq!((fixture.milli_cpu("n"), CALLS.take().pop().as_deref()), (0, Some("unreserve waits")));
 }

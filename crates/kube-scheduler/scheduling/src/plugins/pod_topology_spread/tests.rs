@@ -65,7 +65,7 @@ fn terminating_members_do_not_count() {
 
 #[test]
 fn inclusion_policies() {
-    // Zone b is out of the pod's reach: with Honor it does not hold zone a down.
+    // The pod's node selector excludes zone b. With Honor, that zone does not lower the minimum.
     let reach = |policy: &str| {
         let mut pod = hard(json!({"nodeAffinityPolicy": policy}));
         let selector = json!({"spec": {"nodeSelector": {"zone": "a"}}});

@@ -1,4 +1,4 @@
-//! Claims are bound, provisioned, grown and deleted, and the disks of a CSI driver follow their pods from node to node.
+//! PVCs are bound, provisioned, expanded and deleted, and CSI volumes move between nodes with their pods.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -7,14 +7,14 @@ use api::meta;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use super::{EMPTY, NAMESPACE, NODES, Scene, replicated};
-use crate::goals::{condition, items, unless};
-use crate::kubelet::{Nodes, is_over};
-use crate::rules::{Api, of};
+use super::{EMPTY, NAMESPACE, NODES, Scenario, replicated};
+use crate::convergence::{condition, items, unless};
+use crate::kubelet::{Nodes, is_finished};
 use crate::store::{Change, Store};
+use crate::verbs::{Api, of};
 use crate::world::{World, named};
 
-pub const SCENE: Scene = Scene {
+pub const SCENARIO: Scenario = Scenario {
     name: "volumes",
     controllers:
         "persistentvolume-binder persistentvolume-expander ephemeral-volume pvc-protection pv-protection attachdetach
@@ -24,9 +24,9 @@ pub const SCENE: Scene = Scene {
     begin,
     act,
     end: |world, _| world.delete_any("volumeattributesclasses"),
-    goals: &[(CLAIMS, claim), (VOLUMES, volume), ("nodes", node)],
+    expectations: &[(CLAIMS, claim), (VOLUMES, volume), ("nodes", node)],
     forbids: |then, change, _| {
-        data_lost(then, change).or_else(|| disk_torn(then, change)).or_else(|| disk_unlisted(change))
+        data_lost(then, change).or_else(|| unsafe_attachment(then, change)).or_else(|| disk_unlisted(change))
     },
     ..EMPTY
 };
@@ -40,7 +40,7 @@ const LOCAL_VOLUMES: &str = "local.coxswain.io/volumes";
 
 fn begin(world: &Arc<World>, nodes: &Arc<Nodes>) {
     NODES[..2].iter().for_each(|name| nodes.join(name));
-    let (late, either) = ("WaitForFirstConsumer", world.dice.one(["WaitForFirstConsumer", "Immediate"]));
+    let (late, either) = ("WaitForFirstConsumer", world.rng.one(["WaitForFirstConsumer", "Immediate"]));
     for (name, by, mode) in [("local", "coxswain.io/local", late), ("disks", "kubernetes.io/no-provisioner", either)] {
         world.make(
             "storageclasses",
@@ -62,7 +62,7 @@ fn begin(world: &Arc<World>, nodes: &Arc<Nodes>) {
 
 fn workload(world: &World) -> (&'static str, Value) {
     let spec = |class| json!({"storageClassName": class, "accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}});
-    let (mut object, sort) = (replicated("db", 1), world.dice.within(0..5));
+    let (mut object, sort) = (replicated("db", 1), world.rng.within(0..5));
     object["spec"]["template"]["spec"]["volumes"] = match sort {
         0 => json!([{"name": "data", "ephemeral": {"volumeClaimTemplate": {"spec": spec("local")}}}]),
         1 | 2 => {
@@ -70,11 +70,11 @@ fn workload(world: &World) -> (&'static str, Value) {
             json!([{"name": "data", "persistentVolumeClaim": {"claimName": "only"}}])
         }
         _ => {
-            let (class, fate) = if sort == 3 { ("local", "Delete") } else { ("disks", "Retain") };
+            let (class, policy) = if sort == 3 { ("local", "Delete") } else { ("disks", "Retain") };
             let mut set = replicated("db", 2);
             set["spec"]["podManagementPolicy"] = "Parallel".into();
             set["spec"]["volumeClaimTemplates"] = json!([{"metadata": {"name": "data"}, "spec": spec(class)}]);
-            set["spec"]["persistentVolumeClaimRetentionPolicy"] = json!({"whenScaled": fate});
+            set["spec"]["persistentVolumeClaimRetentionPolicy"] = json!({"whenScaled": policy});
             return ("statefulsets", set);
         }
     };
@@ -90,13 +90,13 @@ fn add_disk(world: &World) {
 
 fn act(world: &Arc<World>, nodes: &Arc<Nodes>) {
     let (Some(claim), Some(pod)) = (world.any(CLAIMS), world.any("pods")) else { return };
-    match world.dice.within(0..7) {
-        0 => nodes.lose_any(),
-        1 => world.patch("statefulsets", (NAMESPACE, "db"), json!({"spec": {"replicas": world.dice.within(1..4)}})),
+    match world.rng.within(0..7) {
+        0 => nodes.interrupt_any(),
+        1 => world.patch("statefulsets", (NAMESPACE, "db"), json!({"spec": {"replicas": world.rng.within(1..4)}})),
         2 if claim["spec"]["storageClassName"] == "local" && claim["status"]["phase"] == "Bound" => {
             world.patch(CLAIMS, named(&claim), json!({"spec": {"resources": {"requests": {"storage": "2Gi"}}}}));
         }
-        // A member begins anew, with an empty volume.
+        // A StatefulSet pod is recreated with an empty volume.
         3 if meta::label(&pod, "apps.kubernetes.io/pod-index").is_some() => {
             add_disk(world);
             world.delete(CLAIMS, (NAMESPACE, &format!("data-{}", meta::name(&pod))));
@@ -107,10 +107,10 @@ fn act(world: &Arc<World>, nodes: &Arc<Nodes>) {
     }
 }
 
-/// The driver attaches what is asked for, and kubelets say what they use; each a while later.
+/// Simulates the CSI attacher and the kubelets' volume reports, with random delays.
 async fn drive(world: Arc<World>, nodes: Arc<Nodes>) {
     loop {
-        sleep(world.dice.millis(100..5_000)).await;
+        sleep(world.rng.millis(100..5_000)).await;
         for asked in world.all(ATTACHMENTS).iter().filter(|one| one["status"]["attached"] != true) {
             world.patch(ATTACHMENTS, named(asked), json!({"status": {"attached": true}}));
         }
@@ -120,7 +120,7 @@ async fn drive(world: Arc<World>, nodes: Arc<Nodes>) {
                 world.patch("nodes", named(node), json!({"status": {"volumesInUse": used}}));
             }
             let mut here = world.all(VOLUMES);
-            here.retain(|volume| volume["status"]["phase"] == "Bound" && *home(volume) == meta::name(node));
+            here.retain(|volume| volume["status"]["phase"] == "Bound" && *node_of(volume) == meta::name(node));
             let uids = Vec::from_iter(here.iter().map(|volume| meta::uid(volume))).join(",");
             if node["metadata"]["annotations"][LOCAL_VOLUMES] != uids {
                 world.patch("nodes", named(node), json!({"metadata": {"annotations": {LOCAL_VOLUMES: uids}}}));
@@ -130,7 +130,7 @@ async fn drive(world: Arc<World>, nodes: Arc<Nodes>) {
 }
 
 /// Returns the node name of a default-class PV.
-fn home(volume: &Value) -> &Value {
+fn node_of(volume: &Value) -> &Value {
     &volume["spec"]["nodeAffinity"]["required"]["nodeSelectorTerms"][0]["matchFields"][0]["values"][0]
 }
 
@@ -148,7 +148,7 @@ fn disk(attachment: &Value) -> Option<String> {
 }
 
 fn needed(store: &Store, node: &Value) -> BTreeSet<String> {
-    let pods = store.each("pods").filter(|pod| pod["spec"]["nodeName"] == meta::name(node) && !is_over(pod));
+    let pods = store.each("pods").filter(|pod| pod["spec"]["nodeName"] == meta::name(node) && !is_finished(pod));
     pods.filter_map(|pod| unique_name(&store.named(CLAIMS, &claim_name(pod))?["spec"]["volumeName"])).collect()
 }
 
@@ -166,7 +166,7 @@ fn volume(api: &Api, volume: &Value) -> Vec<String> {
         None if volume["spec"]["storageClassName"] == "disks" => "Released",
         None if api
             .store
-            .named("nodes", home(volume))
+            .named("nodes", node_of(volume))
             .is_some_and(|node| condition(node, "Ready", "True").is_none()) =>
         {
             "Released"
@@ -183,17 +183,18 @@ fn node(api: &Api, node: &Value) -> Vec<String> {
     unless(needed == here.filter_map(disk).collect() && listed.eq(&needed), node)
 }
 
-/// A claim keeps its volume, and stays while a pod runs that was running when it was deleted.
+/// A PVC must keep its PV, and must exist while a pod that started before its deletion is running.
 fn data_lost(then: &Store, change: &Change) -> Option<String> {
     if let Some(claim) = change.removed(CLAIMS) {
         let deleted = meta::text(claim, "deletionTimestamp");
         let ran = |pod: &Value| pod["status"]["startTime"].as_str().is_some_and(|start| start < deleted);
-        let user = then.each("pods").find(|pod| claim_name(pod) == meta::name(claim) && ran(pod) && !is_over(pod))?;
+        let user =
+            then.each("pods").find(|pod| claim_name(pod) == meta::name(claim) && ran(pod) && !is_finished(pod))?;
         return Some(format!("{} has lost its claim", meta::name(user)));
     }
     if let Some(volume) = change.removed(VOLUMES)
         && volume["metadata"]["annotations"]["local.coxswain.io/created"].is_string()
-        && let Some(node) = then.named("nodes", home(volume))
+        && let Some(node) = then.named("nodes", node_of(volume))
         && node["metadata"]["annotations"][LOCAL_VOLUMES]
             .as_str()
             .is_some_and(|uids| uids.split(',').any(|uid| uid == meta::uid(volume)))
@@ -209,8 +210,8 @@ fn data_lost(then: &Store, change: &Change) -> Option<String> {
     bound.find(|claim| !is_kept(claim)).map(|claim| format!("{} has lost its volume", meta::name(claim)))
 }
 
-/// A disk is at one node at a time, and is not taken from one whose kubelet may still mount it.
-fn disk_torn(then: &Store, change: &Change) -> Option<String> {
+/// A volume must be attached to one node at a time, and must not be detached while the kubelet may still mount it.
+fn unsafe_attachment(then: &Store, change: &Change) -> Option<String> {
     if let Some(new) = change.made(ATTACHMENTS) {
         let count = then.each(ATTACHMENTS).filter(|other| disk(other) == disk(new)).count();
         return disk(new).filter(|_| count > 1).map(|name| format!("{name} is attached twice"));
@@ -221,7 +222,7 @@ fn disk_torn(then: &Store, change: &Change) -> Option<String> {
     is_listed.then(|| format!("{name} is detached while its Node lists it"))
 }
 
-/// A ready node keeps the disks that it has mounted.
+/// A volume that a ready node has mounted must stay in its `volumesAttached`.
 fn disk_unlisted(change: &Change) -> Option<String> {
     let (old, new) = change.old.as_ref().zip(change.new.as_ref()).filter(|_| change.kind == of("nodes"))?;
     let lists = |node: &Value, name: &Value| items(&node["status"]["volumesAttached"]).any(|it| it["name"] == *name);

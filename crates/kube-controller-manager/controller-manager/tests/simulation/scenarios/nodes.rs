@@ -1,4 +1,4 @@
-//! Nodes join, are deleted, or die for good; there are more of them than networks for their pods.
+//! Nodes join, are deleted, or fail permanently. There are more nodes than pod CIDRs.
 
 use std::sync::Arc;
 
@@ -6,22 +6,22 @@ use api::meta;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use super::{EMPTY, NAMESPACE, NODES, Scene, replicated};
-use crate::goals::{condition, items, unless};
+use super::{EMPTY, NAMESPACE, NODES, Scenario, replicated};
+use crate::convergence::{condition, items, unless};
 use crate::kubelet::Nodes;
-use crate::rules::Api;
 use crate::store::{Change, Store};
+use crate::verbs::Api;
 use crate::world::World;
 
-pub const SCENE: Scene = Scene {
+pub const SCENARIO: Scenario = Scenario {
     name: "nodes",
     controllers: "nodelifecycle taint-eviction nodeipam podgc ttl",
     kinds: "pods nodes leases replicasets",
     flags: &["--allocate-node-cidrs", "--cluster-cidr=10.0.0.0/23"],
     begin,
     act,
-    goals: &[("nodes", node), ("pods", pod)],
-    forbids: |then, change, _| given_twice(then, change).or_else(|| given_up(then, change)),
+    expectations: &[("nodes", node), ("pods", pod)],
+    forbids: |then, change, _| allocated_twice(then, change).or_else(|| wrongly_collected(then, change)),
     ..EMPTY
 };
 
@@ -34,14 +34,14 @@ fn begin(world: &Arc<World>, nodes: &Arc<Nodes>) {
 }
 
 fn act(world: &Arc<World>, nodes: &Arc<Nodes>) {
-    let name = world.dice.one([NODES[1], NODES[2]]);
+    let name = world.rng.one([NODES[1], NODES[2]]);
     nodes.switch_off(name);
-    if world.dice.percent(30) {
+    if world.rng.percent(30) {
         let taints = json!([{"key": OUT_OF_SERVICE, "effect": "NoExecute"}]);
         return world.patch("nodes", ("", name), json!({"spec": {"taints": taints}}));
     }
     world.delete("nodes", ("", name));
-    if world.dice.percent(60) {
+    if world.rng.percent(60) {
         nodes.join(name);
     }
 }
@@ -66,14 +66,14 @@ fn pod(api: &Api, pod: &Value) -> Vec<String> {
     )
 }
 
-fn given_twice(then: &Store, change: &Change) -> Option<String> {
+fn allocated_twice(then: &Store, change: &Change) -> Option<String> {
     let network = change.written("nodes")?["spec"]["podCIDR"].as_str()?;
     let holders = Vec::from_iter(then.each("nodes").filter(|node| node["spec"]["podCIDR"] == network).map(meta::name));
     (holders.len() > 1).then(|| format!("{holders:?} have {network}"))
 }
 
-/// A pod is not taken for dead on a node that has been there for longer than a plan takes.
-fn given_up(then: &Store, change: &Change) -> Option<String> {
+/// The pod GC must not treat a pod as orphaned if its node has existed for longer than a sync takes.
+fn wrongly_collected(then: &Store, change: &Change) -> Option<String> {
     let is_marked =
         |pod: &Value| condition(pod, "DisruptionTarget", "True").is_some_and(|why| why["reason"] == "DeletionByPodGC");
     let pod = change.written("pods").filter(|pod| is_marked(pod) && !change.old.as_deref().is_some_and(is_marked))?;

@@ -1,4 +1,4 @@
-//! A CronJob starts Jobs, which are suspended, lose pods, and are cleared away.
+//! A CronJob starts Jobs, which are suspended, lose pods, and are cleaned up.
 
 use std::sync::Arc;
 
@@ -6,21 +6,21 @@ use api::meta;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use super::{EMPTY, NAMESPACE, NODES, Scene, template};
-use crate::goals::{condition, owned, unless};
+use super::{EMPTY, NAMESPACE, NODES, Scenario, template};
+use crate::convergence::{condition, owned, unless};
 use crate::kubelet::Nodes;
-use crate::rules::Api;
 use crate::store::{Change, Store};
+use crate::verbs::Api;
 use crate::world::{World, named};
 
-pub const SCENE: Scene = Scene {
+pub const SCENARIO: Scenario = Scenario {
     name: "jobs",
     controllers: "cronjob ttl-after-finished",
     kinds: "pods nodes leases jobs cronjobs",
     begin,
     act,
     end,
-    goals: &[("cronjobs", cron_job), ("jobs", |_, job| unless(job["spec"][TTL].is_null(), job))],
+    expectations: &[("cronjobs", cron_job), ("jobs", |_, job| unless(job["spec"][TTL].is_null(), job))],
     forbids: |then, change, before| started_twice(then, change, before).or_else(|| cleared_early(change)),
     ..EMPTY
 };
@@ -30,26 +30,26 @@ const CRON: (&str, &str) = (NAMESPACE, "cron");
 
 fn begin(world: &Arc<World>, nodes: &Arc<Nodes>) {
     nodes.join(NODES[0]);
-    let mut spec = match world.dice.within(0..4) {
+    let mut spec = match world.rng.within(0..4) {
         0 => json!({"completionMode": "Indexed", "completions": 2, "parallelism": 2, "backoffLimitPerIndex": 1}),
         1 => json!({"podFailurePolicy": {"rules": [
-            {"action": world.dice.one(["Ignore", "FailJob"]), "onExitCodes": {"operator": "In", "values": [1]}},
+            {"action": world.rng.one(["Ignore", "FailJob"]), "onExitCodes": {"operator": "In", "values": [1]}},
         ]}}),
         2 => json!({"activeDeadlineSeconds": 15}),
         _ => json!({"backoffLimit": 1}),
     };
     spec["template"] = template("work", "Never");
-    // In the first three minutes of the world, and then not for a long time.
-    let cron = json!({"schedule": "1-3 0 * * *", "concurrencyPolicy": world.dice.one(["Allow", "Forbid", "Replace"]),
-        "successfulJobsHistoryLimit": world.dice.within(0..2), "jobTemplate": {"spec": spec}});
+    // Fires in the first three minutes of the simulation, and then not until the next day.
+    let cron = json!({"schedule": "1-3 0 * * *", "concurrencyPolicy": world.rng.one(["Allow", "Forbid", "Replace"]),
+        "successfulJobsHistoryLimit": world.rng.within(0..2), "jobTemplate": {"spec": spec}});
     world.make("cronjobs", NAMESPACE, json!({"metadata": {"name": CRON.1}, "spec": cron}));
-    spec[TTL] = world.dice.within(0..20).into();
+    spec[TTL] = world.rng.within(0..20).into();
     world.make("jobs", NAMESPACE, json!({"metadata": {"name": "once"}, "spec": spec}));
 }
 
 fn act(world: &Arc<World>, _: &Arc<Nodes>) {
-    let suspend = json!({"spec": {"suspend": world.dice.percent(60)}});
-    match (world.dice.within(0..4), world.any("jobs")) {
+    let suspend = json!({"spec": {"suspend": world.rng.percent(60)}});
+    match (world.rng.within(0..4), world.any("jobs")) {
         (0, _) => world.patch("cronjobs", CRON, suspend),
         (1, Some(job)) => world.patch("jobs", named(&job), suspend),
         (2, _) => world.patch("jobs", (NAMESPACE, "once"), json!({"spec": {TTL: 60}})),

@@ -1,4 +1,4 @@
-//! Chance that follows from a seed.
+//! A seeded random number generator.
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,20 +12,20 @@ pub fn splitmix(state: &AtomicU64) -> u64 {
     z ^ (z >> 31)
 }
 
-/// Shared by everything in a world, which has one thread.
-pub struct Dice(AtomicU64);
+/// The generator that the whole simulation shares. The simulation has only one thread.
+pub struct Rng(AtomicU64);
 
-impl Dice {
+impl Rng {
     pub fn new(seed: u64) -> Self {
         Self(AtomicU64::new(seed))
     }
 
-    pub fn roll(&self) -> u64 {
+    pub fn next_u64(&self) -> u64 {
         splitmix(&self.0)
     }
 
     pub fn within(&self, range: Range<u64>) -> u64 {
-        range.start + self.roll() % (range.end - range.start)
+        range.start + self.next_u64() % (range.end - range.start)
     }
 
     pub fn pick<'a, T>(&self, of: &'a [T]) -> Option<&'a T> {
@@ -37,8 +37,8 @@ impl Dice {
         *self.pick(&of).expect("there are some")
     }
 
-    pub fn percent(&self, chance: u64) -> bool {
-        self.within(0..100) < chance
+    pub fn percent(&self, percent: u64) -> bool {
+        self.within(0..100) < percent
     }
 
     pub fn millis(&self, range: Range<u64>) -> Duration {

@@ -1,5 +1,4 @@
-//! The verbs of the API server of a world, with the rules of each kind as the real one has them, but without admission
-//! and managed fields.
+//! The simulated API server's verbs. They use the real strategy of each kind, but no admission and no managed fields.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
@@ -15,12 +14,12 @@ use schema::{Node, Schemas};
 use serde_json::{Value, json};
 
 use crate::clock;
-use crate::dice::Dice;
+use crate::rng::Rng;
 use crate::store::Store;
 
 const ORPHAN: &str = "orphan";
 const FOREGROUND: &str = "foregroundDeletion";
-/// The finalizers that admission gives.
+/// The finalizers that admission would add.
 const PROTECTED: [(&str, &str); 2] =
     [("PersistentVolumeClaim", "kubernetes.io/pvc-protection"), ("PersistentVolume", "kubernetes.io/pv-protection")];
 
@@ -30,7 +29,7 @@ pub struct Kind {
     node: &'static Node,
 }
 
-/// The same for every world.
+/// The served resources, which are the same in every simulation.
 pub static TABLE: LazyLock<Table> = LazyLock::new(|| {
     let gated = api::resources::gated(Features::of(Version::LATEST));
     let rows = Table::new(api::resources::all().into_iter().chain(api::resources::workloads()).chain(gated));
@@ -39,12 +38,12 @@ pub static TABLE: LazyLock<Table> = LazyLock::new(|| {
         "events" => row.group.is_empty(),
         "horizontalpodautoscalers" => row.version == "v2",
         "csinodes" | "csistoragecapacities" => true,
-        plural => crate::scenes::SCENES.iter().any(|scene| scene.has(plural)),
+        plural => crate::scenarios::SCENARIOS.iter().any(|scenario| scenario.has(plural)),
     };
     Table::from_shared(rows.rows().iter().filter(served).cloned().collect())
 });
 
-static PLACES: LazyLock<BTreeMap<&str, usize>> =
+static KIND_INDEXES: LazyLock<BTreeMap<&str, usize>> =
     LazyLock::new(|| KINDS.iter().map(|kind| &*kind.row.plural).zip(0..).collect());
 
 static KINDS: LazyLock<Vec<Kind>> = LazyLock::new(|| {
@@ -56,10 +55,10 @@ static KINDS: LazyLock<Vec<Kind>> = LazyLock::new(|| {
     TABLE.rows().iter().map(kind).collect()
 });
 
-/// Makes what all worlds share.
+/// Initializes the data that all simulations share.
 pub fn prepare() {
-    LazyLock::force(&PLACES);
-    LazyLock::force(&crate::rights::ROLES);
+    LazyLock::force(&KIND_INDEXES);
+    LazyLock::force(&crate::rbac::ROLES);
     kind(of("pods")).strategy.default(&mut json!({})).expect("a pod");
     LazyLock::force(&crate::server::DOCUMENTS);
 }
@@ -69,10 +68,10 @@ pub fn kind(index: usize) -> &'static Kind {
 }
 
 pub fn find(plural: &str) -> Option<usize> {
-    PLACES.get(plural).copied()
+    KIND_INDEXES.get(plural).copied()
 }
 
-/// The place of a kind that is served.
+/// Returns the index of a served kind.
 pub fn of(plural: &str) -> usize {
     find(plural).unwrap_or_else(|| panic!("{plural} is served"))
 }
@@ -82,7 +81,7 @@ pub enum Patch {
     Strategic(Value),
 }
 
-/// What a list or a watch takes.
+/// The filter of a list or a watch.
 pub struct Selection {
     pub namespace: String,
     pub labels: Selector,
@@ -99,12 +98,12 @@ impl Selection {
 
 pub struct Api {
     pub store: Store,
-    dice: Dice,
+    rng: Rng,
 }
 
 impl Api {
     pub fn new(seed: u64) -> Self {
-        Self { store: Store::new(KINDS.len()), dice: Dice::new(seed) }
+        Self { store: Store::new(KINDS.len()), rng: Rng::new(seed) }
     }
 
     pub fn read(&self, at: usize, namespace: &str, name: &str) -> Result<Arc<Value>, ApiError> {
@@ -119,15 +118,15 @@ impl Api {
             meta::set_text(&mut object, "namespace", namespace);
         }
         if meta::name(&object).is_empty() {
-            let name = names::generate(meta::text(&object, "generateName"), self.dice.roll());
+            let name = names::generate(meta::text(&object, "generateName"), self.rng.next_u64());
             meta::set_text(&mut object, "name", &name);
         }
         if self.store.get(at, namespace, meta::name(&object)).is_some() {
             return Err(ApiError::already_exists(kind.row.group_resource(), meta::name(&object)));
         }
-        kind.strategy.default(&mut object).map_err(misfit)?;
+        kind.strategy.default(&mut object).map_err(bad_request)?;
         let metadata = meta::metadata_mut(&mut object);
-        let uid = uuid::Uuid::from_u64_pair(self.dice.roll(), self.dice.roll());
+        let uid = uuid::Uuid::from_u64_pair(self.rng.next_u64(), self.rng.next_u64());
         metadata.insert("uid".to_owned(), uid.to_string().into());
         metadata.insert("creationTimestamp".to_owned(), meta::format_time(clock::now()).into());
         if kind.strategy.has_generation() {
@@ -137,9 +136,9 @@ impl Api {
             metadata.insert("finalizers".to_owned(), json!([finalizer]));
         }
         let ctx = context(&object, false);
-        kind.strategy.prepare_create(&mut object, &ctx).map_err(misfit)?;
+        kind.strategy.prepare_create(&mut object, &ctx).map_err(bad_request)?;
         kind.row.set_type(&mut object);
-        let errors = kind.strategy.validate_create(&object, &ctx).map_err(misfit)?;
+        let errors = kind.strategy.validate_create(&object, &ctx).map_err(bad_request)?;
         refuse(kind, &object, &errors)?;
         Ok(self.store.put(at, object))
     }
@@ -168,9 +167,9 @@ impl Api {
         let mut new = change(&old)?;
         check_preconditions(kind, &new, &old)?;
         let ctx = context(&old, sub == "status");
-        kind.strategy.default(&mut new).map_err(misfit)?;
+        kind.strategy.default(&mut new).map_err(bad_request)?;
         if matches!(sub, "" | "status") {
-            kind.strategy.prepare_update(&mut new, &old, &ctx).map_err(misfit)?;
+            kind.strategy.prepare_update(&mut new, &old, &ctx).map_err(bad_request)?;
         }
         keep_metadata(&mut new, &old);
         kind.row.set_type(&mut new);
@@ -178,7 +177,7 @@ impl Api {
             meta::metadata_mut(&mut new).insert("generation".to_owned(), (meta::generation(&old) + 1).into());
         }
         if matches!(sub, "" | "status") {
-            let errors = kind.strategy.validate_update(&new, &old, &ctx).map_err(misfit)?;
+            let errors = kind.strategy.validate_update(&new, &old, &ctx).map_err(bad_request)?;
             refuse(kind, &new, &errors)?;
         }
         if meta::is_deleting(&old) && is_done(kind, &new) {
@@ -240,7 +239,7 @@ impl Api {
     }
 }
 
-fn misfit(error: serde_json::Error) -> ApiError {
+fn bad_request(error: serde_json::Error) -> ApiError {
     ApiError::bad_request(error.to_string())
 }
 
@@ -266,7 +265,7 @@ fn check_preconditions(kind: &Kind, new: &Value, old: &Value) -> Result<(), ApiE
     Ok(())
 }
 
-/// What an update cannot change.
+/// Restores the metadata that an update cannot change.
 fn keep_metadata(new: &mut Value, old: &Value) {
     let metadata = meta::metadata_mut(new);
     let fields = ["uid", "creationTimestamp", "deletionTimestamp", "deletionGracePeriodSeconds", "generation"];
@@ -278,7 +277,7 @@ fn keep_metadata(new: &mut Value, old: &Value) {
     }
 }
 
-/// The object as it is marked for deletion.
+/// Returns the object marked for deletion.
 fn mark(kind: &Kind, old: &Value, options: &Value) -> Result<Value, ApiError> {
     let mut object = old.clone();
     propagate(kind, &mut object, options["propagationPolicy"].as_str());
@@ -306,7 +305,7 @@ fn mark(kind: &Kind, old: &Value, options: &Value) -> Result<Value, ApiError> {
     Ok(object)
 }
 
-/// What becomes of dependents is carried to the garbage collector by a finalizer.
+/// Sets the finalizer that tells the garbage collector the propagation policy.
 fn propagate(kind: &Kind, object: &mut Value, policy: Option<&str>) {
     let decided = meta::finalizers(object).iter().any(|name| [ORPHAN, FOREGROUND].contains(name));
     let wanted = match policy {
@@ -326,15 +325,15 @@ fn propagate(kind: &Kind, object: &mut Value, policy: Option<&str>) {
     }
 }
 
-/// Pods are given time to end, unless nothing of them runs.
+/// Returns the grace period. Only scheduled, unfinished pods have one.
 fn grace(kind: &Kind, object: &Value, options: &Value) -> Result<i64, ApiError> {
-    let Some(default) = kind.strategy.grace_period_seconds(object).map_err(misfit)? else { return Ok(0) };
+    let Some(default) = kind.strategy.grace_period_seconds(object).map_err(bad_request)? else { return Ok(0) };
     let unscheduled = object["spec"]["nodeName"].as_str().unwrap_or_default().is_empty();
     let ended = matches!(object["status"]["phase"].as_str(), Some("Succeeded" | "Failed"));
     Ok(if unscheduled || ended { 0 } else { options["gracePeriodSeconds"].as_i64().unwrap_or(default) })
 }
 
-/// Whether nothing keeps a marked object.
+/// Whether an object that is marked for deletion can be removed.
 fn is_done(kind: &Kind, object: &Value) -> bool {
     let held = kind.row.has(Sub::Finalize) && object["spec"]["finalizers"].as_array().is_some_and(|f| !f.is_empty());
     let grace = object["metadata"]["deletionGracePeriodSeconds"].as_i64().unwrap_or(0);

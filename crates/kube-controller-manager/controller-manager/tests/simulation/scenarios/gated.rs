@@ -6,15 +6,15 @@ use api::{ApiError, meta};
 use http::request::Parts;
 use serde_json::{Value, json};
 
-use super::{Answer, EMPTY, NAMESPACE, NODES, Scene, replicated};
+use super::{Answer, EMPTY, NAMESPACE, NODES, Scenario, replicated};
+use crate::convergence::{is_live, items, unless};
 use crate::devices;
-use crate::goals::{is_live, items, unless};
 use crate::kubelet::Nodes;
-use crate::rules::{Api, Patch, of};
 use crate::store::{Change, Store};
+use crate::verbs::{Api, Patch, of};
 use crate::world::World;
 
-pub const SCENE: Scene = Scene {
+pub const SCENARIO: Scenario = Scenario {
     name: "gated",
     controllers: "svm",
     kinds: "pods nodes leases replicasets configmaps storageversionmigrations persistentvolumeclaims persistentvolumes
@@ -23,7 +23,11 @@ pub const SCENE: Scene = Scene {
     begin,
     act,
     answers,
-    goals: &[("storageversionmigrations", migration), ("devicetaintrules", rule), ("persistentvolumeclaims", claim)],
+    expectations: &[
+        ("storageversionmigrations", migration),
+        ("devicetaintrules", rule),
+        ("persistentvolumeclaims", claim),
+    ],
     forbids: early_success,
     ..EMPTY
 };
@@ -57,7 +61,7 @@ fn migrate(world: &World) {
 }
 
 fn act(world: &Arc<World>, _: &Arc<Nodes>) {
-    match world.dice.within(0..8) {
+    match world.rng.within(0..8) {
         0 => migrate(world),
         1 => world.delete_any("configmaps"),
         2 => world.delete_any("devicetaintrules"),
@@ -69,9 +73,8 @@ fn act(world: &Arc<World>, _: &Arc<Nodes>) {
             world.make("replicasets", NAMESPACE, set);
         }
         _ => {
-            let taint = json!({"key": "broken", "effect": world.dice.one(["NoExecute", "NoExecute", "None"])});
-            let spec =
-                json!({"deviceSelector": {"device": format!("gpu-{}", world.dice.within(0..3))}, "taint": taint});
+            let taint = json!({"key": "broken", "effect": world.rng.one(["NoExecute", "NoExecute", "None"])});
+            let spec = json!({"deviceSelector": {"device": format!("gpu-{}", world.rng.within(0..3))}, "taint": taint});
             world.make("devicetaintrules", "", json!({"metadata": {"generateName": "rule-"}, "spec": spec}));
         }
     }
@@ -89,9 +92,9 @@ fn answers(world: &World, parts: &Parts, _body: &[u8]) -> Answer {
         return None;
     }
     let after = query.split('&').find_map(|pair| pair.strip_prefix("continue=")).unwrap_or_default();
-    // The first page's resourceVersion travels in the token.
+    // The token contains the first page's resourceVersion.
     let (version, after) = after.split_once('_').unwrap_or_default();
-    if !after.is_empty() && world.is_rough() && world.dice.percent(10) {
+    if !after.is_empty() && world.has_faults() && world.rng.percent(10) {
         return Some(Err(ApiError::expired("the continue token is too old")));
     }
     let api = world.api.lock();

@@ -1,5 +1,5 @@
-//! What people do to a cluster. A seed plays one scene: all controllers run, but only the scene's kinds can be discovered, so
-//! the faults fall on the few that have work.
+//! Scenarios of user actions. Each seed runs one. All controllers run, but discovery lists only the scenario's kinds,
+//! so that the faults hit the few controllers that have work.
 
 mod accounts;
 mod gated;
@@ -19,7 +19,7 @@ use http::request::Parts;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use crate::goals::Check;
+use crate::convergence::Check;
 use crate::kubelet::Nodes;
 use crate::store::{Change, Store};
 use crate::world::World;
@@ -28,60 +28,60 @@ const NAMESPACE: &str = "work";
 const SHORT_LIVED: &str = "short-lived";
 const NODES: [&str; 3] = ["node-1", "node-2", "node-3"];
 
-pub static SCENES: [Scene; 8] = [
-    workloads::SCENE,
-    volumes::SCENE,
-    jobs::SCENE,
-    nodes::SCENE,
-    services::SCENE,
-    accounts::SCENE,
-    limits::SCENE,
-    gated::SCENE,
+pub static SCENARIOS: [Scenario; 8] = [
+    workloads::SCENARIO,
+    volumes::SCENARIO,
+    jobs::SCENARIO,
+    nodes::SCENARIO,
+    services::SCENARIO,
+    accounts::SCENARIO,
+    limits::SCENARIO,
+    gated::SCENARIO,
 ];
 
 type Act = fn(&Arc<World>, &Arc<Nodes>);
 type Answer = Option<Result<Value, ApiError>>;
 
-pub struct Scene {
+pub struct Scenario {
     pub name: &'static str,
-    /// Those without which it must fail, by their short names.
+    /// The short names of the controllers without which the scenario must fail.
     controllers: &'static str,
-    /// Plurals.
+    /// The plural names of the served kinds.
     pub kinds: &'static str,
-    /// Of the controller manager.
+    /// The controller manager's flags.
     pub flags: &'static [&'static str],
-    /// Gives it what it would read from files.
-    pub equip: fn(&mut Flags),
+    /// Sets the values that the controller manager would read from files.
+    pub configure: fn(&mut Flags),
     begin: Act,
-    /// A few times, with up to half a minute between.
+    /// Runs several times, up to 30 seconds apart.
     act: Act,
-    /// Takes back what would keep the cluster from coming to rest.
+    /// Undoes anything that would keep the cluster from converging.
     end: Act,
-    /// To requests for what is not stored.
+    /// Answers requests for resources that are not stored.
     pub answers: fn(&World, &Parts, &[u8]) -> Answer,
-    /// Beside those of every scene, by plural.
-    pub goals: &'static [(&'static str, Check)],
+    /// The checks in addition to the common ones, by plural name.
+    pub expectations: &'static [(&'static str, Check)],
     /// See [`Store::review`].
     pub forbids: fn(&Store, &Change, &[Change]) -> Option<String>,
 }
 
-const EMPTY: Scene = Scene {
+const EMPTY: Scenario = Scenario {
     name: "",
     controllers: "",
     kinds: "",
     flags: &[],
-    equip: |_| {},
+    configure: |_| {},
     begin: |_, _| {},
     act: |_, _| {},
     end: |_, _| {},
     answers: |_, _, _| None,
-    goals: &[],
+    expectations: &[],
     forbids: |_, _, _| None,
 };
 
-impl Scene {
+impl Scenario {
     pub fn of(seed: u64) -> &'static Self {
-        &SCENES[usize::try_from(seed).expect("a small seed") % SCENES.len()]
+        &SCENARIOS[usize::try_from(seed).expect("a small seed") % SCENARIOS.len()]
     }
 
     pub fn has(&self, plural: &str) -> bool {
@@ -93,24 +93,24 @@ impl Scene {
         Features::of(version.unwrap_or_default())
     }
 
-    pub fn is_about(&self, controller: &str) -> bool {
+    pub fn covers(&self, controller: &str) -> bool {
         self.controllers.split_whitespace().any(|name| name == controller)
     }
 
     pub async fn play(&self, world: &Arc<World>, nodes: &Arc<Nodes>) {
         (self.begin)(world, nodes);
-        for _ in 0..world.dice.within(3..9) {
-            // Often sooner than a late watch tells of the last.
-            sleep(world.dice.millis(100..world.dice.one([3_000, 30_000, 30_000]))).await;
+        for _ in 0..world.rng.within(3..9) {
+            // The next action often comes before a delayed watch has delivered the previous one.
+            sleep(world.rng.millis(100..world.rng.one([3_000, 30_000, 30_000]))).await;
             (self.act)(world, nodes);
         }
-        sleep(world.dice.millis(0..120_000)).await;
+        sleep(world.rng.millis(0..120_000)).await;
         (self.end)(world, nodes);
         nodes.names().iter().for_each(|name| nodes.set_running(name, true));
     }
 }
 
-pub fn found(world: &World) {
+pub fn create_namespaces(world: &World) {
     for name in ["kube-public", "kube-system", "kube-node-lease", NAMESPACE, SHORT_LIVED] {
         world.make("namespaces", "", json!({"metadata": {"name": name}, "spec": {"finalizers": ["kubernetes"]}}));
     }

@@ -1,4 +1,4 @@
-//! An autoscaler follows a load; a quota and a budget follow the pods.
+//! An HPA scales with a changing load, and a ResourceQuota and a PodDisruptionBudget track the pods.
 
 use std::sync::Arc;
 
@@ -6,15 +6,15 @@ use api::meta;
 use http::request::Parts;
 use serde_json::{Value, json};
 
-use super::{Answer, EMPTY, NAMESPACE, NODES, Scene, replicated};
+use super::{Answer, EMPTY, NAMESPACE, NODES, Scenario, replicated};
 use crate::clock;
-use crate::goals::{Wanted, is_live, unless};
+use crate::convergence::{Mismatches, is_live, unless};
 use crate::kubelet::Nodes;
-use crate::rules::{Api, Patch, of};
 use crate::store::{Change, Store};
+use crate::verbs::{Api, Patch, of};
 use crate::world::World;
 
-pub const SCENE: Scene = Scene {
+pub const SCENARIO: Scenario = Scenario {
     name: "limits",
     controllers: "horizontalpodautoscaling resourcequota disruption podgroup-protection-controller",
     kinds: "pods nodes leases replicasets horizontalpodautoscalers resourcequotas poddisruptionbudgets configmaps podgroups",
@@ -24,14 +24,14 @@ pub const SCENE: Scene = Scene {
     act,
     end: |world, _| world.delete_any("podgroups"),
     answers,
-    goals: &[("replicasets", scaled), ("resourcequotas", quota), ("poddisruptionbudgets", budget)],
+    expectations: &[("replicasets", scaled), ("resourcequotas", quota), ("poddisruptionbudgets", budget)],
     forbids: beyond_bounds,
     ..EMPTY
 };
 
 const SET: (&str, &str) = (NAMESPACE, "set");
 const MOST: i64 = 3;
-/// What the autoscaler wants each pod to use, in thousandths of a core.
+/// The HPA's target usage per pod, in millicores.
 const EACH: i64 = 60;
 
 fn begin(world: &Arc<World>, nodes: &Arc<Nodes>) {
@@ -49,18 +49,18 @@ fn begin(world: &Arc<World>, nodes: &Arc<Nodes>) {
 }
 
 fn act(world: &Arc<World>, _: &Arc<Nodes>) {
-    match world.dice.within(0..6) {
+    match world.rng.within(0..6) {
         0 => world.delete_any("pods"),
         1 | 2 => world.make("configmaps", NAMESPACE, json!({"metadata": {"generateName": "map-"}})),
         3 => world.delete_any("configmaps"),
         _ => {
-            let load = world.dice.within(1..5).to_string();
+            let load = world.rng.within(1..5).to_string();
             world.patch("replicasets", SET, json!({"metadata": {"annotations": {"load": load}}}));
         }
     }
 }
 
-/// The pods that it would take.
+/// Returns the number of pods that the load needs.
 fn load(set: &Value) -> i64 {
     meta::annotation(set, "load").map_or(2, |load| load.parse().expect("a number"))
 }
@@ -86,7 +86,7 @@ fn answers(world: &World, parts: &Parts, body: &[u8]) -> Answer {
     }))
 }
 
-/// The pods that run share the load.
+/// Returns pod metrics in which the running pods share the load equally.
 fn usage(world: &World) -> Value {
     let mut pods = world.all("pods");
     pods.retain(|pod| is_live(pod) && pod["status"]["phase"] == "Running");
@@ -109,7 +109,7 @@ fn quota(api: &Api, quota: &Value) -> Vec<String> {
 }
 
 fn budget(api: &Api, budget: &Value) -> Vec<String> {
-    let (pods, mut wanted) = (i64::try_from(api.store.each("pods").count()).expect("few"), Wanted::default());
+    let (pods, mut wanted) = (i64::try_from(api.store.each("pods").count()).expect("few"), Mismatches::default());
     for (field, count) in [("expectedPods", pods), ("currentHealthy", pods), ("disruptionsAllowed", pods / 2)] {
         wanted.equal(field, &budget["status"][field], count);
     }

@@ -1,17 +1,17 @@
-//! What a cluster comes to once nothing goes wrong any more.
+//! The state to which a cluster must converge after the faults have stopped.
 
 use std::collections::{BTreeSet, HashSet};
 
 use api::meta;
 use serde_json::Value;
 
-use crate::rules::{Api, kind, of};
+use crate::verbs::{Api, kind, of};
 use crate::world::World;
 
-/// What of an object is not as it should be.
+/// Returns the ways in which an object differs from its expected state.
 pub type Check = fn(&Api, &Value) -> Vec<String>;
 
-/// What does not hold yet.
+/// Returns the expectations that are not met yet.
 pub fn missing(world: &World) -> Vec<String> {
     let api = &*world.api.lock();
     let mut found: Vec<String> = Vec::new();
@@ -26,21 +26,21 @@ pub fn missing(world: &World) -> Vec<String> {
         ("pods", pod),
         ("resourceclaims", crate::devices::left_over),
     ];
-    for (plural, check) in checks.iter().chain(world.scene.goals) {
+    for (plural, check) in checks.iter().chain(world.scenario.expectations) {
         for object in api.store.list(of(plural)) {
             let name = format!("{plural} {}/{}", meta::namespace(object), meta::name(object));
             found.extend(check(api, object).into_iter().map(|what| format!("{name}: {what}")));
         }
     }
-    found.extend(going_or_orphaned(api));
+    found.extend(terminating_or_orphaned(api));
     found
 }
 
-/// Collects what is not as it should be.
+/// Collects mismatches.
 #[derive(Default)]
-pub struct Wanted(pub Vec<String>);
+pub struct Mismatches(pub Vec<String>);
 
-impl Wanted {
+impl Mismatches {
     pub fn equal(&mut self, what: &str, found: &Value, expected: i64) {
         let found = found.as_i64().unwrap_or(0);
         if found != expected {
@@ -58,7 +58,7 @@ pub fn owned<'a>(api: &'a Api, plural: &str, owner: &'a Value) -> Vec<&'a Value>
     api.store.each(plural).filter(controlled).collect()
 }
 
-/// For a check that has one thing to say.
+/// Reports the whole object unless `holds` is true.
 pub fn unless(holds: bool, object: &Value) -> Vec<String> {
     Vec::from_iter((!holds).then(|| format!("is {object}")))
 }
@@ -80,13 +80,13 @@ fn live_pods<'a>(api: &'a Api, owner: &'a Value) -> Vec<&'a Value> {
     owned(api, "pods", owner).into_iter().filter(|pod| is_live(pod)).collect()
 }
 
-fn observed(wanted: &mut Wanted, object: &Value) {
+fn observed(wanted: &mut Mismatches, object: &Value) {
     wanted.equal("observedGeneration", &object["status"]["observedGeneration"], meta::generation(object));
 }
 
 fn deployment(api: &Api, object: &Value) -> Vec<String> {
     let replicas = object["spec"]["replicas"].as_i64().unwrap_or(1);
-    let mut wanted = Wanted::default();
+    let mut wanted = Mismatches::default();
     observed(&mut wanted, object);
     for field in ["replicas", "updatedReplicas", "availableReplicas", "readyReplicas"] {
         wanted.equal(field, &object["status"][field], replicas);
@@ -99,7 +99,7 @@ fn deployment(api: &Api, object: &Value) -> Vec<String> {
 
 fn replica_set(api: &Api, object: &Value) -> Vec<String> {
     let replicas = object["spec"]["replicas"].as_i64().unwrap_or(1);
-    let mut wanted = Wanted::default();
+    let mut wanted = Mismatches::default();
     observed(&mut wanted, object);
     wanted.equal("availableReplicas", &object["status"]["availableReplicas"], replicas);
     wanted.count("pods", live_pods(api, object).len(), replicas);
@@ -108,7 +108,7 @@ fn replica_set(api: &Api, object: &Value) -> Vec<String> {
 
 fn stateful_set(api: &Api, object: &Value) -> Vec<String> {
     let replicas = object["spec"]["replicas"].as_i64().unwrap_or(1);
-    let mut wanted = Wanted::default();
+    let mut wanted = Mismatches::default();
     observed(&mut wanted, object);
     for field in ["replicas", "readyReplicas", "updatedReplicas", "availableReplicas"] {
         wanted.equal(field, &object["status"][field], replicas);
@@ -124,7 +124,7 @@ fn stateful_set(api: &Api, object: &Value) -> Vec<String> {
 fn daemon_set(api: &Api, object: &Value) -> Vec<String> {
     let nodes = api.store.list(of("nodes")).count();
     let expected = i64::try_from(nodes).expect("few nodes");
-    let mut wanted = Wanted::default();
+    let mut wanted = Mismatches::default();
     observed(&mut wanted, object);
     for field in ["desiredNumberScheduled", "numberReady", "updatedNumberScheduled", "numberAvailable"] {
         wanted.equal(field, &object["status"][field], expected);
@@ -137,7 +137,7 @@ fn daemon_set(api: &Api, object: &Value) -> Vec<String> {
 }
 
 fn job(api: &Api, object: &Value) -> Vec<String> {
-    let mut wanted = Wanted::default();
+    let mut wanted = Mismatches::default();
     let is = |kind| condition(object, kind, "True").is_some();
     if is("Complete") {
         let completions = object["spec"]["completions"].as_i64().unwrap_or(1);
@@ -159,21 +159,21 @@ fn node(_: &Api, node: &Value) -> Vec<String> {
 }
 
 fn pod(_: &Api, object: &Value) -> Vec<String> {
-    let mut wanted = Wanted::default();
+    let mut wanted = Mismatches::default();
     if !meta::finalizers(object).is_empty() {
         wanted.0.push(format!("finalizers {:?}", meta::finalizers(object)));
     }
     if is_live(object) && object["status"]["phase"] != "Running" {
         wanted.0.push("does not run".to_owned());
     }
-    // Whoever marked it died before the deletion. The mark is taken back after two minutes.
+    // The process that set the condition died before deleting the pod. The condition is reset after two minutes.
     if is_live(object) && condition(object, "DisruptionTarget", "True").is_some() {
         wanted.0.push("is marked for a disruption that does not come".to_owned());
     }
     wanted.0
 }
 
-fn going_or_orphaned(api: &Api) -> Vec<String> {
+fn terminating_or_orphaned(api: &Api) -> Vec<String> {
     let uids: HashSet<&str> = api.store.all().map(|(_, object)| meta::uid(object)).collect();
     let mut found = Vec::new();
     for (at, object) in api.store.all() {

@@ -1,4 +1,4 @@
-//! Accounts with their tokens, bootstrap tokens, roles that take in others, and kubelets' requests for certificates.
+//! ServiceAccounts and their tokens, bootstrap tokens, aggregated ClusterRoles, and kubelet CSRs.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,26 +13,26 @@ use jiff::SignedDuration;
 use k8s_openapi::ByteString;
 use serde_json::{Value, json};
 
-use super::{Answer, EMPTY, NAMESPACE, SHORT_LIVED, Scene};
+use super::{Answer, EMPTY, NAMESPACE, SHORT_LIVED, Scenario};
 use crate::clock;
-use crate::goals::{condition, items, unless};
+use crate::convergence::{condition, items, unless};
 use crate::kubelet::Nodes;
-use crate::rules::{Api, Patch, of};
 use crate::store::{Change, Store};
+use crate::verbs::{Api, Patch, of};
 use crate::world::World;
 
-pub const SCENE: Scene = Scene {
+pub const SCENARIO: Scenario = Scenario {
     name: "accounts",
     controllers:
         "serviceaccount serviceaccount-token root-ca-cert-publisher clusterrole-aggregation csrsigning csrapproving
         csrcleaner bootstrapsigner tokencleaner legacy-service-account-token-cleaner",
     kinds: "namespaces serviceaccounts secrets configmaps clusterroles certificatesigningrequests",
     flags: &["--legacy-service-account-token-clean-up-period=10s"],
-    equip,
+    configure,
     begin,
     act: |world, _| (0..2).for_each(|_| act(world)),
     answers: review,
-    goals: &[
+    expectations: &[
         ("namespaces", namespace),
         ("secrets", secret),
         ("secrets", unused_token),
@@ -47,10 +47,10 @@ pub const SCENE: Scene = Scene {
 const REQUESTS: &str = "certificatesigningrequests";
 const ROOT: (&str, &str) = (NAMESPACE, "kube-root-ca.crt");
 const ACCOUNT: &str = "kubernetes.io/service-account.name";
-/// Who may ask for a kubelet's certificate.
-const JOINER: &str = "system:bootstrap:abcdef";
+/// The user who may request a kubelet certificate.
+const BOOTSTRAP_USER: &str = "system:bootstrap:abcdef";
 
-fn equip(flags: &mut Flags) {
+fn configure(flags: &mut Flags) {
     let pair = pki::Authority::create("test", clock::now()).expect("an authority");
     let authority = pki::Authority::load(&pair).expect("an authority");
     let (authority, signers) = (
@@ -70,8 +70,8 @@ fn begin(world: &Arc<World>, _: &Arc<Nodes>) {
 }
 
 fn act(world: &World) {
-    let name = world.dice.one(["aaaaaa", "bbbbbb"]);
-    match world.dice.within(0..11) {
+    let name = world.rng.one(["aaaaaa", "bbbbbb"]);
+    match world.rng.within(0..11) {
         0 | 1 => {
             world.make(
                 "serviceaccounts",
@@ -85,42 +85,42 @@ fn act(world: &World) {
                 json!({"metadata": metadata, "type": "kubernetes.io/service-account-token"}),
             );
         }
-        2 => world.delete("serviceaccounts", (NAMESPACE, world.dice.one([name, "default"]))),
-        3 if world.dice.percent(50) => world.delete("configmaps", ROOT),
+        2 => world.delete("serviceaccounts", (NAMESPACE, world.rng.one([name, "default"]))),
+        3 if world.rng.percent(50) => world.delete("configmaps", ROOT),
         3 => world.patch("configmaps", ROOT, json!({"data": {"ca.crt": "another"}})),
         4 | 5 => bootstrap_token(world, name),
         6 => {
-            let rules = json!([{"apiGroups": [""], "resources": [name], "verbs": ["get"]}]);
+            let verbs = json!([{"apiGroups": [""], "resources": [name], "verbs": ["get"]}]);
             world.make(
                 "clusterroles",
                 "",
-                json!({"metadata": {"name": name, "labels": {"part": "yes"}}, "rules": rules}),
+                json!({"metadata": {"name": name, "labels": {"part": "yes"}}, "rules": verbs}),
             );
         }
         7 => world.delete("clusterroles", ("", name)),
         8 => world.delete("namespaces", ("", SHORT_LIVED)),
-        9 => super::found(world),
-        _ => ask(world),
+        9 => super::create_namespaces(world),
+        _ => request_certificate(world),
     }
 }
 
-/// One that is there gets another end, or none.
+/// Creates the token if it is missing, and then changes or removes its expiration.
 fn bootstrap_token(world: &World, id: &str) {
     let (name, bytes) = (format!("bootstrap-token-{id}"), |text: &str| ByteString(text.into()));
-    let end = world.dice.percent(60).then(|| bytes(&meta::format_time(clock::now() + world.dice.millis(0..20_000))));
+    let end = world.rng.percent(60).then(|| bytes(&meta::format_time(clock::now() + world.rng.millis(0..20_000))));
     let data = json!({"token-id": bytes(id), "token-secret": bytes(id), "usage-bootstrap-signing": bytes("true")});
     let token = json!({"metadata": {"name": name}, "type": "bootstrap.kubernetes.io/token", "data": data});
     world.make("secrets", "kube-system", token);
     world.patch("secrets", ("kube-system", &name), json!({"data": {"expiration": end}}));
 }
 
-fn ask(world: &World) {
+fn request_certificate(world: &World) {
     let (pem, _) = pki::request::make(&pki::Leaf::client("system:node:a", Some("system:nodes"))).expect("a request");
-    let name = format!("csr-{}", world.dice.roll());
+    let name = format!("csr-{}", world.rng.next_u64());
     let spec = json!({"request": ByteString(pem.into()), "signerName": "kubernetes.io/kube-apiserver-client-kubelet",
-        "usages": ["digital signature", "client auth"], "username": world.dice.one([JOINER, "stranger"])});
+        "usages": ["digital signature", "client auth"], "username": world.rng.one([BOOTSTRAP_USER, "stranger"])});
     world.make(REQUESTS, "", json!({"metadata": {"name": name}, "spec": spec}));
-    if world.dice.percent(30) {
+    if world.rng.percent(30) {
         let long_ago = meta::format_time(clock::now() - SignedDuration::from_mins(59));
         let denied =
             json!({"status": {"conditions": [{"type": "Denied", "status": "True", "lastUpdateTime": long_ago}]}});
@@ -131,7 +131,7 @@ fn ask(world: &World) {
 fn review(_: &World, parts: &Parts, body: &[u8]) -> Answer {
     let is_review = parts.uri.path().ends_with("/subjectaccessreviews");
     let mut review: Value = is_review.then(|| serde_json::from_slice(body).expect("JSON"))?;
-    review["status"]["allowed"] = (review["spec"]["user"] == JOINER).into();
+    review["status"]["allowed"] = (review["spec"]["user"] == BOOTSTRAP_USER).into();
     Some(Ok(review))
 }
 
@@ -141,7 +141,7 @@ fn namespace(api: &Api, namespace: &Value) -> Vec<String> {
     unless(has_root && get("serviceaccounts", "default").is_some(), namespace)
 }
 
-/// The one that it has a token of, or is to get one of.
+/// Returns the ServiceAccount that the token Secret belongs to.
 fn account<'a>(store: &'a Store, secret: &Value) -> Option<&'a Value> {
     let uid = meta::annotation(secret, "kubernetes.io/service-account.uid");
     let account = store.named("serviceaccounts", &meta::annotation(secret, ACCOUNT)?.into())?;
@@ -178,11 +178,11 @@ fn role(api: &Api, role: &Value) -> Vec<String> {
 }
 
 fn request(_: &Api, request: &Value) -> Vec<String> {
-    let is_right = request["status"]["certificate"].is_string() == (request["spec"]["username"] == JOINER);
+    let is_right = request["status"]["certificate"].is_string() == (request["spec"]["username"] == BOOTSTRAP_USER);
     unless(is_right && condition(request, "Denied", "True").is_none(), request)
 }
 
-/// Only controllers delete these.
+/// Forbids wrong deletions of objects that only controllers delete in this scenario.
 fn forbids(then: &Store, change: &Change, _: &[Change]) -> Option<String> {
     if change.removed("configmaps").is_some_and(|map| meta::namespace(map) == SHORT_LIVED) {
         let is_alive = then.named("namespaces", &SHORT_LIVED.into()).is_some_and(|of| !meta::is_deleting(of));

@@ -1,4 +1,4 @@
-//! The bootstrap roles of the real API server. A way of recovering that needs a right which its controller lacks is no way.
+//! The real API server's bootstrap roles. A controller must recover from faults with only the permissions that it has.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;

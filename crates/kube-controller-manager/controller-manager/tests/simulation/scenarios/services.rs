@@ -1,4 +1,5 @@
-//! Balancers compete for two addresses, Endpoints are written by hand, and a range of addresses is given up while it is used.
+//! LoadBalancer Services compete for two addresses, Endpoints are written by hand, and a ServiceCIDR is deleted while
+//! it is in use.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -6,14 +7,14 @@ use std::sync::Arc;
 use api::meta;
 use serde_json::{Value, json};
 
-use super::{EMPTY, NAMESPACE, Scene};
-use crate::goals::{items, unless};
+use super::{EMPTY, NAMESPACE, Scenario};
+use crate::convergence::{items, unless};
 use crate::kubelet::Nodes;
-use crate::rules::Api;
 use crate::store::{Change, Store};
+use crate::verbs::Api;
 use crate::world::{World, named};
 
-pub const SCENE: Scene = Scene {
+pub const SCENARIO: Scenario = Scenario {
     name: "services",
     controllers: "service service-cidr-controller endpointslicemirroring",
     kinds: "services endpoints endpointslices servicecidrs ipaddresses",
@@ -24,7 +25,7 @@ pub const SCENE: Scene = Scene {
     },
     act: |world, nodes| (0..4).for_each(|_| act(world, nodes)),
     end: |world, _| world.all("ipaddresses").iter().for_each(|one| world.delete("ipaddresses", named(one))),
-    goals: &[("services", balancer), ("services", mirrored)],
+    expectations: &[("services", balancer), ("services", mirrored)],
     forbids,
     ..EMPTY
 };
@@ -32,8 +33,8 @@ pub const SCENE: Scene = Scene {
 const ADDRESSES: usize = 2;
 
 fn act(world: &Arc<World>, _: &Arc<Nodes>) {
-    let name = world.dice.one(["a", "b", "c", "d"]);
-    match world.dice.within(0..12) {
+    let name = world.rng.one(["a", "b", "c", "d"]);
+    match world.rng.within(0..12) {
         0..4 => {
             let spec = json!({"type": "LoadBalancer", "allocateLoadBalancerNodePorts": false, "ports": [{"port": 80}],
                 "clusterIP": "10.8.0.1", "clusterIPs": ["10.8.0.1"], "ipFamilies": ["IPv4"], "ipFamilyPolicy": "SingleStack"});
@@ -42,7 +43,7 @@ fn act(world: &Arc<World>, _: &Arc<Nodes>) {
         4 | 5 => world.delete_any("services"),
         6 => world.patch("services", (NAMESPACE, name), json!({"spec": {"type": "ClusterIP"}})),
         7 | 8 => {
-            let addresses = json!([{"ip": format!("10.7.0.{}", world.dice.within(1..200))}]);
+            let addresses = json!([{"ip": format!("10.7.0.{}", world.rng.within(1..200))}]);
             let object =
                 json!({"metadata": {"name": name}, "subsets": [{"addresses": addresses, "ports": [{"port": 80}]}]});
             world.make("endpoints", NAMESPACE, object.clone());

@@ -1,4 +1,4 @@
-//! People make workloads, change and scale them, delete pods, and lose nodes and devices.
+//! Users create, update and scale workloads and delete pods, while nodes and devices fail.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -6,14 +6,14 @@ use std::sync::Arc;
 use api::meta;
 use serde_json::{Value, json};
 
-use super::{EMPTY, NAMESPACE, NODES, SHORT_LIVED, Scene, replicated, template};
+use super::{EMPTY, NAMESPACE, NODES, SHORT_LIVED, Scenario, replicated, template};
+use crate::convergence::{is_live, items};
 use crate::devices;
-use crate::goals::{is_live, items};
 use crate::kubelet::Nodes;
-use crate::rules::{Api, Patch, of};
+use crate::verbs::{Api, Patch, of};
 use crate::world::{World, named};
 
-pub const SCENE: Scene = Scene {
+pub const SCENARIO: Scenario = Scenario {
     name: "workloads",
     controllers: "deployment replicaset replicationcontroller daemonset statefulset job endpoint endpointslice namespace
         garbagecollector resource-claim-controller device-taint-eviction-controller",
@@ -21,7 +21,7 @@ pub const SCENE: Scene = Scene {
         statefulsets daemonsets controllerrevisions jobs deviceclasses resourceclaims resourceclaimtemplates resourceslices",
     begin,
     act,
-    goals: &[("services", endpoints)],
+    expectations: &[("services", endpoints)],
     ..EMPTY
 };
 
@@ -33,7 +33,7 @@ const WORKLOADS: [(&str, Make); 7] = [
     ("daemonsets", daemon_set),
     ("jobs", job),
     ("jobs", indexed_job),
-    ("replicasets", |world| replicated("set", world.dice.within(1..5))),
+    ("replicasets", |world| replicated("set", world.rng.within(1..5))),
     ("replicationcontrollers", replication_controller),
 ];
 
@@ -42,11 +42,11 @@ fn begin(world: &Arc<World>, nodes: &Arc<Nodes>) {
     devices::publish(world, &NODES, &[NAMESPACE, SHORT_LIVED]);
     let spec = json!({"clusterIP": "None", "selector": {"app": "web"}, "ports": [{"port": 80}]});
     world.make("services", NAMESPACE, json!({"metadata": {"name": "web"}, "spec": spec}));
-    for at in 0..world.dice.within(2..5) {
-        let (plural, make) = world.dice.one(WORKLOADS);
+    for at in 0..world.rng.within(2..5) {
+        let (plural, make) = world.rng.one(WORKLOADS);
         let mut object = make(world);
-        // The pods of a DaemonSet cannot share what one node has.
-        if at == 0 && plural != "daemonsets" && world.dice.percent(40) {
+        // The pods of a DaemonSet cannot share a device of one node.
+        if at == 0 && plural != "daemonsets" && world.rng.percent(40) {
             devices::claim(world, &mut object);
         }
         world.make(plural, NAMESPACE, object.clone());
@@ -55,10 +55,10 @@ fn begin(world: &Arc<World>, nodes: &Arc<Nodes>) {
 }
 
 fn act(world: &Arc<World>, nodes: &Arc<Nodes>) {
-    match world.dice.within(0..11) {
-        0..3 => change(world, "workloads scaled", json!({"replicas": world.dice.within(0..6)})),
+    match world.rng.within(0..11) {
+        0..3 => change(world, "workloads scaled", json!({"replicas": world.rng.within(0..6)})),
         3..5 => {
-            let annotations = json!({"version": world.dice.roll().to_string()});
+            let annotations = json!({"version": world.rng.next_u64().to_string()});
             change(world, "templates changed", json!({"template": {"metadata": {"annotations": annotations}}}));
         }
         5 => {
@@ -71,19 +71,19 @@ fn act(world: &Arc<World>, nodes: &Arc<Nodes>) {
             world.delete("namespaces", ("", SHORT_LIVED));
         }
         8 => devices::taint(world),
-        _ => nodes.lose_any(),
+        _ => nodes.interrupt_any(),
     }
 }
 
 fn any_workload(world: &World) -> Option<(usize, Arc<Value>)> {
     let all = WORKLOADS.iter().flat_map(|(plural, _)| world.all(plural).into_iter().map(|one| (of(plural), one)));
-    let is_peoples = |one: &Value| meta::namespace(one) == NAMESPACE && meta::controller(one).is_none();
-    world.dice.pick(&Vec::from_iter(all.filter(|(_, one)| is_peoples(one) && !meta::is_deleting(one)))).cloned()
+    let is_top_level = |one: &Value| meta::namespace(one) == NAMESPACE && meta::controller(one).is_none();
+    world.rng.pick(&Vec::from_iter(all.filter(|(_, one)| is_top_level(one) && !meta::is_deleting(one)))).cloned()
 }
 
-fn change(world: &World, figure: &'static str, spec: Value) {
+fn change(world: &World, counter: &'static str, spec: Value) {
     let Some((kind, one)) = any_workload(world) else { return };
-    world.count(figure);
+    world.count(counter);
     // Some fields of some kinds cannot be changed.
     let _ = world.api.lock().patch(kind, named(&one), "", &Patch::Merge(json!({"spec": spec})));
 }
@@ -91,24 +91,24 @@ fn change(world: &World, figure: &'static str, spec: Value) {
 fn delete_workload(world: &World) {
     let Some((kind, one)) = any_workload(world) else { return };
     world.count("workloads deleted");
-    let options = json!({"propagationPolicy": world.dice.one(["Background", "Foreground", "Orphan"])});
+    let options = json!({"propagationPolicy": world.rng.one(["Background", "Foreground", "Orphan"])});
     world.api.lock().delete(kind, named(&one), &options).expect("the workload is there");
 }
 
 fn deployment(world: &World) -> Value {
-    let mut object = replicated("web", world.dice.within(1..5));
-    object["spec"]["strategy"]["type"] = if world.dice.percent(25) { "Recreate" } else { "RollingUpdate" }.into();
+    let mut object = replicated("web", world.rng.within(1..5));
+    object["spec"]["strategy"]["type"] = if world.rng.percent(25) { "Recreate" } else { "RollingUpdate" }.into();
     if object["spec"]["strategy"]["type"] == "RollingUpdate" {
-        let (surge, unavailable) = world.dice.one([(0, 1), (1, 0), (2, 1)]);
+        let (surge, unavailable) = world.rng.one([(0, 1), (1, 0), (2, 1)]);
         object["spec"]["strategy"]["rollingUpdate"] = json!({"maxSurge": surge, "maxUnavailable": unavailable});
     }
-    object["spec"]["minReadySeconds"] = world.dice.within(0..3).into();
+    object["spec"]["minReadySeconds"] = world.rng.within(0..3).into();
     object
 }
 
 fn daemon_set(world: &World) -> Value {
     let mut object = replicated("agent", 0);
-    if world.dice.percent(50) {
+    if world.rng.percent(50) {
         object["spec"]["template"]["metadata"]["labels"]["surges"] = "yes".into();
         object["spec"]["updateStrategy"]["rollingUpdate"] = json!({"maxSurge": 1, "maxUnavailable": 0});
     }
@@ -116,20 +116,20 @@ fn daemon_set(world: &World) -> Value {
 }
 
 fn replication_controller(world: &World) -> Value {
-    let mut object = replicated("old", world.dice.within(1..5));
+    let mut object = replicated("old", world.rng.within(1..5));
     object["spec"]["selector"] = json!({"app": "old"});
     object
 }
 
 fn stateful_set(world: &World) -> Value {
-    let mut object = replicated("db", world.dice.within(1..4));
-    object["spec"]["podManagementPolicy"] = if world.dice.percent(40) { "Parallel" } else { "OrderedReady" }.into();
+    let mut object = replicated("db", world.rng.within(1..4));
+    object["spec"]["podManagementPolicy"] = if world.rng.percent(40) { "Parallel" } else { "OrderedReady" }.into();
     object
 }
 
 fn job(world: &World) -> Value {
     json!({"metadata": {"name": "work"}, "spec": {
-        "completions": world.dice.within(1..6), "parallelism": world.dice.within(1..4), "backoffLimit": 20,
+        "completions": world.rng.within(1..6), "parallelism": world.rng.within(1..4), "backoffLimit": 20,
         "template": template("work", "Never"),
     }})
 }
@@ -141,7 +141,7 @@ fn indexed_job(world: &World) -> Value {
     object
 }
 
-/// The slices of the service, and its Endpoints, hold the pods that are ready.
+/// The Service's EndpointSlices and Endpoints must list exactly the ready pods.
 fn endpoints(api: &Api, _: &Value) -> Vec<String> {
     fn names<'a>(addresses: impl Iterator<Item = &'a Value>) -> BTreeSet<&'a str> {
         addresses.filter_map(|address| address["targetRef"]["name"].as_str()).collect()
