@@ -1,4 +1,4 @@
-//! `api-bench`: flags, a runtime, run until done or told to stop.
+//! The `api-bench` binary.
 
 use bench::api;
 use clap::Parser;

@@ -1,4 +1,4 @@
-//! One write, many watchers: who has been told of it.
+//! Counts the watchers that have received the event of one write.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -16,7 +16,7 @@ impl Arrivals {
         Arrivals { watchers, count: AtomicUsize::new(0), complete: Notify::new() }
     }
 
-    /// Before each write: the last event of the one before has arrived, nobody counts at this moment.
+    /// Resets the count before a write. All events of the previous write have arrived, so nothing counts concurrently.
     pub fn begin(&self) {
         self.count.store(0, Ordering::Release);
     }
@@ -27,7 +27,7 @@ impl Arrivals {
         }
     }
 
-    /// Until every watcher has the event.
+    /// Waits until every watcher has the event.
     pub async fn complete(&self) {
         self.complete.notified().await;
     }

@@ -48,7 +48,7 @@ impl Certificates {
     }
 }
 
-/// Of a client of HTTP/2 with a certificate, who trusts this authority alone.
+/// Returns the TLS configuration of an HTTP/2 client with a certificate, which trusts only this CA.
 pub fn client_config(
     ca: CertificateDer<'static>,
     cert: CertificateDer<'static>,

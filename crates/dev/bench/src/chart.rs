@@ -1,4 +1,4 @@
-//! The ratios as bars, on a logarithmic scale: twice as fast is as far from even as half.
+//! Draws ratios as bars on a logarithmic scale, so that 2 and 1/2 are equally far from 1.
 
 use std::fmt::Write;
 
@@ -18,7 +18,7 @@ const LEAST_OCTAVES: f64 = 2.0;
 
 /// Where a ratio lies on the scale that covers all rows.
 struct Scale {
-    /// Doublings left and right of even.
+    /// The number of doublings to the left and right of the ratio 1.
     octaves_below: f64,
     octaves: f64,
 }
@@ -29,7 +29,7 @@ impl Scale {
         Scale { octaves_below: furthest.ceil(), octaves: furthest.ceil() }
     }
 
-    /// Extends left of even only as far as a bar does.
+    /// Returns a scale that extends to the left of 1 only as far as a bar does.
     fn fitted(bars: &[(String, f64)]) -> Scale {
         let furthest =
             |sign: f64, least| bars.iter().map(|(_, ratio)| sign * ratio.log2()).fold(least, f64::max).ceil();

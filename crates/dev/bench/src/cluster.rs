@@ -1,4 +1,4 @@
-//! A cluster of one side: its flags, its start, its processes.
+//! Starts and controls a kube-store or etcd cluster.
 
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::os::unix::fs::MetadataExt;
@@ -16,30 +16,30 @@ use crate::process::{Process, Usage};
 
 const START_DEADLINE: Duration = Duration::from_secs(60);
 const ASK_AGAIN: Duration = Duration::from_millis(10);
-/// The same for both, and more than any row writes.
+/// The quota of both stores, which is more than any row writes.
 const QUOTA_BYTES: u64 = 8 << 30;
 
-/// One of the two that are compared.
+/// One of the two stores that are compared.
 #[derive(Debug, Clone)]
 pub struct Program {
     pub name: &'static str,
     pub binary: PathBuf,
-    /// Whether it takes the flags for several members.
+    /// Whether it accepts the flags for a multi-member cluster.
     pub forms_clusters: bool,
 }
 
 impl Program {
-    /// Asks the binary which flags it takes.
+    /// Reads the binary's `--help` to find out which flags it accepts.
     pub fn examine(name: &'static str, binary: &Path) -> Result<Program> {
         let output = Command::new(binary).arg("--help").output();
         let output = output.with_context(|| format!("cannot start {}", binary.display()))?;
-        // etcd explains itself on standard error.
+        // etcd prints its help to stderr.
         let help = [output.stdout, output.stderr].concat();
         let forms_clusters = String::from_utf8_lossy(&help).contains("--listen-peer-urls");
         Ok(Program { name, binary: binary.to_owned(), forms_clusters })
     }
 
-    /// The first line in which it names its version.
+    /// Returns the first line of its output that has the version.
     pub fn version(&self) -> String {
         let output = Command::new(&self.binary).arg("--version").output();
         let text = output.map(|o| String::from_utf8_lossy(&o.stdout).into_owned()).unwrap_or_default();
@@ -54,7 +54,7 @@ pub struct Cluster {
     members: Vec<Process>,
     program: Program,
     layout: Vec<Member>,
-    /// Removed last.
+    /// Declared last, so that it is removed after the processes have exited.
     dir: tempfile::TempDir,
 }
 
@@ -98,13 +98,13 @@ impl Cluster {
         self.wait().await.context(failed)
     }
 
-    /// `kill -9` of every member, and a start on what they have left behind.
+    /// Sends SIGKILL to every member, and restarts them on the same data.
     pub async fn kill_and_start(&mut self) -> Result<()> {
         self.members.clear();
         self.start_members().await
     }
 
-    /// What all its files take.
+    /// Returns the disk usage of all members.
     pub fn disk_bytes(&self) -> Result<u64> {
         disk_bytes(self.dir.path())
     }
@@ -124,8 +124,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// The leader's address comes first: where there are fewer clients than members, what is measured would else be the
-    /// chance of an election.
+    /// Connects the clients. The leader's address comes first, because with fewer clients than members the result would
+    /// otherwise depend on the election.
     pub async fn environment(&self, clients: usize) -> Result<Environment> {
         let tls = self.tls.as_ref().map(|t| t.client.clone());
         let mut addresses = self.addresses.clone();
@@ -139,13 +139,13 @@ impl Cluster {
         Environment::open(&addresses, tls, clients).await
     }
 
-    /// What its members have used together.
+    /// Returns the combined resource usage of the members.
     pub fn usage(&self) -> Result<Usage> {
         self.members.iter().try_fold(Usage::default(), |sum, member| Ok(sum.and(member.usage()?)))
     }
 }
 
-/// By blocks: what a file has reserved counts, what it has left out does not. Files come and go meanwhile.
+/// Counts allocated blocks, so preallocated space counts and holes do not. Files may appear and vanish meanwhile.
 fn disk_bytes(dir: &Path) -> Result<u64> {
     let mut sum = 0;
     for entry in std::fs::read_dir(dir)?.flatten() {
@@ -158,7 +158,7 @@ fn disk_bytes(dir: &Path) -> Result<u64> {
     Ok(sum)
 }
 
-/// A linearizable read is answered: there is a leader.
+/// Succeeds if a linearizable read does, which shows that there is a leader.
 pub async fn serves(address: SocketAddr, tls: Option<&Certificates>) -> Result<()> {
     let environment = Environment::open(&[address], tls.map(|t| t.client.clone()), 1).await?;
     let range = RangeRequest { key: "/".into(), ..RangeRequest::default() };
@@ -191,7 +191,7 @@ fn command(program: &Program, member: &Member, all: &[Member], dir: &Path, tls: 
     command
 }
 
-/// Ports that were free a moment ago, each another.
+/// Returns distinct ports that were free a moment ago.
 pub fn free_ports(count: usize) -> Result<Vec<SocketAddr>> {
     let listeners: Vec<TcpListener> =
         (0..count).map(|_| TcpListener::bind((Ipv4Addr::LOCALHOST, 0))).collect::<Result<_, _>>()?;

@@ -21,7 +21,7 @@ use tokio_util::io::poll_read_buf;
 
 use crate::http2::Session;
 
-/// A flag of compression, and the length.
+/// The prefix of a gRPC message: the compression flag and the length.
 const PREFIX: usize = 5;
 const READ_BYTES: usize = 64 << 10;
 
@@ -38,7 +38,7 @@ struct Shared {
     session: Mutex<Session>,
     /// Woken when there is something to write.
     driver: AtomicWaker,
-    /// Why nothing more will come.
+    /// Why the connection failed.
     failed: OnceLock<String>,
 }
 
@@ -65,7 +65,7 @@ impl Connection {
         });
         let mut driver =
             Driver { stream, shared: shared.clone(), read: BytesMut::new(), writing: BytesMut::new(), several: false };
-        // It ends with the connection, and that with the process.
+        // The task ends with the connection, which lasts as long as the server.
         tokio::spawn(async move {
             let Err(error) = poll_fn(|task| driver.poll(task)).await;
             let waiting = {
@@ -78,7 +78,7 @@ impl Connection {
         Connection(shared)
     }
 
-    /// One question, one answer. The path is that of the method: `/package.Service/Method`.
+    /// Makes a unary call. `path` is `/package.Service/Method`.
     pub async fn unary<A: Message + Default>(&self, path: &'static str, question: &impl Message) -> Result<A> {
         let mut call = Call::<A>::of(self, path);
         call.put(question, true);
@@ -91,7 +91,7 @@ impl Connection {
         Ok(answer)
     }
 
-    /// Questions and answers that have nothing to do with each other's number.
+    /// Opens a bidirectional stream.
     pub fn stream<A: Message + Default>(&self, path: &'static str) -> Call<A> {
         Call::of(self, path)
     }
@@ -109,7 +109,7 @@ struct Driver<S> {
     shared: Arc<Shared>,
     read: BytesMut,
     writing: BytesMut,
-    /// Several clients have just been answered: each is to have its turn before what they ask next is written.
+    /// Several clients just got responses, so the driver yields and writes their next requests together.
     several: bool,
 }
 
@@ -154,7 +154,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Driver<S> {
     }
 }
 
-/// A call under way.
+/// A call in progress.
 pub struct Call<A> {
     connection: Connection,
     id: u32,
@@ -177,7 +177,7 @@ impl<A: Message + Default> Call<A> {
         self.connection.0.driver.wake();
     }
 
-    /// The next answer; none when the server has ended the call.
+    /// Returns the next response, or `None` when the server has ended the call.
     pub async fn message(&mut self) -> Result<Option<A>> {
         poll_fn(|task| {
             let mut session = self.connection.0.session();
@@ -189,7 +189,7 @@ impl<A: Message + Default> Call<A> {
         .await
     }
 
-    /// One whole message of what was received.
+    /// Takes one complete message from the received bytes.
     fn take(&self, session: &mut Session) -> Result<Option<A>> {
         let (buffer, ..) = session.call(self.id).context("the gRPC call is already closed")?;
         take_message(buffer)

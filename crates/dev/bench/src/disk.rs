@@ -1,4 +1,4 @@
-//! What the disk under the data directories can do: half of every write's latency.
+//! Measures the sync latency of the data directories' disk, which is half of every write's latency.
 
 use std::fs::File;
 use std::io::Write;
@@ -15,7 +15,7 @@ const BYTES: usize = 4_096;
 pub struct Disk {
     /// The median time of an append of 4 KiB and fdatasync.
     pub sync: Duration,
-    /// On which a sync costs nothing, and a comparison says little.
+    /// Whether the file system is in memory. Syncs are then free, and a comparison says little.
     pub in_memory: bool,
 }
 

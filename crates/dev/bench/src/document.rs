@@ -1,4 +1,4 @@
-//! The report as a page of the documentation, and the same facts for the terminal.
+//! Formats the report as a documentation page, and for the terminal.
 
 use std::fmt::Write;
 use std::path::Path;
@@ -8,7 +8,7 @@ use crate::environment::CLIENTS_PER_CONNECTION;
 use crate::flags::Plan;
 use crate::report::{HEAD, Row};
 
-/// Where and how was measured.
+/// The machine and the versions that were measured.
 #[derive(Debug)]
 pub struct Setting {
     pub ours: String,

@@ -1,4 +1,4 @@
-//! What a workload gets to work with: connections to every member, shared by the clients.
+//! The connections to every member, which a workload's clients share.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -10,11 +10,11 @@ use rustls::ClientConfig;
 use crate::connection::Connection;
 use crate::pb::etcdserverpb::{PutRequest, RequestOp, TxnRequest, request_op};
 
-/// Clients on one connection, as many watches and requests of a daemon share one.
+/// The number of clients per connection. A daemon also shares one among many watches and requests.
 pub const CLIENTS_PER_CONNECTION: usize = 10;
-/// Handshakes and preparing requests under way.
+/// The number of concurrent handshakes and setup requests.
 pub const CONCURRENCY: usize = 32;
-/// Keys written by one preparing transaction; the servers' default limit is 128.
+/// The number of keys per setup transaction. The servers' default limit is 128.
 const KEYS_PER_TXN: usize = 100;
 
 #[derive(Debug, Clone)]
@@ -48,7 +48,7 @@ impl Environment {
     }
 }
 
-/// One per [`CLIENTS_PER_CONNECTION`], and no member without one unless there are fewer clients.
+/// Returns one connection per [`CLIENTS_PER_CONNECTION`], and at least one per member if there are enough clients.
 pub fn connections(clients: usize, members: usize) -> usize {
     clients.div_ceil(CLIENTS_PER_CONNECTION).max(members.min(clients))
 }

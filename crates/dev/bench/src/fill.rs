@@ -1,4 +1,5 @@
-//! What many keys cost: one member is filled, killed and started again, emptied but for a tenth, and weighed after each.
+//! Measures the cost of many keys. One member is filled, killed and restarted, and then nine tenths of its keys are
+//! deleted. Memory and disk use are measured after each stage.
 
 use std::path::Path;
 use std::time::Duration;
@@ -18,14 +19,14 @@ use crate::workloads::value;
 
 /// The servers' default limit is 128.
 const OPS_PER_TXN: usize = 100;
-/// Of so many keys one is kept.
+/// One in this many keys is kept.
 const KEPT: usize = 10;
-/// Nothing has changed on the disk for this long: what was compacted is given back, or will not be.
-const STILL: Duration = Duration::from_secs(5);
-const LOOK: Duration = Duration::from_millis(500);
-const PATIENCE: Duration = Duration::from_secs(120);
+/// Once the disk usage is unchanged for this long, no more compacted space will be released.
+const STABLE_TIME: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// A side after one of the stages.
+/// The measurements of one store after a stage.
 #[derive(Debug, Serialize)]
 pub struct Stage {
     side: &'static str,
@@ -47,7 +48,7 @@ impl Stage {
     }
 }
 
-/// One side after the other, so that neither has to share the memory.
+/// Measures the stores one after the other, so that they do not compete for memory.
 pub async fn run(plan: &Plan, load: Load, dir: &Path, say: impl Fn(&str)) -> Result<()> {
     say(&format!("{} keys of {} B, one member", load.keys, load.value_bytes));
     say(HEAD);
@@ -85,15 +86,15 @@ impl Side {
         write(&environment, (0..self.load.keys).map(put)).await?;
         let seconds = start.elapsed();
         compact(&environment.connection(0)).await?;
-        self.weigh("written", seconds).await
+        self.measure("written", seconds).await
     }
 
-    /// As after a power cut.
+    /// Kills and restarts the store.
     async fn restart(&mut self) -> Result<Stage> {
         let start = Instant::now();
         self.cluster.kill_and_start().await?;
         let seconds = start.elapsed();
-        self.weigh("restarted", seconds).await
+        self.measure("restarted", seconds).await
     }
 
     async fn empty(&mut self) -> Result<Stage> {
@@ -105,15 +106,15 @@ impl Side {
         write(&environment, gone.map(delete)).await?;
         compact(&environment.connection(0)).await?;
         let seconds = start.elapsed();
-        self.weigh("nine tenths gone", seconds).await
+        self.measure("nine tenths gone", seconds).await
     }
 
-    /// Once what goes on behind the answers is done.
-    async fn weigh(&self, stage: &'static str, took: Duration) -> Result<Stage> {
-        let deadline = Instant::now() + PATIENCE;
+    /// Measures memory and disk use, once background work has finished.
+    async fn measure(&self, stage: &'static str, took: Duration) -> Result<Stage> {
+        let deadline = Instant::now() + TIMEOUT;
         let (mut disk, mut since) = (self.cluster.disk_bytes()?, Instant::now());
-        while since.elapsed() < STILL && Instant::now() < deadline {
-            tokio::time::sleep(LOOK).await;
+        while since.elapsed() < STABLE_TIME && Instant::now() < deadline {
+            tokio::time::sleep(POLL_INTERVAL).await;
             let now = self.cluster.disk_bytes()?;
             if now != disk {
                 (disk, since) = (now, Instant::now());

@@ -1,4 +1,4 @@
-//! What to measure, checked before anything is started.
+//! The flags of `store-bench`, and their validation.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -63,7 +63,7 @@ pub struct Flags {
     chart: Option<PathBuf>,
 }
 
-/// Everything checked.
+/// The validated flags.
 #[derive(Debug, Clone)]
 pub struct Plan {
     pub ours: PathBuf,

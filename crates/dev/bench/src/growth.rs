@@ -1,4 +1,4 @@
-//! How a figure grows with the size of a cluster: a line for each kind of work, both scales logarithmic.
+//! Draws how a measurement grows with the size of a cluster, with one line per workload and logarithmic scales.
 
 use std::collections::BTreeSet;
 use std::fmt::Write;
@@ -6,7 +6,7 @@ use std::fmt::Write;
 const WIDTH: f64 = 860.0;
 const HEIGHT: f64 = 480.0;
 const LEFT: f64 = 70.0;
-/// The lines' names stand behind their ends.
+/// The right margin, which holds the names of the lines.
 const RIGHT: f64 = 170.0;
 const TOP: f64 = 50.0;
 const BOTTOM: f64 = 46.0;
@@ -14,7 +14,7 @@ const NAME_HEIGHT: f64 = 15.0;
 const COLOURS: [&str; 10] =
     ["#2a7f62", "#b5483a", "#34568b", "#c28f2c", "#7b4f9d", "#1b9aaa", "#8a5a44", "#d1495b", "#5b7553", "#444444"];
 
-/// From the least to the greatest power of ten that holds all values.
+/// An axis between the powers of ten that enclose all values.
 struct Scale {
     from: f64,
     to: f64,
@@ -69,14 +69,14 @@ impl Plot {
     }
 }
 
-/// One figure of one line.
+/// One point of a line.
 pub struct Point<'a> {
     pub name: &'a str,
     pub size: usize,
     pub figure: f64,
 }
 
-/// `counted` is what the sizes are numbers of.
+/// `counted` names the unit of the horizontal axis.
 pub fn svg(title: &str, counted: &str, rows: &[Point<'_>]) -> String {
     let plot = Plot {
         objects: Scale::of(rows.iter().map(|row| row.size as f64)),
@@ -103,7 +103,7 @@ pub fn svg(title: &str, counted: &str, rows: &[Point<'_>]) -> String {
     svg
 }
 
-/// Each at the height of its line's end, or below the one above it.
+/// Places each name at the height of its line's end, or lower if it would overlap the name above.
 fn put_names(svg: &mut String, mut names: Vec<(f64, &str, &str)>) {
     names.sort_by(|one, other| one.0.total_cmp(&other.0));
     let mut free = 0.0;

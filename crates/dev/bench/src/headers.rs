@@ -1,4 +1,4 @@
-//! Requests' headers: said once on a connection, then by their number (RFC 7541).
+//! A minimal HPACK encoder (RFC 7541). Each header is sent once per connection, and then by its index.
 
 use std::collections::HashMap;
 
@@ -6,19 +6,19 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 #[derive(Default)]
 pub struct Headers {
-    /// The server's table, the oldest first.
-    said: Vec<(&'static str, &'static str)>,
+    /// The server's dynamic table, oldest entry first.
+    dynamic_table: Vec<(&'static str, &'static str)>,
     whole: HashMap<&'static str, Bytes>,
 }
 
-/// Names that have a number from the beginning.
+/// The names in the static table, with their indexes.
 const STATIC_NAMES: [(&str, u8); 3] = [(":authority", 1), (":path", 4), ("content-type", 31)];
-/// The newest of the table is said by this number.
+/// The index of the newest entry in the dynamic table.
 const NEWEST: usize = 62;
 
 impl Headers {
     pub fn encode(&mut self, scheme: &'static str, path: &'static str, out: &mut BytesMut) {
-        // The table does not change once a path is known, but for what other paths add.
+        // A path's encoded headers stay valid until a new path adds entries to the table.
         if let Some(known) = self.whole.get(path) {
             out.extend_from_slice(known);
             return;
@@ -43,8 +43,8 @@ impl Headers {
     }
 
     fn field(&mut self, field: (&'static str, &'static str), out: &mut BytesMut) {
-        if let Some(at) = self.said.iter().position(|said| *said == field) {
-            let number = NEWEST + self.said.len() - 1 - at;
+        if let Some(at) = self.dynamic_table.iter().position(|dynamic_table| *dynamic_table == field) {
+            let number = NEWEST + self.dynamic_table.len() - 1 - at;
             out.put_u8(0x80 | u8::try_from(number).expect("a few paths"));
             return;
         }
@@ -57,7 +57,7 @@ impl Headers {
             }
         }
         text(value, out);
-        self.said.push(field);
+        self.dynamic_table.push(field);
     }
 }
 

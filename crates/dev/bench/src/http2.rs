@@ -1,5 +1,5 @@
-//! HTTP/2 as far as a gRPC client needs it, without reading or writing anything itself: bytes in, bytes out. What headers
-//! an answer has is not looked at: a call has its messages, and an end.
+//! The part of HTTP/2 that a gRPC client needs, without any IO. Response headers are not decoded: a call has only its
+//! messages and an end.
 
 use std::collections::HashMap;
 use std::task::Waker;
@@ -10,12 +10,12 @@ use crate::headers::Headers;
 
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 const FRAME_HEADER: usize = 9;
-/// What a server must take, and what it grants until it says otherwise.
+/// The frame size that every server must accept, and HTTP/2's initial window.
 const MAX_FRAME_BYTES: usize = 16 << 10;
 const DEFAULT_WINDOW: i64 = 65_535;
 /// Wide enough that no server ever waits for the client.
 const STREAM_WINDOW: u32 = i32::MAX.unsigned_abs();
-/// The connection's window is opened again after so many bytes.
+/// The connection's window is replenished after this many bytes.
 const GRANT: u32 = 1 << 30;
 
 const END_STREAM: u8 = 0x1;
@@ -35,20 +35,20 @@ mod kind {
     pub const WINDOW_UPDATE: u8 = 0x8;
 }
 
-/// One side of a connection: the client's.
+/// The client's side of a connection.
 pub struct Session {
-    /// To be written.
+    /// The bytes to write.
     pub out: BytesMut,
     streams: HashMap<u32, Stream>,
     headers: Headers,
     scheme: &'static str,
     next_id: u32,
-    /// What the server still takes, of the connection and of a new stream.
+    /// The send window of the connection, and the initial one of a new stream.
     window: i64,
     stream_window: i64,
-    /// Streams that have more to send than the server takes.
+    /// The streams that are blocked by flow control.
     stalled: Vec<u32>,
-    /// Received since the window was last opened.
+    /// The bytes received since the last window update.
     received: u32,
 }
 
@@ -56,7 +56,7 @@ struct Stream {
     /// Received and not yet taken.
     buffer: BytesMut,
     ended: bool,
-    /// Why it was ended from outside.
+    /// The error code, if the server reset the stream.
     reset: Option<u32>,
     waker: Option<Waker>,
     unsent: Unsent,
@@ -68,20 +68,20 @@ struct Unsent {
     window: i64,
 }
 
-/// What a server has done that no call can go on after.
+/// A connection error, which fails all calls.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Broken {
+pub enum ConnectionError {
     GoAway(u32),
     Malformed(&'static str),
 }
 
-impl std::error::Error for Broken {}
+impl std::error::Error for ConnectionError {}
 
-impl std::fmt::Display for Broken {
+impl std::fmt::Display for ConnectionError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Broken::GoAway(code) => write!(f, "the server has ended the connection: code {code}"),
-            Broken::Malformed(what) => write!(f, "the server speaks no HTTP/2: {what} is malformed"),
+            ConnectionError::GoAway(code) => write!(f, "the server has ended the connection: code {code}"),
+            ConnectionError::Malformed(what) => write!(f, "the server speaks no HTTP/2: {what} is malformed"),
         }
     }
 }
@@ -106,7 +106,7 @@ impl Session {
         session
     }
 
-    /// Begins a call: its headers go out with the first bytes that follow.
+    /// Starts a call. Its headers are sent together with the first message.
     pub fn open(&mut self, path: &'static str) -> u32 {
         let id = self.next_id;
         self.next_id += 2;
@@ -139,7 +139,7 @@ impl Session {
         self.send_stalled();
     }
 
-    /// As much as the server takes now.
+    /// Sends as much blocked data as the windows allow.
     fn send_stalled(&mut self) {
         let mut stalled = std::mem::take(&mut self.stalled);
         stalled.retain(|id| {
@@ -161,12 +161,12 @@ impl Session {
         self.stalled.append(&mut stalled);
     }
 
-    /// What has been received of a call, and whether it has ended.
+    /// Returns the received bytes of a call, whether it has ended, and its reset code.
     pub fn call(&mut self, id: u32) -> Option<(&mut BytesMut, bool, Option<u32>)> {
         self.streams.get_mut(&id).map(|stream| (&mut stream.buffer, stream.ended, stream.reset))
     }
 
-    /// Who is woken when there is more of a call.
+    /// Registers the waker to notify when a call receives more.
     pub fn await_more(&mut self, id: u32, waker: &Waker) {
         if let Some(stream) = self.streams.get_mut(&id)
             && !stream.waker.as_ref().is_some_and(|known| known.will_wake(waker))
@@ -182,13 +182,13 @@ impl Session {
         }
     }
 
-    /// Everyone who waits, once no more will come.
+    /// Returns all wakers, for when the connection has failed.
     pub fn waiting(&mut self) -> Vec<Waker> {
         self.streams.values_mut().filter_map(|stream| stream.waker.take()).collect()
     }
 
-    /// Takes whole frames off what was read; whoever has more to see now is added to `woken`.
-    pub fn receive(&mut self, read: &mut BytesMut, woken: &mut Vec<Waker>) -> Result<(), Broken> {
+    /// Consumes the complete frames in `read`, and adds the wakers of the affected calls to `woken`.
+    pub fn receive(&mut self, read: &mut BytesMut, woken: &mut Vec<Waker>) -> Result<(), ConnectionError> {
         while let Some(header) = read.first_chunk::<FRAME_HEADER>() {
             let length = usize::from(header[0]) << 16 | usize::from(header[1]) << 8 | usize::from(header[2]);
             let (kind, flags) = (header[3], header[4]);
@@ -204,7 +204,14 @@ impl Session {
         Ok(())
     }
 
-    fn take(&mut self, kind: u8, flags: u8, id: u32, payload: &[u8], woken: &mut Vec<Waker>) -> Result<(), Broken> {
+    fn take(
+        &mut self,
+        kind: u8,
+        flags: u8,
+        id: u32,
+        payload: &[u8],
+        woken: &mut Vec<Waker>,
+    ) -> Result<(), ConnectionError> {
         match kind {
             kind::DATA => self.take_data(flags, id, payload, woken),
             kind::HEADERS if flags & END_STREAM != 0 => {
@@ -221,7 +228,7 @@ impl Session {
                 self.out.extend_from_slice(payload);
                 Ok(())
             }
-            kind::GOAWAY => Err(Broken::GoAway(payload.get(4..).map_or(Ok(0), number)?)),
+            kind::GOAWAY => Err(ConnectionError::GoAway(payload.get(4..).map_or(Ok(0), number)?)),
             kind::WINDOW_UPDATE => {
                 let more = i64::from(number(payload)?);
                 match self.streams.get_mut(&id) {
@@ -236,7 +243,7 @@ impl Session {
         }
     }
 
-    fn take_data(&mut self, flags: u8, id: u32, payload: &[u8], woken: &mut Vec<Waker>) -> Result<(), Broken> {
+    fn take_data(&mut self, flags: u8, id: u32, payload: &[u8], woken: &mut Vec<Waker>) -> Result<(), ConnectionError> {
         self.received += u32::try_from(payload.len()).expect("a frame is small");
         if self.received >= GRANT {
             let received = std::mem::take(&mut self.received);
@@ -247,23 +254,23 @@ impl Session {
             (true, [padding, rest @ ..]) if usize::from(*padding) <= rest.len() => {
                 &rest[..rest.len() - usize::from(*padding)]
             }
-            _ => return Err(Broken::Malformed("padding")),
+            _ => return Err(ConnectionError::Malformed("padding")),
         };
         let Some(stream) = self.streams.get_mut(&id) else { return Ok(()) };
         stream.buffer.extend_from_slice(data);
         if flags & END_STREAM != 0 {
             stream.ended = true;
         }
-        // A question with one answer is over with its headers, which come next.
+        // A unary call is woken only by its trailers, which come next.
         if !stream.unsent.end || stream.ended {
             woken.extend(stream.waker.take());
         }
         Ok(())
     }
 
-    fn take_settings(&mut self, payload: &[u8]) -> Result<(), Broken> {
+    fn take_settings(&mut self, payload: &[u8]) -> Result<(), ConnectionError> {
         for setting in payload.chunks(6) {
-            let [a, b, value @ ..] = setting else { return Err(Broken::Malformed("a setting")) };
+            let [a, b, value @ ..] = setting else { return Err(ConnectionError::Malformed("a setting")) };
             if u16::from_be_bytes([*a, *b]) == INITIAL_WINDOW_SIZE {
                 let window = i64::from(number(value)?);
                 let more = window - self.stream_window;
@@ -277,7 +284,7 @@ impl Session {
     }
 
     fn end(&mut self, id: u32, reset: Option<u32>, woken: &mut Vec<Waker>) {
-        // A server that has answered may still say that it wants to hear no more of the question.
+        // A server may reset a stream after its complete response, to stop the request.
         if let Some(stream) = self.streams.get_mut(&id).filter(|stream| !stream.ended) {
             stream.ended = true;
             stream.reset = reset;
@@ -291,8 +298,8 @@ impl Session {
     }
 }
 
-fn number(bytes: &[u8]) -> Result<u32, Broken> {
-    bytes.first_chunk().map(|bytes| u32::from_be_bytes(*bytes)).ok_or(Broken::Malformed("a number"))
+fn number(bytes: &[u8]) -> Result<u32, ConnectionError> {
+    bytes.first_chunk().map(|bytes| u32::from_be_bytes(*bytes)).ok_or(ConnectionError::Malformed("a number"))
 }
 
 fn length_bytes(length: usize) -> [u8; 3] {

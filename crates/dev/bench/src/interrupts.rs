@@ -1,9 +1,9 @@
-//! Signals that would end the process: what was started is ended, and what was written removed, before it goes.
+//! Handles termination signals, so that child processes are stopped and files removed before the process exits.
 
 use anyhow::{Result, bail};
 use tokio::signal::unix::{SignalKind, signal};
 
-/// Does the work, or as much of it as there is time for.
+/// Runs `work` until it finishes or a signal arrives.
 pub async fn unless_stopped(work: impl Future<Output = Result<()>>) -> Result<()> {
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut terminate = signal(SignalKind::terminate())?;

@@ -3,15 +3,14 @@
 //! with upstream's, and [`scale`] runs it at upstream's published limits. [`train`] is the load for code layout.
 //!
 //! Invariants
-//! - Both sides get the same flags where they mean the same, the same disk, the same client
-//!   code and the same number of connections.
-//! - Never both under load at once: rounds alternate, and a round begins when the processes of
-//!   both sides are at rest.
-//! - Rounds in which the host took much of the processors' time away are measured again, on both
-//!   sides; how much it took in those that count is part of the report.
-//! - The client is kept thin, no more of HTTP/2 than gRPC needs, and what it takes of the
-//!   processor is part of the report.
-//! - Every process and every file is gone when the run ends, however it ends.
+//! - Both sides get the same flags where they mean the same, the same disk, the same client code and the same number of
+//!   connections.
+//! - Only one side is under load at a time. Rounds alternate, and each begins when the processes of both sides are
+//!   idle.
+//! - Rounds with much CPU steal time are repeated on both sides, and the report shows the steal time of those that
+//!   count.
+//! - The client implements only as much HTTP/2 as gRPC needs, and the report shows its CPU use.
+//! - Every process and file is removed when the run ends, however it ends.
 
 pub mod api;
 mod arrivals;
@@ -21,6 +20,7 @@ mod chart;
 mod cluster;
 mod connection;
 mod control_plane;
+mod cpus;
 mod disk;
 mod document;
 mod environment;
@@ -35,7 +35,6 @@ mod measure;
 mod pb;
 pub mod plane;
 mod process;
-mod processors;
 mod progress;
 mod report;
 mod run;

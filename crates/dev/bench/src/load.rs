@@ -1,4 +1,5 @@
-//! The closed loop: every client asks, waits, asks again, through a warm-up and a window.
+//! A closed-loop load: every client sends its next request when it has a response, during a warm-up and a measured
+//! window.
 
 use std::time::Duration;
 
@@ -6,9 +7,9 @@ use anyhow::{Context, Result};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::measure::{Round, Spent};
+use crate::cpus::CpuTimes;
+use crate::measure::{CpuTime, Round};
 use crate::process::Usage;
-use crate::processors::Processors;
 use crate::workloads::{Client, Clients};
 
 const MAX_WARM_UP: Duration = Duration::from_millis(500);
@@ -23,9 +24,9 @@ struct Window {
 
 #[derive(Debug, Default)]
 struct Samples {
-    /// Of requests answered within the window.
+    /// The latencies of the requests that completed within the window.
     latencies_us: Vec<u32>,
-    /// Acknowledged at any time.
+    /// The acknowledged writes, including those outside the window.
     writes: u64,
 }
 
@@ -38,9 +39,9 @@ pub async fn run(clients: &mut Clients, length: Duration, usage: impl Fn() -> Re
         tasks.spawn(drive(client, window));
     }
     tokio::time::sleep_until(window.start).await;
-    let (processors, (server_before, client_before)) = (Processors::now()?, usage()?);
+    let (processors, (server_before, client_before)) = (CpuTimes::now()?, usage()?);
     tokio::time::sleep_until(window.end).await;
-    let (stolen, (server_after, client_after)) = (Processors::now()?.stolen_since(processors), usage()?);
+    let (stolen, (server_after, client_after)) = (CpuTimes::now()?.stolen_since(processors), usage()?);
     let mut all = Samples::default();
     let collecting = async {
         while let Some(ended) = tasks.join_next().await {
@@ -52,7 +53,7 @@ pub async fn run(clients: &mut Clients, length: Duration, usage: impl Fn() -> Re
         anyhow::Ok(())
     };
     tokio::time::timeout(STUCK, collecting).await.context("requests timed out")??;
-    let spent = Spent {
+    let spent = CpuTime {
         server: server_after.cpu.saturating_sub(server_before.cpu),
         client: client_after.cpu.saturating_sub(client_before.cpu),
         stolen,
@@ -60,9 +61,9 @@ pub async fn run(clients: &mut Clients, length: Duration, usage: impl Fn() -> Re
     Round::new(all.latencies_us, length, all.writes, spent)
 }
 
-/// A round of one request by each client, all at once: for requests of which a window would hold too few.
+/// Runs a round of one concurrent request per client, for requests that are too slow to fill a window.
 pub async fn once(clients: &mut Clients, usage: impl Fn() -> Result<(Usage, Usage)>) -> Result<Round> {
-    let (start, processors, (server_before, client_before)) = (Instant::now(), Processors::now()?, usage()?);
+    let (start, processors, (server_before, client_before)) = (Instant::now(), CpuTimes::now()?, usage()?);
     let patience = STUCK * u32::try_from(clients.len())?;
     let asking = clients.iter_mut().map(async |client| {
         client.request().await?;
@@ -71,10 +72,10 @@ pub async fn once(clients: &mut Clients, usage: impl Fn() -> Result<(Usage, Usag
     let answered = tokio::time::timeout(patience, futures::future::try_join_all(asking));
     let latencies_us = answered.await.context("requests timed out")??;
     let (server_after, client_after) = usage()?;
-    let spent = Spent {
+    let spent = CpuTime {
         server: server_after.cpu.saturating_sub(server_before.cpu),
         client: client_after.cpu.saturating_sub(client_before.cpu),
-        stolen: Processors::now()?.stolen_since(processors),
+        stolen: CpuTimes::now()?.stolen_since(processors),
     };
     Round::new(latencies_us, start.elapsed(), 0, spent)
 }

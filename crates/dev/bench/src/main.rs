@@ -1,4 +1,4 @@
-//! `store-bench`: flags, a runtime, run until done or told to stop.
+//! The `store-bench` binary.
 
 use bench::flags::Flags;
 use clap::Parser;
@@ -6,7 +6,7 @@ use clap::Parser;
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
-/// As many as the machines this is meant for have cores; more would only take from the servers.
+/// The number of cores of the target machines. More threads would only take CPU time from the servers.
 const WORKER_THREADS: usize = 2;
 
 fn main() -> anyhow::Result<()> {

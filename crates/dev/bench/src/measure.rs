@@ -1,4 +1,4 @@
-//! From samples to numbers. Pure.
+//! Computes statistics from samples.
 
 use std::time::Duration;
 
@@ -6,16 +6,16 @@ use anyhow::{Result, ensure};
 
 use crate::workloads::Unit;
 
-/// A round is disturbed if the host took more than this of the processors' time for others: then what is measured is
-/// how long a processor that slept waits for its turn.
+/// A round is disturbed if CPU steal time exceeds this share. It then measures mostly how long an idle virtual CPU
+/// waits to be scheduled.
 const DISTURBED: f64 = 0.1;
 
-/// What a round took of the processors.
+/// The CPU time of a round.
 #[derive(Debug, Clone, Copy)]
-pub struct Spent {
+pub struct CpuTime {
     pub server: Duration,
     pub client: Duration,
-    /// The part of their time that the host took away.
+    /// The share of CPU steal time.
     pub stolen: f64,
 }
 
@@ -26,16 +26,16 @@ pub struct Round {
     pub p50_ms: f64,
     pub p99_ms: f64,
     pub writes: u64,
-    /// Processor time of all members for one request.
+    /// The CPU time of all members per request.
     pub server_cpu_us: f64,
-    /// The client's part of the processor time that both took.
+    /// The client's share of the CPU time of client and servers.
     pub client_share: f64,
-    /// The part of the processors' time that the host took away.
+    /// The share of CPU steal time.
     pub stolen: f64,
 }
 
 impl Round {
-    pub fn new(mut latencies_us: Vec<u32>, length: Duration, writes: u64, spent: Spent) -> Result<Round> {
+    pub fn new(mut latencies_us: Vec<u32>, length: Duration, writes: u64, spent: CpuTime) -> Result<Round> {
         ensure!(!latencies_us.is_empty(), "no request was answered within {} s", length.as_secs_f64());
         latencies_us.sort_unstable();
         let requests = latencies_us.len() as f64;
@@ -56,12 +56,12 @@ impl Round {
     }
 }
 
-/// Whether there are so many rounds that nobody disturbed.
+/// Returns whether at least `count` rounds are undisturbed.
 pub fn are_enough(rounds: &[Round], count: usize) -> bool {
     rounds.iter().filter(|round| !round.is_disturbed()).count() >= count
 }
 
-/// So many of these: those that nobody disturbed, in their order, then those that were disturbed least.
+/// Returns `count` rounds: the undisturbed ones in order, and then the least disturbed.
 fn least_disturbed(mut rounds: Vec<Round>, count: usize) -> Vec<Round> {
     let disturbance = |round: &Round| if round.is_disturbed() { round.stolen } else { 0.0 };
     rounds.sort_by(|one, other| disturbance(one).total_cmp(&disturbance(other)));
@@ -69,7 +69,7 @@ fn least_disturbed(mut rounds: Vec<Round>, count: usize) -> Vec<Round> {
     rounds
 }
 
-/// The smallest sample that at least this part of all does not exceed.
+/// Returns the smallest sample that is at least as large as this `part` of all samples.
 pub(crate) fn quantile(sorted: &[u32], part: f64) -> u32 {
     let rank = (sorted.len() as f64 * part).ceil() as usize;
     sorted[rank.clamp(1, sorted.len()) - 1]
@@ -82,7 +82,7 @@ pub(crate) fn median(values: impl Iterator<Item = f64>) -> f64 {
     if sorted.len() % 2 == 1 { sorted[middle] } else { (sorted[middle - 1] + sorted[middle]) / 2.0 }
 }
 
-/// One side of a row: medians over its rounds, and what its processes took: the most memory, all the bytes.
+/// One side's result for a row: the medians of its rounds, its peak memory and its disk writes.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Side {
     pub value: f64,
@@ -92,11 +92,11 @@ pub struct Side {
     pub client_share: f64,
     pub stolen: f64,
     pub peak_memory_mib: f64,
-    /// Of all members together; rows that write nothing have none.
+    /// The total for all members, or `None` for rows without writes.
     pub disk_bytes_per_write: Option<f64>,
 }
 
-/// What one side of a row has come to in all its passes.
+/// One side's measurements of a row, across all passes.
 #[derive(Debug, Default)]
 pub struct Measured {
     rounds: Vec<Round>,
@@ -106,7 +106,7 @@ pub struct Measured {
 }
 
 impl Measured {
-    /// One more pass, with processes of its own. So many of its rounds count; all of them wrote.
+    /// Adds a pass, which ran in new processes. Only `count` of its rounds are kept, but the writes of all are counted.
     pub fn add(&mut self, rounds: Vec<Round>, count: usize, peak_memory_bytes: u64, disk_bytes: u64) {
         self.writes += rounds.iter().map(|r| r.writes).sum::<u64>();
         self.rounds.extend(least_disturbed(rounds, count));
@@ -145,7 +145,7 @@ mod tests {
     use super::*;
 
     fn round(latencies_us: Vec<u32>) -> Round {
-        let spent = Spent { server: Duration::from_millis(30), client: Duration::from_millis(10), stolen: 0.0 };
+        let spent = CpuTime { server: Duration::from_millis(30), client: Duration::from_millis(10), stolen: 0.0 };
         Round::new(latencies_us, Duration::from_secs(2), 7, spent).expect("samples")
     }
 
@@ -164,7 +164,7 @@ mod tests {
 
     #[test]
     fn nothing_answered_is_no_measurement() {
-        let spent = Spent { server: Duration::ZERO, client: Duration::ZERO, stolen: 0.0 };
+        let spent = CpuTime { server: Duration::ZERO, client: Duration::ZERO, stolen: 0.0 };
         assert!(Round::new(Vec::new(), Duration::from_secs(1), 0, spent).is_err());
     }
 

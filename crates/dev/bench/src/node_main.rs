@@ -1,6 +1,7 @@
-//! `node-bench`: how long a pod takes to start, beside the same calls made to the runtime directly, and what the kubelet takes.
+//! `node-bench`: measures pod startup latency against the same calls made directly to the runtime, and the kubelet's
+//! resource use.
 //!
-//! It works on the first node of a cluster of `hack/up`, and prints a line of JSON for each row.
+//! It uses the first node of a `hack/up` cluster, and prints one line of JSON per row.
 
 use std::collections::{BTreeSet, HashMap};
 use std::num::NonZeroUsize;
@@ -43,12 +44,12 @@ struct Flags {
     seconds: u64,
 }
 
-/// Neither has a log, mounts, masked paths or a cgroup of its own, as a pod has.
+/// A baseline that calls the runtime directly. Unlike a pod, it has no log, mounts, masked paths or cgroup of its own.
 #[derive(Clone, Copy, Debug)]
-enum Floor {
-    /// Nothing but names, an image and a command.
+enum Baseline {
+    /// Only names, an image and a command.
     Plain,
-    /// And the seccomp profile that every kubelet asks for a sandbox, which runc compiles each time.
+    /// Adds the seccomp profile that every kubelet requests for a sandbox, which runc compiles each time.
     Confined,
 }
 
@@ -73,7 +74,7 @@ fn say(line: &Value) {
 }
 
 impl Node {
-    /// Returns when a watcher has seen all of them running, with how long each took.
+    /// Starts pods, and returns how long each took until a watch showed it as running.
     async fn start(&self, names: &[String]) -> Result<Vec<f64>> {
         let version = self.pods.list_metadata(&ListParams::default().limit(1)).await?.metadata.resource_version;
         let mut events = self.pods.watch(&WatchParams::default(), &version.unwrap_or_default()).await?.boxed();
@@ -111,7 +112,8 @@ impl Node {
         Ok(())
     }
 
-    /// By the runtime's own times: until the sandbox was begun, until the container was made, until it ran, until that was seen.
+    /// Splits a pod's startup by the runtime's timestamps: until the sandbox is created, the container is created, it
+    /// runs, and the watch shows that.
     async fn stages(&self, name: &str, began: Timestamp, took: f64) -> Result<[f64; 4]> {
         let label_selector = HashMap::from([("io.kubernetes.pod.name".to_owned(), name.to_owned())]);
         let filter = Some(ContainerFilter { label_selector, ..ContainerFilter::default() });
@@ -131,13 +133,13 @@ impl Node {
         Ok([a, b - a, c - b, took - c])
     }
 
-    /// The three calls that no kubelet can do without. Returns the sandbox, and how long they took.
-    async fn floor(&self, name: &str, floor: Floor) -> Result<(String, f64)> {
+    /// Makes the three CRI calls that every kubelet needs. Returns the sandbox, and how long they took.
+    async fn baseline(&self, name: &str, baseline: Baseline) -> Result<(String, f64)> {
         let began = Timestamp::now();
-        let name = format!("{name}-{floor:?}");
+        let name = format!("{name}-{baseline:?}");
         let seccomp = SecurityProfile { profile_type: ProfileType::RuntimeDefault.into(), ..Default::default() };
         let confined = LinuxSandboxSecurityContext { seccomp: Some(seccomp), ..Default::default() };
-        let security_context = matches!(floor, Floor::Confined).then_some(confined);
+        let security_context = matches!(baseline, Baseline::Confined).then_some(confined);
         let sandbox = Some(PodSandboxConfig {
             metadata: Some(PodSandboxMetadata { name: name.clone(), uid: name, namespace: "floor".into(), attempt: 0 }),
             linux: Some(LinuxPodSandboxConfig {
@@ -169,13 +171,13 @@ impl Node {
         Ok(())
     }
 
-    /// In turns, so that both meet the same machine.
+    /// Alternates between the kubelet and the baselines, so that all see the same machine load.
     async fn one_by_one(&self) -> Result<()> {
         let (mut ours, mut floors, mut stages, mut sandboxes) =
             (Vec::new(), [Vec::new(), Vec::new()], Vec::new(), Vec::new());
         for name in (0..self.flags.pods).map(|nth| format!("single-{nth}")) {
-            for (floor, times) in [Floor::Plain, Floor::Confined].into_iter().zip(&mut floors) {
-                let (sandbox, took) = self.floor(&name, floor).await?;
+            for (baseline, times) in [Baseline::Plain, Baseline::Confined].into_iter().zip(&mut floors) {
+                let (sandbox, took) = self.baseline(&name, baseline).await?;
                 times.push(took);
                 sandboxes.push(sandbox);
             }
@@ -192,21 +194,22 @@ impl Node {
         self.clear().await
     }
 
-    /// Fifty by the kubelet, or on a floor; they are gone afterwards.
-    async fn burst(&self, round: usize, floor: Option<Floor>) -> Result<Vec<f64>> {
+    /// Starts fifty pods through the kubelet or a baseline, and removes them afterward.
+    async fn burst(&self, round: usize, baseline: Option<Baseline>) -> Result<Vec<f64>> {
         let names: Vec<String> = (0..AT_ONCE).map(|nth| format!("many-{round}-{nth}")).collect();
-        let Some(floor) = floor else {
+        let Some(baseline) = baseline else {
             let times = self.start(&names).await?;
             return self.clear().await.map(|()| times);
         };
         let (sandboxes, times) =
-            try_join_all(names.iter().map(|name| self.floor(name, floor))).await?.into_iter().unzip();
+            try_join_all(names.iter().map(|name| self.baseline(name, baseline))).await?.into_iter().unzip();
         self.remove(sandboxes).await.map(|()| times)
     }
 
-    /// The pods of a burst share their luck, so one burst is one sample. Each round begins with another of the three.
+    /// The times within a burst are correlated, so a burst is one sample. Each round starts with a different one of the
+    /// three methods.
     async fn at_once(&self) -> Result<()> {
-        let sides = [None, Some(Floor::Plain), Some(Floor::Confined)];
+        let sides = [None, Some(Baseline::Plain), Some(Baseline::Confined)];
         let mut bursts: [Vec<Vec<f64>>; 3] = Default::default();
         for round in 0..self.flags.rounds.get() {
             for side in (0..sides.len()).map(|turn| (round + turn) % sides.len()) {
@@ -247,11 +250,11 @@ impl Node {
 
 fn row(name: &str, ours: Vec<f64>, floors: [Vec<f64>; 2]) -> Value {
     let p50 = quantile(ours.clone(), 0.5);
-    let [floor, confined] = floors.map(|all| {
-        let floor = quantile(all.clone(), 0.5);
-        json!({"p50": floor, "p99": quantile(all, 0.99), "ratio": (p50 / floor * 100.0).round() / 100.0})
+    let [baseline, confined] = floors.map(|all| {
+        let baseline = quantile(all.clone(), 0.5);
+        json!({"p50": baseline, "p99": quantile(all, 0.99), "ratio": (p50 / baseline * 100.0).round() / 100.0})
     });
-    json!({"row": name, "unit": "ms", "p50": p50, "p99": quantile(ours, 0.99), "floor": floor, "floor_with_seccomp": confined})
+    json!({"row": name, "unit": "ms", "p50": p50, "p99": quantile(ours, 0.99), "floor": baseline, "floor_with_seccomp": confined})
 }
 
 #[tokio::main(flavor = "current_thread")]
@@ -268,7 +271,7 @@ async fn main() -> Result<()> {
         cgroup: format!("{cgroup}/floor"),
         flags,
     };
-    // The first pod brings the image.
+    // The first pod pulls the image.
     node.start(&["first".to_owned()]).await?;
     node.clear().await?;
     Box::pin(node.one_by_one()).await?;

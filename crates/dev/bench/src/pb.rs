@@ -2,7 +2,7 @@
 
 // The names are those of the wire format.
 #![allow(clippy::unwrap_used, clippy::enum_variant_names)]
-// Of a wire format only a part is spoken here.
+// Only a part of the protocol is used here.
 #![allow(dead_code)]
 
 pub mod authpb {

@@ -1,4 +1,4 @@
-//! `plane-bench`: flags, a runtime, run until done or told to stop.
+//! The `plane-bench` binary.
 
 use clap::Parser;
 

@@ -1,4 +1,4 @@
-//! A server process: started with its log in a file, gone when dropped, and what it has used.
+//! A server process, which logs to a file, is killed when dropped, and reports its resource usage.
 
 use std::fs::File;
 use std::os::unix::process::CommandExt;
@@ -39,7 +39,7 @@ impl Usage {
         })
     }
 
-    /// Of several processes: times and bytes together, of memory the largest.
+    /// Combines the usage of two processes. Times and written bytes are added, and memory is the larger.
     pub fn and(self, other: Usage) -> Usage {
         Usage {
             cpu: self.cpu + other.cpu,
@@ -73,7 +73,7 @@ impl Process {
         let file = File::create(log).with_context(|| format!("cannot create {}", log.display()))?;
         let program = command.get_program().to_owned();
         command.stdin(Stdio::null()).stdout(file.try_clone()?).stderr(file);
-        // Ctrl-C is for this process, which then ends its children itself.
+        // In its own process group, the child does not get Ctrl-C. This process stops it instead.
         let spawned = command.process_group(0).spawn();
         let child = spawned.with_context(|| format!("cannot start {}", program.display()))?;
         Ok(Process { command: command.into(), child, log: log.to_owned() })
@@ -113,8 +113,8 @@ impl Process {
         Ok(number(&status, "RssAnon:").context("/proc/PID/status has no RssAnon")? << 10)
     }
 
-    /// Its peak of memory is what it has now.
-    pub fn forget_peak(&self) -> Result<()> {
+    /// Resets the peak memory to the current value.
+    pub fn reset_peak_memory(&self) -> Result<()> {
         let path = format!("/proc/{}/clear_refs", self.child.id());
         std::fs::write(&path, "5").with_context(|| format!("cannot write {path}"))
     }
@@ -123,7 +123,7 @@ impl Process {
         Ok(kill(Pid::from_raw(self.child.id().cast_signed()), signal)?)
     }
 
-    /// Fails if it has ended, with its last words.
+    /// Fails with the end of its log if the process has exited.
     pub fn check_running(&mut self) -> Result<()> {
         match self.child.try_wait()? {
             None => Ok(()),
@@ -140,7 +140,7 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // It may have ended by itself.
+        // It may already have exited.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }

@@ -1,11 +1,11 @@
-//! What is being measured, for how long yet, and every row as it is done.
+//! Shows the current benchmark, the remaining time, and each finished row.
 
 use std::io::IsTerminal;
 use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressStyle};
 
-/// On standard error; without a terminal only the finished rows are told.
+/// A progress bar on stderr. Without a terminal, only finished rows are printed.
 #[derive(Debug)]
 pub struct Progress {
     bar: ProgressBar,

@@ -1,4 +1,4 @@
-//! A row and its forms: JSON line, line of a table.
+//! Formats a row as JSON and as a line of a table.
 
 use serde::Serialize;
 
@@ -39,7 +39,7 @@ struct Line {
     peer_stolen_share: f64,
 }
 
-/// Three digits behind the point are all that a measurement has.
+/// Rounds to three decimals, which is the precision of a measurement.
 fn round(value: f64) -> f64 {
     (value * 1e3).round() / 1e3
 }
@@ -117,10 +117,10 @@ pub const HEAD: [&str; 14] = [
     "client CPU",
     "stolen",
 ];
-/// Names stand left, numbers right.
+/// The columns with names, which are left-aligned. Numbers are right-aligned.
 const LEFT: [usize; 2] = [0, 5];
 
-/// Large numbers without a fraction, small ones with what they have.
+/// Formats large numbers without decimals, and small ones with them.
 fn number(value: f64) -> String {
     match value {
         100.0.. => format!("{value:.0}"),
@@ -129,7 +129,7 @@ fn number(value: f64) -> String {
     }
 }
 
-/// The rows under each other, as wide as the widest cell of each column.
+/// Formats the rows as a table with aligned columns.
 pub fn table(rows: &[Row]) -> String {
     let mut lines = vec![HEAD.map(str::to_owned).to_vec()];
     lines.extend(rows.iter().map(Row::cells));

@@ -1,5 +1,6 @@
-//! Row after row: both clusters are started, loaded in turns, weighed, and ended. And all rows again, so that a minute
-//! in which the machine is slow falls on some rounds of many rows, not on all rounds of one.
+//! Runs the store benchmarks. For each row, both clusters are started, loaded alternately, measured and stopped. All
+//! rows are run in several passes, so that a slow minute of the machine affects some rounds of many rows instead of all
+//! rounds of one.
 
 use std::ops::Range;
 use std::path::Path;
@@ -10,6 +11,7 @@ use tokio::time::Instant;
 
 use crate::certificates::Certificates;
 use crate::cluster::{Cluster, Program};
+use crate::cpus::CpuPin;
 use crate::disk::Disk;
 use crate::document::{self, Setting};
 use crate::environment::Environment;
@@ -18,27 +20,26 @@ use crate::interrupts::unless_stopped;
 use crate::measure::{Measured, Round, are_enough};
 use crate::pb::etcdserverpb::{CompactionRequest, LeaseGrantRequest, LeaseRevokeRequest, RangeRequest};
 use crate::process::Usage;
-use crate::processors::OnOne;
 use crate::progress::Progress;
 use crate::report::{self, Row};
 use crate::workloads::{Clients, Kind};
 use crate::{chart, fill, load};
 
-/// At rest is who takes no more than this of a core.
+/// A cluster is idle once it uses at most `REST_CPU` within this interval.
 const REST_LOOK: Duration = Duration::from_millis(100);
 const REST_CPU: Duration = Duration::from_millis(20);
 /// etcd commits to its database this often.
 const COMMIT_INTERVAL: Duration = Duration::from_millis(100);
 const SETTLE_TTL_SECONDS: i64 = 60;
-/// What does not come to rest is measured all the same.
+/// A cluster that is not idle after this time is measured anyway.
 const REST_DEADLINE: Duration = Duration::from_secs(10);
 
-/// Measures everything planned. Ends early, with everything removed, on Ctrl-C and its like.
+/// Runs all planned benchmarks. On a termination signal, it cleans up and ends early.
 pub async fn run(plan: Plan) -> Result<()> {
     unless_stopped(measure_all(&plan)).await
 }
 
-/// What every row needs.
+/// The state that all rows share.
 struct Bench<'a> {
     plan: &'a Plan,
     ours: Program,
@@ -99,18 +100,17 @@ fn setting(bench: &Bench<'_>) -> Result<Setting> {
     })
 }
 
-/// Who is loaded when: each side goes first as often as the other, so that a machine that
-/// slows down slows down both.
+/// Returns the order of the sides. Each goes first equally often, so that a machine that slows down affects both.
 fn turns(rounds: Range<usize>) -> impl Iterator<Item = usize> {
     rounds.flat_map(|round| if round % 2 == 0 { [0, 1] } else { [1, 0] })
 }
 
-/// The rounds of this pass: as many in each, or one more.
+/// Returns the rounds of one pass. Passes differ by at most one round.
 fn rounds_of(pass: usize, plan: &Plan) -> Range<usize> {
     pass * plan.rounds / plan.passes..(pass + 1) * plan.rounds / plan.passes
 }
 
-/// What is to be measured, and what has been so far.
+/// A planned row, and its measurements so far.
 struct Planned {
     kind: &'static Kind,
     clients: usize,
@@ -191,13 +191,13 @@ impl Bench<'_> {
 
     async fn visit(&self, row: &mut Planned, rounds: Range<usize>) -> Result<()> {
         self.progress.doing(row.to_string());
-        // Declared first: dropped when what it is about has ended.
-        let _on_one = if row.clients == 1 && !self.plan.unpinned { Some(OnOne::start()?) } else { None };
+        // Declared first, so that the pinning ends after the clusters have stopped.
+        let _pin = if row.clients == 1 && !self.plan.unpinned { Some(CpuPin::start()?) } else { None };
         let mut sides = [Loaded::start(self, &self.ours, row).await?, Loaded::start(self, &self.peer, row).await?];
         for turn in turns(rounds.clone()) {
             self.turn(row, &mut sides, turn).await?;
         }
-        // As many again at most, and of both: who is loaded more often has the larger files.
+        // Repeat disturbed rounds, at most as many again. Both sides repeat, because more load leaves larger files.
         for round in rounds.clone() {
             if sides.iter().all(|side| are_enough(&side.rounds, rounds.len())) {
                 break;
@@ -232,7 +232,7 @@ struct Loaded {
     environment: Environment,
     cluster: Cluster,
     rounds: Vec<Round>,
-    /// When everything was prepared.
+    /// The usage after the setup.
     before: Usage,
 }
 
@@ -261,7 +261,7 @@ impl Loaded {
         Ok(())
     }
 
-    /// As an API server has it done every few minutes; outside the measured time.
+    /// Compacts outside the measured time, as an API server does every few minutes.
     async fn compact(&self) -> Result<()> {
         let store = self.environment.connection(0);
         let range = RangeRequest { key: "/".into(), ..RangeRequest::default() };
@@ -270,9 +270,9 @@ impl Loaded {
         Ok(())
     }
 
-    /// Lets go of what preparing has left behind. Every read of etcd 3.4 copies the buffer of the
-    /// writes before the last commit, as large as it ever was; after ten thousand keys written at
-    /// once that is most of a read. It shrinks with a commit that writes no key: that of a lease.
+    /// Shrinks a buffer that the setup has enlarged. Every read in etcd 3.4 copies the write buffer at its peak size,
+    /// which dominates a read after ten thousand keys were written at once. It shrinks on a commit that writes no key,
+    /// such as a lease's.
     async fn settle(&self) -> Result<()> {
         let store = self.environment.connection(0);
         for _ in 0..2 {
@@ -283,7 +283,7 @@ impl Loaded {
         Ok(())
     }
 
-    /// Waits until what goes on behind the answers is done: checkpoints, compaction.
+    /// Waits until background work, such as checkpoints and compaction, has finished.
     async fn rest(&self) -> Result<()> {
         let deadline = Instant::now() + REST_DEADLINE;
         let mut before = self.cluster.usage()?.cpu;

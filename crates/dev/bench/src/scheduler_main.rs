@@ -1,4 +1,4 @@
-//! `scheduler-bench`: how many pods a second the scheduler decides about, without an API server.
+//! `scheduler-bench`: the scheduler's throughput in pods per second, without an API server.
 
 use clap::Parser;
 

@@ -1,23 +1,21 @@
-//! Checks what clients of an etcd-like store recorded: did it keep its promises?
+//! Checks a recorded history of an etcd-like store for linearizability and the watch and lease guarantees.
 //!
-//! A [`History`] holds what concurrent clients asked, when, and what they were told: ranges,
-//! puts, deletions, transactions, leases ([`Operation`]), and watches with every response
-//! they got ([`Watch`]). [`check()`] says whether a store that serves its clients one at a time
-//! could have given these answers, and if not, in sentences, which operations show it.
+//! A [`History`] holds the requests of concurrent clients, with their times and responses: ranges, puts, deletions,
+//! transactions and leases ([`Operation`]), and watches ([`Watch`]). [`check()`] decides whether a store that serves
+//! one request at a time could have given these responses. If not, it describes the operations that show it.
 //!
 //! Invariants
-//! - No disk, no clock, no threads: ticks are part of the history, and the same history gives
-//!   the same report.
-//! - A history that a right store can produce is never reported. Where too much is unknown to
-//!   tell, the report says that it is [undecided](Report::undecided), never that all is well.
-//! - The checker believes nothing but the rules: its model ([`State`]) is its own, and is
-//!   tested against the store's.
+//! - There is no disk, clock or thread. Ticks are part of the history, and the same history gives the same report.
+//! - A history that a correct store can produce has no violations. If too much is unknown, the report is
+//!   [undecided](Report::undecided), and never clean.
+//! - The checker does not trust the store's code. It has its own model ([`State`]), which is tested against the
+//!   store's.
 //!
 //! # How it works: revisions are the order
 //!
-//! To decide whether a history is linearizable is hard in general. A store that numbers its
-//! transactions gives the order away: every answered write carries the revision it made, every
-//! read the revision it shows. So there is one order to check, not all of them:
+//! Deciding linearizability is hard in general. But a store that numbers its transactions reveals their order: every
+//! acknowledged write carries the revision that it created, and every read the revision that it read. So only one order
+//! must be checked:
 //!
 //! ```text
 //! #0  put a=1   |-----| @2                          order:  #0 @2
@@ -38,7 +36,7 @@
 //!    model's at its revision, to the last field, and every watch must have been sent what
 //!    happened, all of it, once.
 //!
-//! A write that was answered and is lost, for example:
+//! For example, an acknowledged write that is lost:
 //!
 //! ```
 //! use history::*;
@@ -68,12 +66,11 @@
 //!
 //! # Watches
 //!
-//! etcd promises that a watch is *ordered*, *unique*, *atomic* (a transaction is never split,
-//! unless the client allowed fragments), *reliable* (nothing is missing between the first and
-//! the last revision seen), *resumable* (from any revision, or it is cancelled with a later
-//! `compact_revision`) and *bookmarkable* (nothing up to a progress notification's revision
-//! follows it). A watch vouches for what lies between its start and the last revision it was
-//! shown, by an event or a progress notification:
+//! etcd guarantees that a watch is *ordered*, *unique*, *atomic* (a transaction is never split, unless the client
+//! allowed fragments), *reliable* (nothing is missing between the first and the last revision seen), *resumable* (from
+//! any revision, or it is cancelled with a later `compact_revision`) and *bookmarkable* (no event up to a progress
+//! notification's revision follows it). A watch must be complete from its start to the last revision in an event or a
+//! progress notification:
 //!
 //! ```text
 //! happened     @2 a=1    @3 b=1    @4 a=2    @5 c=1
@@ -85,13 +82,12 @@
 //!
 //! # Leases
 //!
-//! A key is attached only to a lease that exists, and goes with it, in one transaction. A
-//! lease that nobody revoked may run out at any time, but not before the TTL that its last
-//! renewal gave it, if ticks are a clock ([`History::ticks_per_second`]), nor while later
-//! renewals find it alive. Ids are expected to be granted once; what is granted again is
-//! not judged.
+//! A key is attached only to a lease that exists, and is deleted with it in one transaction. A lease that is not
+//! revoked may expire at any time, but not while later renewals find it alive, and, if ticks are a clock
+//! ([`History::ticks_per_second`]), not before the TTL of its last renewal. IDs that are granted more than once are not
+//! checked.
 //!
-//! # What a recorder must see to
+//! # Requirements for a recorder
 //!
 //! - Every writer is recorded. What is there at the start goes into [`History::start`].
 //! - Values are unique, so that a value seen tells who wrote it.

@@ -24,7 +24,7 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 fn main() -> ExitCode {
     let flags = Flags::parse();
     daemon::telemetry::init(&flags.log);
-    // It shares the processors with what is measured, and threads that wake each other take more of them.
+    // A single thread takes the least CPU time from the servers that are measured.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let ended = runtime.map_err(anyhow::Error::from).and_then(|runtime| {
         runtime.block_on(async {

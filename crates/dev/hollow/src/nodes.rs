@@ -80,7 +80,7 @@ impl Nodes {
         json!({"holderIdentity": name, "leaseDurationSeconds": seconds, "renewTime": MicroTime(Timestamp::now())})
     }
 
-    /// Says that all live, for ever.
+    /// Renews the Leases of all nodes, forever.
     pub async fn live(self: Arc<Self>) {
         let between =
             Duration::from_secs(self.flags.renew_seconds) / u32::try_from(self.flags.nodes.max(1)).unwrap_or(u32::MAX);
@@ -97,7 +97,8 @@ impl Nodes {
         }
     }
 
-    /// A node that was last `heard` long ago may have been given up, and says again that it is ready.
+    /// Renews one Lease. A node whose last heartbeat (`heard`) is old may have been marked NotReady, so it also reports
+    /// that it is ready.
     async fn renew(&self, index: usize) -> anyhow::Result<()> {
         let Ok(mut heard) = self.heard[index].try_lock() else { return Ok(()) };
         let Some(heard) = heard.as_mut() else { return Ok(()) };

@@ -1,4 +1,5 @@
-//! What a hollow node reads of a pod. Tens of thousands are kept, and each is heard of several times.
+//! The fields of a pod that a hollow node reads. They are few, because tens of thousands of pods are cached and each is
+//! received several times.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use k8s_openapi::{Metadata, NamespaceResourceScope, Resource};

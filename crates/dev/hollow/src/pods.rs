@@ -19,12 +19,12 @@ use crate::pod::{Container, Pod};
 
 const WORKERS: usize = 64;
 
-/// What is to be said of a pod.
+/// The next status change of a pod.
 #[derive(Debug, PartialEq)]
 enum Step {
     Start,
     End(Duration),
-    /// It was taken for unready while its node was silent.
+    /// The pod was marked as not ready while its node was unreachable.
     Recover,
     Kill,
     Go,
@@ -44,7 +44,7 @@ pub async fn run(client: Client, nodes: HashSet<String>, run_for: Duration, toke
     let informer = Informer::builder(Api::<Pod>::all(client.clone()), assigned)
         .on_change(move |change| wake(&waker, &nodes, change.object()))
         .start(token.clone());
-    // Another process, or an earlier one, has most likely begun far from here.
+    // The random start makes it unlikely that another process, or an earlier one, assigns the same pod IPs.
     let addresses = AtomicU32::new(Timestamp::now().subsec_nanosecond().unsigned_abs());
     let pods = Arc::new(Pods { client, copy: informer, run_for, addresses });
     queue.run(WORKERS, &token, move |key| pods.clone().sync(key)).await;
@@ -92,7 +92,7 @@ impl Pods {
         };
         match done {
             Ok(()) => Outcome::Done,
-            // Gone, or another one by the same name.
+            // The pod was deleted, or replaced by another with the same name.
             Err(kube::Error::Api(status)) if matches!(status.code, 404 | 409) || client::is_replaced(&status) => {
                 Outcome::Done
             }

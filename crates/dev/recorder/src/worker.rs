@@ -1,4 +1,4 @@
-//! One client: what it does next depends on chance and on what it was shown.
+//! One client, which chooses its next request randomly and from earlier responses.
 
 use std::collections::HashMap;
 
@@ -7,9 +7,9 @@ use bytes::Bytes;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
-/// How far behind the newest revision a compaction goes.
+/// The number of revisions that a compaction keeps.
 const KEPT_REVISIONS: i64 = 200;
-/// More than one client is granted.
+/// The size of each client's range of lease IDs, which is more than it ever uses.
 const LEASES_PER_CLIENT: i64 = 1_000_000;
 
 #[derive(Debug)]
@@ -18,7 +18,7 @@ pub struct Worker {
     rng: StdRng,
     values: u32,
     leases: Vec<i64>,
-    /// The last change it saw of a key.
+    /// The last mod revision that it saw of each key.
     seen: HashMap<Bytes, i64>,
     newest: i64,
 }
@@ -69,7 +69,7 @@ impl Worker {
                     + i64::try_from(self.leases.len()).expect("few leases")
                     + 1;
                 self.leases.push(id);
-                // Some run out while the test is running, others do not.
+                // Some leases expire during the test, and others do not.
                 Request::LeaseGrant { id, ttl_seconds: if self.rng.random() { 1 } else { 60 } }
             }
             38 => Request::LeaseRevoke { id: self.leases.last().copied().unwrap_or(1) },
@@ -87,7 +87,7 @@ impl Worker {
         Request::Range(Range { keys: self.keys(), limit }, at)
     }
 
-    /// Swaps what it saw last, and reads what is there if that is no longer so.
+    /// Returns a compare-and-swap on the last revision that it saw, which reads the key if the comparison fails.
     fn txn(&mut self) -> Txn {
         let put = self.put();
         let key = put.key.clone();

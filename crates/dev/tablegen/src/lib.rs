@@ -33,6 +33,7 @@ use error::{Result, Source};
 use upstream::Upstream;
 
 /// Generates the tables from the source tree `upstream` and writes them below `out`, laid out as in the repository.
+/// `newer` is a checkout of `kubernetes/api` at a later version, whose fields are added.
 ///
 /// # Errors
 ///
@@ -42,19 +43,10 @@ use upstream::Upstream;
 /// # Example
 ///
 /// ```no_run
-/// tablegen::write("../kubernetes".as_ref(), ".".as_ref())?;
+/// tablegen::write("../kubernetes".as_ref(), None, ".".as_ref())?;
 /// # Ok::<(), tablegen::Error>(())
 /// ```
-pub fn write(upstream: &Path, out: &Path) -> Result<()> {
-    write_with(upstream, None, out)
-}
-
-/// Like [`write`], adding the fields of a later version from `newer`, a checkout of `kubernetes/api`.
-///
-/// # Errors
-///
-/// See [`write`].
-pub fn write_with(upstream: &Path, newer: Option<&Path>, out: &Path) -> Result<()> {
+pub fn write(upstream: &Path, newer: Option<&Path>, out: &Path) -> Result<()> {
     for table in tables::generate(&load(upstream, newer)?)? {
         let path = out.join(table.path);
         fs::create_dir_all(path.parent().unwrap_or(out))
@@ -64,22 +56,13 @@ pub fn write_with(upstream: &Path, newer: Option<&Path>, out: &Path) -> Result<(
     Ok(())
 }
 
-/// Checks that the tables below `out` match the source tree `upstream`. Writes nothing.
+/// Checks that the tables below `out` match the source tree `upstream`. Writes nothing. `newer` is as for [`write`].
 ///
 /// # Errors
 ///
 /// Returns [`Error::OutOfDate`] if a table differs, and [`Error::Read`] or [`Error::Invalid`] if a file is missing or
 /// malformed.
-pub fn check(upstream: &Path, out: &Path) -> Result<()> {
-    check_with(upstream, None, out)
-}
-
-/// Like [`check`], for the tables of [`write_with`].
-///
-/// # Errors
-///
-/// See [`check`].
-pub fn check_with(upstream: &Path, newer: Option<&Path>, out: &Path) -> Result<()> {
+pub fn check(upstream: &Path, newer: Option<&Path>, out: &Path) -> Result<()> {
     let mut differences = Vec::new();
     for table in tables::generate(&load(upstream, newer)?)? {
         differences.extend(table.differences(&read(&out.join(table.path))?.text));

@@ -26,7 +26,7 @@ fn upstream(edit: impl Fn(&str) -> String) -> TempDir {
 
 fn generated() -> TempDir {
     let out = directory();
-    tablegen::write(upstream(str::to_owned).path(), out.path()).expect("valid input");
+    tablegen::write(upstream(str::to_owned).path(), None, out.path()).expect("valid input");
     out
 }
 
@@ -51,16 +51,16 @@ fn derives_every_table() {
 #[test]
 fn accepts_crlf_and_byte_order_marks() {
     let windows = upstream(|text| format!("\u{feff}{}", text.replace('\n', "\r\n")));
-    tablegen::check(windows.path(), generated().path()).expect("the same tables");
+    tablegen::check(windows.path(), None, generated().path()).expect("the same tables");
 }
 
 #[test]
 fn check_reports_rows_and_writes_nothing() {
     let out = generated();
     let error =
-        tablegen::check(upstream(|text| text.replace("dark red", "red")).path(), out.path()).expect_err("stale");
+        tablegen::check(upstream(|text| text.replace("dark red", "red")).path(), None, out.path()).expect_err("stale");
     assert!(error.to_string().contains(r#"defaults.txt:2: + io.k8s.api.toys.v1.Toy color "red""#), "{error}");
-    tablegen::check(upstream(str::to_owned).path(), out.path()).expect("unchanged tables");
+    tablegen::check(upstream(str::to_owned).path(), None, out.path()).expect("unchanged tables");
 }
 
 #[test]
@@ -81,7 +81,8 @@ fn bad_input_names_file_and_line_and_writes_nothing() {
         ("v1beta1", "v2", "toys/v2/generated.proto"),
     ] {
         let out = directory();
-        let error = tablegen::write(upstream(|text| text.replace(from, to)).path(), out.path()).expect_err(expected);
+        let error =
+            tablegen::write(upstream(|text| text.replace(from, to)).path(), None, out.path()).expect_err(expected);
         assert!(error.to_string().contains(expected), "{expected}: {error}");
         assert_eq!(fs::read_dir(out.path()).expect("readable").count(), 0);
     }
@@ -90,7 +91,7 @@ fn bad_input_names_file_and_line_and_writes_nothing() {
 #[test]
 fn a_served_version_that_was_promoted_is_an_error() {
     let promoted = upstream(|text| text.replace("toys.v1beta1", "scheduling.v1beta1"));
-    let error = tablegen::write(promoted.path(), directory().path()).expect_err("a stale exception").to_string();
+    let error = tablegen::write(promoted.path(), None, directory().path()).expect_err("a stale exception").to_string();
     assert!(error.contains("api.scheduling.v1alpha2 no longer exists"), "{error}");
 }
 
@@ -115,7 +116,7 @@ fn newer_api(markers: &str) -> TempDir {
 #[test]
 fn a_field_of_a_later_version_is_in_every_table() {
     let (tree, out) = (upstream(str::to_owned), directory());
-    let write = |markers| tablegen::write_with(tree.path(), Some(newer_api(markers).path()), out.path());
+    let write = |markers| tablegen::write(tree.path(), Some(newer_api(markers).path()), out.path());
     assert!(write("").expect_err("no gate").to_string().contains("box has no +featureGate marker"));
     write("\t// +featureGate=Boxes\n").expect("valid input");
     let tags = rows(&out, "kube-apiserver/protobuf/data/tags.txt");

@@ -95,7 +95,7 @@ fn run(command: Command) -> anyhow::Result<()> {
             images::ensure(&root, exe.parent().unwrap_or(&root), &dir)
         }
         Command::Tables { upstream, newer_api, check, out } => {
-            let run = if check { tablegen::check_with } else { tablegen::write_with };
+            let run = if check { tablegen::check } else { tablegen::write };
             Ok(run(&upstream, newer_api.as_deref(), &out)?)
         }
         Command::Registry { dir, listen } => registry::serve(&dir, listen),

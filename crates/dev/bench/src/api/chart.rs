@@ -3,7 +3,7 @@
 use super::report::Row;
 use crate::growth::{self, Point};
 
-/// Of the fewest clients: there nobody waits for anybody.
+/// Draws the rows with the fewest clients, whose requests do not wait for each other.
 pub fn svg(rows: &[Row]) -> String {
     let fewest =
         |row: &&Row| rows.iter().filter(|other| other.name == row.name).all(|other| row.clients <= other.clients);

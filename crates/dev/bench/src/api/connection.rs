@@ -1,4 +1,4 @@
-//! HTTP/2 to an API server, several clients on one connection.
+//! An HTTP/2 connection to an API server, shared by several clients.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use rustls_pki_types::ServerName;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
-/// A list of many objects must not wait for the client to say that it has read a part.
+/// The window is large, so that a long list does not wait for flow control.
 const STREAM_WINDOW: u32 = 4 << 20;
 const CONNECTION_WINDOW: u32 = 32 << 20;
 
@@ -27,9 +27,9 @@ pub struct Connection {
     accepts_gzip: bool,
 }
 
-/// A request as it goes out.
+/// A request to send.
 #[derive(Debug, Clone)]
-pub struct Ask {
+pub struct ApiRequest {
     pub method: Method,
     pub path: String,
     pub accept: &'static str,
@@ -39,13 +39,13 @@ pub struct Ask {
 
 pub const JSON: &str = "application/json";
 
-impl Ask {
-    pub fn get(path: impl Into<String>) -> Ask {
-        Ask::json(Method::GET, path, Bytes::new())
+impl ApiRequest {
+    pub fn get(path: impl Into<String>) -> ApiRequest {
+        ApiRequest::json(Method::GET, path, Bytes::new())
     }
 
-    pub fn json(method: Method, path: impl Into<String>, body: impl Into<Bytes>) -> Ask {
-        Ask { method, path: path.into(), accept: JSON, content_type: JSON, body: body.into() }
+    pub fn json(method: Method, path: impl Into<String>, body: impl Into<Bytes>) -> ApiRequest {
+        ApiRequest { method, path: path.into(), accept: JSON, content_type: JSON, body: body.into() }
     }
 }
 
@@ -58,7 +58,7 @@ impl Connection {
         let mut builder = Builder::new(TokioExecutor::new());
         builder.initial_stream_window_size(STREAM_WINDOW).initial_connection_window_size(CONNECTION_WINDOW);
         let (sender, connection) = builder.handshake(TokioIo::new(stream)).await?;
-        // Its end is seen by those who ask.
+        // A connection error is reported by the requests.
         tokio::spawn(connection);
         Ok(Connection { sender, address, token: None, accepts_gzip: false })
     }
@@ -77,8 +77,8 @@ impl Connection {
         self.sender.is_closed()
     }
 
-    /// The body of an answer that says yes, to be read.
-    pub async fn begin(&self, ask: Ask) -> Result<Incoming> {
+    /// Sends a request, and returns the body of a successful response.
+    pub async fn begin(&self, ask: ApiRequest) -> Result<Incoming> {
         let mut request = Request::builder()
             .method(ask.method)
             .uri(format!("https://{}{}", self.address, ask.path))
@@ -101,8 +101,8 @@ impl Connection {
         bail!("{}: {status}: {}", ask.path, String::from_utf8_lossy(&body))
     }
 
-    /// Reads the answer to its end and lets it go.
-    pub async fn ask(&self, ask: Ask) -> Result<()> {
+    /// Sends a request, and reads and discards the whole response.
+    pub async fn ask(&self, ask: ApiRequest) -> Result<()> {
         let mut body = self.begin(ask).await?;
         while let Some(frame) = body.frame().await {
             frame?;
@@ -110,11 +110,11 @@ impl Connection {
         Ok(())
     }
 
-    pub async fn read(&self, ask: Ask) -> Result<serde_json::Value> {
+    pub async fn read(&self, ask: ApiRequest) -> Result<serde_json::Value> {
         serde_json::from_str(&self.text(ask).await?).context("the response is not valid JSON")
     }
 
-    pub async fn text(&self, ask: Ask) -> Result<String> {
+    pub async fn text(&self, ask: ApiRequest) -> Result<String> {
         let body = self.begin(ask).await?.collect().await?.to_bytes();
         String::from_utf8(body.into()).context("the response is not valid UTF-8")
     }

@@ -1,4 +1,4 @@
-//! What to measure, checked before anything is started.
+//! The flags of `api-bench`, and their validation.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -50,7 +50,7 @@ pub struct Flags {
     rounds: u16,
 }
 
-/// Everything checked.
+/// The validated flags.
 #[derive(Debug, Clone)]
 pub struct Plan {
     pub bin: PathBuf,

@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::Result;
 use serde_json::json;
 
-use super::connection::Ask;
+use super::connection::ApiRequest;
 use super::flags::Plan;
 use super::pods::{self, Pods};
 use super::requests::{self, Kind};
@@ -89,7 +89,7 @@ impl Side {
 
     /// Returns how many changes the history recorded and how many it dropped.
     async fn changes(&self) -> Result<(u64, u64)> {
-        let metrics = self.server.connections(1).await?[0].text(Ask::get("/metrics")).await?;
+        let metrics = self.server.connections(1).await?[0].text(ApiRequest::get("/metrics")).await?;
         let sum = |prefix: &str| -> u64 {
             metrics.lines().filter_map(|line| line.strip_prefix(prefix)?.rsplit_once(' ')?.1.parse::<u64>().ok()).sum()
         };

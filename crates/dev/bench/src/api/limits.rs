@@ -1,4 +1,4 @@
-//! What limits writes: how busy the processors are, and how busy the store's log is.
+//! Shows what limits writes: the utilization of the CPUs and of the store's WAL.
 
 use anyhow::{Context, Result};
 use serde::Serialize;
@@ -10,14 +10,14 @@ use crate::process::Usage;
 /// Counters at one moment.
 pub struct Counters {
     at: Instant,
-    /// Of server, store and clients together.
+    /// The CPU time of the server, the store and the clients together.
     cpu_seconds: f64,
     sync_seconds: f64,
     syncs: f64,
     writes: f64,
 }
 
-/// The share that is near 1 is the limit.
+/// The utilization of each resource. The one that is near 1 is the bottleneck.
 #[derive(Debug, Clone, Copy, Serialize)]
 pub struct Limits {
     cpu_share: f64,

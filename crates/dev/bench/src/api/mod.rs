@@ -1,6 +1,6 @@
-//! An API server with many pods in it: how fast it answers, what it holds in memory, how soon watchers are told.
+//! Benchmarks an API server with many pods: request throughput, memory use and watch latency.
 //!
-//! It runs as its users run it, with TLS, client certificates and RBAC, on one member of kube-store that syncs its disk.
+//! It runs as in production, with TLS, client certificates and RBAC, on one kube-store member that syncs its disk.
 
 mod chart;
 pub mod connection;
@@ -32,7 +32,7 @@ use crate::progress::Progress;
 use crate::run::write;
 use crate::workloads::Clients;
 
-/// Measures everything planned. Ends early, with everything removed, on Ctrl-C and its like.
+/// Runs all planned benchmarks. On a termination signal, it cleans up and ends early.
 pub async fn run(plan: Plan) -> Result<()> {
     unless_stopped(measure_all(&plan)).await
 }
@@ -72,7 +72,7 @@ async fn measure(plan: &Plan, binary: &Path, objects: usize, progress: &Progress
     Ok((bench.rows, bench.memory))
 }
 
-/// One server with its pods, and what was measured of it.
+/// One server with its pods, and its results.
 struct Bench<'a> {
     plan: &'a Plan,
     progress: &'a Progress,
@@ -102,7 +102,7 @@ impl<'a> Bench<'a> {
             for &count in &plan.clients {
                 let connections = self.server.connections(count).await?;
                 let clients = requests::clients(kind, &self.pods, &connections, count).await?;
-                self.server.forget_peak()?;
+                self.server.reset_peak_memory()?;
                 let before = self.server.usage()?.memory_bytes;
                 let counters = Counters::read(&self.server).await?;
                 self.row(kind.name, "1/s", count, clients).await?;
@@ -126,7 +126,7 @@ impl<'a> Bench<'a> {
                 let connections = self.server.connections(count).await?;
                 let before = self.server.usage()?.memory_bytes;
                 let clients = watchers::open(watched, &self.pods, &connections, count).await?;
-                // Some fit into what others have left.
+                // Keep the maximum, because new watchers may reuse memory that earlier ones freed.
                 let each = self.server.usage()?.memory_bytes.saturating_sub(before) / u64::try_from(count)?;
                 self.memory.watcher = self.memory.watcher.max(each);
                 self.row(name, "ms", count, clients).await?;
@@ -138,7 +138,7 @@ impl<'a> Bench<'a> {
     async fn row(&mut self, name: &'static str, unit: &'static str, count: usize, mut clients: Clients) -> Result<()> {
         self.progress.doing(format!("{name}, {count} clients, {} pods", self.memory.objects));
         let usage = || Ok((self.server.usage()?, Usage::of(std::process::id())?));
-        // Writes wait for the same syncs, so many take no longer than one.
+        // Concurrent writes share WAL syncs, so many take no longer than one.
         let writes = self.plan.kinds.iter().any(|kind| kind.name == name && kind.writes);
         let measured = if !writes && is_slow(&mut clients, self.plan.window).await? {
             load::once(&mut clients, usage).await
@@ -154,8 +154,8 @@ impl<'a> Bench<'a> {
     }
 }
 
-/// Whether a request by each client, one after the other, would take much of a window. One may be slow by chance, or for
-/// being the first.
+/// Returns whether one request per client, sent in sequence, would take a third of the window. It tries three times,
+/// because one request may be slow by chance or for being the first.
 async fn is_slow(clients: &mut Clients, window: Duration) -> Result<bool> {
     for _ in 0..3 {
         let begun = Instant::now();
@@ -167,7 +167,7 @@ async fn is_slow(clients: &mut Clients, window: Duration) -> Result<bool> {
     Ok(true)
 }
 
-/// Of the connections that so many clients share.
+/// Returns the connection that a client shares with others.
 fn shared(connections: &[Connection], client: usize) -> Connection {
     connections[client % connections.len()].clone()
 }

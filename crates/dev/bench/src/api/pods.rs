@@ -1,17 +1,17 @@
-//! The pods that are there: as large as those of users, spread over namespaces and labels.
+//! The pods of the benchmark, which have a realistic size and are spread over namespaces and labels.
 
 use anyhow::Result;
 use futures::{StreamExt, TryStreamExt, stream};
 use http::Method;
 use serde_json::{Value, json};
 
-use super::connection::{Ask, Connection};
+use super::connection::{ApiRequest, Connection};
 use super::shared;
 
-/// Who create them, at once.
+/// The number of clients that create the pods concurrently.
 pub const WRITERS: usize = 128;
 pub const NAMESPACES: usize = 10;
-/// Of the label `app`.
+/// The number of values of the label `app`.
 const APPS: usize = 100;
 
 #[derive(Debug, Clone, Copy)]
@@ -23,7 +23,7 @@ pub fn namespace(n: usize) -> String {
     format!("/api/v1/namespaces/bench-{}", n % NAMESPACES)
 }
 
-/// One of many replicas, with what its owner and its author put into it.
+/// Returns a typical replica, with the fields that its controller and its author would set.
 pub fn manifest(name: &str, n: usize) -> Value {
     let app = format!("app-{}", n % APPS);
     let probe = json!({"httpGet": {"path": "/healthz", "port": 8080}, "periodSeconds": 10});
@@ -55,21 +55,21 @@ impl Pods {
         for n in 0..NAMESPACES {
             let name = format!("bench-{n}");
             let object = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name}}).to_string();
-            connections[0].ask(Ask::json(Method::POST, "/api/v1/namespaces", object)).await?;
-            // No controller makes it here, and pods need it.
+            connections[0].ask(ApiRequest::json(Method::POST, "/api/v1/namespaces", object)).await?;
+            // Pods need the default ServiceAccount, and no controller runs here to create it.
             let accounts = namespace(n) + "/serviceaccounts";
-            connections[0].ask(Ask::json(Method::POST, accounts, account.clone())).await?;
+            connections[0].ask(ApiRequest::json(Method::POST, accounts, account.clone())).await?;
         }
         let creating = (0..count).map(|n| {
             let body = manifest(&format!("pod-{n}"), n).to_string();
             let connection = shared(connections, n);
-            async move { connection.ask(Ask::json(Method::POST, namespace(n) + "/pods", body)).await }
+            async move { connection.ask(ApiRequest::json(Method::POST, namespace(n) + "/pods", body)).await }
         });
         stream::iter(creating).buffer_unordered(WRITERS).try_collect::<()>().await?;
         Ok(Pods { count })
     }
 
-    /// The path of the nth of them; they begin anew behind the last.
+    /// Returns the path of pod `n`, wrapping around after the last.
     pub fn path(&self, n: usize) -> String {
         let n = n % self.count;
         format!("{}/pods/pod-{n}", namespace(n))

@@ -1,4 +1,4 @@
-//! What was measured, for people and for programs.
+//! Formats the results as a table, JSON and Markdown.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -17,7 +17,7 @@ pub struct Row {
     pub objects: usize,
     pub round: Round,
     pub peer: Option<Round>,
-    /// Of rows that write.
+    /// Set only for rows that write.
     pub limits: Option<Limits>,
 }
 
@@ -66,16 +66,16 @@ impl Row {
     }
 }
 
-/// Of the API server, in bytes.
+/// The memory use of the API server, in bytes.
 #[derive(Debug, Clone, Default)]
 pub struct Memory {
     pub of_peer: bool,
     pub objects: usize,
     pub empty: u64,
     pub full: u64,
-    /// The most by which it rose while so many clients listed everything.
+    /// The largest increase during a full list, by the number of clients.
     pub listing: BTreeMap<usize, u64>,
-    /// For each.
+    /// The increase per watcher.
     pub watcher: u64,
 }
 
@@ -115,7 +115,7 @@ pub fn table(rows: &[Row], memory: &[Memory]) -> String {
     lines.collect::<Vec<_>>().join("\n")
 }
 
-/// The same as a page, with the chart.
+/// Returns the report as a Markdown page, with the chart.
 pub fn markdown(rows: &[Row], memory: &[Memory], chart: &Path) -> String {
     let chart = chart.file_name().unwrap_or_default().to_string_lossy();
     let cores = std::thread::available_parallelism().map_or(0, usize::from);

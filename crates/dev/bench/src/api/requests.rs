@@ -1,11 +1,11 @@
-//! The rows of requests: one line in [`KINDS`] each.
+//! The request benchmarks. Each is one row of [`KINDS`].
 
 use anyhow::{Context, Result};
 use bytes::Bytes;
 use http::Method;
 use serde_json::Value;
 
-use super::connection::{Ask, Connection, JSON};
+use super::connection::{ApiRequest, Connection, JSON};
 use super::pods::{self, Pods};
 use super::shared;
 use crate::workloads::{Client, Clients};
@@ -13,33 +13,33 @@ use crate::workloads::{Client, Clients};
 pub const PROTOBUF: &str = "application/vnd.kubernetes.protobuf";
 pub const TABLE: &str = "application/json;as=Table;v=v1;g=meta.k8s.io";
 const MERGE_PATCH: &str = "application/merge-patch+json";
-/// Far enough from each other that clients seldom meet.
+/// The distance between the clients' first pods, so that they seldom use the same one.
 const STRIDE: usize = 7919;
-/// What an update changes, as long as what takes its place.
+/// The placeholder that each update replaces with a counter of the same length.
 const MARK: &str = "0000000000";
 
-/// Who asks, and for which time.
+/// A client's number, and the number of its request.
 #[derive(Debug, Clone, Copy)]
-struct Turn {
+struct RequestId {
     client: usize,
     count: usize,
 }
 
-impl Turn {
+impl RequestId {
     fn pod(self) -> usize {
         self.client * STRIDE + self.count
     }
 }
 
 #[derive(Clone, Copy)]
-enum Asking {
-    /// The same each time.
+enum RequestSource {
+    /// The same request every time.
     Same {
         path: fn() -> String,
         accept: &'static str,
     },
-    Each(fn(&Pods, Turn) -> Ask),
-    /// Its own pod, over and over.
+    Each(fn(&Pods, RequestId) -> ApiRequest),
+    /// Each client updates its own pod repeatedly.
     Update,
 }
 
@@ -48,7 +48,7 @@ pub struct Kind {
     pub name: &'static str,
     pub lists_all: bool,
     pub writes: bool,
-    asking: Asking,
+    source: RequestSource,
 }
 
 impl std::fmt::Debug for Kind {
@@ -58,36 +58,41 @@ impl std::fmt::Debug for Kind {
 }
 
 const fn list(name: &'static str, accept: &'static str) -> Kind {
-    Kind { name, lists_all: true, writes: false, asking: Asking::Same { path: || "/api/v1/pods".to_owned(), accept } }
+    Kind {
+        name,
+        lists_all: true,
+        writes: false,
+        source: RequestSource::Same { path: || "/api/v1/pods".to_owned(), accept },
+    }
 }
 
 const fn part(name: &'static str, path: fn() -> String) -> Kind {
-    Kind { name, lists_all: false, writes: false, asking: Asking::Same { path, accept: JSON } }
+    Kind { name, lists_all: false, writes: false, source: RequestSource::Same { path, accept: JSON } }
 }
 
-const fn one(name: &'static str, asking: Asking) -> Kind {
-    Kind { name, lists_all: false, writes: false, asking }
+const fn one(name: &'static str, source: RequestSource) -> Kind {
+    Kind { name, lists_all: false, writes: false, source }
 }
 
-const fn write(name: &'static str, asking: Asking) -> Kind {
-    Kind { writes: true, ..one(name, asking) }
+const fn write(name: &'static str, source: RequestSource) -> Kind {
+    Kind { writes: true, ..one(name, source) }
 }
 
-/// Those that create come last: they change what is listed.
+/// The rows that create objects come last, because they change the lists.
 pub const KINDS: &[Kind] = &[
     list("list", JSON),
     list("list-protobuf", PROTOBUF),
     list("list-table", TABLE),
     part("list-namespace", || pods::namespace(0) + "/pods"),
     part("list-label", || "/api/v1/pods?labelSelector=app%3Dapp-7".to_owned()),
-    one("get", Asking::Each(|pods, turn| Ask::get(pods.path(turn.pod())))),
-    write("patch", Asking::Each(patch)),
-    write("update", Asking::Update),
-    write("create", Asking::Each(create)),
-    write("create-empty", Asking::Each(create_empty)),
+    one("get", RequestSource::Each(|pods, id| ApiRequest::get(pods.path(id.pod())))),
+    write("patch", RequestSource::Each(patch)),
+    write("update", RequestSource::Update),
+    write("create", RequestSource::Each(create)),
+    write("create-empty", RequestSource::Each(create_empty)),
 ];
 
-/// The rows of these names, or all.
+/// Returns the rows with these names, or all if there are none.
 pub fn named(names: &[String]) -> Result<Vec<&'static Kind>> {
     if names.is_empty() {
         return Ok(KINDS.iter().collect());
@@ -97,51 +102,51 @@ pub fn named(names: &[String]) -> Result<Vec<&'static Kind>> {
     names.iter().map(|name| find(name).with_context(|| format!("{name} is not one of {}", known()))).collect()
 }
 
-fn patch(pods: &Pods, turn: Turn) -> Ask {
-    // What an earlier row has left there would change nothing, and not be written.
+fn patch(pods: &Pods, id: RequestId) -> ApiRequest {
+    // The value is random, because repeating an earlier row's value would be a no-op without a write.
     let body = format!(r#"{{"metadata":{{"annotations":{{"example.com/turn":"{}"}}}}}}"#, rand::random::<u32>());
-    Ask { content_type: MERGE_PATCH, ..Ask::json(Method::PATCH, pods.path(turn.pod()), body) }
+    ApiRequest { content_type: MERGE_PATCH, ..ApiRequest::json(Method::PATCH, pods.path(id.pod()), body) }
 }
 
-fn create(_: &Pods, turn: Turn) -> Ask {
-    // No other row has this many clients or creates pods of these names.
-    let name = format!("new-{}-{}-{:x}", turn.client, turn.count, rand::random::<u32>());
-    Ask::json(Method::POST, pods::namespace(turn.client) + "/pods", pods::manifest(&name, turn.count).to_string())
+fn create(_: &Pods, id: RequestId) -> ApiRequest {
+    // The random suffix keeps the names of different rows apart.
+    let name = format!("new-{}-{}-{:x}", id.client, id.count, rand::random::<u32>());
+    ApiRequest::json(Method::POST, pods::namespace(id.client) + "/pods", pods::manifest(&name, id.count).to_string())
 }
 
-/// What a write costs whatever its object is: the way there, through the store and back.
-fn create_empty(_: &Pods, turn: Turn) -> Ask {
+/// Creates an empty ConfigMap, to measure the fixed cost of a write through the server and the store.
+fn create_empty(_: &Pods, id: RequestId) -> ApiRequest {
     let body = format!(r#"{{"metadata":{{"name":"new-{:x}"}}}}"#, rand::random::<u64>());
-    Ask::json(Method::POST, pods::namespace(turn.client) + "/configmaps", body)
+    ApiRequest::json(Method::POST, pods::namespace(id.client) + "/configmaps", body)
 }
 
 pub async fn clients(kind: &Kind, pods: &Pods, connections: &[Connection], count: usize) -> Result<Clients> {
     let mut clients: Clients = Vec::with_capacity(count);
     for client in 0..count {
         let connection = shared(connections, client);
-        let next: Next = match kind.asking {
-            Asking::Same { path, accept } => {
-                let ask = Ask { accept, ..Ask::get(path()) };
+        let next: Next = match kind.source {
+            RequestSource::Same { path, accept } => {
+                let ask = ApiRequest { accept, ..ApiRequest::get(path()) };
                 Box::new(move |_| ask.clone())
             }
-            Asking::Each(ask) => {
+            RequestSource::Each(ask) => {
                 let pods = *pods;
-                Box::new(move |count| ask(&pods, Turn { client, count }))
+                Box::new(move |count| ask(&pods, RequestId { client, count }))
             }
-            Asking::Update => update(&connection, pods.path(client)).await?,
+            RequestSource::Update => update(&connection, pods.path(client)).await?,
         };
-        clients.push(Box::new(Asker { connection, next, count: 0 }));
+        clients.push(Box::new(Requester { connection, next, count: 0 }));
     }
     Ok(clients)
 }
 
-type Next = Box<dyn FnMut(usize) -> Ask + Send>;
+type Next = Box<dyn FnMut(usize) -> ApiRequest + Send>;
 
-/// The whole pod each time, with another annotation.
+/// Returns requests that replace the whole pod, each with a different annotation.
 async fn update(connection: &Connection, path: String) -> Result<Next> {
-    let mut pod: Value = connection.read(Ask::get(path.clone())).await?;
+    let mut pod: Value = connection.read(ApiRequest::get(path.clone())).await?;
     let metadata = pod["metadata"].as_object_mut().context("the pod has no metadata")?;
-    // Whatever others have written meanwhile.
+    // Update unconditionally, whatever other clients have written.
     metadata.remove("resourceVersion");
     metadata.remove("managedFields");
     pod["metadata"]["annotations"]["example.com/turn"] = MARK.into();
@@ -150,18 +155,18 @@ async fn update(connection: &Connection, path: String) -> Result<Next> {
     let (before, behind) = (before.to_owned(), behind.to_owned());
     Ok(Box::new(move |count| {
         let body = Bytes::from(format!("{before}{count:0width$}{behind}", width = MARK.len()));
-        Ask::json(Method::PUT, path.clone(), body)
+        ApiRequest::json(Method::PUT, path.clone(), body)
     }))
 }
 
-struct Asker {
+struct Requester {
     connection: Connection,
     next: Next,
     count: usize,
 }
 
 #[async_trait::async_trait]
-impl Client for Asker {
+impl Client for Requester {
     async fn request(&mut self) -> Result<u64> {
         self.count += 1;
         self.connection.ask((self.next)(self.count)).await?;

@@ -1,4 +1,4 @@
-//! The API server that is measured, and the store below it.
+//! Starts the API server under test, and its store.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -17,7 +17,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::Instant;
 
-use super::connection::{Ask, Connection};
+use super::connection::{ApiRequest, Connection};
 use crate::certificates::client_config;
 use crate::cluster::free_ports;
 use crate::environment::CONCURRENCY;
@@ -25,7 +25,7 @@ use crate::process::{Process, Usage};
 
 const START_DEADLINE: Duration = Duration::from_secs(60);
 const ASK_AGAIN: Duration = Duration::from_millis(10);
-/// Clients that share a connection. Upstream lets 100 requests be under way on one, and watchers leave room for a writer.
+/// The most clients per connection. Upstream allows 100 streams on one, and watchers must leave room for a writer.
 pub(crate) const PER_CONNECTION: usize = 90;
 
 pub struct Server {
@@ -35,7 +35,7 @@ pub struct Server {
     store: Process,
     store_address: SocketAddr,
     pub ca: Pair,
-    /// Removed last.
+    /// Declared last, so that it is removed after the processes have exited.
     dir: tempfile::TempDir,
 }
 
@@ -52,7 +52,7 @@ impl Server {
         Self::start_as(&bin.join("kube-apiserver"), bin, parent, 0).await
     }
 
-    /// Any server that takes upstream's flags.
+    /// Starts any API server binary that accepts upstream's flags.
     pub async fn start_as(binary: &Path, bin: &Path, parent: &Path, sync_delay_ms: u8) -> Result<Server> {
         Self::start_with(binary, bin, parent, sync_delay_ms, &[]).await
     }
@@ -102,18 +102,18 @@ impl Server {
 
     async fn is_ready(&self) -> Result<()> {
         let connection = Connection::open(self.address, self.tls.clone()).await?;
-        connection.ask(Ask::get("/readyz")).await?;
-        connection.ask(Ask::get("/api/v1/namespaces/default")).await
+        connection.ask(ApiRequest::get("/readyz")).await?;
+        connection.ask(ApiRequest::get("/api/v1/namespaces/default")).await
     }
 
-    /// For so many clients.
+    /// Opens enough connections for this many clients.
     pub async fn connections(&self, clients: usize) -> Result<Vec<Connection>> {
         let opening = (0..clients.div_ceil(PER_CONNECTION)).map(|_| Connection::open(self.address, self.tls.clone()));
         stream::iter(opening).buffered(CONCURRENCY).try_collect().await
     }
 
-    /// Where it is, and how to get in by HTTP/1.1, with a whole handshake each time.
-    pub fn for_strangers(&self, identity: Option<Pair>) -> Result<(SocketAddr, Arc<ClientConfig>)> {
+    /// Returns the address, and a TLS configuration for HTTP/1.1 that does a full handshake each time.
+    pub fn unauthenticated_target(&self, identity: Option<Pair>) -> Result<(SocketAddr, Arc<ClientConfig>)> {
         let mut tls = match identity {
             Some(identity) => identified(&self.ca, &identity)?,
             None => daemon::tls::client_config(&self.dir.path().join("ca.crt"), None)?,
@@ -126,23 +126,23 @@ impl Server {
         self.process.usage()
     }
 
-    pub fn forget_peak(&self) -> Result<()> {
-        self.process.forget_peak()
+    pub fn reset_peak_memory(&self) -> Result<()> {
+        self.process.reset_peak_memory()
     }
 
     pub fn usage_of_store(&self) -> Result<Usage> {
         self.store.usage()
     }
 
-    /// The answer of the store's `/metrics`, with its headers.
+    /// Returns the store's `/metrics` response, with its headers.
     pub async fn metrics_of_store(&self) -> Result<String> {
         store_metrics(self.store_address).await
     }
 
-    /// Starts a daemon with the rights that it has in a cluster, and with `--kubeconfig` before its other flags.
+    /// Starts a daemon with the permissions that it has in a cluster, and with `--kubeconfig` before its other flags.
     pub fn start_daemon(&self, binary: &Path, flags: &[String]) -> Result<Process> {
         let name = binary.file_name().context("the binary path has no file name")?.to_string_lossy();
-        // That one speaks for all nodes.
+        // `hollow` acts for all nodes.
         let leaf = Leaf::client(&format!("system:{name}"), (name == "hollow").then_some("system:masters"));
         let identity = Authority::load(&self.ca)?.issue(&leaf, Timestamp::now())?;
         let server = format!("https://{}", self.address);
@@ -162,7 +162,8 @@ pub(crate) async fn store_metrics(address: SocketAddr) -> Result<String> {
     Ok(text)
 }
 
-/// The tracer stands aside (`-D`), so that the child is the program itself, and stops it at no other call.
+/// Runs a program under strace to delay its syncs. With `-D`, the child process is the program itself, and no other
+/// system call is intercepted.
 fn slowed(binary: &Path, sync_delay_ms: u8) -> Command {
     if sync_delay_ms == 0 {
         return Command::new(binary);
@@ -182,7 +183,7 @@ pub(crate) fn store(mut command: Command, dir: &Path, client: SocketAddr, peer: 
     command
 }
 
-/// Where keys and certificates go.
+/// The directory for keys and certificates.
 pub(crate) struct Files<'a>(pub &'a Path);
 
 impl Files<'_> {
@@ -192,7 +193,7 @@ impl Files<'_> {
         Ok(path)
     }
 
-    /// The flags of a certificate and its key.
+    /// Writes a certificate and its key, and returns the flags that name them.
     fn pair(&self, name: &str, flags: [&str; 2], pair: &Pair) -> Result<[String; 2]> {
         let cert = self.write(&format!("{name}.crt"), &pair.cert_pem)?;
         let key = self.write(&format!("{name}.key"), &pair.key_pem)?;

@@ -1,4 +1,4 @@
-//! One patch, many watchers: how long until the last of those whom it concerns has it.
+//! Watch fan-out: the time from one patch until the last affected watcher has the event.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use tokio::task::JoinSet;
 
-use super::connection::{Ask, Connection};
+use super::connection::{ApiRequest, Connection};
 use super::pods::{self, Pods};
 use super::shared;
 use crate::arrivals::Arrivals;
@@ -20,7 +20,7 @@ use crate::workloads::{Client, Clients};
 pub enum Watched {
     /// All watch the same pods.
     Same,
-    /// Each those of a node of its own, as kubelets do.
+    /// Each watches the pods of its own node, as kubelets do.
     ByNode,
 }
 
@@ -28,7 +28,7 @@ pub const ROWS: [(&str, Watched); 2] = [("watch-fan-out", Watched::Same), ("watc
 
 pub async fn open(watched: Watched, pods: &Pods, connections: &[Connection], count: usize) -> Result<Clients> {
     let list = pods::namespace(0) + "/pods";
-    let now = connections[0].read(Ask::get(format!("{list}?limit=1"))).await?;
+    let now = connections[0].read(ApiRequest::get(format!("{list}?limit=1"))).await?;
     let revision = now["metadata"]["resourceVersion"].as_str().context("the list has no resourceVersion")?;
     let path = |n: usize| match watched {
         Watched::Same => format!("{list}?watch=1&resourceVersion={revision}"),
@@ -38,7 +38,7 @@ pub async fn open(watched: Watched, pods: &Pods, connections: &[Connection], cou
     };
     let opening = (0..count).map(|n| {
         let (connection, path) = (shared(connections, n), path(n));
-        async move { connection.begin(Ask::get(path)).await }
+        async move { connection.begin(ApiRequest::get(path)).await }
     });
     let opened: Vec<Incoming> = stream::iter(opening).buffer_unordered(CONCURRENCY).try_collect().await?;
     let arrivals = Arc::new(Arrivals::new(if watched == Watched::Same { count } else { 1 }));
@@ -49,7 +49,7 @@ pub async fn open(watched: Watched, pods: &Pods, connections: &[Connection], cou
     Ok(vec![Box::new(Writer { connection: connections[0].clone(), path: pods.path(0), turn: 0, arrivals, reading })])
 }
 
-/// Events are lines.
+/// Counts events, which are one per line.
 async fn read(mut watch: Incoming, arrivals: Arc<Arrivals>) -> Result<()> {
     while let Some(frame) = watch.frame().await {
         let lines = frame?.data_ref().map_or(0, |data| data.iter().filter(|byte| **byte == b'\n').count());
@@ -74,8 +74,8 @@ impl Client for Writer {
         self.turn += 1;
         self.arrivals.begin();
         let body = format!(r#"{{"metadata":{{"annotations":{{"example.com/told":"{}"}}}}}}"#, self.turn);
-        let patch = Ask::json(Method::PATCH, self.path.clone(), body);
-        self.connection.ask(Ask { content_type: "application/merge-patch+json", ..patch }).await?;
+        let patch = ApiRequest::json(Method::PATCH, self.path.clone(), body);
+        self.connection.ask(ApiRequest { content_type: "application/merge-patch+json", ..patch }).await?;
         tokio::select! {
             () = self.arrivals.complete() => Ok(1),
             Some(ended) = self.reading.join_next() => {

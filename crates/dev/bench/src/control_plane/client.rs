@@ -12,7 +12,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tokio::sync::Mutex;
 
-use crate::api::connection::{Ask, Connection};
+use crate::api::connection::{ApiRequest, Connection};
 
 /// Number of concurrent requests in [`Client::send_all`].
 pub const WRITERS: usize = 64;
@@ -46,16 +46,16 @@ impl Client {
     }
 
     /// Sends a request and discards the response without parsing it.
-    pub async fn send(&self, request: Ask) -> Result<()> {
+    pub async fn send(&self, request: ApiRequest) -> Result<()> {
         self.connection().await?.ask(request).await
     }
 
-    pub async fn read(&self, request: Ask) -> Result<Value> {
+    pub async fn read(&self, request: ApiRequest) -> Result<Value> {
         self.connection().await?.read(request).await
     }
 
     /// Returns the items of a list.
-    pub async fn list<T: DeserializeOwned>(&self, request: Ask) -> Result<Vec<T>> {
+    pub async fn list<T: DeserializeOwned>(&self, request: ApiRequest) -> Result<Vec<T>> {
         #[derive(Deserialize)]
         struct List<T> {
             items: Option<Vec<T>>,
@@ -67,7 +67,7 @@ impl Client {
     }
 
     /// Sends a few requests, one after another.
-    pub async fn send_each(&self, requests: Vec<Ask>) -> Result<()> {
+    pub async fn send_each(&self, requests: Vec<ApiRequest>) -> Result<()> {
         for request in requests {
             self.send(request).await?;
         }
@@ -75,11 +75,11 @@ impl Client {
     }
 
     pub async fn metrics(&self) -> Result<String> {
-        self.connection().await?.text(Ask { accept: "text/plain", ..Ask::get("/metrics") }).await
+        self.connection().await?.text(ApiRequest { accept: "text/plain", ..ApiRequest::get("/metrics") }).await
     }
 
     /// Sends `count` requests in a closed loop. Requests `n` and `n + WRITERS` never overlap.
-    pub async fn send_all(&self, count: usize, request: &dyn Fn(usize) -> Ask) -> Result<()> {
+    pub async fn send_all(&self, count: usize, request: &dyn Fn(usize) -> ApiRequest) -> Result<()> {
         let connections = self.connections(WRITERS / WRITERS_PER_CONNECTION).await?;
         let writers = (0..WRITERS).map(async |writer| {
             for n in (writer..count).step_by(WRITERS) {
@@ -98,7 +98,7 @@ impl Client {
 
     /// Counts the objects of a collection without listing them.
     pub async fn count(&self, collection: &str) -> Result<usize> {
-        let page = self.read(Ask::get(format!("{collection}?limit=1"))).await?;
+        let page = self.read(ApiRequest::get(format!("{collection}?limit=1"))).await?;
         let remaining = match page["metadata"]["continue"].as_str() {
             None | Some("") => 0,
             Some(_) => page["metadata"]["remainingItemCount"].as_u64().context("the list has no remainingItemCount")?,

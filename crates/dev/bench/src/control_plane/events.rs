@@ -4,7 +4,7 @@ use anyhow::{Context, Result};
 use serde::Deserialize;
 
 use super::{Client, Counters};
-use crate::api::connection::Ask;
+use crate::api::connection::ApiRequest;
 
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
@@ -37,7 +37,7 @@ pub fn by_reason(events: Vec<Event>) -> Counters {
 
 impl Client {
     pub async fn events(&self, path: &str) -> Result<Vec<Event>> {
-        self.list(Ask::get(path)).await.context("cannot list Events")
+        self.list(ApiRequest::get(path)).await.context("cannot list Events")
     }
 }
 

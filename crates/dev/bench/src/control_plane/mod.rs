@@ -37,7 +37,7 @@ pub use self::distribution::Distribution;
 pub use self::nodes::NodeMode;
 pub use self::options::Options;
 pub use self::pod_shape::PodShape;
-use crate::api::connection::Ask;
+use crate::api::connection::ApiRequest;
 use crate::connection::Connection;
 use crate::pb::etcdserverpb::StatusResponse;
 use crate::process::{Process, Usage};
@@ -214,7 +214,7 @@ impl ControlPlane {
         loop {
             let ready = match daemon {
                 Store | SecondStore => crate::cluster::serves(self.addresses[&daemon], None).await,
-                _ => self.api.send(Ask::get("/readyz")).await,
+                _ => self.api.send(ApiRequest::get("/readyz")).await,
             };
             if ready.is_ok() || Instant::now() > deadline {
                 return ready;

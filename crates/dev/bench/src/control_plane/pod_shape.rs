@@ -6,7 +6,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::requests::post;
-use crate::api::connection::Ask;
+use crate::api::connection::ApiRequest;
 
 const CHART_POD: &str = include_str!("../../data/chart-pod.json");
 
@@ -45,7 +45,7 @@ impl PodShape {
     }
 
     /// Returns the requests that create the objects without which the pods of `app` do not start.
-    pub fn dependencies(self, namespace: &str, app: &str) -> Vec<Ask> {
+    pub fn dependencies(self, namespace: &str, app: &str) -> Vec<ApiRequest> {
         if self == Self::Minimal {
             return Vec::new();
         }

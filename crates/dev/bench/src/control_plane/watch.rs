@@ -1,4 +1,4 @@
-//! Waits for objects to reach a state. Unlike `plane::seen`, it resumes watches that the server closes under load.
+//! Waits for objects to reach a state. Unlike `plane::watch`, it resumes watches that the server closes under load.
 
 use std::collections::HashSet;
 use std::io::BufRead;
@@ -9,7 +9,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::{Client, POLL};
-use crate::api::connection::Ask;
+use crate::api::connection::ApiRequest;
 
 /// The fields that conditions read. Skipping the others keeps the client cheap.
 #[derive(Debug, Default, Deserialize)]
@@ -100,7 +100,7 @@ impl Client {
             } else {
                 format!("resourceVersion={}", progress.resume_from)
             };
-            let request = Ask::get(format!("{path}{separator}watch=1&allowWatchBookmarks=true&{start}"));
+            let request = ApiRequest::get(format!("{path}{separator}watch=1&allowWatchBookmarks=true&{start}"));
             let (mut body, mut line) = (self.connection().await?.begin(request).await?, Vec::new());
             while let Some(frame) = body.frame().await {
                 let frame = frame.with_context(|| format!("the watch of {path} failed"))?;

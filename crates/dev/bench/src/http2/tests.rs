@@ -1,6 +1,6 @@
 use super::*;
 
-/// A session whose first words to the server are said.
+/// Returns a session that has already sent its preface.
 fn session() -> Session {
     let mut session = Session::new("http");
     assert!(session.out.starts_with(PREFACE));
@@ -15,7 +15,7 @@ fn wire(kind: u8, flags: u8, id: u32, payload: &[u8]) -> BytesMut {
     wire
 }
 
-/// The frames in what is to be written: kind, flags, stream, payload.
+/// Parses the pending output into frames: type, flags, stream and payload.
 fn frames(out: &mut BytesMut) -> Vec<(u8, u8, u32, Vec<u8>)> {
     let mut frames = Vec::new();
     while !out.is_empty() {
@@ -27,11 +27,11 @@ fn frames(out: &mut BytesMut) -> Vec<(u8, u8, u32, Vec<u8>)> {
     frames
 }
 
-fn receive(session: &mut Session, mut bytes: BytesMut) -> Result<(), Broken> {
+fn receive(session: &mut Session, mut bytes: BytesMut) -> Result<(), ConnectionError> {
     session.receive(&mut bytes, &mut Vec::new())
 }
 
-/// Of data frames: how many bytes, and whether they end the stream.
+/// Returns the size of each pending DATA frame, and whether it ends the stream.
 fn sent(session: &mut Session) -> Vec<(usize, bool)> {
     let frames = frames(&mut session.out).into_iter().filter(|(kind, ..)| *kind == kind::DATA);
     frames.map(|(_, flags, _, payload)| (payload.len(), flags & END_STREAM != 0)).collect()
@@ -133,9 +133,9 @@ fn what_servers_ask_is_answered_and_what_ends_a_connection_is_told() {
     receive(&mut session, wire(kind::PING, ACK, 0, b"8 octets")).expect("sound");
     assert_eq!(frames(&mut session.out), [(kind::PING, ACK, 0, b"8 octets".to_vec())]);
     let goaway = [0, 0, 0, 1, 0, 0, 0, 11];
-    assert_eq!(receive(&mut session, wire(kind::GOAWAY, 0, 0, &goaway)), Err(Broken::GoAway(11)));
-    assert!(matches!(receive(&mut session, wire(kind::WINDOW_UPDATE, 0, 0, &[0])), Err(Broken::Malformed(_))));
-    assert!(matches!(receive(&mut session, wire(kind::DATA, PADDED, 1, &[9])), Err(Broken::Malformed(_))));
+    assert_eq!(receive(&mut session, wire(kind::GOAWAY, 0, 0, &goaway)), Err(ConnectionError::GoAway(11)));
+    assert!(matches!(receive(&mut session, wire(kind::WINDOW_UPDATE, 0, 0, &[0])), Err(ConnectionError::Malformed(_))));
+    assert!(matches!(receive(&mut session, wire(kind::DATA, PADDED, 1, &[9])), Err(ConnectionError::Malformed(_))));
 }
 
 #[test]

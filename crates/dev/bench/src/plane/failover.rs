@@ -1,5 +1,5 @@
-//! How long a cluster is without its scheduler or its controllers when their leader ends: until the standby has done what was
-//! asked for right after. The cluster is that of the row `deployments`.
+//! Measures the failover of the scheduler and the controller manager: the time from stopping the leader until the
+//! standby has handled a new object. It uses the cluster of the row `deployments`.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use super::{APPS, BOUND, Flags, MADE, NAMESPACE, Plane, QUIET, post, workload};
-use crate::api::connection::Ask;
+use crate::api::connection::ApiRequest;
 use crate::process::Process;
 
 /// The fast failover setting of the manual.
@@ -43,7 +43,7 @@ pub async fn measure(flags: &Flags, nodes: usize) -> Result<Value> {
     Ok(line)
 }
 
-/// Nothing shows that from outside but that it has little to do.
+/// Waits until the standby has filled its caches, which shows from outside only as low CPU use.
 async fn has_listed(flags: &Flags, standby: &Process) -> Result<()> {
     let (begun, mut calm) = (Instant::now(), 0);
     while calm < 3 {
@@ -55,7 +55,7 @@ async fn has_listed(flags: &Flags, standby: &Process) -> Result<()> {
     Ok(())
 }
 
-/// Ends the leader, asks for one more pod to be bound, or made, and waits for it.
+/// Stops the leader, creates a pod or a ReplicaSet, and waits until the standby has bound or created the pod.
 async fn replaced(
     plane: &Plane<'_>,
     daemon: &str,
@@ -70,12 +70,12 @@ async fn replaced(
         _ => (format!("{APPS}/replicasets"), set, MADE),
     };
     let end = async {
-        // The watch has begun by then.
+        // Give the watch time to start.
         sleep(QUIET).await;
         let before = holder(plane, daemon).await?;
         let ended = Instant::now();
         leader.signal(signal)?;
-        // Until then the leader might do it itself.
+        // Wait for the Lease to change hands, or the old leader might do the work.
         while holder(plane, daemon).await? == before {
             sleep(ASK_AGAIN).await;
         }
@@ -86,6 +86,6 @@ async fn replaced(
 }
 
 async fn holder(plane: &Plane<'_>, daemon: &str) -> Result<Value> {
-    let lease = Ask::get(format!("/apis/coordination.k8s.io/v1/namespaces/kube-system/leases/{daemon}"));
+    let lease = ApiRequest::get(format!("/apis/coordination.k8s.io/v1/namespaces/kube-system/leases/{daemon}"));
     Ok(plane.connections[0].read(lease).await?["spec"]["holderIdentity"].take())
 }

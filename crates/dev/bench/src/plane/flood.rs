@@ -1,7 +1,8 @@
-//! What a user notices of strangers: the 99th percentile of its requests while they are at it, and while they are not, by turns.
+//! Measures how a flood of unauthenticated clients affects the p99 latency of an authenticated one, in alternating
+//! rounds with and without the flood.
 //!
-//! Real strangers have processors of their own. These run on one thread, which gets what the others leave, and offers
-//! its processor at every step: the kernel would let even such a thread keep it until the next tick.
+//! A real flood would use its own CPUs. This one runs on one thread at idle priority, and yields at every step, because
+//! the kernel would let even that thread run until the next tick.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -20,38 +21,38 @@ use tokio_rustls::TlsConnector;
 use tokio_util::sync::CancellationToken;
 
 use super::{Flags, NAMESPACE};
-use crate::api::connection::{Ask, Connection};
+use crate::api::connection::{ApiRequest, Connection};
 use crate::api::server::Server;
 
 const ROUNDS: usize = 3;
-/// Of the user in one round, and the time from one to the next.
+/// The number of authenticated requests per round, and the interval between them.
 const REQUESTS: usize = 1_000;
 const PACE: Duration = Duration::from_millis(2);
 const ARRIVALS: usize = 100;
 const HEAD: &str = "GET /api/v1/pods HTTP/1.1\r\nhost: a\r\n";
-/// Of the kind `alg=none`.
+/// A JWT with `alg=none`.
 const TOKEN: &str = "authorization: Bearer eyJhbGciOiJub25lIn0.eyJzdWIiOiJhZG1pbiJ9.\r\n\r\n";
 
-/// What each of so many does: it connects, and sends something for as long as there is an answer.
+/// A kind of flood. Each of its clients connects, and keeps sending for as long as the server responds.
 struct Flood {
     name: &'static str,
-    strangers: usize,
-    way: Way,
+    clients: usize,
+    transport: Transport,
     sent: fn() -> Vec<u8>,
 }
 
 #[derive(Clone, Copy, PartialEq)]
-enum Way {
+enum Transport {
     Plain,
     Tls,
-    /// It hangs up after the handshake, as one does who expected another name.
-    Leaving,
+    /// The client disconnects after the handshake, as one that expected another server name does.
+    HandshakeOnly,
     Expired,
     WrongAuthority,
 }
 
-const fn flood(name: &'static str, strangers: usize, way: Way, sent: fn() -> Vec<u8>) -> Flood {
-    Flood { name, strangers, way, sent }
+const fn flood(name: &'static str, clients: usize, transport: Transport, sent: fn() -> Vec<u8>) -> Flood {
+    Flood { name, clients, transport, sent }
 }
 
 fn request() -> Vec<u8> {
@@ -59,27 +60,27 @@ fn request() -> Vec<u8> {
 }
 
 const FLOODS: [Flood; 10] = [
-    flood("silent", 2_000, Way::Plain, Vec::new),
-    flood("slowloris", 2_000, Way::Tls, || HEAD.into()),
-    flood("plain-http", 64, Way::Plain, request),
-    flood("tls-1.1", 64, Way::Plain, || {
+    flood("silent", 2_000, Transport::Plain, Vec::new),
+    flood("slowloris", 2_000, Transport::Tls, || HEAD.into()),
+    flood("plain-http", 64, Transport::Plain, request),
+    flood("tls-1.1", 64, Transport::Plain, || {
         [&[22, 3, 1, 0, 45, 1, 0, 0, 41, 3, 2][..], &[0; 32], &[0, 0, 2, 0xc0, 9, 1, 0]].concat()
     }),
-    flood("handshakes", 64, Way::Leaving, Vec::new),
-    flood("expired", 64, Way::Expired, request),
-    flood("wrong-authority", 64, Way::WrongAuthority, request),
-    flood("giant-headers", 64, Way::Tls, || format!("{HEAD}x: {}", "y".repeat(2 << 20)).into()),
-    flood("smuggling", 64, Way::Tls, || {
+    flood("handshakes", 64, Transport::HandshakeOnly, Vec::new),
+    flood("expired", 64, Transport::Expired, request),
+    flood("wrong-authority", 64, Transport::WrongAuthority, request),
+    flood("giant-headers", 64, Transport::Tls, || format!("{HEAD}x: {}", "y".repeat(2 << 20)).into()),
+    flood("smuggling", 64, Transport::Tls, || {
         format!("{HEAD}content-length: 0\r\ncontent-length: 9\r\n\r\n{HEAD}\r\n").into()
     }),
-    flood("bad-tokens", 64, Way::Tls, || format!("{HEAD}{TOKEN}").into()),
+    flood("bad-tokens", 64, Transport::Tls, || format!("{HEAD}{TOKEN}").into()),
 ];
 
-/// Whom they are after.
+/// The API server under the flood.
 struct Target {
     address: SocketAddr,
     tls: Arc<ClientConfig>,
-    /// Connections and answers that strangers have had.
+    /// The number of connections and responses that the flood has had.
     attempts: AtomicU64,
 }
 
@@ -88,21 +89,21 @@ pub async fn measure(flags: &Flags) -> Result<Value> {
     let user = server.connections(1).await?.remove(0);
     let mut line = json!({"unit": "us"});
     for flood in &FLOODS {
-        let (address, tls) = server.for_strangers(flood.identity(&server.ca)?)?;
+        let (address, tls) = server.unauthenticated_target(flood.identity(&server.ca)?)?;
         let target = Arc::new(Target { address, tls, attempts: 0.into() });
         let (mut calm, mut flooded, mut lasted) = (Vec::new(), Vec::new(), Duration::ZERO);
         let (mut calm_arrivals, mut arrivals) = (Vec::new(), Vec::new());
         for _ in 0..ROUNDS {
-            calm_arrivals.extend(arrive(&server).await?);
+            calm_arrivals.extend(new_client_latencies(&server).await?);
             calm.extend(latencies(&user).await?);
             let (stop, begun) = (CancellationToken::new(), Instant::now());
             let (stops, target) = (stop.clone().drop_guard(), target.clone());
-            let strangers = std::thread::spawn(move || flood.run(&target, &stop));
+            let clients = std::thread::spawn(move || flood.run(&target, &stop));
             flooded.extend(latencies(&user).await?);
-            arrivals.extend(arrive(&server).await?);
+            arrivals.extend(new_client_latencies(&server).await?);
             drop(stops);
             lasted += begun.elapsed();
-            strangers.join().expect("strangers do not panic")?;
+            clients.join().expect("strangers do not panic")?;
         }
         let rate = (target.attempts.swap(0, Ordering::Relaxed) as f64 / lasted.as_secs_f64()).round();
         ensure!(rate > 0.0, "the unauthenticated flood did not reach the API server");
@@ -124,19 +125,19 @@ async fn latencies(user: &Connection) -> Result<Vec<Duration>> {
     for _ in 0..REQUESTS {
         pace.tick().await;
         let begun = Instant::now();
-        user.ask(Ask::get(NAMESPACE)).await?;
+        user.ask(ApiRequest::get(NAMESPACE)).await?;
         all.push(begun.elapsed());
     }
     Ok(all)
 }
 
-/// Of users who connect for one request.
-async fn arrive(server: &Server) -> Result<Vec<Duration>> {
+/// Returns the latencies of authenticated clients that connect for a single request.
+async fn new_client_latencies(server: &Server) -> Result<Vec<Duration>> {
     let mut all = Vec::new();
     for _ in 0..ARRIVALS {
         tokio::time::sleep(PACE).await;
         let begun = Instant::now();
-        server.connections(1).await?[0].ask(Ask::get(NAMESPACE)).await?;
+        server.connections(1).await?[0].ask(ApiRequest::get(NAMESPACE)).await?;
         all.push(begun.elapsed());
     }
     Ok(all)
@@ -149,9 +150,9 @@ fn p99(mut all: Vec<Duration>) -> u128 {
 
 impl Flood {
     fn identity(&self, ca: &Pair) -> Result<Option<Pair>> {
-        let (ca, at) = match (self.way, Timestamp::now()) {
-            (Way::Expired, now) => (ca.clone(), now - SignedDuration::from_hours(24 * 800)),
-            (Way::WrongAuthority, now) => (Authority::create("kubernetes", now)?, now),
+        let (ca, at) = match (self.transport, Timestamp::now()) {
+            (Transport::Expired, now) => (ca.clone(), now - SignedDuration::from_hours(24 * 800)),
+            (Transport::WrongAuthority, now) => (Authority::create("kubernetes", now)?, now),
             _ => return Ok(None),
         };
         Ok(Some(Authority::load(&ca)?.issue(&Leaf::client("admin", Some("system:masters")), at)?))
@@ -162,9 +163,9 @@ impl Flood {
         let idle = std::process::Command::new("chrt").args(["--idle", "--pid", "0", &thread]).status();
         ensure!(idle.context("cannot run chrt")?.success(), "chrt has failed");
         let sent = (self.sent)();
-        let stranger = async || {
+        let client = async || {
             while !stop.is_cancelled() {
-                // They are refused in all sorts of ways.
+                // The result is ignored, because the server rejects these clients in many ways.
                 let mut attempt = std::pin::pin!(self.attempt(target, &sent));
                 let step = std::future::poll_fn(|cx| {
                     std::thread::yield_now();
@@ -173,7 +174,7 @@ impl Flood {
                 let _ = step.await;
             }
         };
-        let all = futures::future::join_all((0..self.strangers).map(|_| stranger()));
+        let all = futures::future::join_all((0..self.clients).map(|_| client()));
         tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(stop.run_until_cancelled(all));
         Ok(())
     }
@@ -181,14 +182,14 @@ impl Flood {
     async fn attempt(&self, target: &Target, sent: &[u8]) -> std::io::Result<()> {
         let socket = TcpStream::connect(target.address).await?;
         socket.set_zero_linger()?;
-        if self.way == Way::Plain {
-            return self.pester(socket, target, sent).await;
+        if self.transport == Transport::Plain {
+            return self.send_repeatedly(socket, target, sent).await;
         }
         let stream = TlsConnector::from(target.tls.clone()).connect(target.address.ip().into(), socket).await?;
-        self.pester(stream, target, sent).await
+        self.send_repeatedly(stream, target, sent).await
     }
 
-    async fn pester(
+    async fn send_repeatedly(
         &self,
         mut stream: impl AsyncReadExt + AsyncWriteExt + Unpin,
         target: &Target,
@@ -201,7 +202,10 @@ impl Flood {
                 std::thread::yield_now();
             }
             stream.flush().await?;
-            if self.way == Way::Leaving || stream.read(&mut [0; 2048]).await? == 0 || self.way == Way::Plain {
+            if self.transport == Transport::HandshakeOnly
+                || stream.read(&mut [0; 2048]).await? == 0
+                || self.transport == Transport::Plain
+            {
                 return Ok(());
             }
         }

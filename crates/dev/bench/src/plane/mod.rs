@@ -1,15 +1,18 @@
-//! A whole control plane with hollow nodes, on this machine alone: how many pods a second it makes, places and starts.
+//! Benchmarks a whole control plane with hollow nodes on one machine: how many pods per second it creates, schedules
+//! and starts.
 //!
-//! `loads`: each of [`scheduling`]. `binding`: the basic one with nodes that are only objects, as they are in upstream's `scheduler_perf`.
-//! `deployments`: from the
-//! first request for a Deployment until all pods of all of them are available. `replicasets`: ReplicaSets that wait when the
-//! controller manager starts, until all of their pods are made. `failover`: from the end of a leader until the standby has acted.
-//! `flood`: what a user of the API server notices of strangers.
+//! The rows are:
+//! - `loads`: each workload of [`scheduling`].
+//! - `binding`: the basic workload with nodes that are only objects, as in upstream's `scheduler_perf`.
+//! - `deployments`: from the first request for a Deployment until all pods of all of them are available.
+//! - `replicasets`: from the start of the controller manager until the pods of existing ReplicaSets are created.
+//! - `failover`: from stopping a leader until the standby has acted.
+//! - `flood`: the effect of unauthenticated floods on an authenticated client.
 
 mod failover;
 mod flood;
 mod scheduling;
-mod seen;
+mod watch;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -22,7 +25,7 @@ use http::Method;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use crate::api::connection::{Ask, Connection};
+use crate::api::connection::{ApiRequest, Connection};
 use crate::api::server::Server;
 use crate::growth::{self, Point};
 use crate::interrupts::unless_stopped;
@@ -30,7 +33,7 @@ use crate::process::{Process, Usage};
 use crate::scheduler::loads::LOADS;
 
 const WRITERS: usize = 128;
-/// For how long the daemons are watched when all is done.
+/// How long the daemons' idle usage is measured at the end.
 const REST: Duration = Duration::from_secs(5);
 const QUIET: Duration = Duration::from_millis(500);
 const MADE: &str = "/api/v1/pods?watch=1";
@@ -81,7 +84,7 @@ const ROWS: &[(&str, Row)] = &[
     ("flood", |flags, _| Box::pin(flood::measure(flags))),
 ];
 
-/// Measures everything planned. Ends early, with everything removed, on Ctrl-C and its like.
+/// Runs all planned benchmarks. On a termination signal, it cleans up and ends early.
 pub async fn run(flags: Flags) -> Result<()> {
     let wanted = |name: &str| flags.only.is_empty() || flags.only.iter().any(|only| only == name);
     for only in &flags.only {
@@ -146,19 +149,19 @@ impl<'a> Plane<'a> {
         self.server.start_daemon(&self.flags.bin.join(name), &flags)
     }
 
-    /// Waits until a watch has seen so many objects come. They are not read: that would take from what is measured.
+    /// Waits until a watch has delivered `count` new objects. They are not parsed, to leave the CPU to the daemons.
     async fn count(&self, watch: &str, count: usize) -> Result<()> {
         let limit = Duration::from_secs(self.flags.seconds);
-        let all = seen::added(&self.connections[0], watch, count);
+        let all = watch::added(&self.connections[0], watch, count);
         tokio::time::timeout(limit, all)
             .await
             .with_context(|| format!("timed out after {limit:?} waiting for {watch}"))?
     }
 
-    /// Waits until so many objects of a collection are as they should be.
+    /// Waits until `count` objects of a collection meet the condition.
     async fn until(&self, path: &str, count: usize, holds: fn(&Value) -> bool) -> Result<()> {
         let limit = Duration::from_secs(self.flags.seconds);
-        let all = seen::until(&self.connections[0], path, count, holds);
+        let all = watch::until(&self.connections[0], path, count, holds);
         tokio::time::timeout(limit, all)
             .await
             .with_context(|| format!("timed out after {limit:?} waiting for {path}"))?
@@ -174,14 +177,14 @@ impl<'a> Plane<'a> {
 
     /// How many requests the API server has answered, apart from those for Leases.
     async fn requests(&self) -> Result<f64> {
-        let text = self.connections[0].text(Ask::get("/metrics")).await?;
+        let text = self.connections[0].text(ApiRequest::get("/metrics")).await?;
         let counted = text.lines().filter(|line| line.starts_with("apiserver_request_total"));
         let counted =
             counted.filter(|line| !line.contains(r#"resource="leases""#) && !line.contains(r#",resource="""#));
         Ok(counted.filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok()).sum())
     }
 
-    /// The same, once no more come: events are written long after what they tell of.
+    /// Returns the number of requests once it is stable, because Events are written well after their cause.
     async fn requests_at_rest(&self) -> Result<f64> {
         let (begun, mut before) = (Instant::now(), -1.0);
         loop {
@@ -197,7 +200,7 @@ impl<'a> Plane<'a> {
         }
     }
 
-    /// Until all of their pods are available.
+    /// Creates the Deployments, and waits until all of their pods are available.
     async fn deploy(&self) -> Result<()> {
         let (path, flags) = (format!("{APPS}/deployments"), self.flags);
         self.post_all(&path, flags.deployments, |n| workload(n, flags.replicas)).await?;
@@ -222,7 +225,7 @@ impl<'a> Plane<'a> {
         Ok(Begun { requests: self.requests_at_rest().await?, used: self.usage(&[])?, at: Instant::now() })
     }
 
-    /// The line of a row that has ended just now.
+    /// Returns the result of a row that has just ended.
     async fn line(&self, begun: Begun, pods: usize, daemons: &[(&'static str, &Process)]) -> Result<Value> {
         let (seconds, used) = (begun.at.elapsed().as_secs_f64(), self.usage(daemons)?);
         let round = |value: f64| (value * 100.0).round() / 100.0;
@@ -243,14 +246,14 @@ struct Begun {
     used: Used,
 }
 
-/// Microseconds of processor time of each process for one of so many.
+/// Returns each process's CPU time per operation, in microseconds.
 fn spent(before: &Used, after: &Used, count: usize) -> BTreeMap<&'static str, u128> {
     let earlier = |name: &str| before.get(name).map_or(Duration::ZERO, |used| used.cpu);
     after.iter().map(|(name, used)| (*name, (used.cpu - earlier(name)).as_micros() / count as u128)).collect()
 }
 
 async fn post(connection: &Connection, path: &str, object: &Value) -> Result<()> {
-    connection.ask(Ask::json(Method::POST, path, object.to_string())).await
+    connection.ask(ApiRequest::json(Method::POST, path, object.to_string())).await
 }
 
 fn template(app: &str) -> Value {
@@ -259,7 +262,7 @@ fn template(app: &str) -> Value {
     json!({"metadata": {"labels": {"app": app}}, "spec": {"containers": [container], "tolerations": tolerations()}})
 }
 
-/// New nodes are tainted until a controller has seen that they are ready, and in most rows none runs.
+/// New nodes are tainted until a controller has seen that they are ready, and most rows run no controller.
 fn tolerations() -> Value {
     json!([{"operator": "Exists"}])
 }
@@ -275,7 +278,7 @@ async fn deployments(flags: &Flags, nodes: usize) -> Result<Value> {
     let plane = Plane::start(flags, nodes).await?;
     let (scheduler, manager) = (plane.daemon("kube-scheduler")?, plane.daemon("kube-controller-manager")?);
     let daemons = [("kube-scheduler", &scheduler), ("kube-controller-manager", &manager)];
-    // The controllers have their own to do about new nodes.
+    // Wait until the controllers have finished their work for the new nodes.
     plane.until("/api/v1/nodes", nodes, |node| node["spec"]["taints"].is_null()).await?;
     let mut begun = plane.begin().await?;
     begun.used = plane.usage(&daemons)?;

@@ -1,4 +1,5 @@
-//! The loads of [`crate::scheduler`] through the API server: pods that wait when the scheduler starts, until it has decided about the last.
+//! Runs the workloads of [`crate::scheduler`] through the API server, from the scheduler's start until it has handled
+//! the last pending pod.
 
 use std::time::Duration;
 
@@ -7,14 +8,14 @@ use http::Method;
 use serde_json::{Value, json};
 
 use super::{BOUND, Flags, NAMESPACE, Plane, post, tolerations};
-use crate::api::connection::Ask;
+use crate::api::connection::ApiRequest;
 use crate::scheduler::loads::{HIGH, Load, Pods, scaled, too_large};
 
 const SCHEDULER: &str = "kube-scheduler";
-/// With churn, a node and a pod that fits nowhere come or go this often.
+/// With churn, a node and an unschedulable pod are added or removed at this interval.
 const CHURN: Duration = Duration::from_millis(100);
 
-/// Nodes that live renew their Leases, and run and report their pods meanwhile.
+/// With `nodes_live`, the nodes renew their Leases, and run and report their pods meanwhile.
 pub async fn measure(flags: &Flags, nodes: usize, load: &Load, nodes_live: bool) -> Result<Value> {
     let mut plane = Plane::start(flags, nodes).await?;
     plane.hollow.take_if(|_| !nodes_live);
@@ -69,7 +70,7 @@ async fn churn(plane: &Plane<'_>) -> Result<()> {
         }
         tokio::time::sleep(CHURN).await;
         for (path, _) in &both {
-            plane.connections[0].ask(Ask::json(Method::DELETE, format!("{path}/stranger-0"), "{}")).await?;
+            plane.connections[0].ask(ApiRequest::json(Method::DELETE, format!("{path}/stranger-0"), "{}")).await?;
         }
         tokio::time::sleep(CHURN).await;
     }

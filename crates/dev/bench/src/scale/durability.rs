@@ -6,7 +6,7 @@ use anyhow::{Context, Result};
 use serde_json::json;
 
 use super::Run;
-use crate::api::connection::Ask;
+use crate::api::connection::ApiRequest;
 use crate::control_plane::Client;
 use crate::control_plane::requests::{list_metadata, post};
 use crate::control_plane::watch::Object;
@@ -28,7 +28,7 @@ impl Acknowledged {
 }
 
 /// Sends a write and records it if it succeeds.
-pub(super) async fn write(run: &Run<'_>, client: &Client, request: Ask) -> Result<()> {
+pub(super) async fn write(run: &Run<'_>, client: &Client, request: ApiRequest) -> Result<()> {
     let response = client.connection().await?.text(request).await?;
     let Object { metadata, .. } = serde_json::from_slice(response.as_bytes()).context("invalid response to a write")?;
     run.acknowledged.borrow_mut().0.push((metadata.uid, metadata.generation));

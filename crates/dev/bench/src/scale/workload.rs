@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 use super::durability::{CONFIG_MAPS, write, write_marker};
 use super::latency::{Probe, Request};
 use super::{Churn, Run, STARTUP_APP};
-use crate::api::connection::Ask;
+use crate::api::connection::ApiRequest;
 use crate::control_plane::requests::{DEPLOYMENTS, deployments_in, post, roll_out};
 use crate::control_plane::watch::Object;
 use crate::control_plane::{Client, Daemon, SECOND, rounded};
@@ -59,7 +59,7 @@ async fn repeat(run: &Run<'_>, probe: Probe, period: Duration, stop: &Cancellati
         run.record.borrow_mut().requests.push(Request { probe, time, error });
         if probe == Probe::PodStartup {
             // A pod that an outage leaves behind does not affect the results.
-            let delete = Ask::json(Method::DELETE, format!("{STARTUP_PODS}/{}", startup_pod(run, n)), "{}");
+            let delete = ApiRequest::json(Method::DELETE, format!("{STARTUP_PODS}/{}", startup_pod(run, n)), "{}");
             let _ = timeout_at(due + 2 * REQUEST_TIMEOUT, client.send(delete)).await;
         }
     };
@@ -78,9 +78,13 @@ async fn send(run: &Run<'_>, client: &Client, probe: Probe, n: usize) -> Result<
             Ok(())
         }
         Probe::CreateConfigMap => write_marker(run, client, CONFIG_MAPS).await,
-        Probe::GetDeployment => client.send(Ask::get(format!("{}/web-{target}", deployments_in(namespace)))).await,
-        Probe::ListNamespacePods => client.send(Ask::get(format!("/api/v1/namespaces/bench-{namespace}/pods"))).await,
-        Probe::ListNodes => client.send(Ask::get("/api/v1/nodes")).await,
+        Probe::GetDeployment => {
+            client.send(ApiRequest::get(format!("{}/web-{target}", deployments_in(namespace)))).await
+        }
+        Probe::ListNamespacePods => {
+            client.send(ApiRequest::get(format!("/api/v1/namespaces/bench-{namespace}/pods"))).await
+        }
+        Probe::ListNodes => client.send(ApiRequest::get("/api/v1/nodes")).await,
         Probe::PodStartup => {
             let name = startup_pod(run, n);
             let pod = run.plane.options.pod_shape.pod(STARTUP_APP, &name);

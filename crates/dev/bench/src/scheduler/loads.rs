@@ -1,4 +1,4 @@
-//! The loads, with the figures of upstream's for 5,000 nodes. With fewer nodes there are fewer pods in proportion.
+//! The workloads, with upstream's sizes for 5,000 nodes. With fewer nodes, there are proportionally fewer pods.
 
 use serde_json::{Value, json};
 
@@ -6,22 +6,22 @@ pub const NODES: usize = 5_000;
 
 pub struct Load {
     pub name: &'static str,
-    /// Pods a second.
+    /// Upstream's minimum throughput, in pods per second.
     pub threshold: Option<f64>,
     pub before: Pods,
     pub measured: Pods,
-    /// Whether nodes come and go meanwhile, and pods that fit nowhere.
+    /// Whether nodes and unschedulable pods are added and removed meanwhile.
     pub churns: bool,
 }
 
-/// So many, each made from its number.
+/// A number of pods, and the function that builds each from its index.
 pub type Pods = (usize, fn(usize) -> Value);
 
 pub fn scaled((count, make): Pods, nodes: usize) -> Pods {
     ((count * nodes / NODES).max(1), make)
 }
 
-/// Of pods that may preempt.
+/// The priority of pods that may preempt.
 pub const HIGH: i32 = 10;
 
 const ZONE: &str = "topology.kubernetes.io/zone";

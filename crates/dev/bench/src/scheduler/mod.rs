@@ -1,7 +1,8 @@
-//! The scheduler's decisions alone: its own queue, snapshot and plugins, fed with what a watch would bring, on one thread.
+//! Benchmarks the scheduler without an API server: its queue, snapshot and plugins run on one thread, fed with watch
+//! events.
 //!
-//! The loads are those of Kubernetes' `scheduler_perf`, and so are the thresholds beside them: the pods a second below which
-//! upstream takes its own scheduler, with an API server and etcd behind it, to have become slow.
+//! The workloads and thresholds are those of upstream's `scheduler_perf`. A threshold is the throughput below which
+//! upstream considers its scheduler, with an API server and etcd, to have regressed.
 
 pub(crate) mod loads;
 
@@ -39,10 +40,10 @@ pub struct Flags {
     pub chart: Option<PathBuf>,
 }
 
-/// With churn, after so many decisions a node comes or goes, and a pod that fits nowhere.
+/// With churn, a node and an unschedulable pod are added or removed after this many decisions.
 const CHURN: usize = 100;
 
-/// What a load came to.
+/// The result of a workload.
 struct Measured {
     pods: usize,
     bound: usize,
@@ -93,14 +94,15 @@ fn measure(load: &Load, nodes: usize, seed: u64) -> anyhow::Result<Measured> {
     for index in 0..nodes {
         core.node_changed(&node(index)?, now);
     }
-    // What is there before goes the same way, unmeasured.
+    // The initial pods are scheduled the same way, but not measured.
     place(&mut core, pods("before", scaled(load.before, nodes))?, None, now)?;
     let stranger = PodInfo { priority: loads::HIGH, ..pods("stranger", (1, loads::too_large))?.remove(0) };
     let churn = load.churns.then_some((node(nodes)?, Arc::new(stranger)));
     place(&mut core, pods("pod", scaled(load.measured, nodes))?, churn, now)
 }
 
-/// Decides until nobody is left whom anything could help. Time stands still: an idle scheduler waits for no back-off.
+/// Schedules until no pod can make progress. The clock does not advance, because an idle scheduler waits for no
+/// backoff.
 fn place(
     core: &mut Core,
     pods: Vec<PodInfo>,
@@ -140,7 +142,7 @@ fn stir(core: &mut Core, node: &NodeInfo, pod: &Arc<PodInfo>, now: Instant) {
     }
 }
 
-/// As the watch would show it.
+/// Reports a binding to the scheduler, as its watch would.
 fn confirm(core: &mut Core, binding: &Binding, now: Instant) {
     core.bound(binding, now);
     let pod = PodInfo { node_name: (&*binding.node).into(), ..(*binding.pod).clone() };

@@ -5,7 +5,7 @@ use http::Method;
 use serde_json::{Value, json};
 
 use super::eventually;
-use crate::api::connection::Ask;
+use crate::api::connection::ApiRequest;
 use crate::control_plane::ControlPlane;
 use crate::control_plane::requests::{merge_patch, post};
 use crate::versus::operator_scenarios::{SECRETS, release, upgrade};
@@ -26,15 +26,15 @@ pub(super) async fn run(plane: &ControlPlane, n: usize) -> Result<()> {
     api.send(merge_patch(format!("{stacks}/main/status"), &json!({"status": {"phase": "Ready"}}))).await?;
     eventually(async || read_openapi(plane, &format!("apis/{group}/v1")).await).await?;
     read_openapi(plane, "api/v1").await?;
-    api.send(Ask::get(format!("{SECRETS}?labelSelector=name%3Dapp-{n}"))).await?;
+    api.send(ApiRequest::get(format!("{SECRETS}?labelSelector=name%3Dapp-{n}"))).await?;
     api.send_each(upgrade(n, 1).into()).await?;
-    api.send(Ask::json(Method::DELETE, format!("{stacks}/main"), "")).await
+    api.send(ApiRequest::json(Method::DELETE, format!("{stacks}/main"), "")).await
 }
 
 async fn read_openapi(plane: &ControlPlane, path: &str) -> Result<()> {
-    let index = plane.api.read(Ask::get("/openapi/v3")).await?;
+    let index = plane.api.read(ApiRequest::get("/openapi/v3")).await?;
     index["paths"].get(path).with_context(|| format!("{path} is not in /openapi/v3"))?;
-    plane.api.connection().await?.with_gzip().ask(Ask::get(format!("/openapi/v3/{path}"))).await
+    plane.api.connection().await?.with_gzip().ask(ApiRequest::get(format!("/openapi/v3/{path}"))).await
 }
 
 fn crd(group: &str) -> Value {

@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use self::webhook::Webhook;
-use crate::api::connection::{Ask, Connection};
+use crate::api::connection::{ApiRequest, Connection};
 use crate::api::requests::TABLE;
 use crate::api::server::Files;
 use crate::control_plane::Daemon::{ApiServer, Store};
@@ -94,8 +94,10 @@ async fn mix(plane: &ControlPlane, webhook: &Webhook) -> Result<()> {
         Box::pin(install::run(plane, n)).await.context("installing an operator")?;
     }
     let namespace = "/api/v1/namespaces/bench-0";
-    plane.api.send(Ask::json(Method::DELETE, namespace, "{}")).await?;
-    eventually(async || rejected(plane.api.send(Ask::get(namespace)).await, "404 Not Found")).await.context(namespace)
+    plane.api.send(ApiRequest::json(Method::DELETE, namespace, "{}")).await?;
+    eventually(async || rejected(plane.api.send(ApiRequest::get(namespace)).await, "404 Not Found"))
+        .await
+        .context(namespace)
 }
 
 /// Adds nodes, and runs this many apps and their operator in the namespace `bench-NUMBER`.
@@ -119,7 +121,7 @@ async fn round(plane: &ControlPlane, webhook: &Webhook, number: usize, apps: usi
     api.until(&deployments, apps, |found| found.metadata.generation > 1 && found.is_rolled_out()).await?;
     api.until(&format!("/apis/batch/v1/namespaces/{namespace}/jobs"), 1, |job| job.has_condition("Complete")).await?;
     // The garbage collector deletes its ReplicaSets and pods.
-    api.send(Ask::json(Method::DELETE, format!("{deployments}/web-1"), "{}")).await?;
+    api.send(ApiRequest::json(Method::DELETE, format!("{deployments}/web-1"), "{}")).await?;
     api.metrics().await?;
     plane.counters().await.map(drop)
 }
@@ -146,9 +148,9 @@ async fn operator(plane: &ControlPlane, namespace: &str, count: usize) -> Result
     let watch = plane.api.until(&path, count, |database| database.has_condition("Ready"));
     tokio::try_join!(writes.buffer_unordered(OPERATOR_WORKERS).try_collect::<()>(), watch)?;
     for request in [
-        Ask { accept: DISCOVERY, ..Ask::get("/apis") },
-        Ask { accept: TABLE, ..Ask::get(&path) },
-        Ask::get(format!("{core}/pods?labelSelector=app&limit=20")),
+        ApiRequest { accept: DISCOVERY, ..ApiRequest::get("/apis") },
+        ApiRequest { accept: TABLE, ..ApiRequest::get(&path) },
+        ApiRequest::get(format!("{core}/pods?labelSelector=app&limit=20")),
         list_metadata(format!("{core}/secrets")),
     ] {
         client.ask(request).await?;
@@ -162,9 +164,9 @@ async fn reconcile(client: &Connection, collection: &str, n: usize) -> Result<()
     let path = format!("{collection}/db-{n}");
     client.ask(post(collection, &database(n, 1))).await?;
     client.ask(apply(&path, database(n, 3).to_string())).await?;
-    let mut object = client.read(Ask::get(&path)).await?;
+    let mut object = client.read(ApiRequest::get(&path)).await?;
     object["spec"]["timeout"] = "1m".into();
-    client.ask(Ask::json(Method::PUT, &path, object.to_string())).await?;
+    client.ask(ApiRequest::json(Method::PUT, &path, object.to_string())).await?;
     let status = json!({"status": {"conditions": [{"type": "Ready", "status": "True"}]}});
     client.ask(merge_patch(format!("{path}/status"), &status)).await
 }
@@ -174,12 +176,12 @@ fn database(n: usize, replicas: usize) -> Value {
         "spec": {"replicas": replicas, "users": [{"name": "shop", "role": "owner"}, {"name": "reports"}]}})
 }
 
-fn apply(path: &str, object: String) -> Ask {
+fn apply(path: &str, object: String) -> ApiRequest {
     let path = format!("{path}?fieldManager=train&force=true");
-    Ask { content_type: "application/apply-patch+yaml", ..Ask::json(Method::PATCH, path, object) }
+    ApiRequest { content_type: "application/apply-patch+yaml", ..ApiRequest::json(Method::PATCH, path, object) }
 }
 
-fn apply_all(documents: &str) -> Result<Vec<Ask>> {
+fn apply_all(documents: &str) -> Result<Vec<ApiRequest>> {
     let request = |document: &str| {
         let parts = document.trim_start().strip_prefix("# ").and_then(|rest| rest.split_once('\n'));
         parts.map(|(path, object)| apply(path.trim_end(), object.to_owned())).context("a document has no path")
@@ -214,7 +216,7 @@ mod tests {
         for documents in [CLUSTER_OBJECTS, NAMESPACE_OBJECTS] {
             let requests = apply_all(documents).expect("every document has a path");
             assert_eq!(requests.len(), documents.matches("\nkind: ").count());
-            for Ask { path, body, .. } in requests {
+            for ApiRequest { path, body, .. } in requests {
                 let name = path.rsplit(['/', '?']).nth(1).expect("a name before the query");
                 assert!(String::from_utf8_lossy(&body).contains(&format!("name: {name}")), "{path}");
             }

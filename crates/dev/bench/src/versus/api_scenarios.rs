@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep};
 use super::meter::{Snapshot, measure, quiet};
 use super::report::{Figure, Figures, Row};
 use super::{Flags, NO_HEARTBEATS};
-use crate::api::connection::{Ask, JSON};
+use crate::api::connection::{ApiRequest, JSON};
 use crate::api::pods::{NAMESPACES, Pods, manifest, namespace};
 use crate::api::requests::{PROTOBUF, TABLE};
 use crate::api::server::PER_CONNECTION;
@@ -67,7 +67,7 @@ pub async fn pods(plane: &ControlPlane, flags: &Flags) -> Result<Figures> {
         pod["spec"]["nodeName"] = format!("node-{}", n % nodes).into();
         post(namespace(n) + "/pods", &pod)
     };
-    let requests: Vec<Ask> = (0..count).map(create).collect();
+    let requests: Vec<ApiRequest> = (0..count).map(create).collect();
     let cost = measure(plane, Row::PodCreate, count, plane.api.send_all(count, &|n| requests[n].clone())).await?;
     let mut figures =
         Figures::from([(Row::PodCreate, Figure { value: cost.cpu_ms.values().sum(), details: cost.details })]);
@@ -78,7 +78,7 @@ pub async fn pods(plane: &ControlPlane, flags: &Flags) -> Result<Figures> {
     }
     for (row, accept) in [(Row::ListJson, JSON), (Row::ListProtobuf, PROTOBUF), (Row::ListTable, TABLE)] {
         if flags.wants(row) {
-            let list = async || plane.api.send(Ask { accept, ..Ask::get("/api/v1/pods") }).await;
+            let list = async || plane.api.send(ApiRequest { accept, ..ApiRequest::get("/api/v1/pods") }).await;
             figures.insert(row, latency(plane, row, LISTS, list).await?);
         }
     }
@@ -114,10 +114,15 @@ async fn latency(
 }
 
 /// Measures writes per second, after two warm-up requests per writer.
-async fn throughput(plane: &ControlPlane, row: Row, count: usize, request: &dyn Fn(usize) -> Ask) -> Result<Figure> {
+async fn throughput(
+    plane: &ControlPlane,
+    row: Row,
+    count: usize,
+    request: &dyn Fn(usize) -> ApiRequest,
+) -> Result<Figure> {
     let warm_up = 2 * WRITERS;
     plane.api.send_all(warm_up, request).await?;
-    let requests: Vec<Ask> = (warm_up..warm_up + count).map(request).collect();
+    let requests: Vec<ApiRequest> = (warm_up..warm_up + count).map(request).collect();
     let cost = measure(plane, row, count, plane.api.send_all(count, &|n| requests[n].clone())).await?;
     Ok(Figure { value: cost.per_second, details: cost.details })
 }
@@ -133,14 +138,20 @@ pub async fn apply(plane: &ControlPlane, flags: &Flags) -> Result<Figures> {
                 "template": {"metadata": {"labels": {"app": name}}, "spec": {"containers": containers}}},
         });
         let path = format!("/apis/apps/v1/namespaces/default/deployments/{name}?fieldManager=bench");
-        Ask { content_type: "application/apply-patch+yaml", ..Ask::json(Method::PATCH, path, deployment.to_string()) }
+        ApiRequest {
+            content_type: "application/apply-patch+yaml",
+            ..ApiRequest::json(Method::PATCH, path, deployment.to_string())
+        }
     };
     Ok([(Row::Apply, throughput(plane, Row::Apply, flags.sizes.writes, &request).await?)].into())
 }
 
 pub async fn http_routes(plane: &ControlPlane, flags: &Flags) -> Result<Figures> {
     let crd = std::fs::read(flags.crd()).with_context(|| format!("cannot read {}", flags.crd().display()))?;
-    plane.api.send(Ask { content_type: "application/yaml", ..Ask::json(Method::POST, CRDS, crd) }).await?;
+    plane
+        .api
+        .send(ApiRequest { content_type: "application/yaml", ..ApiRequest::json(Method::POST, CRDS, crd) })
+        .await?;
     plane.api.until(CRDS, 1, |crd| crd.has_condition("Established")).await?;
     sleep(NEW_CRD_DELAY).await;
     match plane.api.send(post(ROUTES, &http_route(0, "/a//b"))).await {

@@ -9,8 +9,8 @@ use tokio::time::{Instant, sleep};
 use super::report::Row;
 use crate::control_plane::events::by_reason;
 use crate::control_plane::{ControlPlane, Counters, PerDaemon, SECOND};
+use crate::cpus::CpuTimes;
 use crate::process::Usage;
-use crate::processors::Processors;
 
 /// A control plane is quiet after so many seconds with at most this much CPU time and this many store writes.
 const QUIET_SECONDS: usize = 3;
@@ -28,7 +28,7 @@ pub struct Snapshot {
     daemons: PerDaemon<Usage>,
     client: Duration,
     hollow: Duration,
-    processors: Processors,
+    processors: CpuTimes,
     pub revision: i64,
 }
 
@@ -39,7 +39,7 @@ impl Snapshot {
             daemons: plane.usage()?,
             client: Usage::of(std::process::id())?.cpu,
             hollow: plane.hollow_cpu()?,
-            processors: Processors::now()?,
+            processors: CpuTimes::now()?,
             at: Instant::now(),
         })
     }

@@ -18,7 +18,7 @@ use super::api_scenarios::{CRDS, NEW_CRD_DELAY, memory};
 use super::crd_set::{Crd, CrdSet};
 use super::meter::{Cost, measure, quiet};
 use super::report::{Figure, Figures, Row};
-use crate::api::connection::Ask;
+use crate::api::connection::ApiRequest;
 use crate::control_plane::ControlPlane;
 use crate::control_plane::requests::{merge_patch, post};
 use crate::measure::median;
@@ -39,7 +39,7 @@ pub async fn operators(plane: &ControlPlane, flags: &Flags) -> Result<Figures> {
     let set = CrdSet::read(flags.crd_dir.as_deref().context("--crd-dir is not set")?)?;
     let (sizes, settle) = (&flags.sizes, Duration::from_secs(flags.sizes.settle_seconds));
     // kubectl does this before it applies the first CRD, so the built-in documents are not counted as the CRDs'.
-    plane.api.send(Ask::get("/openapi/v3")).await?;
+    plane.api.send(ApiRequest::get("/openapi/v3")).await?;
     let mut figures = Figures::from([(Row::CrdCreate, create_crds(plane, &set, sizes.crds).await?)]);
     sleep(NEW_CRD_DELAY).await;
     figures.insert(Row::CrdFirstWrite, first_writes(plane, &set, sizes.crds).await?);
@@ -94,7 +94,8 @@ pub(super) async fn create_crds(plane: &ControlPlane, set: &CrdSet, count: usize
 async fn until_discovered(plane: &ControlPlane, crd: &Crd<'_>) -> Result<()> {
     loop {
         sleep(DISCOVERY_INTERVAL).await;
-        let list = allowing("404 Not Found", plane.api.read(Ask::get(format!("/apis/{}", crd.api_version()))).await)?;
+        let list =
+            allowing("404 Not Found", plane.api.read(ApiRequest::get(format!("/apis/{}", crd.api_version()))).await)?;
         let mut resources = list.iter().filter_map(|list| list["resources"].as_array()).flatten();
         if resources.any(|resource| resource["name"] == crd.plural()) {
             return Ok(());
@@ -123,7 +124,7 @@ pub(super) async fn first_writes(plane: &ControlPlane, set: &CrdSet, count: usiz
     Ok(Figure { value: times.into_iter().fold(0.0, f64::max), details })
 }
 
-async fn send_measured(plane: &ControlPlane, row: Row, requests: Vec<Ask>) -> Result<(Row, Figure)> {
+async fn send_measured(plane: &ControlPlane, row: Row, requests: Vec<ApiRequest>) -> Result<(Row, Figure)> {
     let work = async { plane.api.send_all(requests.len(), &|n| requests[n].clone()).await };
     Ok((row, cpu(measure(plane, row, requests.len(), work).await?)))
 }
@@ -157,7 +158,7 @@ pub(super) async fn acquire(plane: &ControlPlane, n: usize) -> Result<Value> {
 pub(super) async fn renew(plane: &ControlPlane, mut lease: Value) -> Result<Value> {
     lease["spec"]["renewTime"] = format!("{:.6}", jiff::Timestamp::now()).into();
     let path = format!("{LEASES}/{}", lease["metadata"]["name"].as_str().context("a Lease has no name")?);
-    plane.api.read(Ask::json(Method::PUT, path, lease.to_string())).await
+    plane.api.read(ApiRequest::json(Method::PUT, path, lease.to_string())).await
 }
 
 /// Renews without pauses, because background writes would count towards the other rows.
@@ -178,12 +179,12 @@ async fn openapi(plane: &ControlPlane, set: &CrdSet, count: usize, row: Row, rea
     let connection = plane.api.connection().await?.with_gzip();
     let versions: BTreeSet<String> = (0..count).map(|n| set.get(n).api_version()).collect();
     let work = async {
-        let index = plane.api.read(Ask::get("/openapi/v3")).await?;
+        let index = plane.api.read(ApiRequest::get("/openapi/v3")).await?;
         for version in std::iter::repeat_n(&versions, reads).flatten() {
             let url = index["paths"][format!("apis/{version}")]["serverRelativeURL"].as_str();
             let url = url.with_context(|| format!("{version} is not in /openapi/v3"))?;
             // The hash in the index may be a placeholder, which would lead to a redirect.
-            connection.ask(Ask::get(url.split_once('?').map_or(url, |(path, _)| path))).await?;
+            connection.ask(ApiRequest::get(url.split_once('?').map_or(url, |(path, _)| path))).await?;
         }
         Ok(())
     };
@@ -203,10 +204,10 @@ pub(crate) fn release(n: usize, version: usize, status: &str) -> Value {
 }
 
 /// Adds the version after `from`, marks that as superseded, and deletes it as if the history were full.
-pub(crate) fn upgrade(n: usize, from: usize) -> [Ask; 3] {
+pub(crate) fn upgrade(n: usize, from: usize) -> [ApiRequest; 3] {
     let old = format!("{SECRETS}/{}", release_name(n, from));
-    let superseded = Ask::json(Method::PUT, &old, release(n, from, "superseded").to_string());
-    [post(SECRETS, &release(n, from + 1, "deployed")), superseded, Ask::json(Method::DELETE, old, "")]
+    let superseded = ApiRequest::json(Method::PUT, &old, release(n, from, "superseded").to_string());
+    [post(SECRETS, &release(n, from + 1, "deployed")), superseded, ApiRequest::json(Method::DELETE, old, "")]
 }
 
 async fn helm_releases(plane: &ControlPlane, count: usize) -> Result<[(Row, Figure); 2]> {

@@ -13,7 +13,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 use super::api_scenarios::CRDS;
 use super::crd_set::CrdSet;
 use super::operator_scenarios::{self as operators, LEADERS, LEASES, SECRETS};
-use crate::api::connection::Ask;
+use crate::api::connection::ApiRequest;
 use crate::control_plane::requests::{merge_patch, post};
 use crate::control_plane::{ControlPlane, Daemon, Distribution, Options, SECOND, positive, rounded};
 use crate::interrupts::unless_stopped;
@@ -148,7 +148,7 @@ async fn load(plane: &ControlPlane, set: &CrdSet, flags: &Flags) -> Result<()> {
         let name = crd.manifest()["metadata"]["name"].as_str().unwrap_or_default().to_owned();
         let patch = json!({"spec": {"names": {"categories": [format!("step{step}")]}}});
         plane.api.send(merge_patch(format!("{CRDS}/{name}"), &patch)).await?;
-        plane.api.send(Ask::get("/openapi/v3")).await
+        plane.api.send(ApiRequest::get("/openapi/v3")).await
     };
     let leaders = try_join_all((0..LEADERS).map(&lead));
     let others = (every(STATUS_INTERVAL, status), every(UPGRADE_INTERVAL, upgrade), every(CRD_INTERVAL, change_crd));
@@ -168,7 +168,7 @@ async fn every(period: Duration, mut work: impl AsyncFnMut(usize) -> Result<()>)
 async fn delete_all(plane: &ControlPlane) -> Result<()> {
     for collection in [SECRETS, LEASES, CRDS] {
         while plane.api.count(collection).await? > 0 {
-            plane.api.send(Ask::json(Method::DELETE, format!("{collection}?limit=100"), "")).await?;
+            plane.api.send(ApiRequest::json(Method::DELETE, format!("{collection}?limit=100"), "")).await?;
             sleep(SECOND).await;
         }
     }

@@ -1,4 +1,4 @@
-//! What an API server without a cache would ask: gets, lists by the page, guarded updates.
+//! The requests of an API server without a watch cache: gets, paged lists and compare-and-swap updates.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -25,7 +25,7 @@ fn key(n: usize) -> Bytes {
     format!("/registry/pods/namespace-{:02}/pod-{:06}", n % PREFIXES, n / PREFIXES).into()
 }
 
-/// The first key of a namespace and the one behind its last: `0` follows `/`.
+/// Returns the key range of a namespace. The end uses `0`, which is the character after `/`.
 fn namespace(n: usize) -> (Bytes, Bytes) {
     let name = format!("/registry/pods/namespace-{:02}", n % PREFIXES);
     (format!("{name}/").into(), format!("{name}0").into())
@@ -36,8 +36,8 @@ impl super::Workload for Workload {
     async fn prepare(&self, environment: &Environment, clients: usize) -> Result<Clients> {
         let put = |n| PutRequest { key: key(n), value: value(OBJECT_BYTES), ..PutRequest::default() };
         environment.write_all((0..KEYS).map(put).collect()).await?;
-        // Revisions as they were last seen by anyone, like the cache that updates start from.
-        // Zero is never right: the first update of a key learns its revision from the refusal.
+        // The last revision of each key that any client saw, like the cache that updates start from. Zero never
+        // matches, so a key's first update fails and learns its revision.
         let seen: Arc<[AtomicI64]> = (0..KEYS).map(|_| AtomicI64::new(0)).collect();
         let client = |n| -> Box<dyn Client> {
             Box::new(ApiServer { store: environment.connection(n), seen: seen.clone(), value: value(OBJECT_BYTES) })
@@ -88,7 +88,7 @@ impl ApiServer {
     }
 }
 
-/// At which revision the object now stands.
+/// Returns the object's current revision.
 fn revision_of(answer: &TxnResponse) -> Option<i64> {
     if answer.succeeded {
         return Some(answer.header.as_ref()?.revision);

@@ -1,4 +1,4 @@
-//! The rows. One file each, and one line in [`KINDS`].
+//! The store workloads. Each has one file and one row of [`KINDS`].
 
 mod lease;
 mod mixed;
@@ -17,7 +17,7 @@ use crate::environment::Environment;
 const KEYS: usize = 10_000;
 const VALUE_BYTES: usize = 256;
 
-/// What a row is about: requests per second, of which more is better, or a latency.
+/// The unit of a row: throughput, where higher is better, or latency.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Unit {
     PerSecond,
@@ -33,7 +33,7 @@ impl Unit {
     }
 }
 
-/// One of many that ask, wait for the answer, and ask again.
+/// A closed-loop client.
 #[async_trait::async_trait]
 pub trait Client: Send {
     /// One request and its answer. Returns how many writes were acknowledged.
@@ -102,7 +102,7 @@ pub const KINDS: &[Kind] = &[
     },
 ];
 
-/// The rows of these names, or all.
+/// Returns the rows with these names, or all if there are none.
 pub fn named(names: &[String]) -> Result<Vec<&'static Kind>> {
     if names.is_empty() {
         return Ok(KINDS.iter().collect());

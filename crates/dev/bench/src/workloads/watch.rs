@@ -1,4 +1,4 @@
-//! One put, many watchers: how long until the last of them has it.
+//! Watch fan-out: the time from one put until the last watcher has the event.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Waiting for objects to become what they should be, by a watch.
+//! Waits for objects to reach a state, with a watch.
 
 use std::collections::HashSet;
 use std::io::BufRead;
@@ -7,9 +7,9 @@ use anyhow::{Result, bail};
 use http_body_util::BodyExt;
 use serde_json::Value;
 
-use crate::api::connection::{Ask, Connection};
+use crate::api::connection::{ApiRequest, Connection};
 
-/// Until so many of a collection are as they should be, all at the same time.
+/// Waits until `count` objects of a collection meet the condition at the same time.
 pub async fn until(connection: &Connection, path: &str, count: usize, holds: fn(&Value) -> bool) -> Result<()> {
     let mut good = HashSet::new();
     let note = |line: &[u8]| {
@@ -27,7 +27,7 @@ pub async fn until(connection: &Connection, path: &str, count: usize, holds: fn(
     follow(connection, &format!("{path}{and}watch=1"), count, note).await
 }
 
-/// Until so many objects have come into a watch.
+/// Waits until a watch has delivered `count` new objects.
 pub async fn added(connection: &Connection, watch: &str, count: usize) -> Result<()> {
     let mut seen = 0;
     let note = |line: &[u8]| {
@@ -37,14 +37,14 @@ pub async fn added(connection: &Connection, watch: &str, count: usize) -> Result
     follow(connection, watch, count, note).await
 }
 
-/// `note` is given each event, and says how many there are by now.
+/// Passes each event to `note`, which returns the current count.
 async fn follow(
     connection: &Connection,
     path: &str,
     count: usize,
     mut note: impl FnMut(&[u8]) -> Result<usize>,
 ) -> Result<()> {
-    let mut watch = connection.begin(Ask::get(path.to_owned())).await?;
+    let mut watch = connection.begin(ApiRequest::get(path.to_owned())).await?;
     let (mut line, mut so_far) = (Vec::new(), 0);
     while let Some(frame) = watch.frame().await {
         let frame = frame?;

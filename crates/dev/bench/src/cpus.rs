@@ -1,4 +1,4 @@
-//! The machine's processors: what the host of a virtual machine takes of their time, and running on one of them only.
+//! Measures CPU steal time, and pins processes to one CPU.
 
 use std::path::Path;
 
@@ -7,31 +7,32 @@ use nix::errno::Errno;
 use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
 use nix::unistd::Pid;
 
-/// Since the machine has started, in ticks.
+/// CPU times since boot, in ticks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Processors {
+pub struct CpuTimes {
     all: u64,
     stolen: u64,
 }
 
-/// Of the fields of `cpu` in `/proc/stat`: what follows this one, guests' time, is counted in others as well.
+/// The index of `steal` among the `cpu` fields of `/proc/stat`. The later fields, for guests, are already counted in
+/// others.
 const STEAL: usize = 7;
 
-impl Processors {
-    pub fn now() -> Result<Processors> {
+impl CpuTimes {
+    pub fn now() -> Result<CpuTimes> {
         let file = Path::new("/proc/stat");
         let text = std::fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()))?;
-        Processors::parse(&text).context("/proc/stat does not start with the total cpu line")
+        CpuTimes::parse(&text).context("/proc/stat does not start with the total cpu line")
     }
 
-    fn parse(text: &str) -> Option<Processors> {
+    fn parse(text: &str) -> Option<CpuTimes> {
         let line = text.lines().next()?.strip_prefix("cpu ")?;
         let ticks: Vec<u64> = line.split_whitespace().take(STEAL + 1).map_while(|word| word.parse().ok()).collect();
-        Some(Processors { all: ticks.iter().sum(), stolen: *ticks.get(STEAL)? })
+        Some(CpuTimes { all: ticks.iter().sum(), stolen: *ticks.get(STEAL)? })
     }
 
-    /// The part of all time since then that was taken away.
-    pub fn stolen_since(self, before: Processors) -> f64 {
+    /// Returns the share of steal time since `before`.
+    pub fn stolen_since(self, before: CpuTimes) -> f64 {
         let all = self.all.saturating_sub(before.all);
         if all == 0 { 0.0 } else { self.stolen.saturating_sub(before.stolen) as f64 / all as f64 }
     }
@@ -43,35 +44,35 @@ impl Processors {
 /// kube-store does not avoid that cost by spinning before it sleeps: that gives no consistent gain and takes CPU from
 /// pods.
 #[derive(Debug)]
-pub struct OnOne {
+pub struct CpuPin {
     before: CpuSet,
 }
 
-impl OnOne {
-    pub fn start() -> Result<OnOne> {
+impl CpuPin {
+    pub fn start() -> Result<CpuPin> {
         let before = sched_getaffinity(Pid::from_raw(0))?;
         let is_allowed = |&number: &usize| before.is_set(number).unwrap_or(false);
         let number = (0..CpuSet::count()).find(is_allowed).context("the CPU affinity mask is empty")?;
         let mut one = CpuSet::new();
         one.set(number)?;
         run_on(&one)?;
-        Ok(OnOne { before })
+        Ok(CpuPin { before })
     }
 }
 
-impl Drop for OnOne {
+impl Drop for CpuPin {
     fn drop(&mut self) {
-        // It could be said a moment ago, and of these threads.
+        // This cannot fail, because the same threads had this affinity a moment ago.
         let _ = run_on(&self.before);
     }
 }
 
-/// Every thread of this process: what one of them starts inherits it.
+/// Sets the affinity of every thread of this process. New threads and children inherit it.
 fn run_on(processors: &CpuSet) -> Result<()> {
     for thread in std::fs::read_dir("/proc/self/task")? {
         let number = thread?.file_name().to_string_lossy().parse().context("invalid thread ID")?;
         match sched_setaffinity(Pid::from_raw(number), processors) {
-            // It has ended meanwhile.
+            // The thread has exited meanwhile.
             Ok(()) | Err(Errno::ESRCH) => {}
             Err(error) => return Err(error).context("cannot set CPU affinity"),
         }
@@ -85,17 +86,17 @@ mod tests {
 
     #[test]
     fn what_is_stolen_is_a_part_of_all_time() {
-        let before = Processors::parse("cpu  10 0 10 70 0 0 5 5 9 9\ncpu0 1 2 3\n").expect("all fields");
-        let after = Processors::parse("cpu  20 0 20 120 0 0 15 25 99 99\n").expect("all fields");
+        let before = CpuTimes::parse("cpu  10 0 10 70 0 0 5 5 9 9\ncpu0 1 2 3\n").expect("all fields");
+        let after = CpuTimes::parse("cpu  20 0 20 120 0 0 15 25 99 99\n").expect("all fields");
         assert_eq!(after.stolen_since(before), 0.2);
         assert_eq!(after.stolen_since(after), 0.0);
-        assert_eq!(Processors::parse("cpu  1 2 3 4\n"), None);
-        assert_eq!(Processors::parse("cpu0 1 2 3 4 5 6 7 8 9\n"), None);
+        assert_eq!(CpuTimes::parse("cpu  1 2 3 4\n"), None);
+        assert_eq!(CpuTimes::parse("cpu0 1 2 3 4 5 6 7 8 9\n"), None);
     }
 
     #[test]
     fn this_machine_tells() {
-        assert!(Processors::now().expect("Linux").all > 0);
+        assert!(CpuTimes::now().expect("Linux").all > 0);
     }
 
     #[test]
@@ -105,7 +106,7 @@ mod tests {
             String::from_utf8(command.output().expect("nproc exists").stdout).expect("a number")
         };
         let before = allowed();
-        let one = OnOne::start().expect("Linux");
+        let one = CpuPin::start().expect("Linux");
         assert_eq!(allowed(), "1\n");
         drop(one);
         assert_eq!(allowed(), before);
