@@ -82,9 +82,9 @@ impl Autoscalers {
             Err(why) => (scale_unreadable(self.features, &hpa, &why, (self.clock)()), "none"),
         };
         let failed = self.executor.execute(&plan).await.error.is_some();
-        let is_troubled = failed || plan.events.iter().any(|event| event.kind == EventType::Warning);
+        let has_problem = failed || plan.events.iter().any(|event| event.kind == EventType::Warning);
         let is_wrong = plan.events.iter().any(|event| event.reason.contains("Selector"));
-        let error = match (is_wrong, is_troubled) {
+        let error = match (is_wrong, has_problem) {
             (true, _) => "spec",
             (_, true) => "internal",
             _ => "none",

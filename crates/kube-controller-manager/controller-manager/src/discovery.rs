@@ -47,7 +47,7 @@ impl Discovered {
 
     /// Finds the kind of an owner reference, which may be in lower case.
     pub fn by_kind(&self, group: &str, kind: &str) -> Option<&Served> {
-        let is_meant = |spelt: &str| spelt == kind || spelt.to_lowercase() == kind;
+        let is_meant = |candidate: &str| candidate == kind || candidate.to_lowercase() == kind;
         self.kinds.values().find(|served| served.kind.group == group && is_meant(&served.kind.kind))
     }
 }

@@ -253,7 +253,7 @@ impl Collector {
         let (node, owners) = {
             let graph = self.graph.lock();
             let Some(node) = graph.node(&uid) else { return Outcome::Done };
-            (node.clone(), doubtful_owners(&graph, node))
+            (node.clone(), unverified_owners(&graph, node))
         };
         let mut looked: HashMap<Uid, OwnerState> = HashMap::new();
         for (owner, cached) in owners {
@@ -325,15 +325,15 @@ impl Collector {
 }
 
 /// Returns the owners to look up before planning, each with its state in the graph.
-fn doubtful_owners(graph: &Graph, node: &Node) -> Vec<(OwnerReference, OwnerState)> {
+fn unverified_owners(graph: &Graph, node: &Node) -> Vec<(OwnerReference, OwnerState)> {
     // Pods are numerous, so an observed deletion of their owner is trusted, as upstream does for all kinds.
     let is_pod = node.target.kind == Kind::of::<Pod>();
-    let doubt = |owner: &OwnerReference| match graph.owner_state(node, owner) {
+    let unverified = |owner: &OwnerReference| match graph.owner_state(node, owner) {
         OwnerState::Present => None,
         OwnerState::Absent if is_pod => None,
         state => Some((owner.clone(), state)),
     };
-    node.owners.iter().filter(|_| !node.deleting).filter_map(doubt).collect()
+    node.owners.iter().filter(|_| !node.deleting).filter_map(unverified).collect()
 }
 
 /// Returns whether an object needs no work until it or one of its owners changes.

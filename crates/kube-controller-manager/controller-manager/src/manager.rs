@@ -242,7 +242,8 @@ impl Standby<'_> {
             let work = Work::new("namespace", metrics);
             namespace::watch(informers, &self.caches, &work, clock);
             let (executor, caches) = (self.executor(NAMESPACE.0, NAMESPACE.0), self.caches.clone());
-            let namespaces = Arc::new(Namespaces { executor, caches, clock, is_told: self.manager.collects() });
+            let namespaces =
+                Arc::new(Namespaces { executor, caches, clock, gc_reports_deletions: self.manager.collects() });
             self.pools.push(self.pool(work.clone(), flags.concurrent_namespace_syncs, namespaces, Namespaces::sync));
             namespace::waking(&self.caches, &work, clock)
         })

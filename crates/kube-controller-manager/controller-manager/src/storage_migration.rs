@@ -195,12 +195,12 @@ impl Migrator {
             *patch.uri_mut() = uri.map_err(|error| kube::Error::HttpError(error.into()))?;
             self.executor.client().request::<IgnoredAny>(patch).await
         };
-        timed(patch).await.map(drop).or_else(|error| judge(&target, &error))
+        timed(patch).await.map(drop).or_else(|error| classify_error(&target, &error))
     }
 }
 
 /// Decides what a failed patch means for the migration.
-fn judge(target: &Target, error: &kube::Error) -> Result<(), Error> {
+fn classify_error(target: &Target, error: &kube::Error) -> Result<(), Error> {
     let is_deleted = |status: &Status| {
         let is_target =
             status.details.as_ref().is_some_and(|it| it.name == target.name && it.kind == target.kind.plural);
@@ -241,7 +241,7 @@ mod tests {
         let target = Target { kind: Kind::of::<Secret>(), namespace: Some("a".into()), name: "a".into() };
         let judged = |code: u16, details: Value| {
             let status = serde_json::from_value(json!({"code": code, "details": details})).expect("a Status");
-            judge(&target, &kube::Error::Api(status))
+            classify_error(&target, &kube::Error::Api(status))
         };
         assert_eq!(judged(404, json!({"kind": "secrets", "name": "a"})), Ok(()));
         for (code, details) in [(404, json!({"kind": "namespaces", "name": "a"})), (404, json!({})), (409, json!({}))] {

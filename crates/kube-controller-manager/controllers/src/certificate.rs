@@ -60,14 +60,15 @@ fn kubelet(subject: &Subject, names: Option<&str>, usages: &[String], needed: &s
     let group = (subject.organizations != [NODES]).then_some("subject organization is not system:nodes");
     let user =
         (!subject.common_name.starts_with(NODE)).then_some("subject common name does not begin with system:node:");
-    let misused = extra_usage(usages, needed).is_some() || lacks(usages, needed) || lacks(usages, "digital signature");
+    let has_wrong_usages =
+        extra_usage(usages, needed).is_some() || lacks(usages, needed) || lacks(usages, "digital signature");
     let mut wanted = ["digital signature", "key encipherment", needed];
     wanted.sort_unstable();
     group
         .or(names)
         .or(user)
         .map(str::to_owned)
-        .or(misused.then(|| format!("usages did not match [{}]", wanted.join(" "))))
+        .or(has_wrong_usages.then(|| format!("usages did not match [{}]", wanted.join(" "))))
 }
 
 fn kubelet_client(subject: &Subject, usages: &[String]) -> Option<String> {

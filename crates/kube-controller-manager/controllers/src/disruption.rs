@@ -159,7 +159,7 @@ fn build(
     now: jiff::Timestamp,
 ) -> PodDisruptionBudgetStatus {
     let allowed = if counts.expected <= 0 { 0 } else { (healthy - counts.desired).max(0) };
-    let said = if allowed > 0 { ["True", "SufficientPods", ""] } else { ["False", "InsufficientPods", ""] };
+    let fields = if allowed > 0 { ["True", "SufficientPods", ""] } else { ["False", "InsufficientPods", ""] };
     PodDisruptionBudgetStatus {
         conditions: Some(conditions(budget, event_lines, now)),
         current_healthy: Some(healthy),
@@ -171,8 +171,8 @@ fn build(
     }
 }
 
-fn conditions(budget: &PodDisruptionBudget, said: [&str; 3], now: jiff::Timestamp) -> Vec<Condition> {
-    let [status, reason, message] = said;
+fn conditions(budget: &PodDisruptionBudget, fields: [&str; 3], now: jiff::Timestamp) -> Vec<Condition> {
+    let [status, reason, message] = fields;
     let mut conditions = budget.status.as_ref().and_then(|status| status.conditions.clone()).unwrap_or_default();
     let since = conditions
         .iter()

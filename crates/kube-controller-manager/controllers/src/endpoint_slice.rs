@@ -224,9 +224,9 @@ fn pack(shape: &SliceTemplate, mut wanted: Endpoints, slices: &[&Arc<EndpointSli
         fill(draft, &mut fresh, shape.most);
         draft.changed = true;
     }
-    let lonely = drafts.iter().all(|draft| draft.endpoints.is_empty()) && fresh.is_empty();
+    let has_no_endpoints = drafts.iter().all(|draft| draft.endpoints.is_empty()) && fresh.is_empty();
     for (index, draft) in drafts.iter().enumerate() {
-        if draft.endpoints.is_empty() && !(lonely && index == 0) {
+        if draft.endpoints.is_empty() && !(has_no_endpoints && index == 0) {
             plan.push(delete(service, draft.slice));
         } else if draft.changed {
             plan.push(updated(shape, draft));

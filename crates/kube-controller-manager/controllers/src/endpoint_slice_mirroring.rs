@@ -35,10 +35,10 @@ pub fn plan(observed: &Observed) -> Plan {
     if let Some(endpoints) = observed.endpoints.filter(|endpoints| is_mirrored(endpoints, observed.service)) {
         let all = slices(endpoints);
         report(endpoints, observed.slices, &all, &mut plan);
-        let is_spare = |slice: &EndpointSlice| !all.iter().any(|wanted| is_alike(slice, wanted));
+        let is_spare = |slice: &EndpointSlice| !all.iter().any(|wanted| has_same_ports(slice, wanted));
         for wanted in &all {
             let spare = || left.iter().position(|slice| slice.address_type == wanted.address_type && is_spare(slice));
-            let found = left.iter().position(|slice| is_alike(slice, wanted)).or_else(spare);
+            let found = left.iter().position(|slice| has_same_ports(slice, wanted)).or_else(spare);
             let op = match found.map(|at| left.remove(at)) {
                 None => counted(in_family(Op::create, wanted), "create"),
                 Some(seen) => match updated(seen, wanted.clone()) {
@@ -54,7 +54,7 @@ pub fn plan(observed: &Observed) -> Plan {
     plan
 }
 
-fn is_alike(one: &EndpointSlice, other: &EndpointSlice) -> bool {
+fn has_same_ports(one: &EndpointSlice, other: &EndpointSlice) -> bool {
     one.address_type == other.address_type && one.ports == other.ports
 }
 

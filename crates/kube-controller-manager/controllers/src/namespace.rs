@@ -40,8 +40,8 @@ pub fn plan(namespace: &Namespace, findings: &DeletionResult, now: jiff::Timesta
     let status = copy.status.get_or_insert_default();
     status.phase = Some("Terminating".into());
     let conditions = status.conditions.get_or_insert_default();
-    for (kind, ok, trouble) in condition_texts(findings) {
-        set(conditions, kind, ok, trouble, now);
+    for (kind, ok, problem) in condition_texts(findings) {
+        set(conditions, kind, ok, problem, now);
     }
     // `finalize` writes no status. If other finalizers keep the namespace, update the status first, or it would stay
     // stale.
@@ -111,10 +111,10 @@ fn set(
     conditions: &mut Vec<NamespaceCondition>,
     kind: &str,
     ok: (&'static str, &'static str),
-    trouble: Option<Problem>,
+    problem: Option<Problem>,
     now: jiff::Timestamp,
 ) {
-    let (status, reason, message) = match trouble {
+    let (status, reason, message) = match problem {
         Some((reason, message)) => ("True", reason, message),
         None => ("False", ok.0, ok.1.to_owned()),
     };
@@ -159,9 +159,10 @@ mod tests {
                 "SomeFinalizersRemain",
             ),
         ] {
-            let said = status(&run(Value::Null, &findings)).expect("written");
-            let troubles = said["conditions"].as_array().into_iter().flatten().filter(|said| said["status"] == "True");
-            assert_eq!(Vec::from_iter(troubles.map(|trouble| &trouble["reason"])), [reason]);
+            let written = status(&run(Value::Null, &findings)).expect("written");
+            let problems =
+                written["conditions"].as_array().into_iter().flatten().filter(|written| written["status"] == "True");
+            assert_eq!(Vec::from_iter(problems.map(|problem| &problem["reason"])), [reason]);
             assert_eq!(run(event_lines, &findings).ops, []);
         }
         let last = run(Value::Null, &DeletionResult::default());

@@ -211,7 +211,7 @@ fn write_conditions(observed: &Observed, node: &Node, plan: &mut Plan) -> bool {
 /// Returns the keys and effects of the taints that the node's conditions require.
 fn wanted_taints(node: &Node, no_execute: bool) -> Vec<(&'static str, &'static str)> {
     let mut taints = Vec::new();
-    let troubles = [
+    let problems = [
         ("Ready", "False", NOT_READY),
         ("Ready", "Unknown", UNREACHABLE),
         ("MemoryPressure", "True", "node.kubernetes.io/memory-pressure"),
@@ -219,7 +219,7 @@ fn wanted_taints(node: &Node, no_execute: bool) -> Vec<(&'static str, &'static s
         ("PIDPressure", "True", "node.kubernetes.io/pid-pressure"),
         ("NetworkUnavailable", "True", "node.kubernetes.io/network-unavailable"),
     ];
-    for (kind, status, key) in troubles {
+    for (kind, status, key) in problems {
         if find(node, kind).is_some_and(|condition| condition.status == status) {
             taints.push((key, "NoSchedule"));
             if kind == "Ready" && no_execute {

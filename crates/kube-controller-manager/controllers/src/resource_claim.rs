@@ -112,7 +112,7 @@ fn creation(pod: &Pod, entry: &str, template: &ResourceClaimTemplate, named: Nam
     match named {
         // The ResourceClaim in the pod's status was deleted, or is not in the cache yet.
         Named::Own(name) => {
-            op.guarded(Guard::Absent { target: beside::<ResourceClaim>(pod, name), uid: String::new() })
+            op.guarded(Guard::Absent { target: in_same_namespace::<ResourceClaim>(pod, name), uid: String::new() })
         }
         _ => op.guarded(Guard::Alive { target: Target::of(pod), uid: pod.uid().to_owned() }),
     }
@@ -125,7 +125,7 @@ fn prefix(pod: &str, entry: &str) -> String {
     format!("{}-{}-", cut(pod), cut(entry))
 }
 
-fn beside<K: k8s_openapi::Resource>(other: &impl Meta, name: &str) -> Target {
+fn in_same_namespace<K: k8s_openapi::Resource>(other: &impl Meta, name: &str) -> Target {
     Target { kind: Kind::of::<K>(), namespace: Some(other.namespace().to_owned()), name: name.to_owned() }
 }
 
@@ -154,7 +154,8 @@ fn without_the_ended(claim: &ResourceClaim, observed: &ForClaim) -> Option<Op> {
     if consumers(claim).len() == ended.len() && claim.has_finalizer(FINALIZER) {
         status.allocation = None;
     }
-    let guard = unseen.map(|gone| Guard::Absent { target: beside::<Pod>(claim, &gone.name), uid: gone.uid.clone() });
+    let guard =
+        unseen.map(|gone| Guard::Absent { target: in_same_namespace::<Pod>(claim, &gone.name), uid: gone.uid.clone() });
     Some(Op { guard, ..Op::update_status(&next) })
 }
 

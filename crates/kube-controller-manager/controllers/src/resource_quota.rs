@@ -38,9 +38,10 @@ pub fn plan(quota: &ResourceQuota, observed: &Observed, sync_period: Duration, n
     let mut plan = Plan::default();
     let hard = Amounts::of(quota.spec.as_ref().and_then(|s| s.hard.as_ref()));
     let status = quota.status.as_ref();
-    let said = (Amounts::of(status.and_then(|s| s.hard.as_ref())), Amounts::of(status.and_then(|s| s.used.as_ref())));
-    let found = (hard.clone(), used(quota, &hard, &said.1, observed, now));
-    if found == said {
+    let recorded =
+        (Amounts::of(status.and_then(|s| s.hard.as_ref())), Amounts::of(status.and_then(|s| s.used.as_ref())));
+    let found = (hard.clone(), used(quota, &hard, &recorded.1, observed, now));
+    if found == recorded {
         plan.requeue(sync_period);
         return plan;
     }
@@ -51,7 +52,7 @@ pub fn plan(quota: &ResourceQuota, observed: &Observed, sync_period: Duration, n
 }
 
 /// Computes the usage. A value that cannot be determined is taken from the current status.
-fn used(quota: &ResourceQuota, hard: &Amounts, said: &Amounts, observed: &Observed, now: Timestamp) -> Amounts {
+fn used(quota: &ResourceQuota, hard: &Amounts, recorded: &Amounts, observed: &Observed, now: Timestamp) -> Amounts {
     let mut used = Amounts::default();
     for name in hard.names() {
         match tracked(name) {
@@ -63,7 +64,7 @@ fn used(quota: &ResourceQuota, hard: &Amounts, said: &Amounts, observed: &Observ
             Some(_) => used.set_count(name, 0),
             None => {}
         }
-        if let (None, Some(before)) = (used.get(name), said.get(name)) {
+        if let (None, Some(before)) = (used.get(name), recorded.get(name)) {
             used.set(name, before);
         }
     }
@@ -92,7 +93,7 @@ fn used(quota: &ResourceQuota, hard: &Amounts, said: &Amounts, observed: &Observ
         }
     }
     for name in hard.names().filter(|_| !observed.may_have_shrunk) {
-        if let Some(charged) = said.get(name).filter(|charged| used.get(name) < Some(*charged)) {
+        if let Some(charged) = recorded.get(name).filter(|charged| used.get(name) < Some(*charged)) {
             used.set(name, charged);
         }
     }
@@ -147,9 +148,9 @@ mod tests {
         plan(quota, &observed, PERIOD, Timestamp::UNIX_EPOCH)
     }
 
-    fn check(spec: Value, said: Value, expected: Value) {
+    fn check(spec: Value, recorded: Value, expected: Value) {
         let hard = spec["hard"].clone();
-        let planned = planned(&quota(spec, json!({}), said), true);
+        let planned = planned(&quota(spec, json!({}), recorded), true);
         assert_eq!(status(&planned), Some(json!({"hard": hard, "used": expected})));
         assert_eq!(planned.requeue_after, Some(COUNTED_AGAIN));
     }

@@ -40,7 +40,7 @@ pub fn plan(range: &ServiceCIDR, observed: &Observed, now: Timestamp) -> Plan {
     if !held {
         return plan;
     }
-    let needs_it = needing(range, observed.ranges);
+    let needs_it = only_covered_by(range, observed.ranges);
     if observed.addresses.iter().any(|address| needs_it(address)) {
         show(range, ("False", "Terminating", IN_USE), now, &mut plan);
         return plan;
@@ -62,16 +62,16 @@ fn nets(range: &ServiceCIDR) -> Vec<IpNet> {
 }
 
 /// Returns a predicate for the IPAddresses that only this ServiceCIDR covers.
-pub fn needing(range: &ServiceCIDR, all: &[Arc<ServiceCIDR>]) -> impl Fn(&IPAddress) -> bool + use<> {
+pub fn only_covered_by(range: &ServiceCIDR, all: &[Arc<ServiceCIDR>]) -> impl Fn(&IPAddress) -> bool + use<> {
     let own = nets(range);
     let others = all.iter().filter(|other| other.name() != range.name() && !other.deleting());
     let others: Vec<IpNet> = others.flat_map(|other| nets(other)).collect();
-    let within = |nets: &[IpNet], address: &IpAddr| nets.iter().any(|net| gives(net, address));
+    let within = |nets: &[IpNet], address: &IpAddr| nets.iter().any(|net| is_allocatable(net, address));
     move |object| object.name().parse().is_ok_and(|address| within(&own, &address) && !within(&others, &address))
 }
 
 /// Whether the address can be allocated from `net`. The network address and the IPv4 broadcast address cannot.
-fn gives(net: &IpNet, address: &IpAddr) -> bool {
+fn is_allocatable(net: &IpNet, address: &IpAddr) -> bool {
     net.contains(address) && *address != net.network() && (address.is_ipv6() || *address != net.broadcast())
 }
 

@@ -75,9 +75,9 @@ pub fn target_ref(pod: &Pod) -> ObjectReference {
 /// Returns the creation time of a `new` Service, or else the earliest readiness change of the `turned` pods.
 pub fn trigger_time<'a>(new: Option<&Service>, turned: impl Iterator<Item = &'a Pod>) -> Option<Timestamp> {
     let turns = turned.filter_map(|pod| pods::condition(pod, "Ready")?.last_transition_time.as_ref());
-    let founded = new.and_then(|service| service.meta().creation_timestamp.as_ref());
+    let service_created = new.and_then(|service| service.meta().creation_timestamp.as_ref());
     // Pods that were ready before their Service existed would inflate the latency.
-    founded.map(|time| time.0).or_else(|| turns.map(|time| time.0).min())
+    service_created.map(|time| time.0).or_else(|| turns.map(|time| time.0).min())
 }
 
 /// Sets the annotation. `None` removes it, so that an earlier change is not measured again.

@@ -14,9 +14,9 @@ const STALE_AFTER_SECONDS: i64 = 120;
 /// Returns when the condition becomes stale. The kubelet's never does, because it terminates pods without deleting
 /// them.
 pub fn stale_at(pod: &Pod) -> Option<Timestamp> {
-    let told = pods::condition(pod, "DisruptionTarget").filter(|told| told.status == "True")?;
-    let since = told.last_transition_time.as_ref().map_or(Timestamp::UNIX_EPOCH, |since| since.0);
-    let waits = pods::is_active(pod) && told.reason.as_deref() != Some("TerminationByKubelet");
+    let condition = pods::condition(pod, "DisruptionTarget").filter(|condition| condition.status == "True")?;
+    let since = condition.last_transition_time.as_ref().map_or(Timestamp::UNIX_EPOCH, |since| since.0);
+    let waits = pods::is_active(pod) && condition.reason.as_deref() != Some("TerminationByKubelet");
     waits.then(|| after_seconds(since, STALE_AFTER_SECONDS))
 }
 
@@ -51,9 +51,10 @@ mod tests {
             ("Running", "TerminationByKubelet", 120, 0),
             ("Failed", "PreemptionByScheduler", 120, 0),
         ] {
-            let told =
+            let condition =
                 json!({"type": "DisruptionTarget", "status": "True", "reason": reason, "lastTransitionTime": at(0)});
-            let pod: Pod = object(json!({"metadata": {"name": "p"}, "status": {"phase": phase, "conditions": [told]}}));
+            let pod: Pod =
+                object(json!({"metadata": {"name": "p"}, "status": {"phase": phase, "conditions": [condition]}}));
             assert_eq!(plan(&pod, at(now)).ops.len(), writes, "{phase} {reason} {now}");
         }
     }

@@ -75,8 +75,8 @@ async fn group_of(
 ) -> anyhow::Result<(Option<PodGroup>, Vec<PodInfo>)> {
     let Some(name) = &pod.group else { return Ok((None, Vec::new())) };
     let group = groups.get_opt(name).await.context("failed to get the pod's PodGroup")?;
-    let living = ListParams::default().fields("status.phase!=Succeeded,status.phase!=Failed");
-    let all = pods.list(&living).await.context("failed to list the pods of the PodGroup")?;
+    let unfinished = ListParams::default().fields("status.phase!=Succeeded,status.phase!=Failed");
+    let all = pods.list(&unfinished).await.context("failed to list the pods of the PodGroup")?;
     let other_members =
         all.items.iter().map(PodInfo::new).filter(|other| other.group == pod.group && other.uid != pod.uid);
     Ok((group, other_members.collect()))

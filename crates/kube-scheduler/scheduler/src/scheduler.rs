@@ -125,11 +125,11 @@ fn carry_out_boxed<'a>(shared: &'a Shared, writer: &'a Writer, effect: Effect) -
     match effect {
         // Bindings are the most frequent effect, and their own future is much smaller than the general one.
         Effect::Bind(binding) => Box::pin(bind(shared, writer, binding)),
-        effect => Box::pin(carry_out(shared, writer, effect)),
+        effect => Box::pin(execute(shared, writer, effect)),
     }
 }
 
-async fn carry_out(shared: &Shared, writer: &Writer, effect: Effect) {
+async fn execute(shared: &Shared, writer: &Writer, effect: Effect) {
     match effect {
         Effect::Report(report) => {
             let begun = Instant::now();

@@ -215,8 +215,8 @@ fn waiting_patch(report: &Report, now: Timestamp) -> Option<Value> {
         Nomination::Clear if !pod.nominated_node.is_empty() => Some(Value::Null),
         _ => None,
     };
-    let said = pod.waiting.as_ref().filter(|w| *w.reason == *report.reason && *w.message == *report.message);
-    if said.is_some() && nomination.is_none() {
+    let existing = pod.waiting.as_ref().filter(|w| *w.reason == *report.reason && *w.message == *report.message);
+    if existing.is_some() && nomination.is_none() {
         return None;
     }
     let mut condition = json!({
@@ -267,7 +267,7 @@ mod tests {
         Report { nomination, ..Report::new(pod, "Unschedulable", message) }
     }
 
-    fn said() -> Option<Box<Waiting>> {
+    fn existing() -> Option<Box<Waiting>> {
         let message = "0/1 nodes are available: 1 Insufficient cpu.".into();
         Some(Box::new(Waiting { reason: "Unschedulable".into(), message, since: Some(Timestamp::UNIX_EPOCH) }))
     }
@@ -277,7 +277,7 @@ mod tests {
         let now: Timestamp = "2026-01-01T00:00:00Z".parse().expect("a time");
         let patch = waiting_patch(&report(PodInfo::default(), Nomination::Keep), now).expect("something new");
         assert_eq!(patch["conditions"][0]["lastTransitionTime"], "2026-01-01T00:00:00Z");
-        let known = || PodInfo { waiting: said(), ..PodInfo::default() };
+        let known = || PodInfo { waiting: existing(), ..PodInfo::default() };
         assert_eq!(waiting_patch(&report(known(), Nomination::Keep), now), None);
         assert_eq!(waiting_patch(&report(known(), Nomination::Clear), now), None);
         let patch = waiting_patch(&report(known(), Nomination::Set("n".into())), now).expect("a nomination");

@@ -51,7 +51,7 @@ impl NodeResult {
 pub fn explain(profile: &Profile, snapshot: &Snapshot, pod: &PodInfo, seed: Option<u64>) -> Explanation {
     let pod = &PodInfo { node_name: Box::default(), ..pod.clone() };
     let cycle = Cycle { snapshot, pod };
-    let mut explanation = objections(profile, cycle);
+    let mut explanation = run_filters(profile, cycle);
     let (found, mut attempt) = search(profile, cycle, seed.unwrap_or_default());
     explanation.tell_of_nomination(cycle, &found);
     match seed {
@@ -61,7 +61,7 @@ pub fn explain(profile: &Profile, snapshot: &Snapshot, pod: &PodInfo, seed: Opti
     if let Some(error) = attempt.diagnosis.error.take() {
         explanation.anywhere.push(error);
     } else if found.is_empty() {
-        explanation.make_room(profile, &mut attempt);
+        explanation.explain_preemption(profile, &mut attempt);
     }
     explanation.nodes.sort_by_cached_key(|it| (!it.is_chosen, it.against.len(), -it.total(), it.node.clone()));
     explanation
@@ -121,22 +121,22 @@ impl Explanation {
         places.iter().zip(scores(profile, cycle, &nodes)).for_each(|(at, scores)| self.nodes[*at].scores = scores);
     }
 
-    fn make_room(&mut self, profile: &Profile, attempt: &mut Attempt<'_>) {
+    fn explain_preemption(&mut self, profile: &Profile, attempt: &mut Attempt<'_>) {
         let first = profile.post_filters().find_map(|plugin| Some((plugin.name(), plugin.post_filter(attempt)?)));
         let Some((plugin, post)) = first else { return };
-        let said = if post.attempted { default_preemption::explain_nodes(attempt, &post) } else { Vec::new() };
-        if said.is_empty() {
+        let messages = if post.attempted { default_preemption::explain_nodes(attempt, &post) } else { Vec::new() };
+        if messages.is_empty() {
             self.anywhere.push((plugin, post.message.trim_start_matches("preemption: ").to_owned()));
         }
-        for (result, said) in self.nodes.iter_mut().zip(said) {
+        for (result, messages) in self.nodes.iter_mut().zip(messages) {
             result.is_chosen = post.nomination == Nomination::Set(result.node.clone());
-            result.remarks.push((plugin, said));
+            result.remarks.push((plugin, messages));
         }
     }
 }
 
 /// Runs `preEnqueue` and every filter on every node.
-fn objections(profile: &Profile, cycle @ Cycle { snapshot, pod }: Cycle<'_>) -> Explanation {
+fn run_filters(profile: &Profile, cycle @ Cycle { snapshot, pod }: Cycle<'_>) -> Explanation {
     let mut anywhere: Vec<Reason> = Vec::new();
     anywhere.extend(profile.gate(pod).map(|(plugin, rejection)| (plugin, rejection.to_string())));
     let mut against: Vec<Vec<Reason>> = snapshot.nodes().iter().map(|_| Vec::new()).collect();
@@ -170,13 +170,13 @@ fn verdict(filter: &mut dyn Filter, Cycle { snapshot, pod }: Cycle<'_>, node: &N
     if expected.clone().next().is_none() {
         return Ok(());
     }
-    let mut crowded = node.clone();
+    let mut with_nominated = node.clone();
     for other in expected.clone() {
-        filter.add_pod(other, &crowded);
-        crowded.add_pod(other.clone());
+        filter.add_pod(other, &with_nominated);
+        with_nominated.add_pod(other.clone());
     }
-    let verdict = filter.filter(&crowded);
-    expected.for_each(|other| filter.remove_pod(other, &crowded));
+    let verdict = filter.filter(&with_nominated);
+    expected.for_each(|other| filter.remove_pod(other, &with_nominated));
     verdict
 }
 

@@ -199,7 +199,7 @@ fn chosen<'a>(config: &ProfileConfig, table: &'a [Row], point: Point) -> Vec<(&'
         }
     }
     if point == Point::Filter {
-        chosen.sort_by_key(|(row, _)| turn(row.name, common, &own));
+        chosen.sort_by_key(|(row, _)| filter_order(row.name, common, &own));
     }
     chosen
 }
@@ -207,7 +207,7 @@ fn chosen<'a>(config: &ProfileConfig, table: &'a [Row], point: Point) -> Vec<(&'
 /// Returns a filter's sort key. The order matters because only a node's first rejection is reported. Already enabled
 /// plugins that the point lists come first, then the defaults, then those added by `multiPoint`, then those added by
 /// the point.
-fn turn(plugin: &str, common: &PluginSet, own: &PluginSet) -> (u8, Option<usize>) {
+fn filter_order(plugin: &str, common: &PluginSet, own: &PluginSet) -> (u8, Option<usize>) {
     match own.position(plugin) {
         Some(at) if common.leaves_on(plugin, true) && !own.disables(plugin) => (0, Some(at)),
         None => (1, common.position(plugin).filter(|_| common.disables(plugin))),

@@ -169,7 +169,7 @@ impl Snapshot {
         self.moved += 1;
     }
 
-    fn forget_moves(&mut self) {
+    fn clear_pod_changes(&mut self) {
         self.moves.clear();
         self.moved += 1;
     }
@@ -179,7 +179,7 @@ impl Snapshot {
     }
 
     pub fn namespaces_mut(&mut self) -> &mut HashMap<Box<str>, Labels> {
-        self.forget_moves();
+        self.clear_pod_changes();
         &mut self.namespaces
     }
 
@@ -214,7 +214,7 @@ impl Snapshot {
     /// Adds or updates a node, keeping its pods.
     pub fn set_node(&mut self, node: NodeInfo) {
         let name = node.name.clone();
-        self.forget_moves();
+        self.clear_pod_changes();
         self.count_images(&node, true);
         match self.node_index(&name) {
             Some(at) => {
@@ -243,7 +243,7 @@ impl Snapshot {
     /// Removes a node; pods still bound to it are remembered until they go, or the node comes back.
     pub fn remove_node(&mut self, name: &str) {
         let Some(at) = self.index.remove(name) else { return };
-        self.forget_moves();
+        self.clear_pod_changes();
         let node = self.nodes.swap_remove(at);
         self.versions.swap_remove(at);
         if let Some(moved) = self.nodes.get(at) {

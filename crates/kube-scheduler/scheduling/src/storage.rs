@@ -101,7 +101,8 @@ impl Storage {
         if unbound.is_empty() {
             return Claims::Bound;
         }
-        let untold = |name: &str| self.claim(pod, name).is_some_and(|claim| selected_node(claim).is_none());
-        Claims::Unbound(unbound.into_iter().filter(|name| untold(name)).collect())
+        let lacks_selected_node =
+            |name: &str| self.claim(pod, name).is_some_and(|claim| selected_node(claim).is_none());
+        Claims::Unbound(unbound.into_iter().filter(|name| lacks_selected_node(name)).collect())
     }
 }

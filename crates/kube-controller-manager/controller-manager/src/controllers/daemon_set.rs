@@ -35,7 +35,7 @@ pub fn build(setup: &mut Setup) -> Built {
     work.on_orphan(&mut setup.informers.controller_revisions, move |revision| adopters(&caches, revision));
     let (sets, waker) = (setup.caches.daemon_sets.clone(), work.clone());
     setup.informers.nodes.on_change(move |change| {
-        if matters(change) {
+        if is_relevant(change) {
             sets.list().iter().for_each(|set| waker.add(Key::of(set.as_ref())));
         }
     });
@@ -55,7 +55,7 @@ fn adopters(caches: &Caches, orphan: &impl Meta) -> Vec<Key> {
 }
 
 /// Ignores status updates, which are frequent. Only labels and taints decide where daemon pods run.
-fn matters(change: &Change<Node>) -> bool {
+fn is_relevant(change: &Change<Node>) -> bool {
     let Change::Updated { old, new } = change else { return true };
     let spec = |node: &Node| node.spec.as_ref().map(|spec| (spec.taints.clone(), spec.unschedulable));
     old.meta().labels != new.meta().labels || spec(old) != spec(new)

@@ -65,7 +65,7 @@ pub fn is_only_annotated<K: Meta>(change: &Change<K>, is_same_content: fn(&K, &K
 pub fn on_pods(setup: &mut Setup, work: &Work, batch_period: Duration) {
     let (labels, waker) = (setup.indexes.labels.clone(), work.clone());
     setup.informers.pods.on_change(move |change| {
-        if !matters(change) {
+        if !is_relevant(change) {
             return;
         }
         let old = if let Change::Updated { old, .. } = change { Some(old) } else { None };
@@ -77,7 +77,7 @@ pub fn on_pods(setup: &mut Setup, work: &Work, batch_period: Duration) {
 }
 
 /// Whether a pod change can affect its endpoint.
-fn matters(change: &Change<Pod>) -> bool {
+fn is_relevant(change: &Change<Pod>) -> bool {
     let Change::Updated { old, new } = change else { return true };
     let facts = |pod: &Pod| {
         let addresses: Vec<String> = service_pods::addresses(pod).into_iter().map(str::to_owned).collect();
@@ -87,7 +87,7 @@ fn matters(change: &Change<Pod>) -> bool {
 }
 
 impl EndpointsController {
-    fn delete_left(&self, key: &Key) -> Option<Op> {
+    fn delete_leftover(&self, key: &Key) -> Option<Op> {
         let service = self.deleted.lock().remove(key)?;
         let left = self.caches.endpoints.get(key).filter(|found| endpoints::is_left_by(found, &service))?;
         self.deleted.lock().entry(key.clone()).or_insert(service);
@@ -98,7 +98,7 @@ impl EndpointsController {
 impl Controller for EndpointsController {
     fn plan(&self, key: &Key, _failure: Option<&Failure>, _now: Timestamp) -> Plan {
         let service = self.caches.services.get(key);
-        if let Some(op) = self.delete_left(key).filter(|_| service.is_none()) {
+        if let Some(op) = self.delete_leftover(key).filter(|_| service.is_none()) {
             return Plan { ops: vec![op], ..Plan::default() };
         }
         let pods = service.as_ref().map(|service| self.labels.pods_of(service)).unwrap_or_default();

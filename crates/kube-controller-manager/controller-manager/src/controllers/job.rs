@@ -44,7 +44,7 @@ pub fn build(setup: &mut Setup) -> Built {
         jobs.list_in(pod.namespace()).iter().filter(selects).map(|job| Key::of(job.as_ref())).collect()
     });
     on_strays(setup, &work);
-    setup.samples.follow(&mut setup.informers.jobs, job::metrics::of_others);
+    setup.samples.follow(&mut setup.informers.jobs, job::metrics::externally_managed);
     setup.samples.follow(&mut setup.informers.pods, job::metrics::finalizers);
     let controller =
         JobController { caches: setup.caches.clone(), indexes: setup.indexes.clone(), backoffs: Mutex::default() };

@@ -153,8 +153,8 @@ pub fn attributes_classes(setup: &mut Setup) -> Built {
     let work = setup.work("vacprotection");
     work.on_self(&mut setup.informers.attributes_classes);
     let classes = setup.caches.attributes_classes.clone();
-    wake_going(&mut setup.informers.volumes, &classes, &work);
-    wake_going(&mut setup.informers.claims, &classes, &work);
+    enqueue_terminating(&mut setup.informers.volumes, &classes, &work);
+    enqueue_terminating(&mut setup.informers.claims, &classes, &work);
     let (volumes, claims) = (setup.caches.volumes.clone(), setup.caches.claims.clone());
     built(work, 1, Classes { classes, volumes, claims })
 }
@@ -167,7 +167,7 @@ impl Controller for Classes {
 }
 
 /// Queues all terminating classes on every change. There are few of them.
-fn wake_going<K: Object>(feed: &mut Feed<K>, classes: &Cache<VolumeAttributesClass>, work: &Work) {
+fn enqueue_terminating<K: Object>(feed: &mut Feed<K>, classes: &Cache<VolumeAttributesClass>, work: &Work) {
     let (classes, waker) = (classes.clone(), work.clone());
     feed.on_change(move |_| {
         classes.list().iter().filter(|class| class.deleting()).for_each(|class| waker.add(Key::of(class.as_ref())));

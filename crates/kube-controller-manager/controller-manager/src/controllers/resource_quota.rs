@@ -71,10 +71,12 @@ pub fn build(setup: &mut Setup) -> Built {
         }
     });
     let quotas = &setup.caches.resource_quotas;
-    on_less(&mut setup.informers.pods, "pods", quotas, &work, |pod| Subject::Pod(Cow::Borrowed(pod)));
-    on_less(&mut setup.informers.services, "services", quotas, &work, |s| Subject::Service(Cow::Borrowed(s)));
-    on_less(&mut setup.informers.claims, "persistentvolumeclaims", quotas, &work, |c| Subject::Claim(Cow::Borrowed(c)));
-    on_less(&mut setup.informers.device_claims, DEVICE_CLAIMS, quotas, &work, |c| {
+    on_usage_drop(&mut setup.informers.pods, "pods", quotas, &work, |pod| Subject::Pod(Cow::Borrowed(pod)));
+    on_usage_drop(&mut setup.informers.services, "services", quotas, &work, |s| Subject::Service(Cow::Borrowed(s)));
+    on_usage_drop(&mut setup.informers.claims, "persistentvolumeclaims", quotas, &work, |c| {
+        Subject::Claim(Cow::Borrowed(c))
+    });
+    on_usage_drop(&mut setup.informers.device_claims, DEVICE_CLAIMS, quotas, &work, |c| {
         Subject::DeviceClaim(Cow::Borrowed(c), Default::default())
     });
     let (all, waker) = (quotas.clone(), work.clone());
@@ -94,7 +96,7 @@ pub fn build(setup: &mut Setup) -> Built {
 }
 
 /// Queues the quotas that limit a resource when an object is deleted, or its usage or scope changes.
-fn on_less<K: Object>(
+fn on_usage_drop<K: Object>(
     feed: &mut Feed<K>,
     resource: &'static str,
     quotas: &Cache<ResourceQuota>,
@@ -104,13 +106,13 @@ fn on_less<K: Object>(
     let (quotas, work) = (quotas.clone(), work.clone());
     feed.on_change(move |change| {
         let quotas = quotas.list_in(change.object().namespace());
-        if !quotas.is_empty() && counts_otherwise(change, &quotas, subject) {
+        if !quotas.is_empty() && changes_usage(change, &quotas, subject) {
             wake(&quotas, resource, &work);
         }
     });
 }
 
-fn counts_otherwise<K>(change: &Change<K>, quotas: &[Arc<ResourceQuota>], subject: fn(&K) -> Subject<'_>) -> bool {
+fn changes_usage<K>(change: &Change<K>, quotas: &[Arc<ResourceQuota>], subject: fn(&K) -> Subject<'_>) -> bool {
     match change {
         Change::Added(_) => false,
         Change::Deleted(_) => true,
@@ -186,7 +188,7 @@ mod tests {
         let change = Change::Updated { old: Arc::new(pod(None)), new: Arc::new(pod(Some(60))) };
         let is_woken = |scope: &str| {
             let quota: ResourceQuota = from_value(json!({"spec": {"scopes": [scope]}})).expect("a quota");
-            counts_otherwise::<Pod>(&change, &[Arc::new(quota)], |pod| Subject::Pod(Cow::Borrowed(pod)))
+            changes_usage::<Pod>(&change, &[Arc::new(quota)], |pod| Subject::Pod(Cow::Borrowed(pod)))
         };
         assert_eq!(["Terminating", "NotTerminating", "BestEffort"].map(is_woken), [true, true, false]);
     }

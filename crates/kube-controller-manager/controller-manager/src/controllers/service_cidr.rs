@@ -51,6 +51,6 @@ impl Controller for ServiceCidrController {
 
     fn confirm(&self, key: &Key, plan: &Plan, client: &Client) -> Option<BoxFuture<'static, bool>> {
         let range = self.ranges.get(key).filter(|_| plan.removes_finalizer())?;
-        Some(Box::pin(is_unused(Api::all(client.clone()), service_cidr::needing(&range, &self.ranges.list()))))
+        Some(Box::pin(is_unused(Api::all(client.clone()), service_cidr::only_covered_by(&range, &self.ranges.list()))))
     }
 }

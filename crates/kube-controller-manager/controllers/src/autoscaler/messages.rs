@@ -5,7 +5,7 @@ use std::cmp::Ordering;
 use k8s_openapi::api::autoscaling::v2::{MetricIdentifier, MetricSpec};
 
 use super::custom::by_type;
-use crate::selector::spelt;
+use crate::selector::go_string;
 
 pub const NO_PODS: &str = "no pods returned by selector while calculating replica count";
 pub const NO_TARGET: &str = "invalid object metric source: neither a value target nor an average value target was set";

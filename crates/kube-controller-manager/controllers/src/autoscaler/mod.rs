@@ -141,7 +141,7 @@ impl<'a> HpaSync<'a> {
         let conditions = self.shown.status.get_or_insert_default().conditions.get_or_insert_default();
         let known = conditions.iter().find(|condition| condition.type_ == kind);
         let since = known.filter(|known| known.status == status).and_then(|known| known.last_transition_time.clone());
-        let said = HorizontalPodAutoscalerCondition {
+        let new_condition = HorizontalPodAutoscalerCondition {
             type_: kind.to_owned(),
             status: status.to_owned(),
             reason: Some(reason.to_owned()),
@@ -150,7 +150,7 @@ impl<'a> HpaSync<'a> {
         };
         match conditions.iter_mut().find(|condition| condition.type_ == kind) {
             Some(condition) => *condition = event_lines,
-            None => conditions.push(said),
+            None => conditions.push(new_condition),
         }
     }
 

@@ -144,11 +144,11 @@ pub(super) fn propose(
         (value, _) => value,
     };
     let filled = Vec::from_iter(shares.iter().filter_map(|it| Some(PodMetric { value: Some(assumed(it)?), ..*it })));
-    let cautious = CurrentUsage::of(&filled).ratio(goal);
-    let turned = (ratio < 1.0 && cautious > 1.0) || (ratio > 1.0 && cautious < 1.0);
-    let wanted = ceil(cautious, filled.len());
-    let against = (cautious < 1.0 && wanted > current) || (cautious > 1.0 && wanted < current);
-    Ok((if tolerance.holds(cautious) || turned || against { current } else { wanted }, level))
+    let conservative_ratio = CurrentUsage::of(&filled).ratio(goal);
+    let turned = (ratio < 1.0 && conservative_ratio > 1.0) || (ratio > 1.0 && conservative_ratio < 1.0);
+    let wanted = ceil(conservative_ratio, filled.len());
+    let against = (conservative_ratio < 1.0 && wanted > current) || (conservative_ratio > 1.0 && wanted < current);
+    Ok((if tolerance.holds(conservative_ratio) || turned || against { current } else { wanted }, level))
 }
 
 pub(super) fn ceil(ratio: f64, pods: usize) -> i32 {

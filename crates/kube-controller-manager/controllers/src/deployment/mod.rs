@@ -68,7 +68,7 @@ pub fn plan(observed: &Observed, now: jiff::Timestamp) -> Plan {
     rollout.sync_paused_condition();
     let paused = spec.paused == Some(true);
     let recreate = spec.strategy.as_ref().and_then(|strategy| strategy.type_.as_deref()) == Some("Recreate");
-    if !paused && let Some(back) = rollback::asked(deployment, &claimed.mine) {
+    if !paused && let Some(back) = rollback::requested_rollback(deployment, &claimed.mine) {
         rollout.plan.push(back);
     } else if paused || rollout.is_scaling() {
         rollout.sync_revisions();

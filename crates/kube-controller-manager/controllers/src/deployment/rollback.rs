@@ -12,7 +12,7 @@ use crate::plan::{Op, normal, reference, warning};
 const NOT_FOUND: &str = "DeploymentRollbackRevisionNotFound";
 
 /// Returns the update that performs a requested rollback and removes the annotation.
-pub fn asked(deployment: &Deployment, sets: &[Arc<ReplicaSet>]) -> Option<Op> {
+pub fn requested_rollback(deployment: &Deployment, sets: &[Arc<ReplicaSet>]) -> Option<Op> {
     let mut revisions = Vec::from_iter(sets.iter().map(|set| revision(set.as_ref())));
     revisions.sort_unstable();
     let wanted = match deployment.annotation(ROLLBACK_TO)?.parse().ok()? {

@@ -65,7 +65,7 @@ pub fn sync(job: &Job, plan: &Plan, failed: bool, took: Duration) -> Vec<Sample>
     both.map(|sample| of_mode(sample.with("action", action), job).with("result", result)).into()
 }
 
-pub fn of_others(old: Option<&Job>, new: Option<&Job>) -> Vec<Sample> {
+pub fn externally_managed(old: Option<&Job>, new: Option<&Job>) -> Vec<Sample> {
     let manager = new.filter(|_| old.is_none()).and_then(other_manager);
     Vec::from_iter(manager.map(|name| JOBS_OF_OTHERS.of(1).with("controller_name", name)))
 }

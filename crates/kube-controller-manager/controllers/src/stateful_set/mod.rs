@@ -160,9 +160,10 @@ impl<'a> StatefulSetSync<'a> {
 
     fn step(&self, plan: &mut Plan) {
         self.own_claims(plan);
-        let living = self.replicas.iter().filter(|(_, pod)| pods::is_active(pod));
-        plan.ops
-            .extend(living.filter_map(|(ordinal, pod)| identity::repair(self.set, pod, *ordinal)).map(Op::or_denied));
+        let active_pods = self.replicas.iter().filter(|(_, pod)| pods::is_active(pod));
+        plan.ops.extend(
+            active_pods.filter_map(|(ordinal, pod)| identity::repair(self.set, pod, *ordinal)).map(Op::or_denied),
+        );
         if self.fill(plan) && self.shrink(plan) {
             self.roll(plan);
         }

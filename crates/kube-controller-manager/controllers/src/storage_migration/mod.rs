@@ -46,7 +46,7 @@ pub fn resource(migration: &Migration) -> String {
 
 /// Returns whether a migration has succeeded or failed.
 pub fn is_finished(migration: &Migration) -> bool {
-    holding(migration, SUCCEEDED).or(holding(migration, FAILED)).is_some()
+    true_condition(migration, SUCCEEDED).or(true_condition(migration, FAILED)).is_some()
 }
 
 /// Returns the resourceVersion up to which objects need to be rewritten, once it is recorded.
@@ -66,7 +66,7 @@ pub fn served_storage_version(crd: &Value) -> Option<&str> {
 
 /// Decides from all migrations of one resource, and its CRD if it has one.
 pub fn step<'a>(migrations: &'a [Migration], crd: Option<&Value>, now: Timestamp) -> Step<'a> {
-    let is_running = |migration: &Migration| holding(migration, RUNNING).is_some();
+    let is_running = |migration: &Migration| true_condition(migration, RUNNING).is_some();
     let open = migrations.iter().filter(|migration| is_running(migration) || !is_finished(migration));
     let mut plan = Plan::default();
     let Some(migration) = open.min_by_key(|it| (!is_running(it), it.created(), it.name())) else {
@@ -74,7 +74,7 @@ pub fn step<'a>(migrations: &'a [Migration], crd: Option<&Value>, now: Timestamp
         plan.ops.extend(crd.and_then(|crd| release_crd(crd, None, now)));
         return Step::Plan(plan);
     };
-    let Some(running) = holding(migration, RUNNING) else { return Step::Plan(start(migration, crd, now)) };
+    let Some(running) = true_condition(migration, RUNNING) else { return Step::Plan(start(migration, crd, now)) };
     if is_finished(migration) {
         // Upstream's controller ends a migration in two writes, and may have stopped between them.
         return Step::Plan(finish(migration.clone(), crd, now));
@@ -140,7 +140,7 @@ pub fn not_served(migration: &Migration, crd: Option<&Value>, now: Timestamp) ->
 /// Writes the CRD first, so that its `storedVersions` are final when the migration shows its outcome.
 fn finish(mut migration: Migration, crd: Option<&Value>, now: Timestamp) -> Plan {
     let mut plan = Plan::default();
-    let succeeded = Some(&migration).filter(|it| holding(it, SUCCEEDED).is_some());
+    let succeeded = Some(&migration).filter(|it| true_condition(it, SUCCEEDED).is_some());
     plan.ops.extend(crd.and_then(|crd| release_crd(crd, succeeded, now)));
     set(&mut migration, [RUNNING, "False", "MigrationCompleted", "Migration completed"], now);
     plan.push(Op::update_status(&migration));
@@ -193,7 +193,7 @@ fn patch_crd(crd: &Value, status: &Value) -> Op {
     Op::patch_status(crd_target(meta::name(crd)), PatchType::Merge, patch)
 }
 
-fn holding<'a>(migration: &'a Migration, type_: &str) -> Option<&'a Condition> {
+fn true_condition<'a>(migration: &'a Migration, type_: &str) -> Option<&'a Condition> {
     migration.status.as_ref()?.conditions.iter().flatten().find(|it| it.type_ == type_ && it.status == "True")
 }
 

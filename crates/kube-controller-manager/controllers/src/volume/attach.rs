@@ -154,7 +154,7 @@ fn needed(node: &str, cluster: &impl Cluster) -> Needed {
     needed
 }
 
-fn is_off(node: &Node) -> bool {
+fn is_out_of_service(node: &Node) -> bool {
     node.spec.iter().flat_map(|spec| spec.taints.iter().flatten()).any(|taint| taint.key == OUT_OF_SERVICE)
 }
 
@@ -224,7 +224,7 @@ impl<'a> Attached<'a> {
         let mut conditions =
             node.iter().flat_map(|node| &node.status).flat_map(|status| status.conditions.iter().flatten());
         let is_ready = conditions.any(|condition| condition.type_ == "Ready" && condition.status == "True");
-        if !self.is_in_use || node.is_some_and(is_off) {
+        if !self.is_in_use || node.is_some_and(is_out_of_service) {
             return Some(since);
         }
         (may_force && !is_ready).then(|| after_seconds(since, UNMOUNT_SECONDS))
@@ -307,7 +307,7 @@ fn recorded(node: &Node) -> BTreeSet<&str> {
 }
 
 fn forced_detach(node: Option<&Node>) -> Sample {
-    FORCED_DETACHES.of(1).with("reason", if node.is_some_and(is_off) { "out-of-service" } else { "timeout" })
+    FORCED_DETACHES.of(1).with("reason", if node.is_some_and(is_out_of_service) { "out-of-service" } else { "timeout" })
 }
 
 /// Returns the names and device paths for `volumesAttached`, and adds events for new ones. Other plugins' entries stay.

@@ -97,7 +97,7 @@ fn fail(volume: &PersistentVolume, reason: &'static str, why: String, plan: &mut
     if phase(volume) != "Failed" {
         let event = warning(&reference(volume), reason, &why);
         let error = metrics::operation(&VOLUME_ERRORS, &policy(volume).to_lowercase(), &metrics::plugin(volume));
-        plan.push(Op::update_status(&shown(volume, "Failed", Some(why))).on_success(event).counted([error]));
+        plan.push(Op::update_status(&with_phase(volume, "Failed", Some(why))).on_success(event).counted([error]));
     }
 }
 
@@ -111,15 +111,15 @@ pub(super) fn phase(volume: &PersistentVolume) -> &str {
 
 pub(super) fn set_phase(volume: &PersistentVolume, wanted: &str, guard: Option<Guard>, plan: &mut Plan) {
     if phase(volume) != wanted {
-        plan.push(Op { guard, ..Op::update_status(&shown(volume, wanted, None)) });
+        plan.push(Op { guard, ..Op::update_status(&with_phase(volume, wanted, None)) });
     }
 }
 
-fn shown(volume: &PersistentVolume, phase: &str, message: Option<String>) -> PersistentVolume {
-    let mut shown = volume.clone();
-    let status = shown.status.get_or_insert_default();
+fn with_phase(volume: &PersistentVolume, phase: &str, message: Option<String>) -> PersistentVolume {
+    let mut with_phase = volume.clone();
+    let status = with_phase.status.get_or_insert_default();
     (status.phase, status.message) = (Some(phase.to_owned()), message);
-    shown
+    with_phase
 }
 
 #[cfg(test)]

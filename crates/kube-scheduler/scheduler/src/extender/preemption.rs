@@ -34,9 +34,9 @@ impl Extenders {
             victims.insert(candidate.node.to_string(), (uids, candidate.violations()));
         }
         for (config, client) in self.all.iter().filter(|(config, _)| config.preempts_for(&request.pod)) {
-            let body = self.shown(config, &pod, &victims).await?;
-            match post(config, client, &config.preempt_verb, &body).await.and_then(granted) {
-                Ok(granted) => victims = granted,
+            let body = self.request_body(config, &pod, &victims).await?;
+            match post(config, client, &config.preempt_verb, &body).await.and_then(parse_victims) {
+                Ok(parse_victims) => victims = parse_victims,
                 Err(error) if config.ignorable => {
                     tracing::warn!(
                         extender = config.url_prefix, %error,
@@ -54,7 +54,7 @@ impl Extenders {
 
     /// Builds the request body. The scheduler keeps no whole pods, so it lists them unless the extender is
     /// `nodeCacheCapable`.
-    async fn shown(&self, config: &ExtenderConfig, pod: &Pod, victims: &Victims) -> anyhow::Result<Value> {
+    async fn request_body(&self, config: &ExtenderConfig, pod: &Pod, victims: &Victims) -> anyhow::Result<Value> {
         let mut nodes = Map::new();
         for (node, (uids, violations)) in victims {
             let pods = if config.node_cache_capable {
@@ -76,7 +76,7 @@ impl Extenders {
     }
 }
 
-fn granted(answer: Value) -> anyhow::Result<Victims> {
+fn parse_victims(answer: Value) -> anyhow::Result<Victims> {
     let uid = |victim| {
         lowercase_keys(victim)["uid"].as_str().map(str::to_owned).context("extender returned a victim without a UID")
     };

@@ -17,12 +17,14 @@ impl Writer {
         let (status, reason) = if refusal.is_none() { ("True", "Scheduled") } else { ("False", "Unschedulable") };
         let message = refusal.unwrap_or_default();
         let mut conditions = group.status.iter().flat_map(|status| status.conditions.iter().flatten());
-        let said = conditions.find(|said| said.type_ == SCHEDULED);
-        if said.is_some_and(|said| said.status == "True" || (said.status == status && said.message == message)) {
+        let existing = conditions.find(|existing| existing.type_ == SCHEDULED);
+        if existing.is_some_and(|existing| {
+            existing.status == "True" || (existing.status == status && existing.message == message)
+        }) {
             return true;
         }
-        let said = said.filter(|said| said.status == status);
-        let since = said.map_or_else(|| Time(Timestamp::now()), |said| said.last_transition_time.clone());
+        let existing = existing.filter(|existing| existing.status == status);
+        let since = existing.map_or_else(|| Time(Timestamp::now()), |existing| existing.last_transition_time.clone());
         let condition = json!({"type": SCHEDULED, "status": status, "reason": reason, "message": message, "lastTransitionTime": since});
         // A delayed false condition must not overwrite a later true one, so it has a resourceVersion precondition.
         let version = refusal.and(group.metadata.resource_version.as_ref());
@@ -62,8 +64,8 @@ mod tests {
         });
         let writer = Writer::new(kube::Client::new(service, "default"), [].into_iter(), None);
         for (status, writes) in [("False", 1), ("True", 0)] {
-            let said = json!({"type": SCHEDULED, "status": status, "lastTransitionTime": "2026-01-01T00:00:00Z"});
-            let group = json!({"metadata": {"name": "g"}, "spec": {}, "status": {"conditions": [said]}});
+            let existing = json!({"type": SCHEDULED, "status": status, "lastTransitionTime": "2026-01-01T00:00:00Z"});
+            let group = json!({"metadata": {"name": "g"}, "spec": {}, "status": {"conditions": [existing]}});
             writer.write_group_condition(&serde_json::from_value(group).expect("a group"), Some("no room")).await;
             assert_eq!(asked.try_iter().count(), writes);
         }

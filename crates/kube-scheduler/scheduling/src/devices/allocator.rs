@@ -289,7 +289,11 @@ impl Allocation<'_> {
             opaque: given.opaque.clone(),
         }));
         let devices = DeviceAllocationResult { results: Some(results.collect()), config: Some(config) };
-        AllocationResult { devices: Some(devices), node_selector: reach(&picks, node), allocation_timestamp: None }
+        AllocationResult {
+            devices: Some(devices),
+            node_selector: node_selector_of(&picks, node),
+            allocation_timestamp: None,
+        }
     }
 }
 
@@ -321,7 +325,7 @@ fn uuid(seed: u64) -> String {
 
 /// Returns the nodes that can use all of these devices, or `None` for every node. A device's selector has a single
 /// term.
-fn reach(picks: &[&Pick<'_>], node: &str) -> Option<NodeSelector> {
+fn node_selector_of(picks: &[&Pick<'_>], node: &str) -> Option<NodeSelector> {
     let offers = || picks.iter().map(|pick| pick.device.offer);
     let mut all = NodeSelectorTerm::default();
     if offers().any(|offer| offer.node_name().is_some() || offer.device().binds_to_node == Some(true)) {

@@ -53,7 +53,7 @@ impl<'a> Extended<'a> {
     /// Returns the existing ResourceClaim if its spec matches, or else a new one. Returns `None` if the node needs
     /// none.
     pub fn claim(&self, node: &NodeInfo) -> Option<Cow<'a, Claim>> {
-        let requests = Some(self.asked(node).requests).filter(|requests| !requests.is_empty())?;
+        let requests = Some(self.requests_on(node).requests).filter(|requests| !requests.is_empty())?;
         let spec = ResourceClaimSpec { devices: Some(DeviceClaim { requests: Some(requests), ..Default::default() }) };
         let does = |known: &&Claim| known.object.spec == spec && known.object.metadata.deletion_timestamp.is_none();
         if let Some(known) = self.known.filter(does) {
@@ -63,7 +63,7 @@ impl<'a> Extended<'a> {
     }
 
     pub fn status(&self, node: &NodeInfo) -> Option<PodExtendedResourceClaimStatus> {
-        let request_mappings = Some(self.asked(node).mappings).filter(|mappings| !mappings.is_empty())?;
+        let request_mappings = Some(self.requests_on(node).mappings).filter(|mappings| !mappings.is_empty())?;
         Some(PodExtendedResourceClaimStatus { request_mappings, resource_claim_name: self.name.clone() })
     }
 
@@ -86,7 +86,7 @@ impl<'a> Extended<'a> {
         }
     }
 
-    fn asked(&self, node: &NodeInfo) -> NodeRequests {
+    fn requests_on(&self, node: &NodeInfo) -> NodeRequests {
         let mut asked = NodeRequests::default();
         for (resource, class) in self.served.iter().filter(|(resource, _)| node.allocatable.get(resource) == 0) {
             asked.add(class, &Vec::from_iter(self.pod.extended.iter().filter(|of| of.resource == *resource)));

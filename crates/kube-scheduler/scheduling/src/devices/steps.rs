@@ -162,17 +162,17 @@ fn find<'a>(devices: &'a Devices, pod: &PodInfo, named: &DeviceClaim) -> Result<
 /// Returns the nodes that can use an allocation. There are none if a device failed to prepare, or has an untolerated
 /// NoExecute taint and the pod has no reservation yet.
 fn terms(devices: &Devices, pod: &PodInfo, claim: &Claim, allocation: &AllocationResult) -> Option<Vec<NodeTerm>> {
-    let is_spoiled = |result: &DeviceRequestAllocationResult| {
+    let is_unusable = |result: &DeviceRequestAllocationResult| {
         result.binding_failure_conditions.iter().flatten().any(|condition| holds(&claim.object, result, condition))
-            || (!is_reserved_for(&claim.object, &pod.uid) && drives_out(devices, result))
+            || (!is_reserved_for(&claim.object, &pod.uid) && has_no_execute_taint(devices, result))
     };
-    if results(allocation).iter().any(is_spoiled) {
+    if results(allocation).iter().any(is_unusable) {
         return Some(Vec::new());
     }
     Some(allocation.node_selector.as_ref()?.node_selector_terms.iter().map(NodeTerm::new).collect())
 }
 
-fn drives_out(devices: &Devices, result: &DeviceRequestAllocationResult) -> bool {
+fn has_no_execute_taint(devices: &Devices, result: &DeviceRequestAllocationResult) -> bool {
     let id = PoolId::new(&result.driver, &result.pool);
     let pool = devices.pools.get(&id);
     let device =
@@ -189,7 +189,7 @@ fn holds(claim: &ResourceClaim, of: &DeviceRequestAllocationResult, condition: &
         reports.filter(|report| (&report.driver, &report.pool, &report.device) == (&of.driver, &of.pool, &of.device));
     reports
         .flat_map(|report| report.conditions.iter().flatten())
-        .any(|said| said.type_ == condition && said.status == "True")
+        .any(|reported| reported.type_ == condition && reported.status == "True")
 }
 
 impl Allocated<'_> {

@@ -41,10 +41,10 @@ impl<'a> Attempt<'a> {
         let expected = |p: &&Arc<PodInfo>| p.priority >= pod.priority && p.uid != pod.uid;
         let nominated: Vec<_> = snapshot.nominated(&node.name).iter().filter(expected).cloned().collect();
         if !nominated.is_empty() {
-            let mut crowded = node.clone();
-            nominated.iter().for_each(|p| self.add_pod(p.clone(), &mut crowded));
-            let verdict = check(&self.filters, &crowded);
-            nominated.iter().for_each(|p| self.remove_pod(p, &mut crowded));
+            let mut with_nominated = node.clone();
+            nominated.iter().for_each(|p| self.add_pod(p.clone(), &mut with_nominated));
+            let verdict = check(&self.filters, &with_nominated);
+            nominated.iter().for_each(|p| self.remove_pod(p, &mut with_nominated));
             verdict?;
         }
         check(&self.filters, node)

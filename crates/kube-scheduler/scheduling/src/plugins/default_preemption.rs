@@ -226,9 +226,9 @@ pub(crate) fn explain_nodes(attempt: &mut Attempt<'_>, post: &PostFilter) -> Vec
         return Vec::new();
     }
     let (nodes, chosen) = (attempt.cycle.snapshot.nodes(), best(&post.candidates));
-    let mut said = vec!["preemption would not help".to_owned(); nodes.len()];
+    let mut messages = vec!["preemption would not help".to_owned(); nodes.len()];
     for at in helpful_nodes(attempt).into_iter().map(|at| at as usize) {
-        said[at] = match select_victims(attempt, &nodes[at]) {
+        messages[at] = match select_victims(attempt, &nodes[at]) {
             Ok(candidate) => {
                 let is_weighed = post.candidates.iter().any(|weighed| weighed.node == candidate.node);
                 let victims = Vec::from_iter(candidate.victims.iter().map(|victim| victim.key())).join(", ");
@@ -243,5 +243,5 @@ pub(crate) fn explain_nodes(attempt: &mut Attempt<'_>, post: &PostFilter) -> Vec
             Err(rejection) => format!("preemption is not possible: {rejection}"),
         };
     }
-    said
+    messages
 }

@@ -64,18 +64,18 @@ struct AffinityCounts<'a> {
     /// Pods that match a term of the pod's anti-affinity.
     unwanted: TopologySums,
     /// Pods whose own anti-affinity is against this pod.
-    hostile: TopologySums,
+    existing_anti_affinity: TopologySums,
 }
 
-/// The `wanted`, `unwanted` and `hostile` counts.
+/// The `wanted`, `unwanted` and `existing_anti_affinity` counts.
 type Counts = [TopologySums; 3];
 
 impl<'a> AffinityCounts<'a> {
-    fn with(cycle: Cycle<'a>, [wanted, unwanted, hostile]: Counts) -> Self {
+    fn with(cycle: Cycle<'a>, [wanted, unwanted, existing_anti_affinity]: Counts) -> Self {
         let own = cycle.pod.pod_affinity.as_deref();
         let near = own.map(|a| &*a.required).unwrap_or_default();
         let far = own.map(|a| &*a.anti_required).unwrap_or_default();
-        AffinityCounts { cycle, near, far, wanted, unwanted, hostile }
+        AffinityCounts { cycle, near, far, wanted, unwanted, existing_anti_affinity }
     }
 
     fn new(cycle: Cycle<'a>) -> Self {
@@ -83,7 +83,7 @@ impl<'a> AffinityCounts<'a> {
         let asks_nothing = counts.near.is_empty() && counts.far.is_empty();
         for node in cycle.snapshot.among(asks_nothing.then(|| cycle.snapshot.pod_index().with_affinity())) {
             if asks_nothing {
-                node.anti_affinity_pods.iter().for_each(|p| counts.count_hostile(p, node, 1));
+                node.anti_affinity_pods.iter().for_each(|p| counts.count_existing_anti_affinity(p, node, 1));
             } else {
                 node.pods.iter().for_each(|p| counts.count(p, node, 1));
             }
@@ -99,19 +99,19 @@ impl<'a> AffinityCounts<'a> {
         for term in self.far.iter().filter(|term| term.covers(other, snapshot)) {
             self.unwanted.add(&term.topology_key, &node.labels, delta);
         }
-        self.count_hostile(other, node, delta);
+        self.count_existing_anti_affinity(other, node, delta);
     }
 
-    fn count_hostile(&mut self, other: &PodInfo, node: &NodeInfo, delta: i64) {
+    fn count_existing_anti_affinity(&mut self, other: &PodInfo, node: &NodeInfo, delta: i64) {
         let Cycle { snapshot, pod } = self.cycle;
         let terms = other.pod_affinity.iter().flat_map(|a| &a.anti_required);
         for term in terms.filter(|term| term.covers(pod, snapshot)) {
-            self.hostile.add(&term.topology_key, &node.labels, delta);
+            self.existing_anti_affinity.add(&term.topology_key, &node.labels, delta);
         }
     }
 
-    fn is_needless(&self) -> bool {
-        self.near.is_empty() && self.far.is_empty() && self.hostile.is_empty()
+    fn can_skip(&self) -> bool {
+        self.near.is_empty() && self.far.is_empty() && self.existing_anti_affinity.is_empty()
     }
 
     /// Whether the required affinity is satisfied. If no pod matches yet but the pod matches its own terms, any node
@@ -133,7 +133,7 @@ impl Filter for AffinityCounts<'_> {
         if self.unwanted.any(&node.labels) {
             return Err(Rejection::unschedulable("node(s) didn't match pod anti-affinity rules"));
         }
-        if self.hostile.any(&node.labels) {
+        if self.existing_anti_affinity.any(&node.labels) {
             return Err(Rejection::unschedulable("node(s) didn't satisfy existing pods anti-affinity rules"));
         }
         Ok(())
@@ -148,7 +148,7 @@ impl Filter for AffinityCounts<'_> {
     }
 
     fn into_sums(self: Box<Self>) -> Option<Box<dyn Any + Send>> {
-        Some(Box::new([self.wanted, self.unwanted, self.hostile]))
+        Some(Box::new([self.wanted, self.unwanted, self.existing_anti_affinity]))
     }
 }
 
@@ -160,17 +160,17 @@ impl Plugin for InterPodAffinity {
     }
 
     fn pre_filter<'a>(&'a self, cycle: Cycle<'a>) -> PreFilter<'a> {
-        let neighbours = AffinityCounts::new(cycle);
-        if neighbours.is_needless() { PreFilter::Skip } else { PreFilter::Check(Box::new(neighbours)) }
+        let affinity_counts = AffinityCounts::new(cycle);
+        if affinity_counts.can_skip() { PreFilter::Skip } else { PreFilter::Check(Box::new(affinity_counts)) }
     }
 
     fn pre_filter_again<'a>(&'a self, cycle: Cycle<'a>, kept: CachedCounts<'a>) -> PreFilter<'a> {
         let Ok(counts) = kept.sums.downcast::<Counts>() else { return self.pre_filter(cycle) };
-        let mut neighbours = AffinityCounts::with(cycle, *counts);
+        let mut affinity_counts = AffinityCounts::with(cycle, *counts);
         for moved in kept.moves {
-            neighbours.count(&moved.pod, &cycle.snapshot.nodes()[moved.at], moved.delta());
+            affinity_counts.count(&moved.pod, &cycle.snapshot.nodes()[moved.at], moved.delta());
         }
-        if neighbours.is_needless() { PreFilter::Skip } else { PreFilter::Check(Box::new(neighbours)) }
+        if affinity_counts.can_skip() { PreFilter::Skip } else { PreFilter::Check(Box::new(affinity_counts)) }
     }
 
     fn pre_score<'a>(&'a self, cycle: Cycle<'a>, _feasible: &[&NodeInfo]) -> Option<Box<dyn Score + 'a>> {
@@ -354,13 +354,17 @@ mod tests {
                 "podAntiAffinity": far(json!([term("cache")]))["podAntiAffinity"],
             }),
         );
-        let mut neighbours = AffinityCounts::new(Cycle { snapshot: &snapshot, pod: &pod });
-        let before = (neighbours.wanted.clone(), neighbours.unwanted.clone(), neighbours.hostile.clone());
+        let mut affinity_counts = AffinityCounts::new(Cycle { snapshot: &snapshot, pod: &pod });
+        let before = (
+            affinity_counts.wanted.clone(),
+            affinity_counts.unwanted.clone(),
+            affinity_counts.existing_anti_affinity.clone(),
+        );
         let node = snapshot.nodes()[0].clone();
-        neighbours.remove_pod(&db, &node);
-        assert_ne!(neighbours.wanted, before.0);
-        neighbours.add_pod(&db, &node);
-        assert_eq!((neighbours.wanted, neighbours.unwanted, neighbours.hostile), before);
+        affinity_counts.remove_pod(&db, &node);
+        assert_ne!(affinity_counts.wanted, before.0);
+        affinity_counts.add_pod(&db, &node);
+        assert_eq!((affinity_counts.wanted, affinity_counts.unwanted, affinity_counts.existing_anti_affinity), before);
     }
 
     #[test]

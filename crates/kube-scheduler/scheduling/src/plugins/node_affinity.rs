@@ -31,7 +31,7 @@ pub fn build(args: &Value) -> Result<Box<dyn Plugin>, ArgsError> {
     let required = added.required_during_scheduling_ignored_during_execution;
     let preferred = added.preferred_during_scheduling_ignored_during_execution.unwrap_or_default();
     let terms = required.iter().flat_map(|r| &r.node_selector_terms).chain(preferred.iter().map(|p| &p.preference));
-    if let Some(bad) = terms.flat_map(|term| term.match_expressions.iter().flatten()).find(|of| !is_sound(of)) {
+    if let Some(bad) = terms.flat_map(|term| term.match_expressions.iter().flatten()).find(|of| !is_valid(of)) {
         return Err(ArgsError::Invalid(format!("addedAffinity: invalid operator or values for {:?}", bad.key)));
     }
     Ok(Box::new(NodeAffinity {
@@ -44,7 +44,7 @@ pub fn build(args: &Value) -> Result<Box<dyn Plugin>, ArgsError> {
 }
 
 /// Validates a requirement from the configuration file, which the API server has not checked.
-fn is_sound(requirement: &core::NodeSelectorRequirement) -> bool {
+fn is_valid(requirement: &core::NodeSelectorRequirement) -> bool {
     match (requirement.operator.as_str(), requirement.values.as_deref().unwrap_or_default()) {
         ("In" | "NotIn", [_, ..]) | ("Exists" | "DoesNotExist", []) => true,
         ("Gt" | "Lt", [bound]) => bound.parse::<i64>().is_ok(),
@@ -122,8 +122,8 @@ impl Score for Preferred<'_> {
     }
 
     fn score(&self, node: &NodeInfo) -> i64 {
-        let liked = self.0.iter().filter(|(_, term)| term.matches(&node.name, &node.labels));
-        liked.map(|(weight, _)| weight).sum()
+        let matching = self.0.iter().filter(|(_, term)| term.matches(&node.name, &node.labels));
+        matching.map(|(weight, _)| weight).sum()
     }
 
     fn normalize(&self, _nodes: &[&NodeInfo], scores: &mut [i64]) {

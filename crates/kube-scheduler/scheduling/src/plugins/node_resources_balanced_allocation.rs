@@ -64,13 +64,13 @@ impl Score for Balance<'_> {
     fn score(&self, node: &NodeInfo) -> i64 {
         const HALF: i64 = MAX_NODE_SCORE / 2;
         let usages: Vec<Usage> = usages(self.resources, node, &node.requested, &self.pod.requests.exact).collect();
-        let gain = evenness(&usages, |usage| usage.requested) - evenness(&usages, |usage| usage.used);
+        let gain = balance_score(&usages, |usage| usage.requested) - balance_score(&usages, |usage| usage.used);
         HALF + HALF.midpoint(gain)
     }
 }
 
 /// Returns 100 minus the standard deviation of the resources' utilization, in percent.
-fn evenness(usages: &[Usage], taken: impl Fn(&Usage) -> i64) -> i64 {
+fn balance_score(usages: &[Usage], taken: impl Fn(&Usage) -> i64) -> i64 {
     let share = |usage: &Usage| (taken(usage) as f64 / usage.allocatable as f64).min(1.0);
     let deviation = match usages {
         [] | [_] => 0.0,

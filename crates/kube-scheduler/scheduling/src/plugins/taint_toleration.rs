@@ -52,8 +52,8 @@ impl Score for Preferences<'_> {
     }
 
     fn score(&self, node: &NodeInfo) -> i64 {
-        let discouraging = node.taints.iter().filter(|taint| !taint.effect.forbids());
-        discouraging.filter(|taint| !self.0.iter().any(|t| t.tolerates(taint))).count() as i64
+        let prefer_no_schedule = node.taints.iter().filter(|taint| !taint.effect.forbids());
+        prefer_no_schedule.filter(|taint| !self.0.iter().any(|t| t.tolerates(taint))).count() as i64
     }
 
     fn normalize(&self, _nodes: &[&NodeInfo], scores: &mut [i64]) {

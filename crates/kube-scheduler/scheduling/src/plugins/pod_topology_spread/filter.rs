@@ -69,12 +69,12 @@ impl<'a> Domains<'a> {
         }
         let mut domains = Domains { cycle, constraints: counted, domains };
         for moved in kept.moves {
-            domains.suppose(&moved.pod, &cycle.snapshot.nodes()[moved.at], moved.delta());
+            domains.update_with_pod(&moved.pod, &cycle.snapshot.nodes()[moved.at], moved.delta());
         }
         Some(domains)
     }
 
-    fn suppose(&mut self, other: &PodInfo, node: &NodeInfo, delta: i64) {
+    fn update_with_pod(&mut self, other: &PodInfo, node: &NodeInfo, delta: i64) {
         if !has_all_keys(&self.constraints, &node.labels) {
             return;
         }
@@ -109,11 +109,11 @@ impl Filter for Domains<'_> {
     }
 
     fn add_pod(&mut self, pod: &PodInfo, node: &NodeInfo) {
-        self.suppose(pod, node, 1);
+        self.update_with_pod(pod, node, 1);
     }
 
     fn remove_pod(&mut self, pod: &PodInfo, node: &NodeInfo) {
-        self.suppose(pod, node, -1);
+        self.update_with_pod(pod, node, -1);
     }
 
     fn into_sums(self: Box<Self>) -> Option<Box<dyn Any + Send>> {
