@@ -141,13 +141,13 @@ fn optional_fields(properties: &[Property], select: &dyn Fn(&Property) -> bool) 
     selected.chunk_by(|a, b| a.definition == b.definition).map(row).collect()
 }
 
-/// Non-pointer strings are excluded because `registry/src/form.rs` treats a listed string as a pointer.
+/// Non-pointer strings are excluded because `zero_values.rs` in `registry` treats a listed string as a pointer.
 fn keeps_zero(&Property { definition, name, is_struct, schema, field, .. }: &Property) -> bool {
     let never_omitted = !field.omit_empty && !field.omit_zero && schema.json_type != "string";
     (!is_struct && (field.pointer || never_omitted)) || KEPT_WHEN_EMPTY.contains(&(definition, name))
 }
 
-/// Selects the fields that Go always serializes, if `registry/src/form.rs` fills in the same zero value as Go.
+/// Selects the fields that Go always serializes, if `zero_values.rs` in `registry` fills in the same value.
 fn is_always_serialized(&Property { is_struct, schema, field, .. }: &Property) -> bool {
     let is_string = schema.json_type == "string";
     match (field.pointer, is_struct) {
