@@ -73,7 +73,7 @@ fn parse(text: &str) -> anyhow::Result<Value> {
     let documents = host_setup::yaml::documents(text);
     ensure!(documents.len() <= 1, "it has several YAML documents");
     let Some(document) = documents.first() else { return Ok(Value::Null) };
-    daemon::config::yaml(document).map_err(|error| anyhow!(daemon::config::yaml_fault(&error)))
+    daemon::config::yaml(document).map_err(|error| anyhow!(daemon::config::yaml_error_message(&error)))
 }
 
 /// Merges a kubeconfig into the user's file, and returns the path of that file.

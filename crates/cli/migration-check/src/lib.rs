@@ -77,7 +77,8 @@ fn static_pod(name: &'static str, manifests: &Path) -> anyhow::Result<Option<Com
     let path = manifests.join(format!("{name}.yaml"));
     let Some(text) = files::read(&path)? else { return Ok(None) };
     let document = host_setup::yaml::documents(&text).into_iter().next().unwrap_or_default();
-    let pod = daemon::config::yaml::<Value>(&document).map_err(|error| anyhow!(daemon::config::yaml_fault(&error)));
+    let pod =
+        daemon::config::yaml::<Value>(&document).map_err(|error| anyhow!(daemon::config::yaml_error_message(&error)));
     let component = pod.and_then(|pod| Component::read(name, &pod["spec"], manifests));
     component.map(Some).with_context(|| format!("invalid manifest {}", path.display()))
 }

@@ -60,7 +60,7 @@ impl Settings {
         let read = |path: &Path| {
             let parsed = daemon::config::yaml::<Value>(&files::text(path)?);
             parsed
-                .map_err(|error| anyhow::anyhow!(daemon::config::yaml_fault(&error)))
+                .map_err(|error| anyhow::anyhow!(daemon::config::yaml_error_message(&error)))
                 .with_context(|| format!("invalid admission configuration {}", path.display()))
         };
         let mut found = Vec::new();

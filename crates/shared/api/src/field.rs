@@ -11,7 +11,7 @@ use serde_json::Value;
 /// a built-in kind is this long.
 const MAX_TEXT: usize = 512;
 /// Errors beyond this count are shortened.
-const WHOLE_ERRORS: usize = 16;
+const MAX_FULL_ERRORS: usize = 16;
 /// Errors beyond this count are dropped.
 const MAX_ERRORS: usize = 1000;
 
@@ -90,7 +90,7 @@ impl Kind {
         }
     }
 
-    fn words(self) -> &'static str {
+    fn message(self) -> &'static str {
         match self {
             Self::NotFound => "Not found",
             Self::Required => "Required value",
@@ -190,7 +190,7 @@ impl Error {
 
     /// Creates an error that does not show the value.
     pub fn plain(kind: Kind, path: &Path, detail: &str) -> Self {
-        let body = if detail.is_empty() { kind.words().to_owned() } else { format!("{}: {detail}", kind.words()) };
+        let body = if detail.is_empty() { kind.message().to_owned() } else { format!("{}: {detail}", kind.message()) };
         Self { kind, path: path.clone(), body }
     }
 
@@ -200,7 +200,7 @@ impl Error {
 
     /// Creates an error about a value that is already formatted as JSON.
     pub fn shown(kind: Kind, path: &Path, shown: &str, detail: &str) -> Self {
-        let mut body = format!("{}: {shown}", kind.words());
+        let mut body = format!("{}: {shown}", kind.message());
         if !detail.is_empty() {
             body.push_str(": ");
             body.push_str(detail);
@@ -233,7 +233,7 @@ impl ErrorList {
         if self.is_full() {
             return;
         }
-        if self.0.len() >= WHOLE_ERRORS && error.body.len() > 4 * MAX_TEXT {
+        if self.0.len() >= MAX_FULL_ERRORS && error.body.len() > 4 * MAX_TEXT {
             error.body = format!("{}...", shortened(&error.body));
         }
         self.0.push(error);

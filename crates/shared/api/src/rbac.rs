@@ -9,7 +9,7 @@ use crate::selector::Selector;
 /// Returns the deduplicated rules of all roles that an aggregated role selects. A selected role that is itself
 /// aggregated (admin selects edit, which selects view) is expanded through its selectors. Using its current rules would
 /// keep removed rules circulating in a cycle forever. `all` must be sorted by name.
-pub fn gathered(role: &ClusterRole, all: &[&ClusterRole]) -> Vec<PolicyRule> {
+pub fn aggregated_rules(role: &ClusterRole, all: &[&ClusterRole]) -> Vec<PolicyRule> {
     let (mut left, mut seen) = (vec![role], HashSet::new());
     let mut rules: Vec<PolicyRule> = Vec::new();
     while let Some(role) = left.pop() {
@@ -45,6 +45,6 @@ mod tests {
             let role = json!({"metadata": {"name": name}, "aggregationRule": of, "rules": [{"verbs": [name]}]});
             serde_json::from_value::<ClusterRole>(role).expect("a role")
         });
-        assert_eq!(json!(gathered(&roles[0], &roles.each_ref())), json!([{"verbs": ["c"]}, {"verbs": ["d"]}]));
+        assert_eq!(json!(aggregated_rules(&roles[0], &roles.each_ref())), json!([{"verbs": ["c"]}, {"verbs": ["d"]}]));
     }
 }

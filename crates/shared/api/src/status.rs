@@ -63,7 +63,7 @@ impl ApiError {
     }
 
     /// Returns the message if it is safe to log. Other errors may quote the object or the result of a patch.
-    pub fn discreet_message(&self) -> Option<&str> {
+    pub fn loggable_message(&self) -> Option<&str> {
         self.0.message.as_deref().filter(|_| matches!(self.code(), 401 | 403 | 404))
     }
 

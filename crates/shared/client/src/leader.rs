@@ -104,12 +104,12 @@ impl Election {
     fn solo(&self, lease_duration: Duration) -> Self {
         // A Lease holds whole seconds in 32 bits.
         let lease_duration = Duration::from_secs(lease_duration.as_secs().min(i32::MAX.unsigned_abs().into()));
-        if lease_duration <= self.stretched(self.lease_duration) {
+        if lease_duration <= self.doubled(self.lease_duration) {
             return self.clone();
         }
         Self {
             lease_duration,
-            renew_deadline: (lease_duration * 2 / 3).max(self.stretched(self.renew_deadline)),
+            renew_deadline: (lease_duration * 2 / 3).max(self.doubled(self.renew_deadline)),
             retry_period: (lease_duration / 6).max(self.retry_period),
             doublings: Arc::default(),
             ..self.clone()
@@ -117,17 +117,17 @@ impl Election {
     }
 
     fn extend_tenure(&self, observed: &Observed) {
-        *self.tenure.0.lock() = observed.sent.map(|sent| sent + self.stretched(self.renew_deadline));
+        *self.tenure.0.lock() = observed.sent.map(|sent| sent + self.doubled(self.renew_deadline));
     }
 
-    fn stretched(&self, configured: Duration) -> Duration {
+    fn doubled(&self, configured: Duration) -> Duration {
         configured * (1 << self.doublings.load(Ordering::Relaxed))
     }
 
     /// Doubles the lease duration and the renew deadline. Call it only between terms, because the deadline must not
     /// exceed the duration that other instances have seen.
-    fn stretch(&self) {
-        if 2 * self.stretched(self.lease_duration) <= MAX_DOUBLED_DURATION {
+    fn double_durations(&self) {
+        if 2 * self.doubled(self.lease_duration) <= MAX_DOUBLED_DURATION {
             self.doublings.fetch_add(1, Ordering::Relaxed);
         }
     }
@@ -230,7 +230,7 @@ where
     // Renewals stop at shutdown, so that a hanging write delays the standby no longer than a crash would.
     let term = async {
         if token.run_until_cancelled(hold(&api, &election, solo, &mut observed)).await.is_none() {
-            election.tenure.end_within(election.stretched(election.renew_deadline));
+            election.tenure.end_within(election.doubled(election.renew_deadline));
             election.tenure.lapse().await;
         }
     };
@@ -248,7 +248,7 @@ where
     if !is_done {
         drop(tokio::time::timeout(election.lease_duration.saturating_sub(election.renew_deadline), work).await);
     }
-    election.stretch();
+    election.double_durations();
     !token.is_cancelled()
 }
 
@@ -303,8 +303,8 @@ async fn hold(api: &Api<Lease>, election: &Election, solo: Duration, observed: &
     let solo = &election.solo(solo);
     let (mut current, mut alone) = if observed.began_solo { (solo, SOLO_AFTER + 1) } else { (election, 0) };
     let mut pause = current.retry_period;
-    while renewed.elapsed() < current.stretched(current.renew_deadline) {
-        let left = move || current.stretched(current.renew_deadline).saturating_sub(renewed.elapsed());
+    while renewed.elapsed() < current.doubled(current.renew_deadline) {
+        let left = move || current.doubled(current.renew_deadline).saturating_sub(renewed.elapsed());
         tokio::time::sleep(pause.min(left())).await;
         let requested = if alone >= SOLO_AFTER { solo } else { election };
         match tokio::time::timeout(left(), attempt(api, requested, Role::Passive, observed)).await {
@@ -384,16 +384,16 @@ fn claim(election: &Election, old: Option<&LeaseSpec>, now: Timestamp) -> LeaseS
         spec.acquire_time = Some(MicroTime(now));
         spec.holder_identity = Some(election.identity.clone());
     }
-    spec.lease_duration_seconds = i32::try_from(election.stretched(election.lease_duration).as_secs()).ok();
+    spec.lease_duration_seconds = i32::try_from(election.doubled(election.lease_duration).as_secs()).ok();
     spec.renew_time = Some(MicroTime(now));
     spec
 }
 
 async fn release(api: &Api<Lease>, election: &Election) {
     let give_back = async {
-        match vacate(api, election).await {
+        match clear_holder(api, election).await {
             // A renewal that was in flight when the work ended caused the conflict. There is at most one.
-            Err(kube::Error::Api(status)) if status.code == 409 => vacate(api, election).await,
+            Err(kube::Error::Api(status)) if status.code == 409 => clear_holder(api, election).await,
             outcome => outcome,
         }
     };
@@ -406,7 +406,7 @@ async fn release(api: &Api<Lease>, election: &Election) {
     }
 }
 
-async fn vacate(api: &Api<Lease>, election: &Election) -> kube::Result<()> {
+async fn clear_holder(api: &Api<Lease>, election: &Election) -> kube::Result<()> {
     let mut lease = api.get(&election.name).await?;
     let spec = lease.spec.get_or_insert_default();
     if spec.holder_identity.as_deref() == Some(&election.identity) {

@@ -110,7 +110,7 @@ impl Pool {
         let (transport, stream) = self.0.lock().open_stream();
         let answer = transport.send(request).await;
         if answer.as_ref().map_or(true, |answer| answer.status().is_server_error()) {
-            self.move_on();
+            self.fail_over();
         }
         let keep_stream = move |error: hyper::Error| {
             let _open: &Stream = &stream;
@@ -119,7 +119,7 @@ impl Pool {
         Ok(answer?.map(|body| body.map_err(keep_stream).boxed()))
     }
 
-    fn move_on(&self) {
+    fn fail_over(&self) {
         let mut state = self.0.lock();
         if !state.context.config.others.is_empty()
             && state.since.elapsed() > FAILOVER_INTERVAL

@@ -25,7 +25,7 @@ use lanes::Lanes;
 
 /// Upstream's per-item back-off: 5 ms doubling to 1000 s; capped lower here, since a retry is cheap and a stall is not.
 const RETRY_FIRST: Duration = Duration::from_millis(5);
-const RETRY_MOST: Duration = Duration::from_secs(60);
+const RETRY_MAX: Duration = Duration::from_secs(60);
 
 /// The result of processing a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -254,7 +254,7 @@ impl<T: Clone + Eq + Hash + Send + 'static> Queue<T> {
 }
 
 fn backoff(failures: u32) -> Duration {
-    jittered(RETRY_FIRST.saturating_mul(1 << failures.min(20)).min(RETRY_MOST))
+    jittered(RETRY_FIRST.saturating_mul(1 << failures.min(20)).min(RETRY_MAX))
 }
 
 /// Adds up to 10% of jitter, so that keys that failed together are not retried together.
@@ -441,7 +441,7 @@ mod tests {
         (0..100).for_each(|key| queue.add(key));
         queue.inner.lock().release();
         for nth in 0..100 {
-            tokio::time::timeout(RETRY_MOST, queue.next()).await.expect("a key");
+            tokio::time::timeout(RETRY_MAX, queue.next()).await.expect("a key");
             assert_eq!(begun.elapsed() < backlog::HEAD_START, nth < backlog::LATEST);
         }
     }
@@ -450,7 +450,7 @@ mod tests {
     async fn what_was_delayed_gets_no_head_start() {
         let (queue, begun) = (Queue::new().held(), Instant::now());
         queue.add("urgent");
-        ["urgent", "delayed"].into_iter().for_each(|key| queue.add_after(key, RETRY_MOST));
+        ["urgent", "delayed"].into_iter().for_each(|key| queue.add_after(key, RETRY_MAX));
         queue.inner.lock().release();
         assert_eq!((queue.next().await, begun.elapsed()), ("urgent", Duration::ZERO));
         assert_eq!((queue.next().await, begun.elapsed()), ("delayed", backlog::HEAD_START));

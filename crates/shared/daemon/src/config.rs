@@ -105,7 +105,7 @@ pub fn yaml<T: DeserializeOwned>(text: &str) -> Result<T, serde_saphyr::Error> {
 }
 
 /// Formats an error of [`yaml`]. Errors that clients match on use the message of Go's decoder.
-pub fn yaml_fault(error: &serde_saphyr::Error) -> String {
+pub fn yaml_error_message(error: &serde_saphyr::Error) -> String {
     match error.without_snippet() {
         serde_saphyr::Error::DuplicateMappingKey { key: Some(key), location } => {
             format!("yaml: unmarshal errors:\n  line {}: key {key:?} already set in map", location.line())
@@ -151,7 +151,7 @@ mod tests {
     #[test]
     fn a_key_that_comes_twice_is_named_as_go_does() {
         let error = yaml::<BTreeMap<String, i32>>("a: 1\nb: 2\na: 3\n").expect_err("a is there twice");
-        assert_eq!(yaml_fault(&error), "yaml: unmarshal errors:\n  line 3: key \"a\" already set in map");
+        assert_eq!(yaml_error_message(&error), "yaml: unmarshal errors:\n  line 3: key \"a\" already set in map");
     }
 
     #[test]

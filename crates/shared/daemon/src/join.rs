@@ -28,7 +28,7 @@ where
 {
     let (one_reader, one_writer) = tokio::io::split(one);
     let (other_reader, other_writer) = tokio::io::split(other);
-    both(carry(one_reader, other_writer), carry(other_reader, one_writer)).await;
+    both(copy(one_reader, other_writer), copy(other_reader, one_writer)).await;
 }
 
 /// Runs both directions of a stream. Once one ends, the other has [`DRAIN_TIMEOUT`] to finish.
@@ -44,7 +44,7 @@ pub async fn both(one: impl Future<Output = ()>, other: impl Future<Output = ()>
 }
 
 /// Copies one direction until EOF. A read error counts as EOF, because TLS reports an abrupt close that way.
-async fn carry(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin) {
+async fn copy(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin) {
     let mut buffer = vec![0; BUFFER];
     let mut heard = true;
     loop {
@@ -77,12 +77,12 @@ mod tests {
     use super::*;
 
     /// A stream that yields some bytes and then fails. Writes to it are either accepted or rejected.
-    struct Breaks {
+    struct FailingStream {
         says: &'static [u8],
         takes: bool,
     }
 
-    impl AsyncRead for Breaks {
+    impl AsyncRead for FailingStream {
         fn poll_read(mut self: Pin<&mut Self>, _: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
             if self.says.is_empty() {
                 return Poll::Ready(Err(io::ErrorKind::UnexpectedEof.into()));
@@ -94,7 +94,7 @@ mod tests {
         }
     }
 
-    impl AsyncWrite for Breaks {
+    impl AsyncWrite for FailingStream {
         fn poll_write(self: Pin<&mut Self>, _: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
             Poll::Ready(if self.takes { Ok(bytes.len()) } else { Err(io::ErrorKind::BrokenPipe.into()) })
         }
@@ -108,7 +108,7 @@ mod tests {
         }
     }
 
-    async fn heard_from(backend: Breaks, client_says: &[u8]) -> Vec<u8> {
+    async fn heard_from(backend: FailingStream, client_says: &[u8]) -> Vec<u8> {
         // The buffer is smaller than the data, so that the client is slower than the backend. It is written only on
         // flush.
         let (mut client, server) = tokio::io::duplex(16);
@@ -125,13 +125,13 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn what_was_said_before_a_break_arrives() {
         let says = b"a first word, some more, and a last one";
-        assert_eq!(heard_from(Breaks { says, takes: true }, b"").await, says);
+        assert_eq!(heard_from(FailingStream { says, takes: true }, b"").await, says);
     }
 
     #[tokio::test(start_paused = true)]
     async fn who_no_longer_listens_is_still_heard() {
         let says = b"a process that ends before it has read its input";
-        assert_eq!(heard_from(Breaks { says, takes: false }, &[b'y'; 4096]).await, says);
+        assert_eq!(heard_from(FailingStream { says, takes: false }, &[b'y'; 4096]).await, says);
     }
 
     #[tokio::test(start_paused = true)]
@@ -141,13 +141,13 @@ mod tests {
             tokio::time::sleep(6 * LINGER).await;
             client.write_all(b"ping").await.expect("the connection is still open");
         };
-        tokio::join!(join(server, Breaks { says: b"bye", takes: true }), client_side);
+        tokio::join!(join(server, FailingStream { says: b"bye", takes: true }), client_side);
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_side_that_never_ends_is_left() {
         let (client, server) = tokio::io::duplex(16);
-        join(server, Breaks { says: b"bye", takes: true }).await;
+        join(server, FailingStream { says: b"bye", takes: true }).await;
         drop(client);
     }
 }

@@ -80,7 +80,7 @@ pub fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, Error> 
 }
 
 /// Reads a CA bundle in PEM.
-pub(crate) fn authorities(path: &Path) -> Result<CaBundle, Error> {
+pub(crate) fn read_ca_bundle(path: &Path) -> Result<CaBundle, Error> {
     CaBundle::new(certificates(path)?).map_err(|source| Error::Authority { path: path.to_owned(), source })
 }
 

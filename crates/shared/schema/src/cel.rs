@@ -164,7 +164,7 @@ impl Expression {
         with.cost.set(with.cost.get() + budget.cost());
         outcome
             .map_err(|_| self.failed("internal error during evaluation"))?
-            .map_err(|error| self.failed(&words(&error)))
+            .map_err(|error| self.failed(&error_message(&error)))
     }
 
     fn failed(&self, cause: &str) -> EvaluationError {
@@ -173,7 +173,7 @@ impl Expression {
 }
 
 /// Formats an error without its values, which may be large or secret.
-fn words(error: &ExecutionError) -> String {
+fn error_message(error: &ExecutionError) -> String {
     match error {
         ExecutionError::NoSuchKey(key) => format!("no such key: {key}"),
         ExecutionError::UndeclaredReference(name) => format!("undeclared reference to '{name}'"),
@@ -215,7 +215,7 @@ pub struct Variables {
 impl Variables {
     /// Variables whose evaluations run out of budget after a little work.
     pub(crate) fn quick() -> Self {
-        Self { spent: Cell::new(budget::ALL_BUT_QUICK), ..Self::default() }
+        Self { spent: Cell::new(budget::QUICK_PRESPENT), ..Self::default() }
     }
 
     /// Gives the following evaluations a new shared cost budget, of at most [`COST_BUDGET`].
@@ -266,17 +266,17 @@ pub(crate) fn unescaped(name: &str) -> String {
     let reserved = inner.filter(|inner| inner.chars().all(|c| c.is_ascii_lowercase()));
     match reserved {
         Some(reserved) if !matches!(reserved, "dot" | "dash" | "slash" | "underscores") => reserved.to_owned(),
-        _ => with_signs(name),
+        _ => replace_escapes(name),
     }
 }
 
 /// Replaces escapes from left to right: `x__dash__dot__dash__y` becomes `x-dot-y`.
-fn with_signs(name: &str) -> String {
-    const SIGNS: [(&str, &str); 4] =
+fn replace_escapes(name: &str) -> String {
+    const ESCAPES: [(&str, &str); 4] =
         [("__dot__", "."), ("__dash__", "-"), ("__slash__", "/"), ("__underscores__", "__")];
     let (mut plain, mut rest) = (String::new(), name);
     while let Some(at) = rest.find("__") {
-        let (word, sign) = SIGNS.into_iter().find(|(word, _)| rest[at..].starts_with(word)).unwrap_or(("_", "_"));
+        let (word, sign) = ESCAPES.into_iter().find(|(word, _)| rest[at..].starts_with(word)).unwrap_or(("_", "_"));
         plain.extend([&rest[..at], sign]);
         rest = &rest[at + word.len()..];
     }

@@ -14,7 +14,7 @@ use alphabet::Alphabet;
 /// Size classes. The `regex` crate reveals the size of a compiled pattern only by whether it fits a limit.
 const SIZES_BYTES: [usize; 3] = [128 << 10, 1 << 20, 8 << 20];
 /// The size limit of the pattern cache. When it is exceeded, the cache is cleared.
-const MAX_REMEMBERED_BYTES: usize = 256 << 20;
+const MAX_CACHE_BYTES: usize = 256 << 20;
 /// A pattern is parsed before its size is checked, and each `\pL` then takes kilobytes.
 const MAX_UNICODE_CLASSES: usize = 1000;
 const MAX_COUNT: u64 = 1000;
@@ -102,7 +102,7 @@ impl Pattern {
             Err(error) => return (Err(error), SIZES_BYTES[0]),
         };
         let (mut known, size_bytes) = (known(), pattern.size_bytes);
-        if known.values().map(|(known, _)| known.size_bytes).sum::<usize>() + size_bytes > MAX_REMEMBERED_BYTES {
+        if known.values().map(|(known, _)| known.size_bytes).sum::<usize>() + size_bytes > MAX_CACHE_BYTES {
             known.clear();
         }
         known.insert(pattern.written.clone(), (pattern.clone(), is_for_rule));

@@ -15,7 +15,7 @@ use k8s_openapi::api::rbac::v1::{ClusterRole, ClusterRoleBinding, PolicyRule};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use crate::write::update::{self, Owns, Rules, Target};
+use crate::write::update::{self, Ownership, Rules, Target};
 use crate::write::{WriteContext, create, delete, loopback};
 
 const GROUP: &str = "rbac.authorization.k8s.io";
@@ -97,7 +97,7 @@ async fn ensure(api: &dyn WriteContext, plural: &str, wanted: &impl Serialize) -
 }
 
 fn whole<'a>(kind: &'a Kind, namespace: &'a str, name: &'a str) -> Target<'a> {
-    Target { kind, namespace, name, subresource: "", rules: Rules::Main, conditional: false, owns: Owns::Changes }
+    Target { kind, namespace, name, subresource: "", rules: Rules::Main, conditional: false, owns: Ownership::Changes }
 }
 
 fn is_left_alone(object: &Value) -> bool {

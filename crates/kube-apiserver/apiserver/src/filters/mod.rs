@@ -16,7 +16,7 @@ use apiserver_model::http::accept::{Accept, Encoding, Offer, takes_gzip};
 use apiserver_model::http::body;
 use apiserver_model::http::info::RequestInfo;
 use apiserver_model::http::query::Query;
-use apiserver_model::http::reply::{Reply, Sent, respond};
+use apiserver_model::http::reply::{Reply, ResponseBody, respond};
 use apiserver_model::http::rope::Rope;
 use apiserver_model::http::stall::{self, DeadlineBody};
 use apiserver_model::user;
@@ -43,10 +43,10 @@ use crate::{preauth, request_tracing, routes};
 const STARTING: Duration = Duration::from_secs(5);
 
 /// The minimum time that a client gets to read a response, even if the request's deadline is near.
-const LAST_WORDS: Duration = Duration::from_secs(1);
+const MIN_READ_TIME: Duration = Duration::from_secs(1);
 
 pub struct Chain {
-    pub porch: preauth::PreAuth,
+    pub preauth: preauth::PreAuth,
     pub api: Arc<Api>,
     /// The CAs of client certificates.
     pub clients: Arc<ClientTrust>,
@@ -69,7 +69,7 @@ impl ClientCertificate<'_> {
 
 /// Converts a response for HEAD. It keeps the headers of GET, including the length, and drops the body, which would be
 /// a protocol error in HTTP/2.
-fn without_body(response: Response<Sent>) -> Response<Sent> {
+fn without_body(response: Response<ResponseBody>) -> Response<ResponseBody> {
     let (mut head, body) = response.into_parts();
     if let Some(length) = body.size_hint().exact() {
         head.headers.insert(http::header::CONTENT_LENGTH, http::HeaderValue::from(length));
@@ -79,13 +79,13 @@ fn without_body(response: Response<Sent>) -> Response<Sent> {
 }
 
 /// A long response keeps its seat while it is sent, and is aborted at the request's deadline.
-fn in_time(body: Sent, seat: Option<Seat>, left: Duration) -> Sent {
+fn in_time(body: ResponseBody, seat: Option<Seat>, left: Duration) -> ResponseBody {
     let is_short = body.size_hint().upper().is_some_and(|length| length <= stall::SHORT as u64);
     if is_short { body } else { DeadlineBody::within(left, body, seat).boxed_unsync() }
 }
 
 /// Keeps something alive for as long as a body is sent.
-fn holding(body: Sent, held: impl Send + 'static) -> Sent {
+fn holding(body: ResponseBody, held: impl Send + 'static) -> ResponseBody {
     let carry = move |error| {
         let _held = &held;
         error
@@ -101,13 +101,17 @@ fn log_refusal(request: &Request, error: &ApiError) {
 }
 
 /// Writes the audit event of a response. For a stream, the final event is written when it ends.
-fn audited(response: Response<Sent>, trail: Option<Box<AuditContext>>, goes_on: bool) -> (Response<Sent>, Receipt) {
-    match trail {
-        Some(mut trail) if goes_on => {
-            let receipt = trail.started();
-            (response.map(|stream| holding(stream, trail)), receipt)
+fn audited(
+    response: Response<ResponseBody>,
+    audit_context: Option<Box<AuditContext>>,
+    goes_on: bool,
+) -> (Response<ResponseBody>, Receipt) {
+    match audit_context {
+        Some(mut audit_context) if goes_on => {
+            let receipt = audit_context.started();
+            (response.map(|stream| holding(stream, audit_context)), receipt)
         }
-        Some(trail) => (response, trail.complete()),
+        Some(audit_context) => (response, audit_context.complete()),
         None => (response, Receipt::default()),
     }
 }
@@ -125,7 +129,7 @@ impl Trace {
 }
 
 /// Keeps a sampled span open until the response is sent.
-fn traced(response: Response<Sent>, span: &Span) -> Response<Sent> {
+fn traced(response: Response<ResponseBody>, span: &Span) -> Response<ResponseBody> {
     if !span.is_sampled() {
         return response;
     }
@@ -141,7 +145,7 @@ impl Chain {
         caller: Arc<Caller>,
         certificate: ClientCertificate<'_>,
         received: Instant,
-    ) -> Response<Sent> {
+    ) -> Response<ResponseBody> {
         let started = Instant::now();
         let query = Query::parse(incoming.uri().query().unwrap_or_default());
         let info = RequestInfo::parse(incoming.method(), incoming.uri().path(), &query);
@@ -150,7 +154,7 @@ impl Chain {
         let mut request = Request::new(incoming, caller, info, query, audit_id);
         let mut trace = Trace { received, span: None };
         let mut result = self.with_timeout(&mut request, certificate, &mut trace).await;
-        request.audit(|trail| trail.answered(&mut result));
+        request.audit(|audit_context| audit_context.answered(&mut result));
         // Release the seat before sending an error. Any client can provoke a long one, and must not hold a seat by not
         // reading it.
         let seat = request.seat.get_mut().take().filter(|_| result.is_ok());
@@ -170,11 +174,11 @@ impl Chain {
         if request.method == http::Method::HEAD {
             response = without_body(response);
         } else if !request.info.is_long_running() || is_refused {
-            let left = self.timeout(&request).saturating_sub(started.elapsed()).max(LAST_WORDS);
+            let left = self.timeout(&request).saturating_sub(started.elapsed()).max(MIN_READ_TIME);
             response = response.map(|body| in_time(body, seat, left));
         }
         let (response, receipt) =
-            audited(response, request.take_trail(), request.info.is_long_running() && !is_refused);
+            audited(response, request.take_audit_context(), request.info.is_long_running() && !is_refused);
         // The request has been carried out, so it is answered even if its audit event is lost.
         receipt.wait().await;
         let response = traced(response, trace.span(&self.api, &request));
@@ -186,11 +190,16 @@ impl Chain {
         Series::of(request, catalog.find(&info.group, &info.version, &info.resource).map(|kind| &*kind.row))
     }
 
-    fn counted(&self, mut request: Request, response: Response<Sent>, started: Instant) -> Response<Sent> {
+    fn counted(
+        &self,
+        mut request: Request,
+        response: Response<ResponseBody>,
+        started: Instant,
+    ) -> Response<ResponseBody> {
         let (requests, series) = (&self.api.metrics.requests, self.series(&request));
         requests.answered(&series, response.status(), started.elapsed(), request.waited());
         // A watch holds its own guard of the long-running gauge.
-        if let Some(counted) = request.lasting.take().filter(|_| request.info.verb != "watch") {
+        if let Some(counted) = request.long_running.take().filter(|_| request.info.verb != "watch") {
             return response.map(|stream| holding(stream, counted));
         }
         let Some(mut size) = requests.size(&series) else { return response };
@@ -260,7 +269,7 @@ impl Chain {
         let asked = Attributes::from(&request.info);
         let decision = api.authorizer.ask(&request.user, &asked).await;
         api.metrics.access.authorized(&decision);
-        request.audit(|trail| trail.decided(&decision));
+        request.audit(|audit_context| audit_context.decided(&decision));
         decision.enforce(&request.user, &asked)
     }
 
@@ -268,7 +277,7 @@ impl Chain {
     async fn dispatch(&self, request: &mut Request, accept: Result<Accept, ApiError>) -> Result<Reply, ApiError> {
         let api = &*self.api;
         if request.info.is_long_running() {
-            request.lasting = Some(api.metrics.requests.lasting(&self.series(request)).into());
+            request.long_running = Some(api.metrics.requests.long_running(&self.series(request)).into());
         }
         let remote = api.aggregated.find(&request.info);
         if remote.is_some() || request.info.is_long_running() {
@@ -378,7 +387,7 @@ impl Chain {
     async fn impersonate(&self, request: &mut Request) -> Result<(), ApiError> {
         let api = &self.api;
         if let Some((user, constraint)) = impersonation::apply(&api.authorizer, &api.metrics.access, request).await? {
-            request.audit(|trail| trail.impersonates(&user, constraint));
+            request.audit(|audit_context| audit_context.impersonates(&user, constraint));
             request.user = user;
         }
         Ok(())

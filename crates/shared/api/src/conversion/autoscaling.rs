@@ -39,8 +39,8 @@ const SPEC_FIELDS: &[(&str, Fields)] = &[
             ("/target/averageValue", "targetAverageValue"),
         ],
     ),
-    ("resource", RESOURCE_WANTED),
-    ("containerResource", RESOURCE_WANTED),
+    ("resource", RESOURCE_SPEC_FIELDS),
+    ("containerResource", RESOURCE_SPEC_FIELDS),
     (
         "external",
         &[
@@ -51,7 +51,7 @@ const SPEC_FIELDS: &[(&str, Fields)] = &[
         ],
     ),
 ];
-const RESOURCE_WANTED: Fields = &[
+const RESOURCE_SPEC_FIELDS: Fields = &[
     ("/name", "name"),
     ("/container", "container"),
     ("/target/averageUtilization", "targetAverageUtilization"),
@@ -78,8 +78,8 @@ const STATUS_FIELDS: &[(&str, Fields)] = &[
             ("/current/averageValue", "currentAverageValue"),
         ],
     ),
-    ("resource", RESOURCE_FOUND),
-    ("containerResource", RESOURCE_FOUND),
+    ("resource", RESOURCE_STATUS_FIELDS),
+    ("containerResource", RESOURCE_STATUS_FIELDS),
     (
         "external",
         &[
@@ -90,7 +90,7 @@ const STATUS_FIELDS: &[(&str, Fields)] = &[
         ],
     ),
 ];
-const RESOURCE_FOUND: Fields = &[
+const RESOURCE_STATUS_FIELDS: Fields = &[
     ("/name", "name"),
     ("/container", "container"),
     ("/current/averageUtilization", "currentAverageUtilization"),

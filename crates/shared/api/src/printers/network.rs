@@ -59,11 +59,11 @@ fn external_ip(service: &Value) -> String {
     match text(service, "/spec/type") {
         "ClusterIP" | "NodePort" if own.is_empty() => NONE.to_owned(),
         "ClusterIP" | "NodePort" => own,
-        "LoadBalancer" => match (balancers(service), own.as_str()) {
-            (balancers, "") if balancers.is_empty() => "<pending>".to_owned(),
-            (balancers, "") => balancers,
-            (balancers, own) if balancers.is_empty() => own.to_owned(),
-            (balancers, own) => format!("{balancers},{own}"),
+        "LoadBalancer" => match (load_balancer_addresses(service), own.as_str()) {
+            (load_balancer_addresses, "") if load_balancer_addresses.is_empty() => "<pending>".to_owned(),
+            (load_balancer_addresses, "") => load_balancer_addresses,
+            (load_balancer_addresses, own) if load_balancer_addresses.is_empty() => own.to_owned(),
+            (load_balancer_addresses, own) => format!("{load_balancer_addresses},{own}"),
         },
         "ExternalName" => text(service, "/spec/externalName").to_owned(),
         _ => UNKNOWN.to_owned(),
@@ -71,7 +71,7 @@ fn external_ip(service: &Value) -> String {
 }
 
 /// Addresses of the load balancer, each once, sorted.
-fn balancers(object: &Value) -> String {
+fn load_balancer_addresses(object: &Value) -> String {
     let points = list(object, "/status/loadBalancer/ingress").iter();
     let addresses: BTreeSet<&str> = points.map(|p| text_or(p, "/ip", text(p, "/hostname"))).collect();
     addresses.into_iter().filter(|a| !a.is_empty()).collect::<Vec<_>>().join(",")
@@ -162,7 +162,7 @@ pub fn ingress() -> Printer {
             meta::name(ingress).into(),
             text_or(ingress, "/spec/ingressClassName", NONE).into(),
             hosts(list(ingress, "/spec/rules")).into(),
-            balancers(ingress).into(),
+            load_balancer_addresses(ingress).into(),
             ports.into(),
             age(ingress),
         ]

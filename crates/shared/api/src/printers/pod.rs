@@ -130,7 +130,7 @@ impl Summary {
             }
         }
         if self.reason == "Completed" {
-            self.reason = beside_completed(pod, running);
+            self.reason = status_with_completed(pod, running);
         }
     }
 
@@ -142,7 +142,7 @@ impl Summary {
 }
 
 /// Returns the status of a pod with a completed container, which must not hide a running or failed one.
-fn beside_completed(pod: &Value, running: bool) -> String {
+fn status_with_completed(pod: &Value, running: bool) -> String {
     let mut ends = list(pod, "/status/containerStatuses").iter().filter_map(|of| of.pointer("/state/terminated"));
     match (running, ends.find(|end| number(end, "/exitCode") != 0)) {
         (true, _) if condition_is_true(pod, "Ready") => "Running".to_owned(),

@@ -45,7 +45,7 @@ impl File {
     pub fn read(path: &Path) -> Result<Self, Error> {
         let text = daemon::text::read(path).map_err(|e| Error::Read(path.to_owned(), e))?;
         // The message omits the lines around the error, which may contain a token.
-        daemon::config::yaml(&text).map_err(|e| Error::Parse(path.to_owned(), daemon::config::yaml_fault(&e)))
+        daemon::config::yaml(&text).map_err(|e| Error::Parse(path.to_owned(), daemon::config::yaml_error_message(&e)))
     }
 
     pub fn context(&self, name: &str) -> Option<Context> {

@@ -52,12 +52,12 @@ impl<T: Clone + Eq + Hash> Backlog<T> {
 
     /// Starts serving the backlog, most recent keys first. No keys are added afterwards.
     pub fn close(&mut self) {
-        self.line_up(1, LATEST);
+        self.enqueue_since(1, LATEST);
         self.resumes = (self.order.len() < self.len()).then(|| Instant::now() + HEAD_START);
     }
 
     /// Adds up to `most` keys with a sequence number of at least `since` to the order, most recent first.
-    fn line_up(&mut self, since: u64, most: usize) {
+    fn enqueue_since(&mut self, since: u64, most: usize) {
         let keys = self.keys.iter().filter(|(_, arrival)| **arrival >= since);
         let mut keys = Vec::from_iter(keys.map(|(key, arrival)| (Reverse(*arrival), key)));
         if keys.len() > most {
@@ -75,7 +75,7 @@ impl<T: Clone + Eq + Hash> Backlog<T> {
 
     pub fn pop(&mut self, is_open: &dyn Fn(&str) -> bool) -> Option<(T, Instant)> {
         if self.resumes.take_if(|at| *at <= Instant::now()).is_some() {
-            self.line_up(0, usize::MAX);
+            self.enqueue_since(0, usize::MAX);
         }
         let next = std::iter::from_fn(|| self.order.pop(is_open)).find(|(key, _)| self.keys.remove(key).is_some());
         if self.keys.is_empty() {

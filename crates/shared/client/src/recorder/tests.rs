@@ -9,10 +9,10 @@ use serde_json::Value;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 
-use super::writer::{MAX_AGE, OFTEN, SHARED_WRITES, SIMILAR};
+use super::writer::{COMBINE_FROM, MAX_AGE, SHARED_WRITES, THROTTLE_ABOVE_COUNT};
 use super::*;
 
-/// Tells the method of each request, and whether its body has one of these.
+/// Returns a recorder, and a channel with each request's method and whether its body contains one of `marks`.
 fn recorder(marks: &'static [&str]) -> (Recorder, mpsc::UnboundedReceiver<(http::Method, bool)>) {
     let (tell, told) = mpsc::unbounded_channel();
     let service = tower::service_fn(move |request: http::Request<kube::client::Body>| {
@@ -64,8 +64,8 @@ async fn many_that_differ_in_their_words_become_one() {
     let (recorder, mut told) = recorder(&["(combined from similar events): "]);
     for n in 1..=12 {
         recorder.event(&ObjectReference::default(), Type::Normal, "Made", n.to_string());
-        let method = if n > SIMILAR { http::Method::PATCH } else { http::Method::POST };
-        assert_eq!(told.recv().await, Some((method, n >= SIMILAR)), "{n}");
+        let method = if n > COMBINE_FROM { http::Method::PATCH } else { http::Method::POST };
+        assert_eq!(told.recv().await, Some((method, n >= COMBINE_FROM)), "{n}");
     }
 }
 
@@ -79,7 +79,7 @@ async fn one_that_keeps_coming_is_not_written_each_time() {
     while let Some((_, false)) = told.recv().await {
         writes += 1;
     }
-    assert_eq!(writes, OFTEN);
+    assert_eq!(writes, THROTTLE_ABOVE_COUNT);
 }
 
 #[tokio::test(start_paused = true)]

@@ -31,13 +31,13 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(70);
 /// An Event of this age is no longer retried.
 pub(super) const MAX_AGE: Duration = Duration::from_secs(15 * 60);
 /// The number of distinct Events that are remembered for counting. A full table is cleared.
-const REMEMBERED: usize = 4096;
-/// From this many messages with one reason about one object, at most [`QUIET`] apart, they are combined.
-pub(super) const SIMILAR: usize = 10;
-const QUIET: SignedDuration = SignedDuration::from_mins(10);
-/// An Event with a higher count is written only once per [`RARELY`].
-pub(super) const OFTEN: i32 = 25;
-const RARELY: SignedDuration = SignedDuration::from_mins(1);
+const MAX_SERIES: usize = 4096;
+/// From this many messages with one reason about one object, at most [`COMBINE_WINDOW`] apart, they are combined.
+pub(super) const COMBINE_FROM: usize = 10;
+const COMBINE_WINDOW: SignedDuration = SignedDuration::from_mins(10);
+/// An Event with a higher count is written only once per [`THROTTLE_INTERVAL`].
+pub(super) const THROTTLE_ABOVE_COUNT: i32 = 25;
+const THROTTLE_INTERVAL: SignedDuration = SignedDuration::from_mins(1);
 
 /// An Event and its repetitions.
 #[derive(Clone, Copy)]
@@ -117,13 +117,13 @@ impl Writer {
         let alike = self.hasher.hash_one((kind, namespace, name, uid, field_path, event.kind, reason));
         let (exact, mut known) = (self.hasher.hash_one((alike, message)), self.series.lock());
         let is_combined =
-            event.action.is_none() && !known.contains_key(&exact) && self.count_similar(alike, at) >= SIMILAR;
+            event.action.is_none() && !known.contains_key(&exact) && self.count_similar(alike, at) >= COMBINE_FROM;
         let key = if is_combined { alike } else { exact };
         let Some(series) = known.get_mut(&key) else {
             return Some(Write { key, series: Series { first: at, written: at, count: 1 }, is_combined });
         };
         series.count = series.count.saturating_add(1);
-        if series.count > OFTEN && at.duration_since(series.written) < RARELY {
+        if series.count > THROTTLE_ABOVE_COUNT && at.duration_since(series.written) < THROTTLE_INTERVAL {
             return None;
         }
         series.written = at;
@@ -133,7 +133,7 @@ impl Writer {
     fn count_similar(&self, key: u64, at: Timestamp) -> usize {
         let mut similar = self.similar.lock();
         let (count, last) = with_room(&mut similar).entry(key).or_insert((0, at));
-        (*count, *last) = (if at.duration_since(*last) > QUIET { 1 } else { *count + 1 }, at);
+        (*count, *last) = (if at.duration_since(*last) > COMBINE_WINDOW { 1 } else { *count + 1 }, at);
         *count
     }
 
@@ -192,7 +192,7 @@ impl Writer {
 }
 
 fn with_room<T>(table: &mut HashMap<u64, T>) -> &mut HashMap<u64, T> {
-    if table.len() >= REMEMBERED {
+    if table.len() >= MAX_SERIES {
         table.clear();
     }
     table

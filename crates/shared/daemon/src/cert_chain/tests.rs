@@ -46,13 +46,13 @@ fn signed(issuer: &Issuer, change: impl FnOnce(&mut CertificateParams)) -> Certi
     params.signed_by(&key(), issuer).expect("a certificate").der().clone()
 }
 
-fn judge(trusted: &Issuer, own: &CertificateDer<'_>, others: &[&Issuer]) -> Result<(), CertificateError> {
+fn verify(trusted: &Issuer, own: &CertificateDer<'_>, others: &[&Issuer]) -> Result<(), CertificateError> {
     let authorities = CaBundle::new(vec![trusted.der().clone()]).expect("readable");
     let others: Vec<_> = others.iter().map(|issuer| issuer.der().clone()).collect();
     authorities.verify(own, &others, Purpose::Client, now())
 }
 
-/// What webpki judges, and what it leaves: leaves that say they are authorities.
+/// A leaf that webpki verifies, and one with `CA:TRUE` that it rejects.
 const LEAVES: [fn(&mut CertificateParams); 2] = [|_| {}, |params| params.is_ca = ANY];
 
 const UNKNOWN: Result<(), CertificateError> = Err(CertificateError::UnknownIssuer);
@@ -72,9 +72,9 @@ fn only_authorities_sign_and_only_while_they_are_valid() {
     for (number, (change, expected)) in cases.into_iter().enumerate() {
         let (trusted, root) = (authority(change), authority(|_| {}));
         for leaf in LEAVES {
-            assert_eq!(judge(&trusted, &signed(&trusted, leaf), &[]), expected, "trusted, case {number}");
+            assert_eq!(verify(&trusted, &signed(&trusted, leaf), &[]), expected, "trusted, case {number}");
             let shown = between(&root, change);
-            assert_eq!(judge(&root, &signed(&shown, leaf), &[&shown]), expected, "between, case {number}");
+            assert_eq!(verify(&root, &signed(&shown, leaf), &[&shown]), expected, "between, case {number}");
         }
     }
 }
@@ -82,10 +82,10 @@ fn only_authorities_sign_and_only_while_they_are_valid() {
 #[test]
 fn what_is_trusted_is_believed_itself_while_it_is_valid() {
     let own = authority(|params| params.is_ca = IsCa::ExplicitNoCa);
-    assert_eq!(judge(&own, own.der(), &[]), Ok(()));
+    assert_eq!(verify(&own, own.der(), &[]), Ok(()));
     let old = authority(|params| params.not_after = date_time_ymd(2020, 1, 1));
-    assert_eq!(judge(&old, old.der(), &[]), Err(CertificateError::Expired));
-    assert_eq!(judge(&own, authority(|_| {}).der(), &[]), UNKNOWN);
+    assert_eq!(verify(&old, old.der(), &[]), Err(CertificateError::Expired));
+    assert_eq!(verify(&own, authority(|_| {}).der(), &[]), UNKNOWN);
 }
 
 #[test]
@@ -93,17 +93,17 @@ fn chains_are_as_long_as_authorities_allow() {
     let short = authority(|params| params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0)));
     let long = authority(|_| {});
     for leaf in LEAVES {
-        assert_eq!(judge(&short, &signed(&short, leaf), &[]), Ok(()));
+        assert_eq!(verify(&short, &signed(&short, leaf), &[]), Ok(()));
         let one = between(&short, |_| {});
-        assert_eq!(judge(&short, &signed(&one, leaf), &[&one]), UNKNOWN);
+        assert_eq!(verify(&short, &signed(&one, leaf), &[&one]), UNKNOWN);
         let one = between(&long, |_| {});
         let two = between(&one, |params| params.distinguished_name.push(DnType::OrganizationName, "two"));
-        assert_eq!(judge(&long, &signed(&two, leaf), &[&one, &two]), Ok(()));
-        assert_eq!(judge(&long, &signed(&two, leaf), &[&two]), UNKNOWN, "one is missing");
+        assert_eq!(verify(&long, &signed(&two, leaf), &[&one, &two]), Ok(()));
+        assert_eq!(verify(&long, &signed(&two, leaf), &[&two]), UNKNOWN, "one is missing");
     }
 }
 
-/// Each has the same name, so each may have signed each.
+/// All intermediates have the same name, so each could have signed any other.
 #[test]
 fn intermediates_without_end_are_given_up() {
     let trusted = authority(|_| {});
@@ -122,7 +122,7 @@ fn intermediates_without_end_are_given_up() {
 fn purposes_and_what_must_be_understood() {
     let trusted = authority(|_| {});
     let purpose = |purposes: &[ExtendedKeyUsagePurpose]| {
-        judge(&trusted, &signed(&trusted, |params| params.extended_key_usages = purposes.to_vec()), &[])
+        verify(&trusted, &signed(&trusted, |params| params.extended_key_usages = purposes.to_vec()), &[])
     };
     assert_eq!(purpose(&[ExtendedKeyUsagePurpose::Any]), Ok(()));
     assert_eq!(purpose(&[ExtendedKeyUsagePurpose::ClientAuth]), Ok(()));
@@ -130,9 +130,9 @@ fn purposes_and_what_must_be_understood() {
     let critical = |oid: &[u64], content: &[u8]| {
         let mut extension = CustomExtension::from_oid_content(oid, content.to_vec());
         extension.set_criticality(true);
-        judge(&trusted, &signed(&trusted, |params| params.custom_extensions = vec![extension]), &[])
+        verify(&trusted, &signed(&trusted, |params| params.custom_extensions = vec![extension]), &[])
     };
-    // certificatePolicies with anyPolicy, as corporate authorities write it.
+    // certificatePolicies with anyPolicy, as corporate CAs write it.
     assert_eq!(critical(&[2, 5, 29, 32], &[0x30, 8, 0x30, 6, 6, 4, 0x55, 0x1d, 0x20, 0]), Ok(()));
     assert_eq!(critical(&[1, 2, 3, 4], &[5, 0]), UNKNOWN);
 }
@@ -146,13 +146,13 @@ fn authorities_may_be_for_some_names_only() {
         })
     };
     let (own, other) = (constrained("localhost"), constrained("example.com"));
-    assert_eq!(judge(&own, &signed(&own, |_| {}), &[]), Ok(()));
+    assert_eq!(verify(&own, &signed(&own, |_| {}), &[]), Ok(()));
     for leaf in LEAVES {
-        assert_eq!(judge(&other, &signed(&other, leaf), &[]), UNKNOWN);
+        assert_eq!(verify(&other, &signed(&other, leaf), &[]), UNKNOWN);
     }
 }
 
-/// Made by `openssl x509 -req`: a certificate of version 1, the intermediate that has signed it, and the authority.
+/// The files come from `openssl x509 -req`: an X.509 v1 certificate, the intermediate that signed it, and the root CA.
 #[test]
 fn one_of_version_1_may_come_from_an_intermediate() {
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/version1-chain.crt");

@@ -20,7 +20,7 @@ use super::ca_names::CaNames;
 use crate::cert_chain::{self, CaBundle, Purpose};
 use crate::servers::Servers;
 use crate::tls::crl::Revoked;
-use crate::tls::{Error, authorities};
+use crate::tls::{Error, read_ca_bundle};
 use crate::watch_file::Watch;
 
 /// How long a connection's certificate counts as verified.
@@ -113,7 +113,7 @@ struct Verifier {
 impl Verifier {
     fn make(files: &Files) -> Result<Arc<Verifier>, Error> {
         let revoked = files.crl.as_deref().map(Revoked::read).transpose()?.unwrap_or_default();
-        let authorities = authorities(&files.ca)?;
+        let authorities = read_ca_bundle(&files.ca)?;
         Ok(Arc::new(Verifier { names: authorities.names(), authorities, revoked }))
     }
 
@@ -232,7 +232,7 @@ pub(crate) fn requested(trust: &ClientTrust) -> Arc<dyn ClientCertVerifier> {
 
 /// Returns a verifier for server certificates that `ca` issued.
 pub fn of_servers(ca: &Path) -> Result<Arc<dyn ServerCertVerifier>, Error> {
-    let make = |files: &Files| Ok(Arc::new(Servers(authorities(&files.ca)?)));
+    let make = |files: &Files| Ok(Arc::new(Servers(read_ca_bundle(&files.ca)?)));
     Ok(Arc::new(ReloadingServers(Reloading::load(Files::new(ca, None), make)?)))
 }
 

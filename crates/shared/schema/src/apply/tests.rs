@@ -179,7 +179,7 @@ fn what_differs() {
         json!({"metadata": {}}),
         [none(), none(), json!({"f:metadata": {"f:labels": {".": {}, "f:a": {}}}})],
     );
-    // A selector is one thing.
+    // A selector is atomic.
     check(
         json!({"spec": {"selector": {"matchLabels": {"a": "b"}}}}),
         json!({"spec": {"selector": {"matchLabels": {"a": "c"}}}}),
@@ -301,11 +301,11 @@ fn items_that_nobody_applies_any_more_go() {
     let mut world = World::new(deployments());
     let both = containers(json!([{"name": "a", "image": "i"}, {"name": "b", "image": "i"}]));
     world.apply("me", &both, false).expect("applies");
-    // The server fills in what nobody said.
+    // The server defaults a field that no manager applied.
     world.object["spec"]["template"]["spec"]["containers"][1]["imagePullPolicy"] = "Always".into();
     world.apply("me", &containers(json!([{"name": "a", "image": "i"}])), false).expect("applies");
     assert_eq!(world.object.pointer("/spec/template/spec/containers"), Some(&json!([{"name": "a", "image": "i"}])));
-    // What it said of an item goes; the item stays when another has it.
+    // The manager's fields of an item are removed, but the item stays if another manager owns it.
     world.apply("other", &containers(json!([{"name": "a", "args": ["x"]}])), false).expect("applies");
     world.apply("me", &containers(json!([{"name": "b", "image": "i"}])), false).expect("applies");
     assert_eq!(
@@ -479,7 +479,7 @@ fn one_zero_is_not_another() {
     assert_eq!(modified.iter().map(|path| show(path)).collect::<Vec<_>>(), [".free.z", ".free.a.b"]);
 }
 
-/// Of `data.a` in a ConfigMap.
+/// Returns an `Update` entry that owns `data.a` of a ConfigMap.
 fn updater(manager: &str, api_version: &str) -> Entry {
     Entry {
         manager: manager.to_owned(),

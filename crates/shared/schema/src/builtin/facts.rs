@@ -41,7 +41,7 @@ impl Facts {
         }
     }
 
-    pub fn zero_counts(&self, definition: &str, field: &str) -> bool {
+    pub fn zero_is_significant(&self, definition: &str, field: &str) -> bool {
         self.zeros.contains(&(definition, field))
     }
 

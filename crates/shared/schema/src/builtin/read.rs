@@ -115,7 +115,7 @@ impl Reader<'_> {
             fields.push(Field {
                 name: self.texts.share(name),
                 required: is_required && !(is_kind && name == "metadata"),
-                zero: self.facts.zero_counts(owner, name),
+                zero: self.facts.zero_is_significant(owner, name),
                 always: is_required || self.facts.is_always_there(owner, name),
                 values: self.facts.values(owner, name).into(),
                 default: self.facts.default(owner, name).cloned().map(Box::new),

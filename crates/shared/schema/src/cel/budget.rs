@@ -19,7 +19,7 @@ const LIMIT: usize = 4_000_000 * STEP;
 /// The work limit for all evaluations with the same variables: those of one policy, or the rules of one object.
 const TOTAL_LIMIT: usize = 10 * LIMIT;
 /// Counted as spent in advance, this leaves evaluations 20,000 steps.
-pub(super) const ALL_BUT_QUICK: usize = TOTAL_LIMIT - 20_000 * STEP;
+pub(super) const QUICK_PRESPENT: usize = TOTAL_LIMIT - 20_000 * STEP;
 /// The work for one expression node, or one item of a list or map.
 pub(super) const STEP: usize = 32;
 pub(super) const BYTE: usize = 4;

@@ -16,7 +16,7 @@ use crate::cel::{is_declared, macros, unescaped};
 /// The limit of one expression's estimated cost.
 pub(crate) const LIMIT: u64 = 10_000_000;
 /// The cost of matching a string once against the longest pattern that a named format can have.
-const FORMAT_PRICE: u64 = 32;
+const FORMAT_COST: u64 = 32;
 
 /// What is known of a value.
 #[derive(Clone, Copy)]
@@ -207,13 +207,13 @@ fn price(name: &str, of: &[Type<'_>], step: u64) -> u64 {
         }
         ("sets.contains" | "sets.intersects", &[a, b]) => size(a).saturating_mul(size(b)).saturating_add(1),
         ("sets.equivalent", &[a, b]) => size(a).saturating_mul(size(b)).saturating_mul(2).saturating_add(1),
-        _ => reading_price(name, of).unwrap_or(step),
+        _ => scan_cost(name, of).unwrap_or(step),
     }
 }
 
 /// Returns the cost of a function that scans a string. Upstream does not charge this for `isURL`, `charAt` and number
 /// conversions.
-fn reading_price(name: &str, of: &[Type<'_>]) -> Option<u64> {
+fn scan_cost(name: &str, of: &[Type<'_>]) -> Option<u64> {
     Some(match (name, of) {
         ("startsWith" | "endsWith", &[_, part]) => read(part),
         ("contains", &[text, part]) => read(text).saturating_mul(read(part)),
@@ -230,7 +230,7 @@ fn reading_price(name: &str, of: &[Type<'_>]) -> Option<u64> {
         // Both compare two addresses, and `containsCIDR` applies a mask first.
         ("containsIP", &[_, text]) => read(text) + 4,
         ("containsCIDR", &[_, text]) => read(text) + 7,
-        ("validate", &[_, text]) => read(text).saturating_mul(FORMAT_PRICE),
+        ("validate", &[_, text]) => read(text).saturating_mul(FORMAT_COST),
         _ => return None,
     })
 }

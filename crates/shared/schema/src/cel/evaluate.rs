@@ -75,8 +75,8 @@ impl<'a> Walk<'a> {
             Expr::Call(call) if is_lookup(call) => self.lookup(call, is_generated(node)),
             Expr::Call(call) => self.call(call),
             Expr::Comprehension(comprehension) => self.comprehension(comprehension),
-            Expr::List(list) => self.list(list, is_generated(node)).and_then(|made| self.written_out(made, 2)),
-            Expr::Map(map) => self.map(map, is_generated(node)).and_then(|made| self.written_out(made, 6)),
+            Expr::List(list) => self.list(list, is_generated(node)).and_then(|made| self.charge_collection(made, 2)),
+            Expr::Map(map) => self.map(map, is_generated(node)).and_then(|made| self.charge_collection(made, 6)),
             Expr::Struct(_) | Expr::Unspecified => Err(NoSuchOverload),
         }
     }
@@ -142,7 +142,7 @@ impl<'a> Walk<'a> {
     }
 
     /// Charges for a list or map literal. `[object]` shares the object, and costs only its own allocation.
-    fn written_out(&mut self, value: Value, steps: usize) -> ResolveResult {
+    fn charge_collection(&mut self, value: Value, steps: usize) -> ResolveResult {
         if self.of.may_nest_deeply {
             self.budget.weigh(&value)?;
         }

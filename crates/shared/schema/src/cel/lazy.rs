@@ -10,7 +10,7 @@ use super::values::fault;
 use super::{Expression, MAX_MESSAGE, Variables};
 
 /// Limits the recursion of variables that refer to each other. Beyond it, the earlier variables are evaluated in order.
-const MAX_WAITING: usize = 6;
+const MAX_RECURSION: usize = 6;
 
 /// The value of `variables`: the number of leading variables that an expression can see.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,7 +45,7 @@ impl Lazy {
     /// to evaluate.
     pub fn get(&self, name: &str, visible: Visible, with: &Variables) -> Result<Option<Value>, ExecutionError> {
         let Some(&at) = self.positions.get(name).filter(|at| **at < visible.0) else { return Ok(None) };
-        if self.waiting.get() >= MAX_WAITING && self.variables[at].value.get().is_none() {
+        if self.waiting.get() >= MAX_RECURSION && self.variables[at].value.get().is_none() {
             (0..at).for_each(|earlier| _ = self.value(earlier, with));
         }
         self.value(at, with).clone().map(Some)

@@ -88,7 +88,7 @@ pub(super) fn call(name: &str, operands: &[Value]) -> Option<ResolveResult> {
 
 struct Loop {
     first: IdedExpr,
-    goes_on: IdedExpr,
+    condition: IdedExpr,
     step: IdedExpr,
     end: IdedExpr,
 }
@@ -101,7 +101,7 @@ impl Loop {
             iter_var2: None,
             accu_var: collects.to_owned(),
             accu_init: self.first,
-            loop_cond: self.goes_on,
+            loop_cond: self.condition,
             loop_step: self.step,
             result: self.end,
         })))
@@ -114,7 +114,7 @@ impl Loop {
 }
 
 fn bind(name: &str, value: IdedExpr, within: IdedExpr) -> IdedExpr {
-    Loop { first: value, goes_on: truth(false), step: ident(name), end: within }.over("@unused", list([]), name)
+    Loop { first: value, condition: truth(false), step: ident(name), end: within }.over("@unused", list([]), name)
 }
 
 fn quantified(name: &str, holds: IdedExpr) -> Loop {
@@ -124,11 +124,16 @@ fn quantified(name: &str, holds: IdedExpr) -> Loop {
         "exists" => (truth(false), function(LOGICAL_NOT, [result()]), LOGICAL_OR),
         _ => {
             let step = function(CONDITIONAL, [holds, function(ADD, [result(), number(1)]), result()]);
-            return Loop { first: number(0), goes_on: truth(true), step, end: function(EQUALS, [result(), number(1)]) };
+            return Loop {
+                first: number(0),
+                condition: truth(true),
+                step,
+                end: function(EQUALS, [result(), number(1)]),
+            };
         }
     };
-    let goes_on = function(NOT_STRICTLY_FALSE, [undecided]);
-    Loop { first, goes_on, step: function(joined, [result(), holds]), end: result() }
+    let condition = function(NOT_STRICTLY_FALSE, [undecided]);
+    Loop { first, condition, step: function(joined, [result(), holds]), end: result() }
 }
 
 fn collected(only: Option<IdedExpr>, item: IdedExpr, end: IdedExpr) -> Loop {
@@ -137,12 +142,12 @@ fn collected(only: Option<IdedExpr>, item: IdedExpr, end: IdedExpr) -> Loop {
         Some(only) => function(CONDITIONAL, [only, more, ident(RESULT)]),
         None => more,
     };
-    Loop { first: list([]), goes_on: truth(true), step, end }
+    Loop { first: list([]), condition: truth(true), step, end }
 }
 
 /// Returns a comprehension that maps a list of at most one item to another such list.
 fn if_present(optional: &IdedExpr, value: &IdedExpr, made: IdedExpr) -> Result<IdedExpr, String> {
-    let once = Loop { first: list([]), goes_on: truth(true), step: made, end: ident(RESULT) };
+    let once = Loop { first: list([]), condition: truth(true), step: made, end: ident(RESULT) };
     Ok(function(OPT_INDEX, [once.over(variable(value)?, function(LISTED, [optional.clone()]), RESULT), number(0)]))
 }
 

@@ -54,7 +54,7 @@ fn is_deep(text: &str) -> bool {
     let (mut rest, mut before) = (text.chars(), ' ');
     while let Some(sign) = rest.next() {
         match sign {
-            '"' | '\'' => rest = behind_text(rest.as_str(), sign, matches!(before, 'r' | 'R')).chars(),
+            '"' | '\'' => rest = skip_string(rest.as_str(), sign, matches!(before, 'r' | 'R')).chars(),
             '/' if rest.as_str().starts_with('/') => _ = rest.find(|sign| *sign == '\n'),
             '(' | '[' | '{' => {
                 outside += chain.depth() + 1;
@@ -86,7 +86,7 @@ fn is_deep(text: &str) -> bool {
 }
 
 /// Returns the text after a string literal whose opening quote has been consumed. A raw string has no escapes.
-pub(super) fn behind_text(rest: &str, quote: char, raw: bool) -> &str {
+pub(super) fn skip_string(rest: &str, quote: char, raw: bool) -> &str {
     let three = quote.to_string().repeat(3);
     let (within, end) = rest.strip_prefix(&three[1..]).map_or((rest, &three[2..]), |within| (within, &three));
     let mut signs = within.chars();

@@ -97,7 +97,7 @@ fn as_decimal<'t>(text: &'t str, out: &mut String) -> &'t str {
 /// Rewrites the string literal at the start of `text` without raw or triple-quote syntax. Returns the remaining text.
 fn literal<'t>(text: &'t str, quote: char, out: &mut String) -> &'t str {
     let raw = out.ends_with(['r', 'R']);
-    let rest = size::behind_text(&text[1..], quote, raw);
+    let rest = size::skip_string(&text[1..], quote, raw);
     let written = &text[..text.len() - rest.len()];
     let quotes = &text[..if text.starts_with(&quote.to_string().repeat(3)) { 3 } else { 1 }];
     let Some(within) = written[quotes.len()..].strip_suffix(quotes) else {

@@ -40,12 +40,14 @@ fn verdict(format: &str, text: &str) -> Option<bool> {
         "hostname" => is_hostname(text),
         "k8sshortname" => api::names::dns_1123_label(text).is_empty(),
         "k8slongname" => api::names::dns_1123_subdomain(text).is_empty(),
-        other => PATTERNS.iter().find(|(name, _)| *name == other)?.1.is_match(text) && adds_up(other, text),
+        other => {
+            PATTERNS.iter().find(|(name, _)| *name == other)?.1.is_match(text) && has_valid_check_digit(other, text)
+        }
     })
 }
 
 /// Verifies the check digit of an ISBN or a credit card number.
-fn adds_up(format: &str, text: &str) -> bool {
+fn has_valid_check_digit(format: &str, text: &str) -> bool {
     let digits = text.chars().rev().filter_map(|sign| if sign == 'X' { Some(10) } else { sign.to_digit(10) });
     let sum =
         |weighed: fn(u32, u32) -> u32| (0..).zip(digits.clone()).map(|(at, digit)| weighed(at, digit)).sum::<u32>();

@@ -114,7 +114,7 @@ fn macros_count_as_deep_as_they_are_evaluated() {
     std::thread::Builder::new().stack_size(STACK_BYTES).spawn(all).expect("a thread").join().expect("an end");
 }
 
-/// What a macro was called on used to be written again for each use of its value.
+/// Regression test: a macro's receiver used to be duplicated for each use of its value.
 #[test]
 fn a_chain_of_macros_is_as_large_as_it_looks() {
     let chain = format!("[1]{} == [65536]", ".transformList(i, v, v + v)".repeat(16));
@@ -295,7 +295,7 @@ fn messages() {
 }
 
 #[test]
-fn rights() {
+fn authorization_checks() {
     let mut variables = variables();
     let decide = |check: &Check| Decision {
         allowed: check.verb == "create" && check.resource == "pods" && check.namespace == "a",
@@ -318,7 +318,7 @@ fn rights() {
     }
 }
 
-/// That a function is there is found out by calling it with nothing: none of them may mind.
+/// A function's existence is tested by calling it without arguments, which every function must tolerate.
 #[test]
 fn every_function_is_found() {
     let names = "add asApproximateFloat asInteger base64.decode base64.encode charAt cidr compareTo containsCIDR \

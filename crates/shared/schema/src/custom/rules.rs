@@ -119,7 +119,7 @@ impl Walk {
         if let (Value::Array(items), Some(of)) = (value, &subschema.items) {
             // A schema that has `items` but is no array gives them no CEL type.
             if !of.rules.is_empty() && !subschema.types.is_empty() && *subschema.types != ["array"] {
-                let untyped = |at| Error::invalid(&path.index(at), sort(of), UNTYPED);
+                let untyped = |at| Error::invalid(&path.index(at), type_name(of), UNTYPED);
                 return self.errors.extend((0..items.len()).map(untyped).collect());
             }
             for (at, (value, old)) in items.iter().zip(ratcheting::of_items(items, old, subschema)).enumerate() {
@@ -131,7 +131,7 @@ impl Walk {
 
     fn judge(&mut self, subject: Subject<'_>, now: Cel) {
         if self.effort == Effort::Quick && subject.subschema.rules.iter().any(|rule| rule.parsed.get().is_none()) {
-            self.errors.push(Error::invalid(subject.path, sort(subject.subschema), EXHAUSTED));
+            self.errors.push(Error::invalid(subject.path, type_name(subject.subschema), EXHAUSTED));
             self.out_of_budget = true;
             return;
         }
@@ -148,7 +148,7 @@ impl Walk {
                 Ok(false) => self.ratcheted.push(rule.broken(subject, &self.names)),
                 Ok(true) => {}
                 Err(cause) => {
-                    self.errors.push(Error::invalid(subject.path, sort(subject.subschema), &rule.failed(&cause)));
+                    self.errors.push(Error::invalid(subject.path, type_name(subject.subschema), &rule.failed(&cause)));
                     self.out_of_budget = cause == EXCEEDED || cause == EXHAUSTED;
                 }
             }
@@ -216,7 +216,7 @@ impl Rule {
     }
 
     /// Resolves the rule's `fieldPath`.
-    fn blamed(&self, subject: Subject<'_>) -> Option<Path> {
+    fn field_path(&self, subject: Subject<'_>) -> Option<Path> {
         let (mut subschema, mut path) = (subject.subschema, subject.path.clone());
         for name in self.given.field_path.as_ref()?.parse::<JsonPath>().ok()?.fields()? {
             (path, subschema) = (subschema.path_of(name, &path), subschema.member(name).unwrap_or(subschema));
@@ -228,8 +228,8 @@ impl Rule {
         let made = self.parsed().message.as_ref().and_then(|message| message.message(names));
         let message = made.or(self.said().map(str::to_owned));
         let message = message.unwrap_or_else(|| format!("failed rule: {}", self.given.rule.trim()));
-        let path = self.blamed(subject).unwrap_or_else(|| subject.path.clone());
-        let is_compound = matches!(sort(subject.subschema), "object" | "array");
+        let path = self.field_path(subject).unwrap_or_else(|| subject.path.clone());
+        let is_compound = matches!(type_name(subject.subschema), "object" | "array");
         match self.given.reason.as_deref() {
             Some("FieldValueForbidden") => Error::forbidden(&path, &message),
             Some("FieldValueRequired") => Error::required(&path, &message),
@@ -242,6 +242,6 @@ impl Rule {
 }
 
 /// Returns the schema's type, which errors show in place of a value on which a rule could not be evaluated.
-fn sort(subschema: &Subschema) -> &str {
+fn type_name(subschema: &Subschema) -> &str {
     if let [only] = &subschema.types[..] { only } else { "" }
 }

@@ -60,7 +60,7 @@ fn lists_of_objects_merge_by_key() {
         POD,
         nested(json!([{"name": "X", "value": "1"}])),
         nested(json!([{"name": "Y", "value": "2"}])),
-        // What only the patch has comes first where nothing orders the two.
+        // An item that only the patch has comes first if nothing else orders the two.
         nested(json!([{"name": "Y", "value": "2"}, {"name": "X", "value": "1"}])),
     );
 }

@@ -8,16 +8,16 @@ use serde_json::{Map, Value, json};
 use super::Dialect;
 use super::definitions::{LIST_META, OBJECT_META, gvk, reference};
 
-const API_VERSION_WORDS: &str = "APIVersion defines which version of the schema this object is in. More info: \
+const API_VERSION_DESCRIPTION: &str = "APIVersion defines which version of the schema this object is in. More info: \
     https://git.k8s.io/community/contributors/devel/sig-architecture/api-conventions.md#resources";
-const KIND_WORDS: &str = "The kind of this object, in CamelCase. More info: \
+const KIND_DESCRIPTION: &str = "The kind of this object, in CamelCase. More info: \
     https://git.k8s.io/community/contributors/devel/sig-architecture/api-conventions.md#types-kinds";
-const METADATA_WORDS: &str = "Standard object's metadata. More info: \
+const METADATA_DESCRIPTION: &str = "Standard object's metadata. More info: \
     https://git.k8s.io/community/contributors/devel/sig-architecture/api-conventions.md#metadata";
 const PRESERVES: &str = "x-kubernetes-preserve-unknown-fields";
 const EMBEDDED: &str = "x-kubernetes-embedded-resource";
 const SELECTABLE: &str = "x-kubernetes-selectable-fields";
-const JUNCTIONS: &[&str] = &["allOf", "anyOf", "oneOf", "not"];
+const JUNCTORS: &[&str] = &["allOf", "anyOf", "oneOf", "not"];
 
 /// `com.example.stable.v1.CronTab`
 pub(super) fn name(row: &Resource, kind: &str) -> String {
@@ -71,15 +71,15 @@ fn is(schema: &Map<String, Value>, flag: &str) -> bool {
 }
 
 fn add_type(properties: &mut Value) {
-    properties["apiVersion"] = json!({"description": API_VERSION_WORDS, "type": "string"});
-    properties["kind"] = json!({"description": KIND_WORDS, "type": "string"});
+    properties["apiVersion"] = json!({"description": API_VERSION_DESCRIPTION, "type": "string"});
+    properties["kind"] = json!({"description": KIND_DESCRIPTION, "type": "string"});
 }
 
 fn add_meta(dialect: Dialect, schema: &mut Map<String, Value>) {
     let properties = schema.entry("properties").or_insert_with(|| json!({}));
     add_type(properties);
     let mut metadata = reference(dialect, OBJECT_META);
-    metadata.insert("description".to_owned(), METADATA_WORDS.into());
+    metadata.insert("description".to_owned(), METADATA_DESCRIPTION.into());
     properties["metadata"] = metadata.into();
 }
 
@@ -115,7 +115,7 @@ fn place(dialect: Dialect, body: &mut Map<String, Value>) {
 
 /// Removes what v2 cannot express, and what would make v2 clients reject valid objects.
 fn loosen(body: &mut Map<String, Value>) {
-    JUNCTIONS.iter().chain(&["default"]).for_each(|name| drop(body.remove(*name)));
+    JUNCTORS.iter().chain(&["default"]).for_each(|name| drop(body.remove(*name)));
     // One list without items makes kubectl refuse the whole document.
     let is_scalar = body.get("type").is_some_and(|of| of != "object" && of != "array");
     if body.remove("nullable") == Some(Value::Bool(true)) || is(body, PRESERVES) && !is_scalar {

@@ -6,7 +6,7 @@ use super::Dialect;
 
 const METHODS: [&str; 7] = ["get", "put", "post", "delete", "options", "head", "patch"];
 /// The fields of a v2 parameter that move into its schema in v3.
-const OF_A_SCHEMA: [&str; 6] = ["type", "format", "items", "enum", "default", "uniqueItems"];
+const SCHEMA_FIELDS: [&str; 6] = ["type", "format", "items", "enum", "default", "uniqueItems"];
 
 /// Converts a schema. References get the v3 prefix, and may have no siblings.
 pub fn schema(old: &Value) -> Value {
@@ -60,7 +60,7 @@ fn operation(old: &Value) -> Value {
 fn parameters(old: &Value) -> Value {
     let parameter = |old: &Value| {
         let all = members(old).map(|(name, of)| (name.clone(), of.clone()));
-        let (of_schema, mut own): (Map<_, _>, Map<_, _>) = all.partition(|(name, _)| OF_A_SCHEMA.contains(&&**name));
+        let (of_schema, mut own): (Map<_, _>, Map<_, _>) = all.partition(|(name, _)| SCHEMA_FIELDS.contains(&&**name));
         own.insert("schema".to_owned(), of_schema.into());
         Value::from(own)
     };

@@ -28,8 +28,8 @@ fn authority(name: &str) -> CertifiedIssuer<'static, KeyPair> {
         .expect("a certificate")
 }
 
-/// A directory with an identity, good for both sides, and the authorities that its owner believes.
-fn party(dir: &Path, issuer: &CertifiedIssuer<'static, KeyPair>, trusted: &str) -> Arc<ReloadingCert> {
+/// Writes a certificate for both client and server use, and the trusted CAs, to a directory.
+fn peer(dir: &Path, issuer: &CertifiedIssuer<'static, KeyPair>, trusted: &str) -> Arc<ReloadingCert> {
     let mut params = CertificateParams::new(["localhost".to_owned()]).expect("a name");
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth, ExtendedKeyUsagePurpose::ServerAuth];
     let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
@@ -41,18 +41,18 @@ fn party(dir: &Path, issuer: &CertifiedIssuer<'static, KeyPair>, trusted: &str) 
     ReloadingCert::load(&dir.join("tls.crt"), &dir.join("tls.key")).expect("a pair")
 }
 
-/// One handshake over a pipe. The side that refuses decides.
-async fn shake(acceptor: &TlsAcceptor, connector: &TlsConnector) -> bool {
+/// Runs one handshake over a pipe, and returns whether both sides accepted it.
+async fn handshake(acceptor: &TlsAcceptor, connector: &TlsConnector) -> bool {
     let (a, b) = tokio::io::duplex(64 << 10);
     let name = ServerName::try_from("localhost").expect("a name");
     let (served, connected) = tokio::join!(acceptor.accept(a), connector.connect(name, b));
     served.is_ok() && connected.is_ok()
 }
 
-/// A file's change is seen soon, not at once.
+/// Waits for the expected result, because files are reloaded asynchronously.
 async fn until(acceptor: &TlsAcceptor, connector: &TlsConnector, expected: bool) {
     let seen = async {
-        while shake(acceptor, connector).await != expected {
+        while handshake(acceptor, connector).await != expected {
             tokio::task::yield_now().await;
         }
     };
@@ -63,21 +63,21 @@ async fn until(acceptor: &TlsAcceptor, connector: &TlsConnector, expected: bool)
 async fn a_new_authority_counts_from_the_next_handshake_on() {
     let dir = std::env::temp_dir().join(format!("trust-{}", std::process::id()));
     let (old, new) = (authority("old"), authority("new"));
-    let server = party(&dir.join("server"), &old, &old.pem());
-    let client = party(&dir.join("client"), &new, &old.pem());
+    let server = peer(&dir.join("server"), &old, &old.pem());
+    let client = peer(&dir.join("client"), &new, &old.pem());
     let (servers_ca, clients_ca) = (dir.join("server/ca.crt"), dir.join("client/ca.crt"));
     let served = server_config(server, ClientAuth::Required(&servers_ca), &[]).expect("TLS");
     let connected = client_config(&clients_ca, Some(client)).expect("TLS");
     let (acceptor, connector) = (TlsAcceptor::from(Arc::new(served)), TlsConnector::from(Arc::new(connected)));
 
-    assert!(!shake(&acceptor, &connector).await, "the server does not know the client's authority");
+    assert!(!handshake(&acceptor, &connector).await, "the server does not know the client's authority");
     fs::write(&servers_ca, old.pem() + &new.pem()).expect("writable");
     until(&acceptor, &connector, true).await;
     fs::write(&clients_ca, new.pem()).expect("writable");
     until(&acceptor, &connector, false).await;
     fs::write(&clients_ca, old.pem()).expect("writable");
     until(&acceptor, &connector, true).await;
-    // Nonsense is not believed, and takes nothing away.
+    // An invalid file is rejected, and the previous CAs stay trusted.
     let count = |files: &Files| Ok(Arc::new(certificates(&files.ca)?.len()));
     let trust = Reloading::load(Files::new(&servers_ca, None), count).expect("authorities");
     fs::write(&servers_ca, "nonsense").expect("writable");
@@ -86,7 +86,7 @@ async fn a_new_authority_counts_from_the_next_handshake_on() {
     fs::remove_dir_all(&dir).expect("there");
 }
 
-/// What an authority has revoked, one certificate at most.
+/// Returns a CRL with at most one certificate.
 fn crl(issuer: &CertifiedIssuer<'static, KeyPair>, revoked: Option<&[u8]>) -> String {
     let revoked = revoked.map(|serial| RevokedCertParams {
         serial_number: SerialNumber::from_slice(serial),
@@ -121,14 +121,14 @@ fn crl_of_version_1(issuer: &[u8], serial: &[u8]) -> Vec<u8> {
     der(0x30, &[&list, &algorithm, &der(3, &[&[0]])])
 }
 
-/// From the next handshake on; an old list still counts.
+/// Revocation applies from the next handshake on, even with an expired CRL.
 #[tokio::test]
-async fn who_is_revoked_is_not_believed() {
+async fn a_revoked_certificate_is_rejected() {
     let dir = std::env::temp_dir().join(format!("revoked-{}", std::process::id()));
     let (own, other) = (authority("own"), authority("other"));
-    let server = party(&dir.join("server"), &own, &(own.pem() + &other.pem()));
-    let client = party(&dir.join("client"), &own, &own.pem());
-    let stranger = party(&dir.join("stranger"), &other, &own.pem());
+    let server = peer(&dir.join("server"), &own, &(own.pem() + &other.pem()));
+    let client = peer(&dir.join("client"), &own, &own.pem());
+    let stranger = peer(&dir.join("stranger"), &other, &own.pem());
     let leaf = CertificateDer::from_pem_file(dir.join("client/tls.crt")).expect("just written");
     let (_, parsed) = x509_parser::parse_x509_certificate(&leaf).expect("a certificate");
     let (ca, list) = (dir.join("server/ca.crt"), dir.join("server/crl.pem"));
@@ -139,18 +139,18 @@ async fn who_is_revoked_is_not_believed() {
         TlsConnector::from(Arc::new(client_config(&dir.join("client/ca.crt"), Some(of)).expect("TLS")))
     };
     let (connector, of_stranger) = (connector(client), connector(stranger));
-    assert!(shake(&acceptor, &connector).await && shake(&acceptor, &of_stranger).await);
+    assert!(handshake(&acceptor, &connector).await && handshake(&acceptor, &of_stranger).await);
     fs::write(&list, crl(&own, Some(parsed.raw_serial()))).expect("writable");
     until(&acceptor, &connector, false).await;
-    assert!(shake(&acceptor, &of_stranger).await, "its authority has no list");
+    assert!(handshake(&acceptor, &of_stranger).await, "its authority has no list");
     fs::write(&list, crl(&own, None)).expect("writable");
     until(&acceptor, &connector, true).await;
     fs::write(&list, crl_of_version_1(parsed.issuer().as_raw(), parsed.raw_serial())).expect("writable");
     until(&acceptor, &connector, false).await;
-    assert!(shake(&acceptor, &of_stranger).await, "it is not in the list");
+    assert!(handshake(&acceptor, &of_stranger).await, "it is not in the list");
     fs::write(&list, crl_of_version_1(parsed.issuer().as_raw(), &[7])).expect("writable");
     until(&acceptor, &connector, true).await;
-    // Another key of the same authority: it has signed nothing here.
+    // The first CRL is from another key of the same CA, which issued none of these certificates.
     fs::write(&list, crl(&authority("own"), None) + &crl(&own, Some(parsed.raw_serial()))).expect("writable");
     until(&acceptor, &connector, false).await;
     fs::write(&list, crl(&authority("own"), None) + &crl(&own, Some(&[7]))).expect("writable");
@@ -161,7 +161,7 @@ async fn who_is_revoked_is_not_believed() {
     fs::remove_dir_all(&dir).expect("there");
 }
 
-/// How two who know each other shake hands the second time.
+/// Returns whether a second handshake between the same peers is full or resumed.
 async fn second_handshake(acceptor: &TlsAcceptor, connector: &TlsConnector) -> HandshakeKind {
     let mut kind = None;
     for _ in 0..2 {
@@ -169,7 +169,7 @@ async fn second_handshake(acceptor: &TlsAcceptor, connector: &TlsConnector) -> H
         let name = ServerName::try_from("localhost").expect("a name");
         let (served, connected) = tokio::join!(acceptor.accept(a), connector.connect(name, b));
         let (mut served, mut connected) = (served.expect("believed"), connected.expect("believed"));
-        // What the server gives out after the handshake is read with the first byte.
+        // The session tickets are read with the first byte.
         served.write_u8(1).await.expect("open");
         assert_eq!(connected.read_u8().await.expect("open"), 1);
         kind = connected.get_ref().1.handshake_kind();
@@ -177,18 +177,18 @@ async fn second_handshake(acceptor: &TlsAcceptor, connector: &TlsConnector) -> H
     kind.expect("both are done")
 }
 
-/// A session taken up again would show no certificate, and go on past its being revoked.
+/// A resumed session would send no certificate, and so would survive its revocation.
 #[tokio::test]
-async fn who_shows_a_certificate_shows_it_every_time() {
+async fn sessions_with_certificates_are_never_resumed() {
     let dir = std::env::temp_dir().join(format!("resumed-{}", std::process::id()));
     let own = authority("own");
-    let server = party(&dir.join("server"), &own, &own.pem());
-    let client = party(&dir.join("client"), &own, &own.pem());
+    let server = peer(&dir.join("server"), &own, &own.pem());
+    let client = peer(&dir.join("client"), &own, &own.pem());
     let (ca, list) = (dir.join("server/ca.crt"), dir.join("server/crl.pem"));
     fs::write(&list, crl(&own, None)).expect("writable");
     for version in ["TLS1.2", "TLS1.3"] {
         let policy = Policy::new(version, version, []).expect("known versions");
-        // As a client that would like to.
+        // A client that tries to resume sessions.
         let mut eager = client_config_under(&policy, &ca, Some(client.clone())).expect("TLS");
         eager.resumption = Resumption::default();
         let eager = TlsConnector::from(Arc::new(eager));
@@ -210,14 +210,14 @@ async fn who_shows_a_certificate_shows_it_every_time() {
     fs::remove_dir_all(&dir).expect("there");
 }
 
-/// What `openssl x509 -req` signs where nobody names extensions.
+/// `openssl x509 -req` creates such certificates if no extensions are given.
 #[tokio::test]
 async fn a_client_may_have_a_certificate_of_version_1() {
     let data = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata");
     let ca = data.join("version1-ca.crt");
     let dir = tempfile::tempdir().expect("a directory");
     let issuer = authority("servers");
-    let server = party(dir.path(), &issuer, &issuer.pem());
+    let server = peer(dir.path(), &issuer, &issuer.pem());
     let client = ReloadingCert::load(&data.join("version1.crt"), &data.join("version1.key")).expect("a pair");
     for newest in ["TLS1.2", "TLS1.3"] {
         let policy = Policy::new("", newest, []).expect("known");
@@ -226,7 +226,7 @@ async fn a_client_may_have_a_certificate_of_version_1() {
         let check = |ca: &Path, trusts_at: bool| {
             let served = server_config(server.clone(), ClientAuth::Required(ca), &[]).expect("TLS");
             let (acceptor, connector) = (TlsAcceptor::from(Arc::new(served)), connector.clone());
-            async move { assert_eq!(shake(&acceptor, &connector).await, trusts_at, "{newest}") }
+            async move { assert_eq!(handshake(&acceptor, &connector).await, trusts_at, "{newest}") }
         };
         check(&ca, true).await;
         check(&dir.path().join("ca.crt"), false).await;
@@ -247,19 +247,19 @@ async fn an_authority_may_be_server_and_client_itself() {
     let served = server_config(own.clone(), ClientAuth::Required(&file), &[]).expect("TLS");
     let connected = client_config(&file, Some(own)).expect("TLS");
     let (acceptor, connector) = (TlsAcceptor::from(Arc::new(served)), TlsConnector::from(Arc::new(connected)));
-    assert!(shake(&acceptor, &connector).await);
+    assert!(handshake(&acceptor, &connector).await);
     let (a, b) = tokio::io::duplex(64 << 10);
     let elsewhere = ServerName::try_from("example.com").expect("a name");
     let (_, connected) = tokio::join!(acceptor.accept(a), connector.connect(elsewhere, b));
     assert!(connected.is_err(), "it is for another name");
 }
 
-/// As `openssl req -x509 -CA` makes it: signed by an authority, and said to be one.
+/// `openssl req -x509 -CA` creates certificates that a CA signed, and that have `CA:TRUE`.
 #[tokio::test]
 async fn a_client_may_be_said_to_be_an_authority() {
     let dir = tempfile::tempdir().expect("a directory");
     let issuer = authority("servers");
-    let server = party(dir.path(), &issuer, &issuer.pem());
+    let server = peer(dir.path(), &issuer, &issuer.pem());
     let check = async |issuer_is: IsCa, trusts_at: bool| {
         let mut params = CertificateParams::default();
         params.distinguished_name.push(DnType::CommonName, "clients");
@@ -279,10 +279,10 @@ async fn a_client_may_be_said_to_be_an_authority() {
         let served = server_config(server.clone(), ClientAuth::Required(&path("clients.crt")), &[]).expect("TLS");
         let connected = client_config(&path("ca.crt"), Some(client)).expect("TLS");
         let (acceptor, connector) = (TlsAcceptor::from(Arc::new(served)), TlsConnector::from(Arc::new(connected)));
-        assert_eq!(shake(&acceptor, &connector).await, trusts_at);
+        assert_eq!(handshake(&acceptor, &connector).await, trusts_at);
     };
     check(IsCa::Ca(BasicConstraints::Unconstrained), true).await;
-    // Being trusted is not being trusted to sign others.
+    // A trusted leaf certificate may not sign others.
     check(IsCa::ExplicitNoCa, false).await;
 }
 
@@ -322,6 +322,6 @@ async fn p521_works_for_cas_servers_and_clients() {
     for (trusted, expected) in [(&ca, true), (&other, false)] {
         let server = server_config(identity.clone(), ClientAuth::Required(trusted), &[]).expect("TLS");
         let client = client_config(&ca, Some(identity.clone())).expect("TLS");
-        assert_eq!(shake(&Arc::new(server).into(), &Arc::new(client).into()).await, expected);
+        assert_eq!(handshake(&Arc::new(server).into(), &Arc::new(client).into()).await, expected);
     }
 }

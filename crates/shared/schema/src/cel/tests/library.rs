@@ -1,4 +1,4 @@
-//! Functions that the library has, but otherwise than upstream.
+//! Functions that the library implements differently from upstream.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! What is not needed, or only handed on, is not paid for.
+//! Values that are unused or only passed on are not charged.
 
 use super::*;
 

@@ -9,7 +9,7 @@ use crate::cel::estimate::LIMIT;
 
 const TOTAL_LIMIT: u64 = 10 * LIMIT;
 /// How many expressions are named when the total is too high.
-const MAX_BLAMED: usize = 4;
+const MAX_REPORTED: usize = 4;
 
 #[derive(Default)]
 pub(super) struct Costs(Vec<(Path, u64)>);
@@ -30,7 +30,7 @@ impl Costs {
             return;
         }
         self.0.sort_by_key(|(_, cost)| Reverse(*cost));
-        for (path, _) in self.0.iter().take(MAX_BLAMED).filter(|(_, cost)| *cost >= TOTAL_LIMIT / 100) {
+        for (path, _) in self.0.iter().take(MAX_REPORTED).filter(|(_, cost)| *cost >= TOTAL_LIMIT / 100) {
             let why = "contributed to estimated rule cost total exceeding cost limit for entire OpenAPIv3 schema";
             found.push(Error::forbidden(path, why));
         }

@@ -1,4 +1,4 @@
-//! Cases in which upstream's server once answered otherwise than this one.
+//! Regression cases in which this server once differed from upstream's.
 
 use super::*;
 
@@ -36,7 +36,7 @@ fn resource() -> Value {
     json!({"type": "object", "x-kubernetes-embedded-resource": true, "x-kubernetes-preserve-unknown-fields": true})
 }
 
-/// `expected` is a part of the refusal, or nothing if there is none.
+/// `expected` is a part of the error message, or empty if there must be none.
 #[track_caller]
 fn says(found: &str, expected: &str) {
     assert!(found.is_empty() == expected.is_empty() && found.contains(expected), "{found:?} for {expected:?}");
