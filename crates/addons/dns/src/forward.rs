@@ -217,7 +217,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_nearest_stub_domain_is_asked_and_nobody_else() {
+    fn only_the_longest_matching_stub_domain_is_used() {
         let (name, at) =
             (|text| Name::from_ascii(text).expect("a name"), |port| SocketAddr::from(([10, 0, 0, 1], port)));
         let stubs = vec![(name("corp."), at(2)), (name("lab.corp."), at(3)), (name("corp."), at(4))];

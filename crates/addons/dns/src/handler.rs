@@ -335,7 +335,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_stranger_is_told_nothing() {
+    async fn an_unknown_client_gets_no_response() {
         let zone = Name::from_ascii("cluster.local.").expect("a name");
         let mut question = Message::new(7, MessageType::Query, OpCode::Query);
         question.add_query(hickory_proto::op::Query::query(zone.clone(), RecordType::SOA));

@@ -299,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bad_selector_is_the_fault_of_who_asks() {
+    fn a_bad_selector_is_a_client_error() {
         let answered = |code: u16| {
             let refusal = kube::Error::Api(kube::core::Status::failure("no", "").with_code(code).boxed());
             failure(&anyhow::Error::new(refusal).context("cannot list")).0.as_u16()

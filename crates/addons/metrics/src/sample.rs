@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_used_between() {
+    fn usage_between_two_readings() {
         let at = |cpu_seconds: f64, second: i64| Reading {
             cpu_seconds,
             memory_bytes: 4096.0,

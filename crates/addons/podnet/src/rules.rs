@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_flushed_is_missed() {
+    fn a_missing_rule_is_detected() {
         let fresh = render(net("10.244.1.0/24"), net("10.244.0.0/16"), true, "");
         assert!(are_live(&fresh));
         assert!(!are_live(""));

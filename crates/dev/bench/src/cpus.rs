@@ -85,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_stolen_is_a_part_of_all_time() {
+    fn steal_time_is_a_fraction_of_total_time() {
         let before = CpuTimes::parse("cpu  10 0 10 70 0 0 5 5 9 9\ncpu0 1 2 3\n").expect("all fields");
         let after = CpuTimes::parse("cpu  20 0 20 120 0 0 15 25 99 99\n").expect("all fields");
         assert_eq!(after.stolen_since(before), 0.2);
@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_started_meanwhile_runs_on_one_processor() {
+    fn a_child_started_while_pinned_runs_on_one_cpu() {
         let allowed = || {
             let mut command = std::process::Command::new("nproc");
             String::from_utf8(command.output().expect("nproc exists").stdout).expect("a number")

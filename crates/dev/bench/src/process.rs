@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn an_early_end_is_told_with_the_last_words() {
+    fn an_early_exit_is_reported_with_the_last_output() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let mut command = Command::new("sh");
         command.args(["-c", "echo no such flag >&2; exit 3"]);

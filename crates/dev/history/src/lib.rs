@@ -25,16 +25,14 @@
 //! #4  get a                         |---| @4, a=2 @4        so #3 was @4
 //! ```
 //!
-//! 1. **Real time.** What returned before an operation was called happened before it: a write's
-//!    revision is above all that had been returned, a linearizable read's not below. A
-//!    serializable read may be old, but what it shows existed by then.
-//! 2. **Every revision has one writer.** Two claims on one revision are a violation. A revision
-//!    nobody claims was made by an operation whose outcome is unknown, or by a lease that ran
-//!    out; what reads and watches show of the revision says by which. Several that fit are
-//!    tried in turn.
-//! 3. **Replay.** The model goes through the transactions in order. Every answer must be the
-//!    model's at its revision, to the last field, and every watch must have been sent what
-//!    happened, all of it, once.
+//! 1. **Real time.** An operation is ordered after all operations that returned before it was called. So a write's
+//!    revision is above every revision returned by then, and a linearizable read's is not below any. A serializable
+//!    read may be stale, but cannot return a future state.
+//! 2. **Every revision has one writer.** Two writes with the same revision are a violation. A revision without an
+//!    acknowledged writer comes from an operation with an unknown outcome, or from an expired lease. Reads and watch
+//!    events show which. If several candidates fit, each is tried.
+//! 3. **Replay.** The model applies the transactions in order. Every response must equal the model's at its revision,
+//!    and every watch must have received each event exactly once.
 //!
 //! For example, an acknowledged write that is lost:
 //!
@@ -89,16 +87,15 @@
 //!
 //! # Requirements for a recorder
 //!
-//! - Every writer is recorded. What is there at the start goes into [`History::start`].
-//! - Values are unique, so that a value seen tells who wrote it.
-//! - An operation is [`Outcome::Refused`] only if the server said so in a way that excludes
-//!   that it happened; a time-out or a broken connection is [`Outcome::Unknown`].
-//! - `call` is taken before the request is sent, `ret` after the answer was received.
-//! - At the end, when all is calm, one linearizable range of everything and a progress
-//!   notification on every watch: what was lost shows there.
+//! - Every writer is recorded. Keys that exist at the start go into [`History::start`].
+//! - Values are unique, so that a value identifies its write.
+//! - An operation is [`Outcome::Refused`] only if the server's error rules out that it was applied. A timeout or a
+//!   broken connection is [`Outcome::Unknown`].
+//! - `call` is taken before the request is sent, and `ret` after the response is received.
+//! - The history ends, after all faults, with a linearizable range of all keys and a progress notification on every
+//!   watch. These reveal lost writes and events.
 //!
-//! [`exhaustive`] decides the same without trusting revisions, for short histories, and is
-//! what the fast checker is tested against.
+//! [`exhaustive`] checks short histories without trusting revisions. The fast checker is tested against it.
 
 mod check;
 pub mod exhaustive;

@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn what_one_watch_can_break() {
+    fn violations_within_one_watch() {
         use Message::{Canceled, Created, Progress};
         let created = (9, Created);
         let whole = |list| events(list, false);

@@ -172,7 +172,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_comes_next() {
+    fn the_next_step_follows_from_the_pod() {
         let check = |pod: Value, expected: Option<Step>| {
             let pod: Pod = serde_json::from_value(pod.clone()).expect("a pod");
             assert_eq!(next(&pod, Duration::ZERO), expected, "{pod:?}");

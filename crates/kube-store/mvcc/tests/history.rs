@@ -1,4 +1,4 @@
-//! What watchers read: how much at once, and across a compaction.
+//! Reading the event history: batch limits, and reads across a compaction.
 
 use std::sync::Arc;
 
@@ -13,9 +13,9 @@ fn read(store: &Store, from: i64, bytes: usize) -> Result<Batch, Error> {
     store.history().read(from..i64::MAX, &filter, Limits { events: 100, bytes })
 }
 
-/// What comes at once is bounded with the versions before: those are sent along.
+/// The byte limit includes previous versions, because they are sent with the events.
 #[test]
-fn one_reading_of_the_history_is_bounded_in_bytes() {
+fn a_history_batch_is_bounded_in_bytes() {
     let mut store = Store::default();
     for size in [10, 10, 40, 0, 0, 100, 1] {
         put(&mut store, size);
@@ -29,13 +29,14 @@ fn one_reading_of_the_history_is_bounded_in_bytes() {
             break;
         }
     }
-    // 11 and 22; 52; 42 and 2; 102; 103.
+    // The event sizes in each batch are: 11 and 22; 52; 42 and 2; 102; 103.
     assert_eq!(batches, [2, 1, 2, 1, 1]);
 }
 
-/// Whoever watched before a compaction reads on across it, unless much was written meanwhile. Nobody begins before it.
+/// An existing watcher keeps reading across a compaction, unless much was written meanwhile. A new watcher cannot start
+/// before the compacted revision.
 #[test]
-fn a_compaction_does_not_matter_to_who_has_nearly_kept_up() {
+fn a_slightly_lagging_watcher_survives_a_compaction() {
     let mut store = Store::default();
     (0..20).for_each(|_| put(&mut store, 10));
     for at in [5, 6, 15] {

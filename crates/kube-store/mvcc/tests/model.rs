@@ -1,5 +1,5 @@
-//! The store against a naive model: a full copy of the key space per revision and a plain
-//! list of events. Whatever commands come, both must answer every question alike.
+//! Compares the store with a naive model: a full copy of the key space per revision, and a plain list of events. For
+//! any sequence of commands, both must give the same results.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,7 +25,7 @@ enum Command {
 
 type State = BTreeMap<Bytes, KeyValue>;
 
-/// Revision by revision, without any cleverness.
+/// The naive model, which stores every revision in full.
 struct Model {
     states: Vec<State>,
     events: Vec<(i64, KeyValue)>,
@@ -92,7 +92,7 @@ fn range(a: u8, b: u8) -> KeyRange {
     KeyRange::from_wire(key(a), key(b))
 }
 
-/// Runs one command against both and checks that they answer alike.
+/// Runs one command against the store and the model, and compares the results.
 fn run(store: &mut Store, model: &mut Model, command: &Command) {
     match command.clone() {
         Command::Put(k, v, lease) => {
@@ -230,7 +230,7 @@ fn compare(store: &Store, model: &Model) {
     }
 }
 
-/// A watcher resuming at `from`, reading in small bites, sees every event once, in order.
+/// Checks that a watcher that resumes at `from` and reads small batches sees every event once, in order.
 fn watch(store: &Store, model: &Model, from: i64) {
     let filter = Filter { range: KeyRange::from_wire(key(2), key(6)), no_put: false, no_delete: from % 3 == 0 };
     let wanted = |kv: &KeyValue| filter.range.contains(&kv.key) && !(filter.no_delete && kv.is_tombstone());
@@ -250,7 +250,7 @@ fn watch(store: &Store, model: &Model, from: i64) {
     assert_eq!(seen.iter().collect::<Vec<_>>(), expected, "watch from {from}");
 }
 
-/// Watchers who read the history together, a part at a time, see what each would see alone.
+/// Checks that watchers that read the history together, in batches, see the same events as each would alone.
 fn watch_together(store: &Store, model: &Model) {
     let ranges = [KeyRange::Single(key(3)), KeyRange::from_wire(key(2), key(6)), KeyRange::all()];
     let starts = model.compacted.max(1)..=model.revision();

@@ -46,9 +46,9 @@ fn range_options() {
     check(|r| r.keys = KeyRange::Between(Bytes::from("c"), Bytes::from("a")), "", false, 0);
 }
 
-/// A transaction is seen whole: what was before one of its changes is what was before all of them.
+/// A transaction is atomic, so the previous version in each of its events is the one before the whole transaction.
 #[test]
-fn a_watcher_is_told_of_the_version_before_the_transaction() {
+fn prev_kv_is_the_version_before_the_transaction() {
     let mut store = Store::default();
     let put = |key: &'static str, value: &'static str| Put { key: key.into(), value: value.into(), ..Put::default() };
     store.put(put("old", "1")).expect("a plain put");
@@ -64,7 +64,7 @@ fn a_watcher_is_told_of_the_version_before_the_transaction() {
         of_key.map(|event| event.prev.as_ref().map(|prev| prev.mod_revision)).collect()
     };
     assert_eq!((told("old", &store), told("new", &store)), (vec![Some(2), Some(2)], vec![None, None]));
-    // A key that is created is told of as one that had not been there.
+    // A newly created key has no previous version.
     store.put(put("again", "1")).expect("a plain put");
     let deleted = DeleteRange { keys: KeyRange::Single("again".into()), prev_kv: false };
     let success = vec![Op::Delete(deleted), Op::Put(put("again", "2"))];

@@ -1,4 +1,4 @@
-//! What a crash leaves behind, and what only a broken disk does.
+//! Recovery from torn writes after a crash, and detection of disk corruption.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -8,7 +8,7 @@ use raftlog::{Entry, Error, HardState, Mark, Options, Record, Wal};
 
 const SMALL: Options = Options { segment_bytes: 2_000 };
 const NO_ROLL: Options = Options { segment_bytes: 1 << 16 };
-/// What a disk writes whole or not at all.
+/// The unit that a disk writes atomically.
 const SECTOR: usize = 512;
 
 fn entry(index: u64, term: u64) -> Record {
@@ -49,11 +49,11 @@ fn spares(dir: &Path) -> Vec<PathBuf> {
     files(dir, "spare")
 }
 
-/// What a sector carries: its last bytes are a check.
+/// The data bytes in a sector. The last four bytes are a checksum.
 const PAYLOAD: usize = SECTOR - 4;
 
-/// Where in the file a segment's last frame ends; room follows. What frames begin with is part of the salt, which the head
-/// tells.
+/// Returns the file offset at which a segment's last frame ends, and preallocated space begins. The magic bytes of
+/// later frames come from the salt in the segment header.
 fn end(segment: &[u8]) -> usize {
     let payload: Vec<u8> = segment.chunks(SECTOR).flat_map(|sector| &sector[..PAYLOAD]).copied().collect();
     let mut magic = *b"CXW2";
@@ -71,7 +71,7 @@ fn large(index: u64) -> Record {
     Record::Entry(Entry { data: vec![7; 3_000].into(), ..plain })
 }
 
-/// Opens a log and checks which entries it gives back.
+/// Opens a log and checks which entries it recovers.
 fn check(dir: &Path, checkpoint: u64, options: Options, expected: impl Iterator<Item = u64>) -> Wal {
     let (wal, recovered) = Wal::open(dir, checkpoint, options).expect("a usable log");
     let indexes: Vec<u64> = recovered.entries.iter().map(|e| e.index).collect();
@@ -91,8 +91,8 @@ fn reads_back_what_was_appended_across_segments() {
     check(dir.path(), 30, SMALL, 31..=41);
 }
 
-/// Of the sectors that the last write changes any may have reached the disk, and the log goes on: behind entry `last`, or the
-/// one after it if all have.
+/// Checks recovery for every subset of the sectors that the last write changed. The log must end at entry `last`, or at
+/// the next entry if all sectors were written.
 fn check_torn(dir: &Path, old: &[u8], options: Options, checkpoint: u64, last: u64) {
     let path = segments(dir).pop().expect("one");
     let new = fs::read(&path).expect("readable");
@@ -107,7 +107,7 @@ fn check_torn(dir: &Path, old: &[u8], options: Options, checkpoint: u64, last: u
         fs::write(&path, &torn).expect("writable");
         let last = last + u64::from(torn == new);
         let mut wal = check(dir, checkpoint, options, checkpoint + 1..=last);
-        // What is left of a torn batch is not in the way of the next.
+        // The remains of a torn batch must not affect the next one.
         wal.append(&[entry(last + 1, 2)]).expect("appending goes on");
         drop(wal);
         check(dir, checkpoint, options, checkpoint + 1..=last + 1);
@@ -131,7 +131,7 @@ fn a_flipped_byte_anywhere_refuses_and_says_what_to_do() {
     let paths = segments(dir.path());
     for path in &paths {
         let intact = fs::read(path).expect("readable");
-        // A check alone is of no account where the batches are intact.
+        // Skip the sector checksums, which do not matter while the batches are intact.
         for at in (0..end(&intact)).step_by(37).filter(|at| at % SECTOR < PAYLOAD) {
             let mut flipped = intact.clone();
             flipped[at] ^= 0x10;
@@ -146,7 +146,7 @@ fn a_flipped_byte_anywhere_refuses_and_says_what_to_do() {
     check(dir.path(), 0, SMALL, 1..=40);
 }
 
-/// No crash shortens a file that had its room before anything was acknowledged.
+/// A segment is preallocated before any write to it is acknowledged, so a crash cannot shorten it.
 #[test]
 fn a_segment_whose_end_is_missing_is_refused() {
     let dir = tempfile::tempdir().expect("a temporary directory");
@@ -173,7 +173,7 @@ fn zeros_before_an_intact_batch_are_damage() {
     drop(wal);
     let path = segments(dir.path()).remove(0);
     let mut segment = fs::read(&path).expect("readable");
-    // Of a batch a sector is gone without a trace, and the next one still there: it was acknowledged.
+    // Zero one sector of a batch. A later batch is intact, so the damaged one had been acknowledged.
     let gone = end(&segment) / SECTOR * SECTOR - 2 * SECTOR;
     segment[gone..][..SECTOR].fill(0);
     fs::write(&path, &segment).expect("writable");
@@ -181,7 +181,7 @@ fn zeros_before_an_intact_batch_are_damage() {
     assert!(matches!(error, Error::Damaged { .. }), "{error}");
 }
 
-/// Nothing intact follows, as behind a batch that was never completed; but these were, and acknowledged.
+/// As with a torn write, nothing intact follows the damage. But these batches were complete and acknowledged.
 #[test]
 fn a_damaged_end_is_not_taken_for_a_torn_one() {
     let dir = tempfile::tempdir().expect("a temporary directory");
@@ -277,7 +277,7 @@ fn a_segment_that_is_no_longer_needed_is_written_over() {
     let kept: Vec<PathBuf> =
         before.iter().map(|path| path.with_extension("spare")).filter(|path| path.exists()).collect();
     assert!(!kept.is_empty());
-    // Behind the head of the segment to come lie intact frames of another.
+    // The recycled files still contain intact frames of their previous segments.
     let held = kept.iter().map(|path| fs::read(path).expect("readable"));
     assert!(held.into_iter().all(|bytes| end(&bytes) > 1_000));
     let mut last = 40;
@@ -285,7 +285,7 @@ fn a_segment_that_is_no_longer_needed_is_written_over() {
         last += 1;
         wal.append(&[entry(last, 1)]).expect("appending goes on");
         drop(wal);
-        // Of what lies behind any frame nothing is read.
+        // The stale frames after the new ones must not be read.
         wal = check(dir.path(), 25, SMALL, 26..=last);
     }
     assert_eq!(fs::read(segments(dir.path()).pop().expect("one")).expect("readable").len(), 4096);
@@ -312,9 +312,9 @@ fn a_tail_torn_over_what_was_there_is_cut() {
     check_torn(dir.path(), &old, MIDDLE, 200, last);
 }
 
-/// What somebody who knows the format hides in a value is not taken for a later batch.
+/// A value that imitates a frame must not be mistaken for a later batch.
 #[test]
-fn a_frame_within_a_value_is_none() {
+fn a_frame_inside_a_value_is_ignored() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let mut wal = written(dir.path(), 2, NO_ROLL);
     let mut forged = b"CXW2".to_vec();
@@ -340,7 +340,7 @@ fn room_for_the_next_segment_is_there_before_it_is_needed_and_has_its_size() {
     let one = spares(dir.path());
     assert_eq!(one.len(), 1);
     assert_eq!(fs::read(&one[0]).expect("readable"), vec![0; 1 << 16]);
-    // As one of another version would have it.
+    // Simulate a spare file from another version.
     fs::write(&one[0], [0; 100]).expect("writable");
     drop(check(dir.path(), 0, NO_ROLL, 1..=2));
     assert_eq!(fs::read(&spares(dir.path())[0]).expect("readable").len(), 1 << 16);
@@ -360,7 +360,7 @@ fn a_log_begins_anew_behind_a_snapshot() {
     drop(wal);
     assert_eq!(segments(dir.path()).len(), 1);
     drop(check(dir.path(), 70, SMALL, 71..=71));
-    // A crash before the old segments went: they count for nothing.
+    // Simulate a crash before the old segments were removed. They must be ignored.
     let dir = tempfile::tempdir().expect("a temporary directory");
     let mut wal = written(dir.path(), 10, SMALL);
     wal.jump(Mark { index: 50, term: 3 }).expect("a healthy disk");

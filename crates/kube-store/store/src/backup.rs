@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_saved_comes_back_and_damage_is_noticed() {
+    fn a_backup_round_trips_and_corruption_is_detected() {
         let mut state = State { kv: mvcc::Store::compressed(), ..State::default() };
         state.kv.grant(7, 60).expect("a new lease");
         for n in 0..500_u32 {

@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn who_comes_to_lead_compacts_what_is_due() {
+    fn a_new_leader_runs_an_overdue_compaction() {
         assert_eq!(compactions(10, 35, 13), [(13, 3), (23, 13), (33, 23)]);
     }
 }

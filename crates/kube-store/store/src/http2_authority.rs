@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_not_http2_is_handed_on_at_once() {
+    async fn other_protocols_pass_through_immediately() {
         for sent in [&b"GET /health HTTP/1.1\r\n\r\n"[..], b"PUT /health HTTP/1.1\r\nhost: a\r\n\r\n"] {
             for piece in [1, 7, 1000] {
                 let (mut client, server) = duplex(1 << 10);
@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_ends_early_is_handed_on() {
+    async fn truncated_input_passes_through() {
         let sent = connection(b"http://127.0.0.1:2379");
         let cut = &sent[..PREFACE.len() + 15 + 12];
         assert_eq!(through(cut, 5).await, cut);

@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_kept_is_not_taken_for_known() {
+    fn an_incarnation_that_cannot_be_stored_stays_unknown() {
         let nowhere = Incarnations::default();
         assert!(nowhere.own().is_none() && nowhere.is_same(7, 70).is_err() && nowhere.of(7).is_none());
     }

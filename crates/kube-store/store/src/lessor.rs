@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn leases_are_told_in_the_order_in_which_they_run_out() {
+    fn leases_are_listed_in_order_of_expiry() {
         let mut leases = Leases::default();
         for (id, ttl_seconds) in [(7, 9000), (8, 300), (9, 5000)] {
             leases.grant(id, ttl_seconds).expect("a new one");

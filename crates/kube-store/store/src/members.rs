@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_fit_is_refused() {
+    fn invalid_membership_changes_are_rejected() {
         let mut three = state(&[(1, true, false), (2, true, false), (3, true, true)]);
         let mut try_one = |kind, member: pb::Member, expected: Result<(), Refusal>| {
             let change = change(kind, member.clone());

@@ -365,7 +365,7 @@ mod tests {
 
     /// The client neither ends its call nor closes its connection.
     #[tokio::test]
-    async fn a_port_is_as_patient_as_it_was_told() {
+    async fn the_configured_drain_timeout_is_used() {
         const GET_ROOT: &[u8] =
             b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0\0\0\x03\x01\x05\0\0\0\x01\x82\x86\x84";
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");

@@ -137,7 +137,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_is_read_and_damage_is_noticed() {
+    fn a_snapshot_round_trips_and_corruption_is_detected() {
         let mut state = State { cluster_id: 7, ..State::default() };
         for n in 0..500_u32 {
             let key = Bytes::from(n.to_string());

@@ -101,7 +101,7 @@ impl State {
     /// Authorizes and applies a command.
     pub fn apply(&mut self, op: Op) -> Result<Outcome, Refusal> {
         let (principal, op) = auth::attribution(op);
-        self.check_whole(&op)?;
+        self.check_corrupt_alarm(&op)?;
         self.check_space(&op)?;
         self.authorize(&principal, &op)?;
         Ok(match op {
@@ -139,7 +139,7 @@ impl State {
     }
 
     /// Rejects writes while the CORRUPT alarm is raised, because members with different data would diverge further.
-    fn check_whole(&self, op: &Op) -> Result<(), Refusal> {
+    fn check_corrupt_alarm(&self, op: &Op) -> Result<(), Refusal> {
         let writes = match op {
             Op::Put(_) | Op::DeleteRange(_) | Op::Txn(_) | Op::Compaction(_) => true,
             Op::LeaseGrant(_) | Op::LeaseRevoke(_) => true,
@@ -426,7 +426,7 @@ mod tests {
     }
 
     #[test]
-    fn what_comes_behind_the_alarm_adds_nothing() {
+    fn the_nospace_alarm_rejects_writes_that_add_data() {
         use pb::request_op::Request;
         let alarm = pb::AlarmRequest {
             action: pb::alarm_request::AlarmAction::Activate.into(),

@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_in_one_turn_leaves_with_the_next() {
+    fn writes_of_one_poll_are_sent_together_in_the_next() {
         let mut driven = Driven::new(usize::MAX);
         assert!(driven.write(b"one"));
         assert!(driven.write(b"two"));
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_socket_has_no_room_for_follows_later() {
+    fn the_rest_of_a_partial_write_is_sent_later() {
         let mut driven = Driven::new(4);
         driven.write(b"abcdef");
         driven.turn();

@@ -1,4 +1,4 @@
-//! The rest of a pod's search path is walked for it.
+//! The server follows the rest of a pod's search path on its behalf.
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use serde_json::json;
 use crate::forwarding::upstream;
 use crate::server::{Server, start, summary};
 
-/// Questions from loopback are a pod's of the namespace `shop`.
+/// Makes queries from loopback count as coming from a pod in the namespace `shop`.
 fn asked_by_a_pod(server: Server) -> Server {
     let pod = json!({"metadata": {"namespace": "shop"}, "spec": {}, "status": {"podIPs": [{"ip": "127.0.0.1"}]}});
     server.autopath.apply(&Change::Added(Arc::new(serde_json::from_value(pod).expect("a Pod"))));
@@ -26,7 +26,7 @@ async fn the_first_name_that_exists_answers() {
     for (short, record_type, expected) in [
         ("web", A, "NOERROR: A 10.96.0.20 | "),
         ("web.bank", A, "NOERROR: A 10.96.0.30, CNAME web.bank.svc.cluster.local. | "),
-        // Not the address that a later name has: the answers of both families are of one host.
+        // A later name's address must not be used, because the answers for both families must describe the same host.
         ("web.bank", AAAA, "NOERROR:  | SOA"),
         ("example.com", A, "NOERROR: A 192.0.2.1, CNAME example.com. | "),
     ] {
@@ -37,7 +37,7 @@ async fn the_first_name_that_exists_answers() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_found_out_is_left_to_the_pod() {
+async fn an_upstream_failure_leaves_the_search_to_the_pod() {
     let silent = tokio::net::UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a free port");
     for upstreams in [vec![], vec![silent.local_addr().expect("bound")]] {
         let server = asked_by_a_pod(start(upstreams).await);

@@ -1,4 +1,4 @@
-//! Names of others: asked upstream, remembered, and refused or failed when nobody answers.
+//! Names outside the cluster zone are forwarded and cached. They are refused or fail if no upstream server answers.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::server::{exchange, question, start, summary, with_edns};
 
-/// A server that knows every name to be 192.0.2.1, and says so over UDP or, when told to, only over TCP.
+/// An upstream server that resolves every name to 192.0.2.1, over UDP or, optionally, only over TCP.
 pub struct Upstream {
     pub address: SocketAddr,
     asked: Arc<AtomicUsize>,
@@ -32,12 +32,12 @@ pub async fn upstream(over_udp: bool) -> Upstream {
         let mut buffer = [0; 2048];
         while let Ok((length, client)) = udp.recv_from(&mut buffer).await {
             count.fetch_add(1, Ordering::Relaxed);
-            // First what somebody who guesses would send.
+            // First send a forged response, which the forwarder must ignore.
             let mut forged = answer(&buffer[..length], true);
             forged.metadata.id = forged.metadata.id.wrapping_add(1);
             for message in [forged, answer(&buffer[..length], over_udp)] {
                 let bytes = message.to_vec().expect("encodes");
-                // Some servers cut where the datagram ends.
+                // Some servers truncate a response in the middle of a record.
                 udp.send_to(&bytes[..bytes.len() - usize::from(message.metadata.truncation)], client)
                     .await
                     .expect("sent");
@@ -102,7 +102,7 @@ async fn an_external_name_is_resolved_to_the_end() {
 
 #[tokio::test]
 async fn the_next_server_is_asked_when_one_is_dead() {
-    // Nothing listens there: the port was free a moment ago and is not given out again so soon.
+    // Nothing listens on this port, because it was just free and the kernel does not reuse it this soon.
     let dead = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a free port").local_addr().expect("bound");
     let upstream = upstream(true).await;
     let server = start(vec![dead, upstream.address]).await;
@@ -122,7 +122,7 @@ async fn a_silent_server_is_not_asked_first_again() {
     assert_eq!(std::iter::from_fn(|| silent.try_recv(&mut [0; 512]).ok()).count(), 2, "the first name, and that again");
 }
 
-/// What the upstream server is asked, and what the client gets when that answers with `data`.
+/// Returns the query that the upstream server receives, and the client's response if that server answers with `data`.
 async fn relayed(sent: &Message, data: Vec<RData>) -> (Message, Message) {
     let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a free port");
     let server = start(vec![socket.local_addr().expect("bound")]).await;

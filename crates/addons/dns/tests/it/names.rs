@@ -1,4 +1,4 @@
-//! Which question gets which answer.
+//! The response to each kind of query.
 
 use hickory_proto::op::{OpCode, ResponseCode};
 use hickory_proto::rr::RecordType::{self, A, AAAA, CNAME, PTR, SOA, SRV, TXT};
@@ -99,7 +99,7 @@ async fn reverse_names() {
         ("6.0.244.10.in-addr.arpa.", PTR, "NOERROR: PTR db-0.db.shop.svc.cluster.local. | "),
         ("5.0.244.10.in-addr.arpa.", PTR, "NOERROR: PTR 10-244-0-5.web.shop.svc.cluster.local. | "),
         ("20.0.96.10.in-addr.arpa.", A, NO_DATA),
-        // An address of somebody else is somebody else's to name, and there is no upstream server here.
+        // A reverse query for an address outside the cluster is forwarded, and there is no upstream server here.
         ("1.1.1.1.in-addr.arpa.", PTR, REFUSED),
         ("96.10.in-addr.arpa.", PTR, REFUSED),
     ])
@@ -163,7 +163,7 @@ async fn the_first_address_changes_from_answer_to_answer() {
 }
 
 #[tokio::test]
-async fn what_is_no_question_is_refused() {
+async fn unsupported_requests_are_refused() {
     let server = shop().await;
     let mut update = question("web.shop.svc.cluster.local.", A);
     update.metadata.op_code = OpCode::Notify;

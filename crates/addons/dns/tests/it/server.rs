@@ -133,7 +133,7 @@ pub fn with_edns(mut message: Message, payload: u16) -> Message {
     message
 }
 
-/// Answers as `NOERROR: A 10.96.0.1 | SOA`, sorted, with the authority section after the bar.
+/// Formats a response as `NOERROR: A 10.96.0.1 | SOA`, sorted, with the authority section after the bar.
 pub fn summary(message: &Message) -> String {
     let mut answers: Vec<_> = message.answers.iter().map(|r| format!("{} {}", r.record_type(), r.data)).collect();
     answers.sort();

@@ -1,4 +1,4 @@
-//! What the UDP listener does before and after a name is looked up.
+//! The UDP listener's handling of datagrams before and after the lookup.
 
 use hickory_proto::op::{Message, ResponseCode};
 use hickory_proto::rr::RecordType;

@@ -59,8 +59,8 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
 }
 
 proptest! {
-    /// Whatever happened before, removing all Services leaves the index as it was made: no name, no reverse record and
-    /// no empty ancestor stays.
+    /// After any sequence of changes, removing all Services leaves no name, reverse record or empty ancestor in the
+    /// index.
     #[test]
     fn an_emptied_index_is_as_new(steps in steps()) {
         let zone = Name::from_ascii("cluster.local.").expect("a name");

@@ -1,4 +1,4 @@
-//! A plan is brought about, changed, lost and found again, and cleaned up.
+//! Applies a plan, changes it, repairs it after a loss, and cleans it up.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,7 +29,7 @@ fn plan(routes: &[(&str, &str)]) -> Plan {
     }
 }
 
-/// What `ip route` shows of ours, one a line.
+/// Returns our routes as `ip route` prints them, one per line.
 fn routes() -> Vec<String> {
     let shown = command("ip route show proto 99");
     shown.lines().map(|line| line.split_whitespace().take(3).collect::<Vec<_>>().join(" ")).collect()
@@ -39,7 +39,7 @@ fn sysctl(key: &str) -> String {
     std::fs::read_to_string(format!("/proc/sys/{key}")).expect("readable").trim().to_owned()
 }
 
-/// A link on which 192.168.7.0/24 is reached.
+/// Creates a link to 192.168.7.0/24.
 fn link() {
     command("ip link add link0 type veth peer name link1");
     command("ip link set link1 up");
@@ -65,7 +65,7 @@ fn a_plan_is_brought_about_changed_and_cleaned_up() {
         assert_eq!(sysctl("net/bridge/bridge-nf-call-iptables"), "1");
         assert!(dir.path().join("10-coxswain.conflist").exists());
 
-        // A node went, and another one has a new address.
+        // One node was removed, and another has a new address.
         network.sync(&plan(&[("10.244.1.0/24", "192.168.7.4")])).await.expect("synced");
         assert_eq!(routes(), ["10.244.1.0/24 via 192.168.7.4"]);
         let save = command("iptables-save");

@@ -1,5 +1,5 @@
-//! Packets between pods on a bridge and a host elsewhere, under policies. A refusal is not waited out: it is read from the
-//! table's counters.
+//! Packets between pods on a bridge and an outside host, under policies. Denials are read from the table's counters, so
+//! no test waits for a timeout.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -42,7 +42,7 @@ impl Node {
             command(&format!("ip link set pod{n} type bridge_slave hairpin on"));
             pod
         });
-        // A Service of db, as kube-proxy makes it.
+        // A Service for db, translated as kube-proxy would.
         command("iptables -t nat -A PREROUTING -d 10.96.0.3 -j DNAT --to-destination 10.0.0.3");
         command("iptables -t nat -A POSTROUTING -s 10.0.0.3 -d 10.0.0.3 -j MASQUERADE");
         Self { web, db, new, outside }
@@ -98,7 +98,7 @@ fn a_pod_receives_what_is_allowed() {
         Table::default().sync(table(spec)).await.expect("written");
         for ip in ["10.0.0.3", "[fd00::3]", "10.96.0.3"] {
             for (kind, open, closed) in [(Tcp, 5432, 80), (Udp, 59, 60), (Sctp, 7, 8)] {
-                // What conntrack takes for no valid SCTP is not translated.
+                // conntrack considers these SCTP packets invalid, so they are not translated.
                 if (kind, ip) != (Sctp, "10.96.0.3") {
                     passes(kind, web, db, &format!("{ip}:{open}"));
                     dropped("denied", kind, web, db, &format!("{ip}:{closed}"));
@@ -136,7 +136,7 @@ fn a_pod_sends_what_is_allowed() {
         dropped("denied", Udp, db, outside, "172.16.0.2:4789");
         passes(Tcp, outside, db, "10.0.0.3:1");
         dropped("unknown", Udp, new, outside, "172.16.0.2:53");
-        // Every pod has a link-local address too, of which the API knows nothing.
+        // Every pod also has a link-local address, which the API does not list.
         web.command("ip address add fe80::2/64 dev eth0");
         let index = db.command("ip -o link show eth0");
         dropped("unknown", Udp, db, web, &format!("[fe80::2%{}]:1", index.split(':').next().expect("an index")));

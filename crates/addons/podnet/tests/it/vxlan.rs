@@ -1,4 +1,4 @@
-//! Two nodes with a router between them that knows nothing of pods.
+//! Two nodes connected by a router that has no routes to pods.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -39,7 +39,7 @@ fn plan(own: u8, others: &[(u8, u8)]) -> Plan {
     Plan { pod_cidrs: cidrs(own).into(), addresses: ips(own).into(), routes: routes.collect() }
 }
 
-/// As a kube-podnet that has just started; without a plan, as `--cleanup`.
+/// Syncs the plan like a newly started kube-podnet. Without a plan, acts like `--cleanup`.
 fn podnet(node: &Host, plan: Option<Plan>) {
     podnet_in(Mode::Direct, node, plan);
 }
@@ -77,7 +77,7 @@ fn pods_reach_each_other_across_a_router() {
     in_namespace(async || {
         let ((one, one_pod), (two, two_pod)) = (node(1), node(2));
         podnet(&two, Some(plan(2, &[(1, 1)])));
-        // A node moves, another one goes, and then nothing happens.
+        // One node moves, another is removed, and the last sync changes nothing.
         for others in [&[(2, 8), (9, 9)][..], &[(2, 2)], &[(2, 2)]] {
             podnet(&one, Some(plan(1, others)));
         }
@@ -92,7 +92,7 @@ fn pods_reach_each_other_across_a_router() {
             assert_eq!(one.command(&format!("ip neighbour show dev {device} nud permanent")).lines().count(), 1);
         }
 
-        // The other node comes onto our link.
+        // The other node becomes directly reachable on our link.
         one.command("ip route add 172.16.2.0/24 dev eth0");
         podnet(&one, Some(plan(1, &[(2, 2)])));
         assert!(one.command("ip route show proto 99").starts_with("10.244.2.0/24 via 172.16.2.2 dev eth0"));

@@ -9,20 +9,20 @@ use socket2::{Domain, Protocol, Socket, Type};
 
 pub const DEADLINE: Duration = Duration::from_secs(10);
 const SCTP: i32 = 132;
-/// What datagrams hold: to the port of the tunnel it is a forgery, to any other it is eight bytes.
+/// The payload of every datagram. On the tunnel's port it is a forged VXLAN header. On other ports it has no meaning.
 pub const VXLAN_HEADER: [u8; 8] = [8, 0, 0, 0, 0, 0, 244, 0];
 
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Kind {
     Tcp,
     Udp,
-    /// By raw sockets, which need no SCTP in the kernel.
+    /// Sent with raw sockets, which need no SCTP support in the kernel.
     Sctp,
 }
 
 pub struct Host(pub Namespace);
 
-/// Something that was sent, and the socket at which it would arrive.
+/// A sent packet, and the socket at which it would arrive.
 pub struct Probe {
     kind: Kind,
     receiver: Socket,
@@ -35,7 +35,8 @@ pub fn skip_duplicate_detection() {
 }
 
 impl Host {
-    /// Its `eth0` is the other end of this namespace's new `link`; `networks` are (address with prefix, gateway).
+    /// Creates a host whose `eth0` is the peer of a new `link` in this namespace. `networks` are (address with prefix,
+    /// gateway).
     pub fn behind(link: &str, networks: &[(&str, &str)]) -> Self {
         let host = Self(Namespace::new());
         host.0.run(skip_duplicate_detection);
@@ -58,7 +59,7 @@ impl Host {
     }
 }
 
-/// In the caller's namespace.
+/// Creates a socket in the caller's namespace.
 pub fn socket(kind: Kind, ip: IpAddr) -> Socket {
     let (of_type, protocol) = match kind {
         Kind::Tcp => (Type::STREAM, None),
@@ -69,7 +70,7 @@ pub fn socket(kind: Kind, ip: IpAddr) -> Socket {
 }
 
 impl Probe {
-    /// Sends to `address`, which is to lead to the same port of `host`.
+    /// Sends to `address`, which should lead to the same port on `host`.
     pub fn send(kind: Kind, sender: Socket, host: &Host, address: SocketAddr) -> Self {
         let receiver = host.socket(kind, address.ip());
         let any: IpAddr = if address.is_ipv4() { [0u8; 4].into() } else { [0u8; 16].into() };
@@ -90,7 +91,7 @@ impl Probe {
         Self { kind, receiver, _sender: sender }
     }
 
-    /// For TCP that takes the whole handshake, and so a reply.
+    /// For TCP, this requires the whole handshake, and so a reply.
     pub fn arrives(&self) -> bool {
         self.receiver.set_read_timeout(Some(DEADLINE)).expect("an option");
         self.receive()

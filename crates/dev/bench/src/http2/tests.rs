@@ -108,7 +108,7 @@ fn an_answer_comes_in_pieces() {
 }
 
 #[test]
-fn who_waits_is_woken_when_there_is_something_to_see() {
+fn a_waiter_is_woken_only_when_it_can_proceed() {
     let check = |end: bool, frame: (u8, u8), expected: bool| {
         let mut session = session();
         let id = session.open("/a");
@@ -127,7 +127,7 @@ fn who_waits_is_woken_when_there_is_something_to_see() {
 }
 
 #[test]
-fn what_servers_ask_is_answered_and_what_ends_a_connection_is_told() {
+fn pings_are_acknowledged_and_connection_errors_reported() {
     let mut session = session();
     receive(&mut session, wire(kind::PING, 0, 0, b"8 octets")).expect("sound");
     receive(&mut session, wire(kind::PING, ACK, 0, b"8 octets")).expect("sound");

@@ -1,5 +1,4 @@
-//! Histories that must fail, one or more for every guarantee, each beside one that differs in
-//! a single place and is right.
+//! Histories that violate each guarantee, each paired with a valid one that differs in a single place.
 
 use history::{Kind, Outcome, Request};
 
@@ -23,13 +22,13 @@ fn a_stale_read() {
         ]
     };
     let old = || shown(2, &[new("k", "1", 2)]);
-    // As long as the put has not returned, the read may be before it.
+    // Until the put has returned, the read may be ordered before it.
     expect(history(5, old()), vec![], &[], &[]);
     expect(history(7, shown(3, &[kv("k", "2", 2, 3, 2)])), vec![], &[], &[]);
     expect(history(7, old()), vec![], &[Kind::StaleRead], &["#2 (get k* -> @2", "by #1 (put k=2 -> @3"]);
 }
 
-/// A member that was paused answers from what it had, at a revision that is up to date.
+/// A paused member responds with stale data, but with a current revision.
 #[test]
 fn an_old_state_under_a_new_revision() {
     let history = |read: Outcome| {
@@ -70,7 +69,7 @@ fn a_deletion_that_does_not_last() {
     expect(history(shown(3, &[new("a", "1", 2)])), vec![], &[Kind::LostWrite], &["still shows a=1 @2", "#1 (delete a"]);
 }
 
-/// One member, `kill -9`, and the log's end was not on disk: the revision is given again.
+/// A single member is killed before the end of its WAL is on disk, so a revision is assigned twice.
 #[test]
 fn a_write_lost_in_a_crash() {
     let before = || vec![op(1, (1, 2), put("a", "1"), written(2)), op(1, (3, 4), put("b", "1"), written(3))];
@@ -100,7 +99,7 @@ fn a_revision_given_twice() {
 }
 
 #[test]
-fn a_revision_nobody_made() {
+fn a_revision_without_a_writer() {
     let history = |lost: Outcome| {
         vec![
             op(1, (1, 2), put("a", "1"), written(2)),
@@ -120,13 +119,13 @@ fn a_read_from_a_write_that_did_not_happen() {
     expect(history(unanswered()), vec![], &[], &[]);
     let words = ["#1 (get a*", "shows a=1 @2", "#0 (put a=1", "request timed out"];
     expect(history(refused()), vec![], &[Kind::UnexplainedRevision], &words);
-    // Never sent at all; and a value that was, under a revision that is another's.
+    // First a value that was never written, and then a written value under another write's revision.
     let phantom =
         vec![op(1, (1, 2), put("a", "1"), written(2)), op(2, (3, 4), get("a"), shown(2, &[new("a", "2", 2)]))];
     expect(phantom, vec![], &[Kind::PhantomRead], &["shows a=2 @2", "nobody wrote"]);
 }
 
-/// It is shown before it is called: it cannot be the one that was shown.
+/// A read returns a write that had not been called yet.
 #[test]
 fn a_read_from_the_future() {
     let history = |called: u64| {
@@ -149,7 +148,7 @@ fn a_compare_that_did_not_hold() {
     expect(history(2), vec![], &[Kind::WrongAnswer], &["#2 (txn on a then put a=3"]);
 }
 
-/// Two clients swap the same version, and both are told that they did.
+/// Two clients compare-and-swap the same version, and both succeed.
 #[test]
 fn two_swaps_of_one_version() {
     let history = vec![
@@ -228,7 +227,7 @@ mod leases {
         expect(never, vec![], &[Kind::LeaseBroken], &["a lease that nobody was granted"]);
     }
 
-    /// Whether a revocation took a revision shows only in what it deleted.
+    /// Only the deleted keys show whether a revocation created a revision.
     #[test]
     fn a_revocation_at_a_revision_that_was_there() {
         let history = |called: u64| {

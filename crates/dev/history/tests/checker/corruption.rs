@@ -1,4 +1,4 @@
-//! Changes to a history: such as always break it, and such as may.
+//! Mutations of a history. Some always make it invalid, and others may.
 
 use bytes::Bytes;
 use history::{Answer, At, Event, History, KeyValue, Message, Outcome, RangeAnswer, Request, Response};
@@ -53,11 +53,11 @@ const CORRUPTIONS: [(&str, Corruption); 15] = [
     }),
 ];
 
-/// Breaks a history in one place and says how, or finds no place for what it wanted.
+/// Corrupts a history in one place, and returns the kind of corruption. Returns `None` if it does not apply.
 pub fn corrupt(history: &mut History, seed: u64) -> Option<&'static str> {
     let canceled = |r: &Response| matches!(r.message, Message::Canceled { .. });
     if history.watches[0].responses.iter().any(canceled) {
-        // Nobody saw it all; what is missing might be explained in another way.
+        // No watch saw every event, so the corruption might have a valid explanation.
         return None;
     }
     let mut rng = StdRng::seed_from_u64(seed);
@@ -72,7 +72,7 @@ fn events(response: &Response) -> &[Event] {
     }
 }
 
-/// A range's answer with something in it.
+/// Picks a range response that is not empty.
 fn shown<'a>(history: &'a mut History, rng: &mut StdRng) -> Option<&'a mut RangeAnswer> {
     let mut found: Vec<&mut RangeAnswer> = Vec::new();
     for operation in &mut history.operations {
@@ -100,7 +100,7 @@ fn revision(outcome: &Outcome) -> Option<i64> {
     }
 }
 
-/// Gives a read the answer that the same read had got before a newer revision was seen.
+/// Gives a read the response that an identical read got before a newer revision was seen.
 fn stale_read(history: &mut History, rng: &mut StdRng) -> Option<()> {
     let operations = &history.operations;
     let mut pairs = Vec::new();
@@ -166,7 +166,7 @@ fn event_responses<'a>(history: &'a mut History, rng: &mut StdRng, at_least: usi
     Some(&mut history.watches[n].responses)
 }
 
-/// Takes an event away that is not of the last revision sent: that one is vouched for.
+/// Removes an event from before the last revision sent, up to which the watch must be complete.
 fn missed_event(history: &mut History, rng: &mut StdRng) -> Option<()> {
     let responses = event_responses(history, rng, 1)?;
     let last = responses.iter().flat_map(events).map(|e| e.kv.mod_revision).max()?;
@@ -193,8 +193,8 @@ fn change_event(history: &mut History, rng: &mut StdRng, change: fn(&mut Event))
     Some(())
 }
 
-/// Changes something that may or may not matter.
-pub fn meddle(history: &mut History, seed: u64) {
+/// Makes a change that may or may not invalidate the history.
+pub fn mutate(history: &mut History, seed: u64) {
     let mut rng = StdRng::seed_from_u64(seed);
     let n = rng.random_range(0..history.operations.len());
     let other = history.operations.choose(&mut rng).expect("the last read at least").outcome.clone();

@@ -1,5 +1,5 @@
-//! Random histories of a real store: `mvcc`, one request at a time, called and answered in a
-//! random interleaving. Answers get lost, leases run out, watches fall behind.
+//! Generates random histories from a real `mvcc` store, which serves one request at a time while calls and responses
+//! interleave randomly. Responses get lost, leases expire, and watches fall behind.
 
 use bytes::Bytes;
 use history::{
@@ -11,7 +11,7 @@ use rand::{RngExt, SeedableRng};
 
 use crate::store::{execute, key_range, key_value};
 
-/// What kind of history is wanted.
+/// The parameters of a history.
 #[derive(Debug, Clone, Copy)]
 pub struct Shape {
     pub seed: u64,
@@ -44,8 +44,8 @@ struct World {
     now: u64,
     operations: Vec<Operation>,
     phases: Vec<Phase>,
-    /// Called and given up; they may yet happen.
-    adrift: Vec<usize>,
+    /// Operations that their clients gave up on. They may still be applied.
+    abandoned: Vec<usize>,
     watchers: Vec<Watcher>,
     leases: i64,
 }
@@ -59,11 +59,11 @@ pub fn generate(shape: Shape) -> History {
         now: 0,
         operations: Vec::new(),
         phases,
-        adrift: Vec::new(),
+        abandoned: Vec::new(),
         watchers: Vec::new(),
         leases: 0,
     };
-    // One watch that sees it all, so that nothing is left to guess.
+    // One watch sees every event, so that the checker can decide everything.
     if shape.watches > 0 {
         world.open_watch(Keys::all());
     }
@@ -89,7 +89,7 @@ impl World {
             Phase::Idle if self.operations.len() < self.shape.operations => self.call(client),
             Phase::Idle => {}
             Phase::Called(n) if self.chance(self.shape.lost_in) => {
-                self.adrift.push(n);
+                self.abandoned.push(n);
                 self.return_to(client, n, Outcome::Unknown);
             }
             Phase::Called(n) => {
@@ -102,11 +102,11 @@ impl World {
         self.background();
     }
 
-    /// What happens without a client: late requests, expiring leases, watches.
+    /// Runs background activity: late requests, lease expiry and watch deliveries.
     fn background(&mut self) {
-        if !self.adrift.is_empty() && self.chance(10) {
-            let at = self.rng.random_range(0..self.adrift.len());
-            let n = self.adrift.swap_remove(at);
+        if !self.abandoned.is_empty() && self.chance(10) {
+            let at = self.rng.random_range(0..self.abandoned.len());
+            let n = self.abandoned.swap_remove(at);
             if self.chance(2) {
                 self.execute(n);
             }
@@ -255,7 +255,7 @@ impl World {
         let revision = self.store.revision();
         let limits = mvcc::Limits { events, bytes: usize::MAX };
         let history = self.store.history();
-        // As if each delivery were to a new watch: being cancelled is to be frequent.
+        // Admit each delivery like a new watch, so that cancellations are frequent.
         let batch =
             match history.admit(watcher.next).and_then(|()| history.read(watcher.next..i64::MAX, &filter, limits)) {
                 Ok(batch) => batch,
@@ -280,7 +280,7 @@ impl World {
         }
     }
 
-    /// A last read of everything, and the rest for all watches.
+    /// Ends with a read of all keys, and delivers the remaining events to all watches.
     fn finish(mut self) -> History {
         let everything = Request::Range(Range { keys: Keys::all(), limit: 0 }, At::Latest);
         let (call, ret) = (self.tick(), self.tick());

@@ -1,4 +1,4 @@
-//! The checkers against histories made by hand and by chance.
+//! Tests the checkers against handwritten and random histories.
 
 mod broken;
 mod corruption;

@@ -1,10 +1,9 @@
-//! Histories by chance: what a real store does passes, one change to it does not, and both
-//! checkers agree.
+//! Random histories. A real store's history passes, a corrupted one fails, and both checkers agree.
 
 use history::{History, check, exhaustive};
 use proptest::prelude::*;
 
-use crate::corruption::{corrupt, meddle};
+use crate::corruption::{corrupt, mutate};
 use crate::generator::{Shape, generate};
 
 fn shape(clients: u32, operations: usize, watches: usize) -> impl Strategy<Value = Shape> {
@@ -31,7 +30,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(400))]
 
     #[test]
-    fn what_a_store_does_passes(shape in shape(12, 200, 4)) {
+    fn a_real_stores_history_passes(shape in shape(12, 200, 4)) {
         assert_clean(&generate(shape));
     }
 
@@ -47,12 +46,12 @@ proptest! {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(2_000))]
 
-    /// Without watches, on whatever comes out of meddling: much of it is still right.
+    /// Uses mutated histories without watches. Many of them are still valid.
     #[test]
-    fn both_checkers_agree((shape, seed, meddled) in (shape(4, 9, 0), any::<u64>(), 0..3u32)) {
+    fn both_checkers_agree((shape, seed, mutations) in (shape(4, 9, 0), any::<u64>(), 0..3u32)) {
         let mut history = generate(shape);
-        for n in 0..meddled {
-            meddle(&mut history, seed.wrapping_add(u64::from(n)));
+        for n in 0..mutations {
+            mutate(&mut history, seed.wrapping_add(u64::from(n)));
         }
         let exact = exhaustive::is_linearizable(&history).expect("short");
         let report = check(&history);
@@ -61,7 +60,7 @@ proptest! {
     }
 }
 
-/// As large as a robustness run records it.
+/// A history as large as that of a robustness run.
 #[test]
 fn ten_thousand_operations_of_fifty_clients() {
     let shape =
@@ -69,7 +68,7 @@ fn ten_thousand_operations_of_fifty_clients() {
     assert_clean(&generate(shape));
 }
 
-/// Nothing but reads tell what the lost operations did.
+/// Only reads reveal the effects of operations whose responses were lost.
 #[test]
 fn gaps_are_filled_without_a_watch() {
     for seed in 0..20 {

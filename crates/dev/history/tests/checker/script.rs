@@ -1,4 +1,4 @@
-//! Short words for histories made by hand.
+//! Helpers for handwritten histories.
 
 use bytes::Bytes;
 use history::{
@@ -10,7 +10,7 @@ pub fn bytes(text: &str) -> Bytes {
     Bytes::copy_from_slice(text.as_bytes())
 }
 
-/// Client, call and return, what was asked, what came of it.
+/// Builds an operation. `time` holds the ticks of its call and its return.
 pub fn op(client: u32, time: (u64, u64), request: Request, outcome: Outcome) -> Operation {
     Operation { client, call: time.0, ret: time.1, request, outcome }
 }
@@ -68,7 +68,6 @@ pub fn shown(revision: i64, kvs: &[KeyValue]) -> Outcome {
     answered(revision, Answer::Range(RangeAnswer { kvs: kvs.to_vec(), count: kvs.len(), more: false }))
 }
 
-/// Key, value, creation, last change, version.
 pub fn kv(key: &str, value: &str, create_revision: i64, mod_revision: i64, version: i64) -> KeyValue {
     KeyValue { key: bytes(key), value: bytes(value), create_revision, mod_revision, version, lease: 0 }
 }
@@ -111,7 +110,7 @@ pub fn events(at: u64, kvs: impl IntoIterator<Item = KeyValue>) -> Response {
     Response { at, revision, message: Message::Events { events, fragment: false } }
 }
 
-/// Checks a history; `expected` are the kinds of violations it has, and `words` stand in them.
+/// Checks that a history has the `expected` kinds of violations, and that their descriptions contain `words`.
 pub fn expect(operations: Vec<Operation>, watches: Vec<Watch>, expected: &[Kind], words: &[&str]) {
     let history = History { operations, watches, ticks_per_second: 10, ..History::default() };
     let report = check(&history);

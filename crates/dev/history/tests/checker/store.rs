@@ -1,4 +1,4 @@
-//! Requests carried out by `mvcc`, and its answers in the checker's words.
+//! Runs requests against `mvcc`, and converts the results to the checker's types.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ pub fn execute(store: &mut mvcc::Store, rng: &mut StdRng, request: &Request) -> 
             let newest = store.revision();
             let (read, header) = match at {
                 At::Latest => (0, newest),
-                // A member that is behind.
+                // Simulate a lagging member.
                 At::Serializable => {
                     let old = rng.random_range(store.compacted().max(newest - 3).max(1)..=newest);
                     (old, old)

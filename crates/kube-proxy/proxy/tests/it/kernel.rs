@@ -15,10 +15,10 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::rig::{Answer, Case, HOSTS, POD_PORT, Seen, ask, open, talk};
+use crate::fixture::{Answer, Case, HOSTS, POD_PORT, Seen, ask, open, talk};
 
 const DEADLINE: Duration = Duration::from_secs(20);
-/// One try; a packet that goes nowhere is not waited for long.
+/// The timeout of one attempt. It is short, so that a dropped packet delays the test little.
 const TRY: Duration = Duration::from_millis(100);
 const POD: u8 = HOSTS[0];
 
@@ -40,7 +40,7 @@ fn all_rules() -> String {
     command("iptables-save") + &command("nft list tables")
 }
 
-/// Waits until `attempt` gives what is expected.
+/// Waits until `attempt` returns the expected value.
 async fn eventually<T: PartialEq + std::fmt::Debug>(what: &str, expected: T, attempt: impl Fn() -> T) {
     let deadline = Instant::now() + DEADLINE;
     loop {
@@ -77,7 +77,7 @@ async fn with_proxier(case: Case, spec: Value, test: impl AsyncFnOnce(&Proxier))
     tokio::join!(proxier.run(&service_health, token.clone()), testing);
 }
 
-/// Each mode and layout on a node of its own, side by side.
+/// Runs the test for each mode and layout concurrently, each on its own node.
 fn in_both_modes(family: Family, test: impl AsyncFn(Case, &Namespace) + Sync) {
     std::thread::scope(|scope| {
         for (mode, compact) in [(Mode::Iptables, false), (Mode::Iptables, true), (Mode::Nftables, false)] {
@@ -192,7 +192,7 @@ fn of_many_udp_flows_the_stale_ones_go_and_no_other() {
                 })
                 .await;
                 command("conntrack -F");
-                // More than one datagram of the kernel lists.
+                // Create more flows than the kernel lists in one netlink message.
                 let sockets = Vec::from_iter((0..600).map(|_| udp_socket(case)));
                 sockets.iter().for_each(|socket| drop(ask(socket, case.vip())));
                 let kept = flows(&HOSTS[1..2]);
@@ -240,7 +240,7 @@ fn source_ranges_and_a_local_policy_hold() {
                 service.status = serde_json::from_value(json!({"loadBalancer": {"ingress": [{"ip": ingress}]}})).ok();
                 proxier.service_changed(&ServiceKey::new("ns", "web"), Some(&service));
             };
-            // By UDP and seen in conntrack, as the answer would stay within the pod, which is the client too.
+            // Use UDP and check conntrack, because the pod is also the client and the reply would not leave it.
             let translated = || {
                 let port = pod.run(move || {
                     let socket = UdpSocket::bind((stranger, 0)).expect("a free port");
@@ -257,7 +257,7 @@ fn source_ranges_and_a_local_policy_hold() {
     });
 }
 
-/// Enough for the iptables mode to write its input in another way.
+/// This many chains make the iptables mode write its input differently.
 #[test]
 fn a_thousand_chains_are_written_twice_and_removed() {
     in_both_modes(Family::V4, async |case, _| {

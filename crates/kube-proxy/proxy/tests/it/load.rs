@@ -1,4 +1,4 @@
-//! No connection is lost while the rules change: neither one that is being made nor one that is kept.
+//! No new or established connection is lost while the rules change.
 
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
@@ -9,22 +9,23 @@ use proxyrules::{Mode, Model};
 use serde_json::json;
 use tokio::sync::mpsc;
 
-use crate::rig::{Case, HOSTS, Seen, open, talk};
+use crate::fixture::{Case, HOSTS, Seen, open, talk};
 
 const CHANGES: usize = 20;
-/// New connections before the next change, at least; more are made while it is under way.
+/// The minimum number of new connections between changes. More are made during a change.
 const BETWEEN_CHANGES: usize = 50;
-/// Connections that a client keeps, and one in how many they are.
+/// The maximum number of connections that a client keeps open, and the interval at which it keeps one.
 const KEPT: (usize, usize) = (100, 20);
-/// Long enough for a busy machine. A first packet that passed untranslated would not be helped by any wait.
-const PATIENCE: Duration = Duration::from_secs(5);
+/// Long enough for a busy machine. If the first packet passed untranslated, no timeout would be long enough.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Connects until nobody listens to its reports any more, and tells how often. After each new connection it uses one of the old.
+/// Makes connections until `reports` is closed, and returns their number. After each new connection, it uses an old
+/// one.
 fn client(to: SocketAddr, reports: &mpsc::UnboundedSender<()>) -> usize {
     let mut kept: Vec<(TcpStream, Seen)> = Vec::new();
     let mut made = 0;
     while reports.send(()).is_ok() {
-        let stream = open(to, PATIENCE).expect("a new connection is accepted");
+        let stream = open(to, CONNECT_TIMEOUT).expect("a new connection is accepted");
         let seen = talk(&stream).expect("a new connection is answered");
         if made % KEPT.1 == 0 && kept.len() < KEPT.0 {
             kept.push((stream, seen));
@@ -37,7 +38,7 @@ fn client(to: SocketAddr, reports: &mpsc::UnboundedSender<()>) -> usize {
     made
 }
 
-/// Endpoints come, go and are all replaced, affinity is turned on and off, the layout changes, and now and then everything is written anew.
+/// Makes one change: adds, removes or replaces endpoints, toggles affinity, changes the layout, or forces a full sync.
 async fn change(case: Case, model: &mut Model, number: usize) {
     let (kernel, case) = (Kernel { mode: case.mode, family: case.family }, Case { compact: number % 8 >= 4, ..case });
     model.set_config(case.config());

@@ -1,4 +1,4 @@
-//! Which UDP flows are forgotten.
+//! Selection of the stale UDP flows to delete.
 
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
@@ -24,7 +24,7 @@ fn synced(ips: &[&str]) -> Model {
     model
 }
 
-/// Whether each of the entries, `destination>replier`, goes after that change.
+/// Returns whether the change makes each entry, written as `destination>replier`, stale.
 fn stale<const N: usize>(before: &[&str], after: &[&str], entries: [&str; N]) -> [bool; N] {
     let mut model = synced(before);
     model.apply_slice(&endpoints(after));
@@ -66,7 +66,7 @@ fn a_restarted_proxy_finds_flows_that_went_stale_meanwhile() {
 }
 
 #[test]
-fn a_flow_stays_with_who_still_serves_and_leaves_a_port_that_has_changed() {
+fn flows_survive_draining_but_not_a_port_change() {
     let (mut model, mut slice) = (synced(&["10.1.0.1"]), endpoints(&["10.1.0.1", "10.1.0.2"]));
     let draining = serde_json::from_value(json!({"ready": false, "terminating": true})).ok();
     slice.endpoints.as_mut().expect("two")[0].conditions = draining;

@@ -1,4 +1,4 @@
-//! Objects for the tests, in the JSON people write, and a model fed with them.
+//! Test objects, written as JSON, and a model that contains them.
 
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
@@ -67,7 +67,7 @@ pub fn model(config: Config, services: &[Service], slices: &[EndpointSlice]) -> 
     model
 }
 
-/// The restore input of a first sync on a virgin node.
+/// Returns the restore input of the first sync on a node without rules.
 pub fn rules(config: Config, services: &[Service], slices: &[EndpointSlice]) -> String {
     model(config, services, slices).full_sync(&Observed::default()).restore.expect("a full sync writes")
 }

@@ -1,4 +1,4 @@
-//! Whole rule sets as text: the lines that people grep for.
+//! Golden tests of whole rule sets, whose lines operators grep for.
 
 use proxyrules::{Config, Mode};
 use serde_json::json;

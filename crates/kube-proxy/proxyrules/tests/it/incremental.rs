@@ -108,15 +108,15 @@ fn a_service_without_endpoints_rewrites_one_bucket_of_a_large_cluster() {
     assert_eq!(restore.matches("-A KUBE-SERVICES ").count(), 2, "{restore}");
 }
 
-/// A slice of ns/svc with so many endpoints on this node, each of which has a chain.
-fn crowd(count: u16) -> EndpointSlice {
+/// Returns a slice of ns/svc with `count` endpoints on this node, each of which has a chain.
+fn local_slice(count: u16) -> EndpointSlice {
     let ips = Vec::from_iter((0..count).map(|n| format!("10.180.{}.{}", n / 256, n % 256)));
     slice("ns", "svc", &Vec::from_iter(ips.iter().map(|ip| (ip.as_str(), NODE, json!({})))))
 }
 
 #[test]
 fn many_chains_are_written_in_the_order_of_the_jumps_to_them() {
-    let restore = rules(config(), &[service("ns", "svc", "172.30.0.41", json!({}))], &[crowd(1000)]);
+    let restore = rules(config(), &[service("ns", "svc", "172.30.0.41", json!({}))], &[local_slice(1000)]);
     let after = |prefix: &str| Vec::from_iter(restore.split(prefix).skip(1).map(|rest| &rest[..16]));
     let mut filled = after("-A KUBE-SEP-");
     filled.dedup();
@@ -130,7 +130,7 @@ fn a_huge_change_has_all_chains_fetched_at_once() {
     let mut model = model(config(), &[service("ns", "svc", "172.30.0.41", json!({}))], &[]);
     model.full_sync(&Observed::default());
     for (endpoints, expected) in [(1000, false), (6000, true)] {
-        model.apply_slice(&crowd(endpoints));
+        model.apply_slice(&local_slice(endpoints));
         assert_eq!(model.sync().restore.expect("a change").contains("\n-S\n"), expected);
     }
 }
@@ -140,7 +140,7 @@ fn a_health_check_is_open_and_counts_whatever_the_first_port_has() {
     let ports = json!([{"name": "unserved", "port": 79}, {"name": "p80", "port": 80}]);
     let spec =
         json!({"type": "LoadBalancer", "externalTrafficPolicy": "Local", "healthCheckNodePort": 30000, "ports": ports});
-    let mut model = model(config(), &[service("ns", "svc", "172.30.0.41", spec)], &[crowd(2)]);
+    let mut model = model(config(), &[service("ns", "svc", "172.30.0.41", spec)], &[local_slice(2)]);
     let restore = model.full_sync(&Observed::default()).restore.expect("a full sync writes");
     assert!(restore.contains("--dport 30000 -j ACCEPT"), "{restore}");
     assert_eq!(Vec::from_iter(model.health_check_ports().map(|(_, check)| check.local_endpoints)), [2]);

@@ -1,4 +1,4 @@
-//! The rules as text, what packets experience under them, and that a sync writes only what changed.
+//! Tests of the rules' text, their effect on packets, and incremental syncs.
 
 mod conntrack;
 mod fixture;

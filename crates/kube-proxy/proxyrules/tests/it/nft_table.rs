@@ -1,4 +1,4 @@
-//! An nftables table in memory, changed by our transactions and as strict about them as the kernel, or stricter.
+//! An in-memory nftables table that applies our transactions, and validates them at least as strictly as the kernel.
 
 use std::collections::BTreeMap;
 
@@ -29,7 +29,7 @@ impl NftTable {
         }
     }
 
-    /// As `nft list chains` prints them.
+    /// Returns the chains as `nft list chains` prints them.
     pub fn listing(&self) -> String {
         let chains: String = self.chains.keys().map(|chain| format!("\tchain {chain} {{\n\t}}\n")).collect();
         format!("table ip other {{\n\tchain foreign {{\n\t}}\n}}\ntable ip kube-proxy {{\n{chains}}}\n")

@@ -1,4 +1,5 @@
-//! The interpreter for nftables rules: as the one for iptables, it follows every chance and panics on what it does not know.
+//! An interpreter of nftables rules. Like the one for iptables, it follows every random branch and panics on unknown
+//! syntax.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
@@ -6,8 +7,8 @@ use std::net::{IpAddr, SocketAddr};
 use crate::nft_table::NftTable;
 use crate::trace::{Packet, contains};
 
-/// The fate of the first packet of a connection, in the words of [`crate::trace::Tables::fate`].
-pub fn fate(table: &NftTable, local: &[IpAddr], packet: &Packet) -> String {
+/// Returns the outcome for the first packet of a connection, in the format of [`crate::trace::Tables::outcome`].
+pub fn outcome(table: &NftTable, local: &[IpAddr], packet: &Packet) -> String {
     let hook = if local.contains(&packet.source) { "nat-output" } else { "nat-prerouting" };
     let mut fates = BTreeSet::new();
     let mut draws = 1;
@@ -43,9 +44,9 @@ struct Walk<'a> {
     local: &'a [IpAddr],
     packet: Packet,
     marked: bool,
-    /// What `numgen random` yields, modulo its modulus.
+    /// The result of `numgen random`, before the modulus is applied.
     draw: u32,
-    /// The largest modulus seen: as many walks are needed.
+    /// The number of draws to try, which follows the largest modulus seen.
     draws: &'a mut u32,
 }
 
@@ -119,7 +120,8 @@ impl Walk<'_> {
             ["numgen", "random", "mod", "1", "offset", number, rest @ ..] => ((*number).to_owned(), rest),
             ["numgen", "random", "mod", modulus, rest @ ..] => {
                 let modulus: u32 = modulus.parse().expect("a number");
-                // Twice as many, so that rules in a row, each with a smaller modulus, all get their turn.
+                // Use twice the modulus, so that each of several consecutive rules with decreasing moduli matches some
+                // draw.
                 *self.draws = (*self.draws).max(2 * modulus);
                 ((self.draw % modulus).to_string(), rest)
             }
@@ -132,7 +134,7 @@ impl Walk<'_> {
     }
 }
 
-/// The IP header, as far as its addresses go.
+/// Returns an IP header up to the end of its addresses.
 fn header(source: IpAddr, destination: IpAddr) -> Vec<u8> {
     match (source, destination) {
         (IpAddr::V4(source), IpAddr::V4(destination)) => {

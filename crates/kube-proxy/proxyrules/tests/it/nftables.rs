@@ -1,4 +1,4 @@
-//! The nftables mode's transactions: as small as the change, and adding up to what a full sync writes.
+//! The nftables mode's transactions are proportional to the change, and add up to the table that a full sync writes.
 
 use std::collections::BTreeMap;
 
@@ -111,7 +111,7 @@ fn any_service(number: u64, random: &mut impl FnMut(u64) -> u64) -> Service {
     with_ingress(service, &either("1.2.3.5", "1.2.3.6"))
 }
 
-/// Which endpoint of a destination has which slot depends on the past, and means nothing.
+/// Normalizes the assignment of endpoints to slots, which depends on earlier syncs and has no meaning.
 fn in_order(mut table: NftTable) -> NftTable {
     for (_, map) in table.maps.iter_mut().filter(|(name, _)| name.starts_with("tcp-")) {
         let destination = |key: &String| key.rsplit_once(' ').map(|(destination, _)| destination.to_owned());

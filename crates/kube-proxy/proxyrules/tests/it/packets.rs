@@ -1,5 +1,4 @@
-//! What packets experience: the rules are judged by their effect, whatever their text, and must have the same in
-//! both modes, and in both layouts of iptables.
+//! Tests the rules by their effect on packets, which must be the same in both modes and in both iptables layouts.
 
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
@@ -37,18 +36,19 @@ impl BothModes {
         }
     }
 
-    /// The fate under iptables. nftables serves no node port on loopback, and refuses a wrong port of a cluster IP.
-    fn fate(&self, packet: &Packet) -> String {
-        let fate = self.iptables.fate(packet);
-        assert_eq!(self.compact.fate(packet), fate, "the compact layout differs for {packet:?}");
-        let expected = match fate.as_str() {
+    /// Returns the outcome under iptables. nftables differs in that it serves no node port on loopback, and rejects a
+    /// wrong port of a cluster IP.
+    fn outcome(&self, packet: &Packet) -> String {
+        let outcome = self.iptables.outcome(packet);
+        assert_eq!(self.compact.outcome(packet), outcome, "the compact layout differs for {packet:?}");
+        let expected = match outcome.as_str() {
             _ if packet.destination.is_loopback() => "unchanged",
             "unchanged" if VIP.parse() == Ok(packet.destination) => "REJECT",
             same => same,
         };
         let local = LOCAL.map(|ip| ip.parse().expect("an address"));
-        assert_eq!(nft_trace::fate(&self.nftables, &local, packet), expected, "nftables differs for {packet:?}");
-        fate
+        assert_eq!(nft_trace::outcome(&self.nftables, &local, packet), expected, "nftables differs for {packet:?}");
+        outcome
     }
 }
 
@@ -58,8 +58,8 @@ fn tables(config: Config, service: Service, endpoints: &[(&str, &str, Value)]) -
 }
 
 fn check(tables: &BothModes, expected: &[(&str, &str, u16, &str)]) {
-    for (source, destination, port, fate) in expected {
-        assert_eq!(tables.fate(&packet(source, destination, *port)), *fate, "{source} -> {destination}:{port}");
+    for (source, destination, port, outcome) in expected {
+        assert_eq!(tables.outcome(&packet(source, destination, *port)), *outcome, "{source} -> {destination}:{port}");
     }
 }
 
@@ -85,7 +85,7 @@ fn a_cluster_ip_reaches_all_ready_endpoints() {
             (CLIENT, VIP, 80, "10.180.0.1:80 masqueraded, 10.180.0.2:80 masqueraded"),
             (NODE_IP, VIP, 80, "10.180.0.1:80 masqueraded, 10.180.0.2:80 masqueraded"),
             (POD, VIP, 81, "unchanged"),
-            // Hairpin: to itself masqueraded, to the other one as it is.
+            // Hairpin traffic is masqueraded. Traffic to the other endpoint is not.
             (LOCAL_EP, VIP, 80, "10.180.0.1:80 masqueraded, 10.180.0.2:80"),
         ],
     );
@@ -164,11 +164,11 @@ fn draining_endpoints_serve_when_no_other_does() {
     let gone = json!({"conditions": {"ready": false, "serving": false, "terminating": true}});
     let plain = || service("ns1", "svc1", VIP, json!({}));
     let ready = (LOCAL_EP, NODE, json!({}));
-    let fate = |endpoints: &[(&str, &str, Value)], expected| {
+    let outcome = |endpoints: &[(&str, &str, Value)], expected| {
         check(&tables(config(), plain(), endpoints), &[(POD, VIP, 80, expected)]);
     };
-    fate(&[ready, (REMOTE_EP, "b", draining.clone())], "10.180.0.1:80");
-    fate(&[(LOCAL_EP, NODE, gone), (REMOTE_EP, "b", draining)], "10.180.0.2:80");
+    outcome(&[ready, (REMOTE_EP, "b", draining.clone())], "10.180.0.1:80");
+    outcome(&[(LOCAL_EP, NODE, gone), (REMOTE_EP, "b", draining)], "10.180.0.2:80");
 }
 
 #[test]
@@ -206,7 +206,7 @@ fn a_new_client_of_a_service_with_affinity_may_reach_any_endpoint() {
 fn hints_keep_traffic_near_only_when_complete() {
     let here = json!({"hints": {"forNodes": [{"name": NODE}], "forZones": [{"name": "z1"}]}});
     let there = json!({"hints": {"forNodes": [{"name": "b"}], "forZones": [{"name": "z2"}]}});
-    let fate = |zone: Option<&str>, endpoints: [Value; 2], expected| {
+    let outcome = |zone: Option<&str>, endpoints: [Value; 2], expected| {
         let mut config = config();
         config.zone = zone.map(str::to_owned);
         let [first, second] = endpoints;
@@ -214,11 +214,11 @@ fn hints_keep_traffic_near_only_when_complete() {
         check(&tables(config, service("ns1", "svc1", VIP, json!({})), &endpoints), &[(POD, VIP, 80, expected)]);
     };
     let zone_only = |zone: &str| json!({"hints": {"forZones": [{"name": zone}]}});
-    fate(None, [here.clone(), there], "10.180.0.1:80");
-    fate(None, [here.clone(), json!({})], "10.180.0.1:80, 10.180.0.2:80");
-    fate(Some("z2"), [zone_only("z1"), zone_only("z2")], "10.180.0.2:80");
-    fate(Some("z3"), [zone_only("z1"), zone_only("z2")], "10.180.0.1:80, 10.180.0.2:80");
-    fate(Some("z1"), [here, json!({})], "10.180.0.1:80, 10.180.0.2:80");
+    outcome(None, [here.clone(), there], "10.180.0.1:80");
+    outcome(None, [here.clone(), json!({})], "10.180.0.1:80, 10.180.0.2:80");
+    outcome(Some("z2"), [zone_only("z1"), zone_only("z2")], "10.180.0.2:80");
+    outcome(Some("z3"), [zone_only("z1"), zone_only("z2")], "10.180.0.1:80, 10.180.0.2:80");
+    outcome(Some("z1"), [here, json!({})], "10.180.0.1:80, 10.180.0.2:80");
 }
 
 #[test]
@@ -239,9 +239,9 @@ fn udp_and_sctp_are_not_tcp() {
     let slice = crate::fixture::slice_of("p80", "SCTP", "ns1", "svc1", &[(REMOTE_EP, "b", json!({}))]);
     let tables = BothModes::new(config(), service, slice);
     let mut sctp = packet(POD, VIP, 80);
-    assert_eq!(tables.fate(&sctp), "unchanged");
+    assert_eq!(tables.outcome(&sctp), "unchanged");
     sctp.protocol = "sctp";
-    assert_eq!(tables.fate(&sctp), "10.180.0.2:80");
+    assert_eq!(tables.outcome(&sctp), "10.180.0.2:80");
 }
 
 #[test]
@@ -249,6 +249,6 @@ fn a_pod_of_another_node_reaches_itself_by_a_local_node_port() {
     let service = load_balancer(json!({"externalTrafficPolicy": "Local"}));
     let tables = tables(config(), service, &[(REMOTE_EP, "b", json!({}))]);
     for layout in [tables.iptables, tables.compact] {
-        assert_eq!(layout.fate(&packet(REMOTE_EP, NODE_IP, 3001)), "10.180.0.2:80 masqueraded");
+        assert_eq!(layout.outcome(&packet(REMOTE_EP, NODE_IP, 3001)), "10.180.0.2:80 masqueraded");
     }
 }

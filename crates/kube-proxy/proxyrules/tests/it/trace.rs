@@ -1,8 +1,8 @@
-//! A little interpreter of iptables rules: a packet goes in, its fate comes out.
+//! A small interpreter of iptables rules, which returns the outcome for a packet.
 //!
-//! It knows exactly the matches and targets that our rules use and panics on any other, so a new one cannot slip
-//! through untested. Where a rule matches by chance, both outcomes are followed: the fate lists every endpoint that the
-//! packet may reach.
+//! It supports exactly the matches and targets that our rules use, and panics on any other, so a new one cannot go
+//! untested. If a rule matches randomly, both branches are followed, so the outcome lists every endpoint that the
+//! packet can reach.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
@@ -59,8 +59,9 @@ impl Tables {
         tables
     }
 
-    /// The fate of the first packet of a connection; from the node itself when its source is local.
-    pub fn fate(&self, packet: &Packet) -> String {
+    /// Returns the outcome for the first packet of a connection. A packet with a local source comes from the node
+    /// itself.
+    pub fn outcome(&self, packet: &Packet) -> String {
         let from_node = self.local.contains(&packet.source);
         let mut fates = BTreeSet::new();
         let entry = if from_node { "OUTPUT" } else { "PREROUTING" };
@@ -94,7 +95,7 @@ impl Tables {
         fates.into_iter().collect::<Vec<_>>().join(", ")
     }
 
-    /// Every way through a chain: its verdict with the state at the end.
+    /// Returns the verdict and final state of every path through a chain.
     fn run(&self, table: &str, chain: &str, packet: &Packet, state: State) -> Vec<(Verdict, State)> {
         let rules = self.chains.get(&(table.to_owned(), chain.to_owned()));
         let mut open = vec![state];
@@ -149,7 +150,7 @@ impl Tables {
         }
     }
 
-    /// Does the rule match, and is that only by chance?
+    /// Returns whether the rule matches, and whether the match is random.
     fn matches(&self, rule: &[String], packet: &Packet, state: &State) -> (bool, bool) {
         let (mut matched, mut chance, mut negate) = (true, false, false);
         let mut words = rule.iter().map(String::as_str);
@@ -205,7 +206,7 @@ pub fn contains(net: &str, ip: IpAddr) -> bool {
     net.parse::<IpNet>().map_or_else(|_| net.parse() == Ok(ip), |net| net.contains(&ip))
 }
 
-/// Words, with a quoted one kept whole.
+/// Splits a line into words. A quoted string is one word.
 fn split(line: &str) -> Vec<String> {
     let mut words = Vec::new();
     for (i, part) in line.split('"').enumerate() {

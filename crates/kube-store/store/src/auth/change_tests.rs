@@ -1,4 +1,4 @@
-//! What each change refuses, and what it leaves behind.
+//! The errors and effects of each auth change.
 
 use super::*;
 use crate::auth::store::Store;
@@ -64,7 +64,7 @@ fn disable() -> Change {
     Change::Disable(pb::AuthDisableRequest {})
 }
 
-/// Applies a change and says what it does to the revision: a refused one does nothing.
+/// Applies a change, and checks its result and its effect on the auth revision. A rejected change must have none.
 fn check(store: &mut Store, change: Change, expected: Result<(Effect, u64), Error>) {
     let before = store.revision();
     let words = format!("{change:?}");

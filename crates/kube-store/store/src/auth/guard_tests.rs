@@ -1,4 +1,4 @@
-//! What a user may do who reads `app/` and writes `app/lock` and `own`.
+//! Permission checks for a user who may read `app/` and write `app/lock` and `own`.
 
 use super::*;
 use crate::auth::ROOT;
@@ -37,7 +37,7 @@ fn principal(store: &Store, user: &str) -> Principal {
     Principal::User(Caller { user: user.to_owned(), revision: store.revision() })
 }
 
-/// Ann and root ask for the same; root always may.
+/// Runs the same check as ann and as root. Root is always allowed.
 fn check(check: impl Fn(Guard<'_>) -> Result<(), Error>, expected: Result<(), Error>) {
     let store = store();
     assert_eq!(check(store.guard(&principal(&store, "ann"))), expected);
@@ -147,7 +147,7 @@ fn administration() {
 }
 
 #[test]
-fn who_was_identified_earlier_is_asked_again() {
+fn an_old_auth_revision_is_rejected() {
     let mut store = store();
     let (ann, root) = (principal(&store, "ann"), principal(&store, ROOT));
     let gone = principal(&store, "gone");

@@ -137,7 +137,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_was_written_last_is_read(steps in prop::collection::vec((any::<bool>(), 0_usize..90, 1_usize..12), 1..60)) {
+        fn reads_return_the_latest_write(steps in prop::collection::vec((any::<bool>(), 0_usize..90, 1_usize..12), 1..60)) {
             const PAGE: usize = 4096;
             let storage = storage();
             let mut expected = vec![0; 102 * PAGE];

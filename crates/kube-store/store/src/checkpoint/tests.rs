@@ -1,4 +1,4 @@
-//! Checkpoints across crashes, damage and clearing up.
+//! Checkpoints across crashes, corruption and cleanup.
 
 use std::io;
 use std::sync::{Arc, Mutex};
@@ -15,7 +15,7 @@ use super::scan::scan;
 use super::{Checkpoint, Redb};
 use crate::state::State;
 
-/// Disks write sectors whole.
+/// Disks write a sector atomically.
 const SECTOR_BYTES: usize = 512;
 
 #[derive(Debug, Clone)]
@@ -43,13 +43,13 @@ fn apply(file: &mut Vec<u8>, step: &Step) {
 
 #[derive(Debug, Default)]
 struct Platter {
-    /// What a power loss leaves for sure.
+    /// The contents that survive a power loss.
     synced: Vec<u8>,
-    /// What has happened since the last sync.
+    /// The steps since the last sync.
     unsynced: Vec<Step>,
-    /// What the process sees.
+    /// The contents that the process sees.
     seen: Vec<u8>,
-    /// Steps until the power goes; `None` is never.
+    /// The number of steps until the power fails. `None` means never.
     left: Option<usize>,
     written_bytes: usize,
     read_bytes: usize,
@@ -74,8 +74,8 @@ impl Platter {
         Ok(())
     }
 
-    /// What is found after the power came back: of each step since the last sync, and of each
-    /// sector of a write, nobody knows whether it reached the disk.
+    /// Returns the contents after a power loss. `reached` decides, for each unsynced step and each sector of a write,
+    /// whether it reached the disk.
     fn after_power_loss(&self, mut reached: impl FnMut() -> bool) -> Vec<u8> {
         let mut file = self.synced.clone();
         for step in &self.unsynced {
@@ -153,7 +153,7 @@ fn put(state: &mut State, key: &str, value: Vec<u8>) {
     state.applied.index += 1;
 }
 
-/// A state that changes and is saved step by step: puts of all sizes, a deletion, a compaction.
+/// Changes the state for one round, with puts of all sizes, a deletion and a compaction.
 fn change(state: &mut State, round: u8) {
     for n in 0..12_u8 {
         put(state, &format!("{}", n % 7), vec![round; usize::from(n) * 211]);
@@ -174,8 +174,8 @@ fn assert_same(found: &State, expected: &State) {
     assert_eq!(found.kv.records(), expected.kv.records());
 }
 
-/// Saves one change more, with the power going after `steps`. Returns the disk and whether the
-/// power lasted until everything was done.
+/// Saves one more change, with a power loss after `steps`. Returns the disk, whether the save succeeded, and whether
+/// the power lasted to the end.
 fn save_until_power_loss(before: &[u8], rounds: u8, steps: usize) -> (Disk, bool, bool) {
     let disk = Disk::holding(before.to_vec());
     let mut state = saved_state(rounds);
@@ -197,9 +197,8 @@ fn saved_state(rounds: u8) -> State {
     state
 }
 
-/// The power goes before every single step of opening, saving and closing, and any part of the
-/// unsynced sectors reaches the disk: the last checkpoint is there, or the new one, and the new
-/// one for sure once `save` has returned.
+/// The power fails before each step of opening, saving and closing, and any subset of the unsynced sectors reaches the
+/// disk. The old or the new checkpoint must be found, and the new one if `save` has returned.
 #[test]
 fn a_crash_between_any_two_steps_leaves_a_whole_checkpoint() {
     let created = Disk::default();
@@ -212,7 +211,7 @@ fn a_crash_between_any_two_steps_leaves_a_whole_checkpoint() {
             let (disk, saved, lasted) = save_until_power_loss(&before, rounds, steps);
             for seed in 0..6 {
                 let mut rng = StdRng::seed_from_u64(seed);
-                // None, all, and some of what was not synced.
+                // The probability that an unsynced sector reaches the disk.
                 let odds = [0.0, 1.0, 0.5, 0.5, 0.1, 0.9][usize::try_from(seed).expect("small")];
                 let left = disk.with(|p| p.after_power_loss(|| rng.random_bool(odds)));
                 let found = Redb::on(Disk::holding(left)).and_then(|mut c| c.load());
@@ -261,7 +260,7 @@ fn a_checkpoint_follows_its_state_and_can_be_replaced() {
     assert!(checkpoint.save(&other.head(), late).is_err(), "what is saved must be newer");
 }
 
-/// The engine makes durable whatever was committed when it is closed.
+/// When redb is closed, it makes everything that was committed durable.
 #[test]
 fn a_save_that_fails_halfway_leaves_the_last_checkpoint() {
     let disk = Disk::default();
@@ -298,12 +297,12 @@ fn space_is_given_back() {
     put(&mut state, "last", Vec::new());
     state.kv.compact(state.kv.revision()).expect("goes forward");
     save(&mut checkpoint, &mut state).expect("saved");
-    // As if a crash had cut an earlier attempt short.
+    // Simulate an earlier attempt that a crash interrupted.
     std::fs::write(dir.path().join("state.redb.new"), "half").expect("writable");
     checkpoint.tidy(false).expect("tidied");
     let held = u64::try_from(10 * value).expect("small");
     assert!(checkpoint.size_on_disk() < held * MAX_SPACE_PERCENT / 100, "{}", checkpoint.size_on_disk());
-    // The file that took the place is the one that is written on.
+    // Later saves must go to the replacement file.
     put(&mut state, "after", Vec::new());
     save(&mut checkpoint, &mut state).expect("saved");
     drop(checkpoint);
@@ -351,7 +350,7 @@ fn releasing_memory_writes_nothing_and_loses_nothing() {
             assert!(!checkpoint.is_installed().expect("reopens"));
             assert!(checkpoint.release_memory());
         }
-        // What a restart would find, by the scan and by redb's full check.
+        // Check the state that a restart would find, with the scan and with redb's full check.
         let disk = Disk::holding(file());
         assert_same(&scan(&|offset, out| disk.read(offset, out).map_err(io::Error::other)).expect("intact").0, &state);
         let engine = Engine::on(disk, false).expect("opens");
@@ -377,7 +376,7 @@ fn releasing_memory_does_not_make_the_file_larger() {
     assert!(released <= kept * 11 / 10, "{released} bytes instead of {kept}");
 }
 
-/// Far more than the engine's cache holds, and half of it replaced.
+/// Writes far more than redb's cache holds, and then replaces half of it.
 #[test]
 fn a_large_checkpoint_is_written_once() {
     const KEYS: usize = 4_000;
@@ -399,12 +398,12 @@ fn a_large_checkpoint_is_written_once() {
         put(&mut state, &n.to_string(), vec![2; VALUE_BYTES]);
     }
     state.kv.compact(state.kv.revision()).expect("goes forward");
-    // Every old page holds something that goes; the engine moves what stays together only where little is left.
+    // Every old page loses some records. redb merges the remaining ones only where a page is nearly empty.
     let bytes = saved(&mut state);
     assert!(bytes < (KEYS + KEYS / 2) * VALUE_BYTES * 4 / 3, "{bytes} bytes for {} new values", KEYS / 2);
 }
 
-/// One byte of the file is wrong: the checkpoint is refused, or the byte did not matter.
+/// With one corrupt byte, the checkpoint must be rejected or load unchanged.
 #[test]
 fn damage_is_refused() {
     let disk = Disk::default();
@@ -432,7 +431,7 @@ fn damage_is_refused() {
 fn killed(seed: u64) -> (State, Vec<u8>) {
     let (disk, mut state, mut rng) = (Disk::default(), State::default(), StdRng::seed_from_u64(seed));
     let mut checkpoint = Redb::on(disk.clone()).expect("opens");
-    // They make the header larger than a page.
+    // The leases make the header larger than a page.
     (1..2000).for_each(|id| state.kv.grant(id, 60).expect("a new lease"));
     for round in 0..3 {
         for n in 0..150 {

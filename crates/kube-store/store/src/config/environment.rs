@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn what_etcd_would_not_know_either_is_named() {
+    fn variables_unknown_to_etcd_are_reported() {
         let variables = ["PATH", "ETCD_NAME", "ETCD_PROXY", "ETCD_SERVICE_HOST", "ETCD_NMAE"].map(str::to_owned);
         assert_eq!(unrecognized(variables.into_iter()), ["ETCD_NMAE", "ETCD_SERVICE_HOST"]);
     }

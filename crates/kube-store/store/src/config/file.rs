@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_empty_is_not_set() {
+    fn empty_values_count_as_unset() {
         let tls = "cert-file: '', key-file: \"\", trusted-ca-file: '', allowed-cn: ''";
         let config = said(&format!(
             "data-dir: d\nwal-dir: ''\nauto-compaction-mode: ''\nauto-compaction-retention: 1\n\

@@ -93,7 +93,7 @@ fn the_file_speaks_etcds_keys() {
 }
 
 #[test]
-fn who_is_a_member_need_not_be_named_again() {
+fn an_existing_member_need_not_be_in_the_initial_cluster() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let path = dir.path().to_str().expect("ascii");
     let flags = ["--name", "b", "--data-dir", path, "--initial-cluster", "a=http://127.0.0.1:2380"];

@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn what_asks_for_nothing_is_taken() {
+    fn unsupported_flags_are_accepted_with_harmless_values() {
         let taken: [&[&str]; 17] = [
             &["--logger=zap"],
             &["--log-outputs=stderr"],
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_had_is_not_passed_over_in_the_environment() {
+    fn unsupported_environment_variables_are_rejected() {
         let check = |name: &'static str, value: &'static str| {
             check_environment(|asked| (asked == name).then(|| value.into())).map_err(|error| error.to_string())
         };

@@ -135,7 +135,7 @@ mod tests {
     use crate::incarnations;
 
     #[test]
-    fn only_the_own_cluster_is_heard() {
+    fn only_members_of_the_same_cluster_are_accepted() {
         let member = |cluster_id, from| Identity { cluster_id, from, ..Identity::default() };
         let me = member(0xabc, 1);
         let check = |caller: Identity, to: u64, expected: Result<u64, Code>| {
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_that_lost_its_data_is_not_heard_nor_told() {
+    fn a_member_that_lost_its_data_is_rejected_in_both_directions() {
         let dirs = [(); 3].map(|()| tempfile::tempdir().expect("a temporary directory"));
         let member = |from, dir: usize| {
             let incarnations = Arc::new(incarnations::open(dirs[dir].path()).expect("writable"));

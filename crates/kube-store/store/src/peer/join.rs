@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_becomes_a_member_has_the_time_of_the_others() {
+    fn a_joining_member_needs_a_synchronized_clock() {
         let check = |clock_ms: u64, may: bool| {
             let found = MembersResponse { clock_ms, ..MembersResponse::default() };
             assert_eq!(check_clock(1_000_000, &found).is_ok(), may, "{clock_ms}");

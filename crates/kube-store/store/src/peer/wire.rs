@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_unknown_is_dropped() {
+    fn unknown_message_and_entry_types_are_dropped() {
         let check = |wire: RaftMessage| assert_eq!(from_wire(wire), None);
         check(RaftMessage { r#type: 99, ..RaftMessage::default() });
         let entries = vec![LogEntry { kind: 9, ..LogEntry::default() }];

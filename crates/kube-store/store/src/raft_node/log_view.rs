@@ -327,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn what_waits_is_counted_until_it_is_settled() {
+    fn waiting_entries_are_counted_until_they_are_settled() {
         let mut view = large(1..=4, Retention::of(10));
         let one = view.bytes / 4;
         assert_eq!(view.waiting_bytes(), 4 * one);
@@ -345,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_peer_lacks_stays_longer_than_the_rest() {
+    fn entries_that_a_follower_needs_are_kept_longer() {
         let first_left = |kept: Retention, lacked: FollowerLag| {
             let mut view = large(1..=400, kept);
             view.trim(400, lacked);
@@ -365,7 +365,7 @@ mod tests {
     }
 
     #[test]
-    fn what_gives_way_counts_no_more() {
+    fn overwritten_entries_are_not_counted() {
         let mut view = large(1..=3, Retention::of(10));
         let one = view.bytes / 3;
         view.append(&[Entry { index: 2, term: 2, ..Entry::default() }]);

@@ -77,7 +77,7 @@ fn elect(core: &mut Core) {
 
 /// A member sends nothing during a slow apply, so its peers must get the entry first and be equally busy.
 #[test]
-fn peers_hear_of_what_takes_long_before_it_is_done() {
+fn the_commit_index_is_sent_before_a_slow_apply() {
     let mut core = member(vec![1, 2, 3], 1_000);
     elect(&mut core);
     hear(&mut core, MessageType::MsgAppendResponse, 1, 1);
@@ -100,7 +100,7 @@ fn peers_hear_of_what_takes_long_before_it_is_done() {
 }
 
 #[test]
-fn what_a_terms_leader_proposes_ends_with_the_term() {
+fn a_proposal_bound_to_a_past_term_is_rejected() {
     let mut core = leader(1_000);
     let term = core.node.raft.term;
     for (bound_to, refused) in [(term - 1, true), (term, false)] {
@@ -126,7 +126,7 @@ fn persist(core: &mut Core) {
 
 /// Raft silently drops forwarded proposals during a leadership transfer.
 #[test]
-fn who_has_given_up_takes_no_place() {
+fn abandoned_proposals_are_dropped() {
     let mut core = leader(1_000);
     let lease = || Op::LeaseRevoke(pb::LeaseRevokeRequest { id: 1 });
     let (waiting, _answered) = proposal(lease());
@@ -173,7 +173,7 @@ fn said(core: &Core, kind: MessageType) -> usize {
 
 /// Reads wait for the leader's response, but never for a disk.
 #[test]
-fn the_leader_is_heard_before_the_log_is_durable() {
+fn heartbeat_responses_do_not_wait_for_the_wal() {
     let mut core = member(vec![1, 2, 3], 1_000);
     hear(&mut core, MessageType::MsgHeartbeat, 3, 0);
     assert!(core.effects.writes.iter().any(|write| matches!(write, Write::Append { .. })), "the term is to be written");
@@ -187,7 +187,7 @@ fn the_leader_is_heard_before_the_log_is_durable() {
 /// A member that is silent while it writes a large snapshot would count as down. With one more failure, the leader
 /// would lose its quorum.
 #[test]
-fn who_installs_a_snapshot_answers_the_leader() {
+fn heartbeats_are_answered_during_a_snapshot_install() {
     const INDEX: u64 = 60;
     let mut core = member(vec![1, 2, 3], 1_000);
     let conf = ConfState { voters: vec![1, 2, 3], ..ConfState::default() };
@@ -229,7 +229,7 @@ fn elected() -> Core {
 /// Entries that an active follower lacks are kept. With a snapshot instead, it would lack newer entries by the time it
 /// has installed it, and never catch up.
 #[test]
-fn what_is_kept_is_what_a_peer_lacks_that_was_heard_of() {
+fn entries_are_kept_for_recently_active_followers() {
     let mut core = elected();
     let lacked = |core: &Core| core.followers.first_needed_index(&core.node.raft, &core.clock);
     hear(&mut core, MessageType::MsgAppendResponse, 1, 1);
@@ -312,7 +312,7 @@ fn a_leader_whose_disk_hangs_lets_another_lead() {
 
 /// The member has lost the end of its log, including entries that count toward a quorum.
 #[test]
-fn a_member_without_what_it_has_acknowledged_ends() {
+fn a_member_that_lost_acknowledged_entries_stops() {
     let mut core = member(vec![1, 2, 3], 1_000);
     committed(&mut core, &[EntryType::EntryNormal]);
     let mut message = Message { from: 2, to: 1, term: 1, commit: 2, ..Message::default() };
@@ -418,7 +418,7 @@ fn a_member_takes_no_more_than_its_disk_writes() {
 }
 
 #[test]
-fn who_leads_no_more_stops_the_snapshots_it_was_sending() {
+fn a_deposed_leader_stops_sending_snapshots() {
     let mut core = leader(100);
     core.effects = Effects::default();
     hear(&mut core, MessageType::MsgHeartbeat, 9, 0);
@@ -427,7 +427,7 @@ fn who_leads_no_more_stops_the_snapshots_it_was_sending() {
 
 /// Otherwise the proposal would stay in flight, and keep the member from shutting down.
 #[test]
-fn who_is_left_alone_lets_go_of_what_it_had_forwarded() {
+fn the_last_member_drops_abandoned_forwarded_proposals() {
     let mut core = leader(100);
     assert!(!core.needs_clock());
     let (forwarded, answer) = proposal(Op::Put(pb::PutRequest::default()));
@@ -458,7 +458,7 @@ fn another_leads(core: &mut Core, entries: Vec<Entry>) {
 
 /// The first entry of the next term shows whether the previous leader had appended a proposal.
 #[test]
-fn what_did_not_come_into_a_log_is_proposed_anew() {
+fn a_proposal_lost_with_its_leader_is_proposed_again() {
     for came in [false, true] {
         let mut core = member(vec![1, 2, 3], 1_000);
         hear(&mut core, MessageType::MsgHeartbeat, 1, 0);
@@ -546,7 +546,7 @@ fn writes_wait_while_the_lead_is_handed_over() {
 
 /// Past bug: a needless second snapshot followed the first, and writes through that follower timed out.
 #[test]
-fn what_a_peer_had_before_its_snapshot_is_behind_it() {
+fn a_stale_append_response_causes_no_second_snapshot() {
     let mut core = elected();
     for key in ["a", "b", "c"] {
         core.take(Input::Propose(proposal(put_of(key)).0)).expect("taken");

@@ -223,7 +223,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nobody_goes_back_to_an_older_version() {
+    fn downgrades_are_rejected() {
         let check = |action, version, expected| assert_eq!(no_downgrade(action, version), expected, "{version}");
         check(DowngradeAction::Validate, "3.5", Refusal::BadDowngradeTarget);
         check(DowngradeAction::Enable, "3.5.0", Refusal::BadDowngradeTarget);

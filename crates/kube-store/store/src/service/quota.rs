@@ -116,7 +116,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_finds_no_room_beside_others_is_not_refused_for_them() {
+    fn a_write_blocked_by_reservations_waits() {
         let room = Arc::new(Quota::default());
         let Admission::Fits(first) = room.take(10, 60, 100) else { panic!("it fits") };
         assert!(matches!(room.take(10, 30, 100), Admission::Fits(_)), "and is done at once");

@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn what_one_key_signs_the_other_accepts() {
+    fn the_public_key_verifies_tokens_of_the_private_key() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         write_keys(dir.path(), "a.key", "a.pub");
         write_keys(dir.path(), "b.key", "b.pub");

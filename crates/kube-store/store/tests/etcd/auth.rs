@@ -21,7 +21,7 @@ const PERMISSION_DENIED: i32 = 7;
 const FAILED_PRECONDITION: i32 = 9;
 const UNAUTHENTICATED: i32 = 16;
 
-/// Hashing is made cheap: what it costs is not tested.
+/// Makes password hashing cheap, because its cost is not under test.
 pub const CHEAP: [&str; 2] = ["--bcrypt-cost", "4"];
 
 pub fn check<T: std::fmt::Debug>(answer: Result<T, etcd_client::Error>, code: i32, words: &str) {
@@ -44,7 +44,7 @@ pub async fn add_users(client: &mut Client) {
     client.user_grant_role("ann", "app").await.expect("user and role are there");
 }
 
-/// A server with authentication enabled, and its root.
+/// Starts a server with authentication enabled, and returns it with a client for root.
 async fn secured(flags: &[&str]) -> (Server, Client) {
     let server = Server::start(&[&CHEAP[..], flags].concat());
     let mut client = server.client().await;
@@ -147,7 +147,7 @@ async fn a_lease_is_guarded_by_its_keys() {
     assert_eq!(root.get("other", None).await.expect("root may").count(), 0);
 }
 
-/// Nobody asks for it but the server itself.
+/// The server revokes an expired lease on its own authority, without a user.
 #[tokio::test]
 async fn a_lease_runs_out() {
     let (_server, mut root) = secured(&[]).await;
@@ -213,9 +213,9 @@ async fn a_right_that_is_taken_is_gone_at_once() {
     check(ann.get("app/x", None).await, UNAUTHENTICATED, "invalid auth token");
 }
 
-/// Other changes of users do not matter to who waits; that the right is gone does, and so is the place then.
+/// Unrelated auth changes do not affect a waiter. If it has lost its permission, it is rejected and its key is deleted.
 #[tokio::test]
-async fn who_waits_for_a_lock_is_judged_when_it_is_free() {
+async fn a_lock_waiter_is_authorized_again_when_the_lock_is_free() {
     let (server, mut root) = secured(&[]).await;
     let locks = Permission::new(PermissionType::Readwrite, "l/").with_range_end("l0");
     root.role_add("locks").await.expect("a new role");
@@ -241,7 +241,7 @@ async fn who_waits_for_a_lock_is_judged_when_it_is_free() {
     }
 }
 
-/// Over a kill the log has everything, over an orderly end the checkpoint.
+/// Covers recovery from the WAL after a kill, and from the checkpoint after a clean shutdown.
 #[tokio::test]
 async fn users_and_roles_outlive_the_process() {
     let (mut server, mut root) = secured(&["--snapshot-count", "4"]).await;
@@ -282,9 +282,9 @@ async fn a_certificate_names_its_user() {
     check(failed, INVALID_ARGUMENT, "authentication failed, invalid user ID or password");
 }
 
-/// A trusted authority alone says who may connect, not who they are.
+/// A trusted CA alone decides who may connect, but does not identify the user.
 #[tokio::test]
-async fn a_certificate_names_nobody_unless_asked_to() {
+async fn a_certificate_identifies_a_user_only_with_client_cert_auth() {
     let (server, _) = secured(&["--client-cert-auth=false"]).await;
     let ca = server.path("ca.crt");
     let mut ann = server.client_with(&ca, Some(server.identity_of("ann"))).await;
@@ -304,12 +304,12 @@ async fn signed_tokens_carry_the_revision() {
     let (mut server, _) = secured(&["--auth-token", &option]).await;
     let mut ann = server.client_as("ann", "ann's").await.expect("the right password");
     ann.get("app/x", None).await.expect("granted");
-    // What is signed needs no memory.
+    // A signed token needs no state in the server, so it survives a restart.
     server.kill();
     server.restart();
     let deadline = Instant::now() + DEADLINE;
     while let Err(error) = ann.get("app/x", None).await {
-        // The old connection has to be found dead first.
+        // The client must first notice that the old connection is dead.
         assert!(error.to_string().contains("transport"), "{error}");
         assert!(Instant::now() < deadline, "{error}");
     }
@@ -321,7 +321,7 @@ async fn signed_tokens_carry_the_revision() {
     ann.get("app/x", None).await.expect("granted");
 }
 
-/// Nothing of a password is on the disk.
+/// No plaintext password is written to disk.
 #[tokio::test]
 async fn passwords_are_kept_as_hashes() {
     let (mut server, mut root) = secured(&[]).await;

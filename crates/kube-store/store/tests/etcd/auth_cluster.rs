@@ -1,4 +1,4 @@
-//! Authentication on three members: what is decided through one holds on all, and stays when the leader goes.
+//! Authentication on three members. A change through one member applies on all, and survives the loss of the leader.
 
 use std::time::Duration;
 
@@ -9,14 +9,14 @@ use crate::auth::{CHEAP, INVALID_ARGUMENT, add_users, check, denied};
 use crate::cluster::Cluster;
 use crate::harness::{DEADLINE, Server, refusal};
 
-/// Three members with authentication enabled, and root at each of them.
+/// Three members with authentication enabled, and a root client for each.
 struct Secured {
     cluster: Cluster,
     roots: Vec<Client>,
 }
 
 impl Secured {
-    /// Enabled through a follower. A read sees it on every member, and every member asks from then on.
+    /// Enables authentication through a follower, and waits until every member enforces it.
     async fn start() -> Secured {
         let cluster = Cluster::start(&CHEAP);
         let mut client = cluster.client(cluster.a_follower().await).await;
@@ -25,21 +25,21 @@ impl Secured {
         client.auth_enable().await.expect("root is there");
         let mut roots = Vec::new();
         for server in &cluster.servers {
-            nobody_reads(server).await;
+            check_anonymous_read_fails(server).await;
             roots.push(server.client_as("root", "root's").await.expect("the right password"));
         }
         Secured { cluster, roots }
     }
 
     async fn leader(&mut self) -> usize {
-        timeout(DEADLINE, self.cluster.leader_told(&mut self.roots)).await.expect("a leader is elected")
+        timeout(DEADLINE, self.cluster.leader_from_status(&mut self.roots)).await.expect("a leader is elected")
     }
 
     async fn ann(&self, n: usize) -> Client {
         login(&self.cluster.servers[n], "ann", "ann's").await
     }
 
-    /// Until a member knows what was decided through others: it reads the newest users and roles.
+    /// Waits until member `n` has applied the auth changes made through other members, by reading the roles.
     async fn settle(&mut self, n: usize) {
         self.roots[n].role_list().await.expect("root may");
     }
@@ -49,17 +49,17 @@ impl Secured {
     }
 }
 
-async fn nobody_reads(server: &Server) {
+async fn check_anonymous_read_fails(server: &Server) {
     check(server.client().await.get("app/x", None).await, INVALID_ARGUMENT, "user name is empty");
 }
 
-/// As soon as there is a leader.
+/// Logs in, retrying until there is a leader.
 async fn login(server: &Server, user: &str, password: &str) -> Client {
-    surely(async || server.client_as(user, password).await).await
+    with_retry(async || server.client_as(user, password).await).await
 }
 
-/// Retries what a change of leaders may refuse, and nothing else.
-async fn surely<T>(mut ask: impl AsyncFnMut() -> Result<T, Error>) -> T {
+/// Retries only the errors that a leader change can cause.
+async fn with_retry<T>(mut ask: impl AsyncFnMut() -> Result<T, Error>) -> T {
     let trying = async {
         loop {
             match ask().await {
@@ -72,7 +72,7 @@ async fn surely<T>(mut ask: impl AsyncFnMut() -> Result<T, Error>) -> T {
     timeout(DEADLINE, trying).await.expect("a quorum answers")
 }
 
-/// The client goes on at another member, with the token that it has.
+/// Moves the client to another member. It keeps its token.
 async fn go(client: &Client, from: &Server, to: &Server) {
     client.add_endpoint(to.client_url()).await.expect("a valid endpoint");
     client.remove_endpoint(from.client_url()).await.expect("a valid endpoint");
@@ -103,7 +103,7 @@ async fn tokens_and_permissions_hold_on_every_member() {
     denied(ann.put("late", "", None).await);
     denied(ann.get("late", None).await);
 
-    // Whoever knows a lease may renew it through any member, whose keys it ever has.
+    // Any user who knows a lease's ID may renew it through any member, regardless of the keys attached to it.
     let lease = ann.lease_grant(600, None).await.expect("any user may").id();
     let attach = || Some(PutOptions::new().with_lease(lease));
     ann.put("app/lock", "", attach()).await.expect("granted");
@@ -134,19 +134,19 @@ async fn authentication_survives_the_leader() {
     secured.roots[old].role_add("last").await.expect("root may");
     secured.cluster.servers[old].kill();
 
-    // The token was given out under the leader that was. It holds, at either member that is left.
+    // The token was issued under the previous leader. It is still valid at both remaining members.
     let mut kept = secured.roots[first].clone();
-    let roles = surely(async || kept.role_list().await).await;
+    let roles = with_retry(async || kept.role_list().await).await;
     assert_eq!(roles.roles(), ["app", "last"]);
     for n in [first, second] {
-        surely(async || ann.get("app/x", None).await).await;
+        with_retry(async || ann.get("app/x", None).await).await;
         denied(ann.put("app/x", "", None).await);
-        nobody_reads(&secured.cluster.servers[n]).await;
+        check_anonymous_read_fails(&secured.cluster.servers[n]).await;
         if n == first {
             go(&ann, &secured.cluster.servers[first], &secured.cluster.servers[second]).await;
         }
     }
-    // The new leader ends the lease for the cluster's sake.
+    // The new leader revokes the expired lease on its own authority.
     let ended = async {
         while kept.get("app/lock", None).await.expect("root may").count() > 0 {
             tokio::time::sleep(Duration::from_millis(50)).await;
@@ -156,7 +156,7 @@ async fn authentication_survives_the_leader() {
     kept.role_add("later").await.expect("root may");
 
     secured.cluster.servers[old].restart();
-    nobody_reads(&secured.cluster.servers[old]).await;
+    check_anonymous_read_fails(&secured.cluster.servers[old]).await;
     let mut ann = secured.ann(old).await;
     ann.get("app/x", None).await.expect("granted");
     denied(ann.put("app/x", "", None).await);
@@ -165,7 +165,7 @@ async fn authentication_survives_the_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn root_changes_members_and_nobody_else() {
+async fn only_root_changes_members() {
     let mut secured = Secured::start().await;
     let leader = secured.leader().await;
     let follower = (leader + 1) % 3;
@@ -192,7 +192,7 @@ async fn root_changes_members_and_nobody_else() {
     let early = refusal(root.member_promote(id).await);
     assert_eq!(early.1, "etcdserver: can only promote a learner member which is in sync with leader");
 
-    // Who joins learns the users from a snapshot.
+    // A joining member gets the users from a snapshot.
     fresh.launch();
     fresh.await_line("ready to serve client requests");
     let local = || Some(GetOptions::new().with_serializable());

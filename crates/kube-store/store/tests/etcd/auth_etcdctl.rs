@@ -1,12 +1,12 @@
-//! The same command lines, typed to this store and to etcd itself, where it is installed:
-//! what is expected here is what etcd says.
+//! Runs the same `etcdctl` commands against this store and, if it is installed, against etcd. The expected output is
+//! etcd's.
 
 use std::process::Command;
 
 use crate::harness::{Server, need};
 use crate::real_etcd::Etcd;
 
-/// A command line and what it says, in order.
+/// Command lines and their expected output, in order.
 const SCRIPT: [(&str, &str); 48] = [
     ("auth enable", "etcdserver: root user does not exist"),
     ("user add root:pw", "User root created"),
@@ -50,7 +50,7 @@ const SCRIPT: [(&str, &str); 48] = [
     ("--user ann:pw auth disable", "etcdserver: permission denied"),
     ("--user ann:pw endpoint hashkv", "permission denied"),
     ("--user ann:pw watch --rev 1 other", "etcdserver: permission denied"),
-    // Which begins by asking for the members, as nobody.
+    // This command first lists the members without authenticating.
     ("--user root:pw endpoint health --cluster", "is healthy"),
     ("--user root:pw user delete root", "etcdserver: invalid auth management"),
     ("--user root:pw role revoke-permission app app/lock", "Permission of key app/lock is revoked from role app"),
@@ -72,7 +72,7 @@ fn check(etcdctl: impl Fn() -> Command) {
 }
 
 #[test]
-fn what_an_operator_types() {
+fn the_script_runs_against_this_store() {
     need("etcdctl");
     let server = Server::start(&["--bcrypt-cost", "4"]);
     check(|| {

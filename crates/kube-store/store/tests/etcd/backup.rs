@@ -1,4 +1,4 @@
-//! Snapshots that go from here to etcd, and from etcd to here.
+//! Restoring this store's snapshots in etcd, and etcd's snapshots in this store.
 
 use std::fs;
 use std::process::Command;
@@ -9,7 +9,7 @@ use crate::etcdctl::etcdctl;
 use crate::harness::Server;
 use crate::real_etcd::Etcd;
 
-/// What is asked of both: keys with their revisions, also of a time that is past, users and leases.
+/// The queries to compare. They cover keys with their revisions, past revisions, users and leases.
 const QUESTIONS: [&str; 6] = [
     "get --prefix k -w fields",
     "get --prefix k --rev 1200 -w fields",
@@ -27,7 +27,7 @@ fn say(mut command: Command, line: &str) -> String {
     said
 }
 
-/// All but who answers.
+/// Returns the output of the queries, without the cluster ID, member ID and term.
 fn answers(etcdctl: impl Fn() -> Command) -> Vec<String> {
     let is_own = |line: &&str| ["ClusterID", "MemberID", "RaftTerm"].iter().any(|own| line.contains(own));
     let said = QUESTIONS.map(|line| say(etcdctl(), line));
@@ -68,7 +68,7 @@ async fn etcd_restores_what_is_saved_here() {
 }
 
 #[tokio::test]
-async fn what_etcd_saves_is_restored_here() {
+async fn an_etcd_snapshot_is_restored_here() {
     const HASH_BYTES: usize = 32;
     let dir = tempfile::tempdir().expect("a temporary directory");
     let etcd = Etcd::start(&dir.path().join("data"), &["--bcrypt-cost", "4"]);
@@ -83,7 +83,7 @@ async fn what_etcd_saves_is_restored_here() {
         assert_eq!(answers(|| etcdctl(&server)), answers(|| etcd.etcdctl()));
     };
     check(&[]);
-    // As its database lies in its data directory.
+    // Without the hash, the file is the database as etcd keeps it in its data directory.
     let bytes = fs::read(&saved).expect("just written");
     fs::write(&saved, &bytes[..bytes.len() - HASH_BYTES]).expect("writable");
     check(&["--skip-hash-check"]);

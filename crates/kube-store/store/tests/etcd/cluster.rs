@@ -10,7 +10,7 @@ use tokio::time::timeout;
 use crate::harness::{DEADLINE, Server, refusal};
 use crate::setup::{get, number};
 
-/// More than the members keep for one who lags, with these flags.
+/// More entries than members keep for a lagging follower with [`KEEP_LITTLE`].
 const MANY: usize = 2_000;
 pub const KEEP_LITTLE: [&str; 4] = ["--snapshot-count", "1000", "--snapshot-catchup-entries", "10"];
 const AT_ONCE: usize = 50;
@@ -27,7 +27,7 @@ impl Cluster {
         cluster
     }
 
-    /// Not started yet.
+    /// Creates the cluster without starting it.
     pub fn new(flags: &[&str]) -> Cluster {
         let mut servers: Vec<Server> = (0..3).map(|_| Server::new(flags)).collect();
         let names: Vec<String> =
@@ -36,7 +36,7 @@ impl Cluster {
         for (n, server) in servers.iter_mut().enumerate() {
             server.add_flags(&["--name", &format!("m{n}"), "--initial-cluster", &initial]);
         }
-        // Members share one authority for their clients: any client may talk to any of them.
+        // The members share one client CA, so any client can connect to any of them.
         for n in 1..servers.len() {
             for file in ["ca.crt", "tls.crt", "tls.key"] {
                 std::fs::copy(servers[0].path(file), servers[n].path(file)).expect("writable");
@@ -50,7 +50,7 @@ impl Cluster {
         self.servers[n].client().await
     }
 
-    /// A client of every member that runs.
+    /// Returns a client of all running members.
     pub async fn any(&self) -> Client {
         let ca = std::fs::read(self.servers[0].path("ca.crt")).expect("written at the start");
         let tls = TlsOptions::new()
@@ -66,11 +66,11 @@ impl Cluster {
         for server in &self.servers {
             clients.push(server.client().await);
         }
-        self.leader_told(&mut clients).await
+        self.leader_from_status(&mut clients).await
     }
 
-    /// As one client of each member is told.
-    pub async fn leader_told(&self, clients: &mut [Client]) -> usize {
+    /// Finds the leader from the members' status, given one client for each member.
+    pub async fn leader_from_status(&self, clients: &mut [Client]) -> usize {
         for n in (0..self.servers.len()).cycle() {
             if !self.servers[n].runs() {
                 continue;
@@ -90,7 +90,7 @@ impl Cluster {
         (leader + 1) % self.servers.len()
     }
 
-    /// A server that is to join these members, not started yet.
+    /// Creates a server that will join these members, without starting it.
     pub fn newcomer(&self, members: &[usize]) -> Server {
         let mut fresh = Server::new(&[]);
         for file in ["ca.crt", "tls.crt", "tls.key"] {
@@ -103,8 +103,8 @@ impl Cluster {
     }
 }
 
-/// Retries what a change of leaders may refuse.
-pub async fn put_surely(client: &mut Client, key: &str, value: &str) {
+/// Puts a key, and retries errors that a leader change can cause.
+pub async fn put_with_retry(client: &mut Client, key: &str, value: &str) {
     let trying = async {
         while client.put(key, value, None).await.is_err() {
             tokio::time::sleep(Duration::from_millis(50)).await;
@@ -133,7 +133,7 @@ async fn members_agree_and_survive_their_leader() {
     let mut cluster = Cluster::start(&[]);
     let follower = cluster.a_follower().await;
     let mut client = cluster.client(follower).await;
-    // Through a follower: written, read at once everywhere, watched.
+    // A write through a follower is immediately readable on every member, and reaches watchers.
     let mut watch = client.watch("k", None).await.expect("watchable");
     client.put("k", "one", None).await.expect("forwarded to the leader");
     for n in 0..3 {
@@ -161,12 +161,12 @@ async fn members_agree_and_survive_their_leader() {
     let old = cluster.leader().await;
     cluster.servers[old].kill();
     let mut client = cluster.any().await;
-    put_surely(&mut client, "k", "two").await;
+    put_with_retry(&mut client, "k", "two").await;
     cluster.servers[old].restart();
     let mut back = cluster.client(old).await;
     assert_eq!(value(&mut back, "k", false).await.as_deref(), Some("two"));
     assert_eq!(value(&mut back, "leased", false).await.as_deref(), Some("v"));
-    // Without a quorum nothing is written, and a member may still be asked for what it has.
+    // Without a quorum, writes fail, but serializable reads still work.
     let alone = cluster.a_follower().await;
     for n in (0..3).filter(|n| *n != alone) {
         cluster.servers[n].kill();
@@ -175,15 +175,15 @@ async fn members_agree_and_survive_their_leader() {
     assert_eq!(value(&mut client, "k", true).await.as_deref(), Some("two"));
     let refused = refusal(client.put("k", "three", None).await);
     assert_eq!(refused.0, i32::from(tonic::Code::Unavailable), "{refused:?}");
-    // And what it has can be saved: it may be all that is left.
+    // A snapshot can still be saved, because this member may have the only remaining copy.
     let mut pieces = client.snapshot().await.expect("a stream");
     let saved = timeout(DEADLINE, pieces.message()).await.expect("in time").expect("no error");
     assert!(!saved.expect("not empty").blob().is_empty());
 }
 
-/// Who asks for a leader is not left to wait at a member that has none.
+/// A request that requires a leader fails promptly on a member that has none.
 #[tokio::test(flavor = "multi_thread")]
-async fn without_a_leader_those_who_ask_for_one_are_told() {
+async fn requests_that_require_a_leader_fail_without_one() {
     let mut cluster = Cluster::start(&[]);
     let alone = cluster.a_follower().await;
     let mut client = cluster.servers[alone].client_of_a_leader().await;
@@ -211,8 +211,8 @@ async fn without_a_leader_those_who_ask_for_one_are_told() {
 }
 
 impl Cluster {
-    /// Writes so much while a member is away that only a snapshot can help it. Which member, and what keys below
-    /// [`AT_ONCE`] are by then.
+    /// Stops a follower, and writes so much that it needs a snapshot to catch up. Returns the follower, and the final
+    /// value of the keys below [`AT_ONCE`].
     pub async fn leave_one_behind(&mut self) -> (usize, String) {
         let absent = self.a_follower().await;
         self.servers[absent].kill();
@@ -230,7 +230,7 @@ impl Cluster {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_who_lags_too_far_is_sent_a_snapshot() {
+async fn a_follower_that_lags_too_far_is_sent_a_snapshot() {
     let mut cluster = Cluster::start(&KEEP_LITTLE);
     let (absent, last) = cluster.leave_one_behind().await;
     let leader = cluster.leader().await;
@@ -253,8 +253,8 @@ async fn one_who_lags_too_far_is_sent_a_snapshot() {
     cluster.servers[absent].await_line("ready to serve client requests");
     let mut client = cluster.client(absent).await;
     assert_eq!(value(&mut client, "7", false).await.as_ref(), Some(&last));
-    // And goes on from there, also after a crash.
-    put_surely(&mut cluster.any().await, "after", "snapshot").await;
+    // It keeps replicating after the snapshot, also after a crash.
+    put_with_retry(&mut cluster.any().await, "after", "snapshot").await;
     await_value(&mut client, "after", "snapshot").await;
     cluster.servers[absent].kill();
     cluster.servers[absent].restart();
@@ -266,7 +266,7 @@ async fn one_who_lags_too_far_is_sent_a_snapshot() {
 #[tokio::test(flavor = "multi_thread")]
 async fn members_come_and_go() {
     let mut cluster = Cluster::start(&[]);
-    put_surely(&mut cluster.any().await, "k", "v").await;
+    put_with_retry(&mut cluster.any().await, "k", "v").await;
     // A dead member is replaced: removed, and a new one joins as a learner and is promoted.
     let dead = cluster.a_follower().await;
     let mut dead_client = cluster.client(dead).await;
@@ -306,25 +306,25 @@ async fn members_come_and_go() {
         }
     };
     timeout(DEADLINE, promoted).await.expect("it has caught up");
-    put_surely(&mut newcomer, "k", "w").await;
+    put_with_retry(&mut newcomer, "k", "w").await;
 
-    // The leadership moves to whom it is told to, and a member that is removed stops.
+    // Leadership moves to the requested member, and a removed member stops.
     let leader = timeout(DEADLINE, cluster.leader()).await.expect("a leader");
     cluster.client(leader).await.move_leader(id).await.expect("moved");
     assert_eq!(newcomer.status().await.expect("up").leader(), id);
     let old_id = cluster.client(leader).await.status().await.expect("up").header().expect("always").member_id();
     newcomer.member_remove(old_id).await.expect("removed");
     assert!(cluster.servers[leader].await_end().success(), "a removed member is done, it has not failed");
-    put_surely(&mut newcomer, "k", "x").await;
+    put_with_retry(&mut newcomer, "k", "x").await;
     let members = newcomer.member_list().await.expect("listed");
     assert_eq!(members.members().len(), 2);
 }
 
-/// Raft takes one change of members at a time; the others wait for their turn, and are judged by what has become of it.
+/// Raft allows one membership change at a time. The others are queued, and validated against the resulting membership.
 #[tokio::test(flavor = "multi_thread")]
 async fn changes_of_members_at_once_are_all_answered() {
     let cluster = Cluster::start(&[]);
-    put_surely(&mut cluster.any().await, "k", "v").await;
+    put_with_retry(&mut cluster.any().await, "k", "v").await;
     let mut clients = Vec::new();
     for n in 0..3 {
         clients.push(cluster.client(n).await);
@@ -338,11 +338,11 @@ async fn changes_of_members_at_once_are_all_answered() {
     assert_eq!(refused.collect::<Vec<_>>(), ["etcdserver: Peer URLs already exists"; 8]);
 }
 
-/// Who is left alone knows it after a crash, too: those who were removed do not come back to tell.
+/// The last member must know after a crash that it is alone, because the removed members will not come back.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_last_member_starts_without_those_that_were_removed() {
     let mut cluster = Cluster::start(&[]);
-    put_surely(&mut cluster.any().await, "k", "v").await;
+    put_with_retry(&mut cluster.any().await, "k", "v").await;
     let left = timeout(DEADLINE, cluster.leader()).await.expect("a leader");
     let mut client = cluster.client(left).await;
     for n in (0..3).filter(|n| *n != left) {
@@ -359,19 +359,20 @@ async fn the_last_member_starts_without_those_that_were_removed() {
         cluster.servers[n].kill();
     }
     cluster.servers[left].restart();
-    put_surely(&mut cluster.client(left).await, "k", "w").await;
+    put_with_retry(&mut cluster.client(left).await, "k", "w").await;
 }
 
-/// A snapshot is restored where a member was removed, and while another of its cluster still runs: neither does harm.
+/// Restores a snapshot of a cluster that had removed a member, while a member of that cluster still runs. Neither
+/// affects the new cluster.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restored_cluster_is_another_one() {
     let mut cluster = Cluster::start(&[]);
     let mut client = cluster.client(0).await;
-    put_surely(&mut client, "before", "1").await;
+    put_with_retry(&mut client, "before", "1").await;
     let id = cluster.client(2).await.status().await.expect("served").header().expect("always").member_id();
-    put_surely(&mut client, "before", "2").await;
+    put_with_retry(&mut client, "before", "2").await;
     let removing = async {
-        // Until the members have found each other. With a leader its answer may get lost.
+        // Retry until the members are connected. The response can be lost with a leader, so also check the member list.
         while client.member_remove(id).await.is_err() {
             if client.member_list().await.is_ok_and(|list| list.members().len() == 2) {
                 return;
@@ -387,7 +388,7 @@ async fn a_restored_cluster_is_another_one() {
         bytes.extend_from_slice(piece.blob());
     }
     std::fs::write(&file, &bytes).expect("writable");
-    put_surely(&mut client, "after", "1").await;
+    put_with_retry(&mut client, "after", "1").await;
 
     cluster.servers[0].kill();
     cluster.servers[1].kill();
@@ -402,7 +403,7 @@ async fn a_restored_cluster_is_another_one() {
     cluster.servers.iter_mut().for_each(|server| server.await_line("ready to serve client requests"));
     for n in 0..3 {
         let mut client = cluster.client(n).await;
-        put_surely(&mut client, &n.to_string(), "").await;
+        put_with_retry(&mut client, &n.to_string(), "").await;
         assert_eq!(value(&mut client, "before", false).await.as_deref(), Some("2"));
         assert_eq!(value(&mut client, "after", false).await, None);
     }
@@ -414,30 +415,30 @@ async fn a_restored_cluster_is_another_one() {
     member.await_line("cluster ID mismatch");
 }
 
-/// Two of three are lost for good, and the third was restarted, so that it answers nothing: it goes on alone, with all that
-/// was acknowledged, and a cluster grows from it again.
+/// Two of three members are lost, and the third has restarted, so it serves nothing. It is forced into a single-member
+/// cluster with all acknowledged writes, which then grows again.
 #[tokio::test(flavor = "multi_thread")]
-async fn the_last_one_left_goes_on_alone() {
+async fn force_new_cluster_recovers_the_last_member() {
     let mut cluster = Cluster::start(&[]);
     let mut client = cluster.client(0).await;
-    put_surely(&mut client, "before", "1").await;
+    put_with_retry(&mut client, "before", "1").await;
     let last = cluster.a_follower().await;
     let ids = |list: &etcd_client::MemberListResponse| list.members().iter().map(|m| m.id()).collect::<Vec<_>>();
     let mut client = cluster.client(last).await;
     let header = client.status().await.expect("served").header().cloned().expect("always");
-    put_surely(&mut client, "before", "2").await;
+    put_with_retry(&mut client, "before", "2").await;
     cluster.servers.iter_mut().for_each(Server::kill);
 
     let member = &mut cluster.servers[last];
     member.add_flags(&["--force-new-cluster"]);
     member.restart();
     assert_eq!(value(&mut client, "before", false).await.as_deref(), Some("2"));
-    put_surely(&mut client, "after", "1").await;
+    put_with_retry(&mut client, "after", "1").await;
     let list = client.member_list().await.expect("listed");
     assert_eq!(ids(&list), [header.member_id()]);
     assert_eq!(list.header().expect("always").cluster_id(), header.cluster_id());
 
-    // Once it is alone the flag does nothing more.
+    // Once it is the only member, the flag has no further effect.
     member.kill();
     member.restart();
     assert_eq!(value(&mut client, "after", false).await.as_deref(), Some("1"));
@@ -449,7 +450,7 @@ async fn the_last_one_left_goes_on_alone() {
 }
 
 #[test]
-fn nobody_goes_on_alone_with_nothing() {
+fn force_new_cluster_requires_existing_data() {
     let mut server = Server::new(&["--force-new-cluster"]);
     server.launch();
     server.await_line("requires existing data, but there is no WAL in");
@@ -457,7 +458,7 @@ fn nobody_goes_on_alone_with_nothing() {
 }
 
 #[tokio::test]
-async fn strangers_are_told_so() {
+async fn a_member_that_was_not_added_cannot_join() {
     let cluster = Cluster::start(&[]);
     let mut stranger = Server::new(&[]);
     let initial = format!("default={},m0={}", stranger.peer_url(), cluster.servers[0].peer_url());

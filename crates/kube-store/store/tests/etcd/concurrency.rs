@@ -1,5 +1,5 @@
-//! The server's own locks and elections, as the `etcd-client` crate asks for them, and its health by gRPC. The words and
-//! revisions are what etcd answers to the same calls.
+//! The lock, election and gRPC health services, through the `etcd-client` crate. The expected messages and revisions
+//! are etcd's.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ fn with(lease: i64) -> Option<LockOptions> {
     Some(LockOptions::new().with_lease(lease))
 }
 
-/// Waits until so many keys begin with a prefix.
+/// Waits until `count` keys have the prefix.
 pub async fn await_count(client: &mut Client, prefix: &str, count: i64) {
     let counted = async {
         loop {
@@ -35,7 +35,7 @@ pub async fn await_count(client: &mut Client, prefix: &str, count: i64) {
 }
 
 #[tokio::test]
-async fn a_lock_goes_to_who_has_waited_longest() {
+async fn a_lock_goes_to_the_oldest_waiter() {
     let server = Server::start(&[]);
     let mut client = server.client().await;
     let first = lease(&mut client).await;
@@ -50,7 +50,7 @@ async fn a_lock_goes_to_who_has_waited_longest() {
         waiting.push((lease, tokio::spawn(async move { other.lock("l", with(lease)).await })));
         await_count(&mut client, "l/", 2 + place).await;
     }
-    // The second gives up, the third's lease ends: neither is waited for, and the fourth is next.
+    // The second client cancels and the third's lease is revoked, so the fourth gets the lock next.
     waiting[0].1.abort();
     await_count(&mut client, "l/", 3).await;
     client.lease_revoke(waiting[1].0).await.expect("granted");
@@ -81,7 +81,7 @@ fn key(elected: &CampaignResponse) -> LeaderKey {
 }
 
 #[tokio::test]
-async fn an_election_is_led_by_one_and_heard_by_all() {
+async fn an_election_has_one_leader_and_observers_see_it() {
     let server = Server::start(&[]);
     let mut client = server.client().await;
     let nobody = refusal(client.leader("e").await);
@@ -118,7 +118,7 @@ async fn an_election_is_led_by_one_and_heard_by_all() {
     assert_eq!(heard(&mut observer).await, "two still");
 }
 
-/// Something that has nothing to do with it, and then nothing older is left.
+/// Writes an unrelated key, and compacts up to that revision.
 async fn compact_everything(client: &mut Client) {
     for _ in 0..20 {
         client.put("noise", "", None).await.expect("a plain put");
@@ -128,7 +128,7 @@ async fn compact_everything(client: &mut Client) {
 }
 
 #[tokio::test]
-async fn who_waits_does_not_mind_a_compaction() {
+async fn lock_waiters_survive_a_compaction() {
     let server = Server::start(&[]);
     let mut client = server.client().await;
     let held = client.lock("l", None).await.expect("free");
@@ -137,7 +137,8 @@ async fn who_waits_does_not_mind_a_compaction() {
         let (mut other, lease) = (client.clone(), lease(&mut client).await);
         waiting.push(tokio::spawn(async move { other.lock("l", with(lease)).await }));
         await_count(&mut client, "l/", 2 + place).await;
-        // The second comes after it, and what it waits for is gone from the history.
+        // The second waiter arrives after a compaction, so the creation of the key that it waits for is not in the
+        // history.
         compact_everything(&mut client).await;
     }
     let mut held = held.key().to_vec();
@@ -174,7 +175,7 @@ async fn an_observer_misses_nothing_after_a_compaction() {
 }
 
 #[tokio::test]
-async fn health_is_told_by_grpc() {
+async fn the_grpc_health_service_reports_serving() {
     use tonic_health::pb::HealthCheckRequest;
     use tonic_health::pb::health_check_response::ServingStatus;
     use tonic_health::pb::health_client::HealthClient;

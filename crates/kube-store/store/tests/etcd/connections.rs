@@ -1,4 +1,4 @@
-//! What a connection bears.
+//! Connections under unusual client behavior.
 
 use std::io::{Read as _, Write as _};
 use std::time::{Duration, Instant};
@@ -12,9 +12,10 @@ use crate::harness::{DEADLINE, Server};
 use crate::setup::{get, number};
 use crate::tls::{TlsClient, connect_tls};
 
-/// Requests given up while the server was held up do not cost the connection: a write on it is answered, a watch goes on.
+/// Requests that are canceled while the server is paused must not close the connection. A write on it still succeeds,
+/// and a watch continues.
 #[tokio::test]
-async fn requests_given_up_are_nobody_elses_business() {
+async fn canceled_requests_do_not_close_the_connection() {
     let server = Server::start(&[]);
     let mut client = server.client().await;
     let mut watch = client.watch("k", None).await.expect("served");
@@ -41,9 +42,10 @@ async fn requests_given_up_are_nobody_elses_business() {
     assert_eq!(timeout(DEADLINE, told).await.expect("in time"), b"v");
 }
 
-/// The watch of a client that does not read is not read from either; what it goes on asking lies about on the connection.
+/// If a client does not read its watch stream, the server stops reading it too, so further requests stay buffered on
+/// the connection.
 #[tokio::test]
-async fn small_requests_may_lie_about_unread() {
+async fn small_requests_may_stay_buffered() {
     let server = Server::start(&[]);
     let mut client = server.client().await;
     const WATCHES: usize = 20_000;
@@ -54,7 +56,7 @@ async fn small_requests_may_lie_about_unread() {
     let mut watch = client.watch("k", Some(all)).await.expect("served");
     for _ in 0..WATCHES {
         watch.watch("other", None).await.expect("open");
-        // Each in a frame of its own.
+        // Yield, so that each request gets its own frame.
         tokio::task::yield_now().await;
     }
     client.put("k", "last", None).await.expect("the connection is there");
@@ -103,7 +105,7 @@ async fn a_plain_post_writes_nothing() {
     let mut stream = connect_tls(&server, server.port, &TlsClient::default());
     let head = "POST /etcdserverpb.KV/Put HTTP/1.1\r\nHost: x\r\nContent-Type: text/plain\r\nContent-Length: 8\r\n\r\n";
     stream.write_all(format!("{head}\0\0\0\0\x03\x0a\x01k").as_bytes()).expect("sent");
-    // Who has said all is still answered.
+    // A client that half-closes the connection still gets its response.
     stream.conn.send_close_notify();
     let mut answer = String::new();
     stream.read_to_string(&mut answer).expect("answered");

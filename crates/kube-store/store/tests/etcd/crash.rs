@@ -1,4 +1,4 @@
-//! `kill -9` in the middle of writes: nothing acknowledged is lost, no revision goes back.
+//! `kill -9` during writes loses no acknowledged write, and the revision never decreases.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -13,7 +13,7 @@ const WRITERS: usize = 16;
 const ROUNDS: usize = 4;
 const ACKNOWLEDGED_PER_ROUND: usize = 400;
 
-/// What a writer was told is written: key, value and revision.
+/// The key, value and revision of each acknowledged write.
 pub type Acknowledged = Vec<(String, String, i64)>;
 
 pub async fn write_until_cut_off(mut client: Client, name: String, count: Arc<(AtomicUsize, Notify)>) -> Acknowledged {
@@ -34,8 +34,8 @@ pub async fn write_until_cut_off(mut client: Client, name: String, count: Arc<(A
     unreachable!("a writer ends when it is cut off")
 }
 
-/// An unacknowledged write may have happened too: the value is then newer than the one
-/// acknowledged, never older.
+/// Checks the acknowledged writes. An unacknowledged write may have been applied too, so a value may be newer, but
+/// never older.
 pub async fn check(client: &mut Client, acknowledged: &Acknowledged) {
     let everything = client.get("", Some(GetOptions::new().with_all_keys())).await.expect("readable");
     let now = everything.header().expect("always").revision();
@@ -52,7 +52,7 @@ pub async fn check(client: &mut Client, acknowledged: &Acknowledged) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn killed_while_writing() {
-    // Few entries per checkpoint: a kill finds one under way now and then.
+    // Checkpoints are frequent, so that some kills interrupt one.
     let mut server = Server::start(&["--snapshot-count", "150"]);
     for round in 0..ROUNDS {
         let count = Arc::new((AtomicUsize::new(0), Notify::new()));
@@ -82,7 +82,7 @@ async fn a_damaged_log_is_refused_with_advice() {
     server.kill();
     let log = server.path("data/member/wal/0000000000000000.wal");
     let mut bytes = std::fs::read(&log).expect("the log exists");
-    // Behind what was written the file holds zeros, up to its allocated size.
+    // The file is zero-filled from the last write to its allocated size.
     let written = bytes.iter().rposition(|b| *b != 0).expect("something was written");
     bytes[written / 2] ^= 1;
     std::fs::write(&log, &bytes).expect("writable");

@@ -1,4 +1,4 @@
-//! Data directories that lack something, or are somebody else's: refused, with what to do.
+//! Data directories that are incomplete or belong to another member are rejected, with advice on how to recover.
 
 use std::fs;
 use std::os::unix::fs::{FileExt, PermissionsExt};
@@ -8,10 +8,10 @@ use std::time::Duration;
 use redb::{Database, ReadableTable, TableDefinition};
 use tokio::time::timeout;
 
-use crate::cluster::{Cluster, put_surely, value};
+use crate::cluster::{Cluster, put_with_retry, value};
 use crate::harness::{DEADLINE, Server};
 
-/// Starts on what is there; it must end, and say why.
+/// Starts the server on its existing data, and checks that it exits with this message.
 fn check(server: &Server, words: &str) {
     let output = server.command().output().expect("runs");
     assert!(!output.status.success(), "{words}");
@@ -19,7 +19,7 @@ fn check(server: &Server, words: &str) {
     assert!(said.contains(words), "{words:?} is not in {said}");
 }
 
-/// A member with some keys that has ended, after as many entries per checkpoint.
+/// Returns a killed member that has some keys and ran with this `--snapshot-count`.
 async fn left_behind(snapshot_count: &str) -> Server {
     let mut server = Server::start(&["--snapshot-count", snapshot_count]);
     let mut client = server.client().await;
@@ -55,14 +55,14 @@ async fn a_log_that_ends_before_its_checkpoint_is_damaged() {
     let last = segments(&server.path("data/member/wal")).pop().expect("a segment");
     let file = fs::OpenOptions::new().write(true).open(&last).expect("writable");
     let length = file.metadata().expect("open").len();
-    // All but what a segment begins with.
+    // Zero everything after the segment header.
     const HEAD_BYTES: u64 = 4 << 10;
     let zeros = vec![0; usize::try_from(length - HEAD_BYTES).expect("16 MiB")];
     file.write_all_at(&zeros, HEAD_BYTES).expect("writable");
     check(&server, "is corrupt: it ends at entry");
 }
 
-/// A store with one value, as a file.
+/// Returns a snapshot file of a store with one value.
 async fn snapshot_of(value: &str) -> (tempfile::TempDir, PathBuf) {
     let server = Server::start(&[]);
     let mut client = server.client().await;
@@ -90,7 +90,7 @@ async fn restored(files: [&PathBuf; 3], damage: impl FnOnce(&mut Server)) -> Clu
     cluster
 }
 
-/// Nobody's disk says that anything is wrong: its data is another's all the same.
+/// The member's files pass every integrity check, but its data differs from its peers'.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_with_other_data_does_not_serve() {
     const RECORDS: TableDefinition<(i64, i64, u32), &[u8]> = TableDefinition::new("records");
@@ -116,25 +116,25 @@ async fn a_member_with_other_data_does_not_serve() {
     assert!(!cluster.servers[2].await_end().success());
 }
 
-/// They would be one cluster with two pasts.
+/// Otherwise they would form one cluster with two histories.
 #[tokio::test(flavor = "multi_thread")]
-async fn members_restored_from_different_snapshots_do_not_listen_to_each_other() {
+async fn members_restored_from_different_snapshots_reject_each_other() {
     let (_dirs, files): (Vec<_>, Vec<_>) = [snapshot_of("one").await, snapshot_of("two").await].into_iter().unzip();
     let mut cluster = restored([&files[0], &files[0], &files[1]], |_| {}).await;
     cluster.servers[2].await_line("cluster ID mismatch");
     cluster.servers[0].await_line("ready to serve client requests");
 }
 
-/// Whether a member remembers the data directories of both others.
+/// Whether a member has recorded the incarnations of both peers.
 fn has_met_all(server: &Server) -> bool {
     let record = fs::read(server.path("data/member/wal/incarnations")).expect("written at the start");
     let record: serde_json::Value = serde_json::from_slice(&record).expect("written whole");
     record["peers"].as_object().is_some_and(|peers| peers.len() == 2)
 }
 
-/// With one who was away it would be a quorum that knows nothing of what was acknowledged meanwhile.
+/// Otherwise the wiped member and the absent one would form a quorum that lacks acknowledged writes.
 #[tokio::test(flavor = "multi_thread")]
-async fn who_lost_its_data_is_no_member_any_more_though_all_were_down() {
+async fn a_wiped_member_is_rejected_even_after_a_full_outage() {
     const KEYS: usize = 50;
     let mut cluster = Cluster::start(&[]);
     let met = async {
@@ -147,13 +147,13 @@ async fn who_lost_its_data_is_no_member_any_more_though_all_were_down() {
     cluster.servers[away].kill();
     let mut client = cluster.any().await;
     for n in 0..KEYS {
-        put_surely(&mut client, &n.to_string(), "acknowledged").await;
+        put_with_retry(&mut client, &n.to_string(), "acknowledged").await;
     }
     cluster.servers[whole].kill();
     cluster.servers[wiped].kill();
     fs::remove_dir_all(cluster.servers[wiped].path("data")).expect("removable");
 
-    // It finds nobody who could tell it, and founds the cluster again.
+    // No peer is reachable, so it bootstraps the cluster again.
     cluster.servers[wiped].launch();
     cluster.servers[wiped].await_line("bootstrapped a new member");
     cluster.servers[away].launch();
@@ -170,9 +170,9 @@ async fn who_lost_its_data_is_no_member_any_more_though_all_were_down() {
     }
 }
 
-/// On a disk of its own, say; its directory is nobody else's.
+/// The WAL can be on a separate disk, for example. No other process may share its directory.
 #[tokio::test]
-async fn the_log_lies_where_it_is_told_to() {
+async fn the_wal_dir_flag_moves_the_wal() {
     let mut server = Server::new(&[]);
     let wal = server.path("log");
     fs::create_dir(&wal).expect("a directory that all may read");
@@ -192,14 +192,14 @@ async fn the_log_lies_where_it_is_told_to() {
     assert_eq!(server.client().await.get("key", None).await.expect("readable").count(), 1);
 }
 
-/// A log that was never cut has all that its member has promised; a checkpoint only spares reading it.
+/// A WAL that was never truncated has everything that its member acknowledged. A checkpoint only shortens the replay.
 #[tokio::test(flavor = "multi_thread")]
-async fn who_has_its_log_is_a_member_without_its_data_directory() {
+async fn a_member_recovers_from_its_wal_alone() {
     let mut cluster = Cluster::new(&[]);
     let wal = cluster.servers[1].path("log");
     cluster.servers[1].add_flags(&["--wal-dir", wal.to_str().expect("ascii")]);
     cluster.servers.iter_mut().for_each(Server::launch);
-    put_surely(&mut cluster.any().await, "key", "before").await;
+    put_with_retry(&mut cluster.any().await, "key", "before").await;
     cluster.servers[1].kill();
     fs::remove_dir_all(cluster.servers[1].path("data")).expect("removable");
     cluster.servers[0].kill();
@@ -207,7 +207,7 @@ async fn who_has_its_log_is_a_member_without_its_data_directory() {
     cluster.servers[1].restart();
     let mut client = cluster.client(1).await;
     assert_eq!(value(&mut client, "key", false).await.as_deref(), Some("before"));
-    put_surely(&mut client, "key", "after").await;
+    put_with_retry(&mut client, "key", "after").await;
 }
 
 #[test]

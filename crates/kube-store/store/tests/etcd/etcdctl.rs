@@ -1,4 +1,4 @@
-//! Debian's `etcdctl`, as an operator types it.
+//! Tests with Debian's `etcdctl`.
 
 use std::io::{BufRead, BufReader, Lines, Write};
 use std::process::{Child, ChildStdout, Command, Output, Stdio};
@@ -70,18 +70,18 @@ fn everything_an_operator_types() {
     watch(&server);
 }
 
-/// Until it has come about, and says what is expected. On a busy machine a try may be told "timed out" and be carried
-/// out all the same; the next is then told what such a one is told.
-fn check_soon(server: &Server, arguments: &str, expected: &str, told_after: Option<&str>) {
+/// Retries a command until it succeeds with the expected output. On a busy machine, an attempt can time out but still
+/// be applied, so a retry may also fail with `retry_error`.
+fn check_soon(server: &Server, arguments: &str, expected: &str, retry_error: Option<&str>) {
     let mut tries = 0;
     until(server, arguments, |output, said| {
         tries += 1;
-        let was_done = tries > 1 && told_after.is_some_and(|told| said.trim_end().ends_with(told));
+        let was_done = tries > 1 && retry_error.is_some_and(|told| said.trim_end().ends_with(told));
         was_done || output.status.success() && said.contains(expected)
     });
 }
 
-/// Until it is refused with these words: there may be no leader yet who would say them.
+/// Retries a command until it fails with this message. At first, there may be no leader.
 fn refused_soon(server: &Server, arguments: &str, with: &str) {
     until(server, arguments, |output, said| !output.status.success() && said.trim_end().ends_with(with));
 }
@@ -100,7 +100,7 @@ fn until(server: &Server, arguments: &str, mut is_as_expected: impl FnMut(&Outpu
     }
 }
 
-/// What `docs/store.md` has an operator do to the members of a cluster.
+/// The membership procedures of `docs/store.md`.
 #[tokio::test(flavor = "multi_thread")]
 async fn members_are_added_promoted_updated_and_removed() {
     need("etcdctl");
@@ -112,11 +112,11 @@ async fn members_are_added_promoted_updated_and_removed() {
     let id = added.split_whitespace().nth(1).expect("Member ID added ...").to_owned();
     fresh.launch();
     fresh.await_line("ready to serve client requests");
-    // It prints an identity 16 characters wide, with blanks where there are fewer digits.
+    // etcdctl pads an ID with spaces to 16 characters.
     let promoted = format!("{id} promoted");
     check_soon(asked, &format!("member promote {id}"), &promoted, Some("can only promote a learner member"));
     check_soon(asked, "member list", &format!("{id}, started, fresh, {url}"), None);
-    // Only who leads hands over.
+    // Only the leader can transfer leadership.
     let leader = &cluster.servers[cluster.leader().await];
     check_soon(leader, &format!("move-leader {id}"), &format!("to {id}"), Some("etcdserver: not leader"));
     let leads = format!("\"leader\":{}", u64::from_str_radix(&id, 16).expect("hex"));
@@ -131,7 +131,7 @@ async fn members_are_added_promoted_updated_and_removed() {
     refused_soon(asked, &format!("member promote {id}"), "etcdserver: member not found");
 }
 
-/// A command that goes on until it is killed, and what it prints meanwhile.
+/// A command that runs until it is killed, and its output.
 struct Running {
     child: Child,
     lines: Lines<BufReader<ChildStdout>>,
@@ -151,13 +151,13 @@ impl Running {
 
 impl Drop for Running {
     fn drop(&mut self) {
-        // One that has ended by itself is no failure.
+        // The command may already have exited.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
 }
 
-/// The one elected first leads until it goes; a listener is told of both.
+/// The first candidate leads until it exits. An observer sees both leaders.
 fn elect(server: &Server) {
     let mut first = Running::start(server, &["elect", "seat", "one"]);
     assert_eq!(first.take(2)[1], "one");
@@ -170,7 +170,7 @@ fn elect(server: &Server) {
     assert_eq!(listener.take(2)[1], "two");
 }
 
-/// A watch prints history and what comes after.
+/// A watch prints past events and new ones.
 fn watch(server: &Server) {
     let from = revision(server).to_string();
     check(server, "put w1 old", "", "OK");
@@ -188,7 +188,7 @@ fn revision(server: &Server) -> i64 {
     digits.parse().expect("a number")
 }
 
-/// Without TLS, and the endpoint as a URL, which etcd's clients of that time send as the authority of their requests.
+/// Connects without TLS, with a URL as the endpoint. Older etcd clients send that URL as the HTTP/2 `:authority`.
 #[test]
 fn a_plaintext_endpoint_by_its_url() {
     need("etcdctl");

@@ -1,4 +1,4 @@
-//! The process ends at every place at which something is about to last, or just has: nothing acknowledged is lost.
+//! Crashes the process just before and after each step that makes data durable. No acknowledged write may be lost.
 //!
 //! ```text
 //! cargo test -p store --features failpoints --test etcd failpoints
@@ -14,7 +14,7 @@ use crate::harness::{DEADLINE, Server};
 
 const WRITERS: usize = 8;
 
-/// Each with how often it is passed before.
+/// Each failpoint, and how many times it is passed before it fires.
 const WHILE_SERVING: [(&str, u32); 11] = [
     ("log-before-write", 40),
     ("log-before-sync", 40),
@@ -29,7 +29,7 @@ const WHILE_SERVING: [(&str, u32); 11] = [
     ("checkpoint-after-save", 2),
 ];
 
-/// One after the other, each on what the last one left.
+/// These fire in sequence, each on the data that the previous crash left.
 const WHILE_INSTALLING: [&str; 6] = [
     "snapshot-in-receive",
     "snapshot-received",

@@ -1,4 +1,4 @@
-//! A server with its certificates and data in a temporary directory; gone when dropped.
+//! A server with its certificates and data in a temporary directory. Dropping it removes both.
 
 use std::io::{BufRead, BufReader};
 use std::net::TcpListener;
@@ -17,7 +17,7 @@ use rcgen::{
     date_time_ymd,
 };
 
-/// Nothing here takes near as long, even on a busy machine.
+/// Far longer than any step takes, even on a busy machine.
 pub const DEADLINE: Duration = Duration::from_secs(30);
 
 pub struct Server {
@@ -26,23 +26,23 @@ pub struct Server {
     pub peer_port: u16,
     pub metrics_port: u16,
     flags: Vec<String>,
-    /// Members speak TLS with each other.
+    /// Whether peer connections use TLS.
     peer_tls: bool,
-    /// Where the process ends by itself, if it was built for that.
+    /// The failpoints at which the process exits, if it was built with that feature.
     pub failpoints: Option<String>,
     child: Option<Child>,
     lines: Option<Receiver<String>>,
 }
 
-/// Without it a test would show nothing.
+/// Fails the test if the program is not installed.
 pub fn need(program: &str) {
     let package = if program == "etcd" { "etcd-server" } else { "etcd-client" };
     let runs = Command::new(program).arg("--help").stdout(Stdio::null()).stderr(Stdio::null()).status();
     assert!(runs.is_ok(), "{program} is not installed: apt-get install {package}");
 }
 
-/// A port that nobody is given twice, from below those that the kernel gives to clients. Other
-/// test processes begin elsewhere.
+/// Returns a port below the ephemeral range, and never the same one twice. Each test process starts at a different
+/// offset.
 pub fn free_port() -> u16 {
     const PORTS: std::ops::Range<u32> = 12_000..32_000;
     static NEXT: AtomicU32 = AtomicU32::new(0);
@@ -57,8 +57,8 @@ pub fn free_port() -> u16 {
     panic!("loopback has no free port");
 }
 
-/// A CA, one certificate that serves both as the server's and as a nameless client's, one of a client named ann, and a list
-/// in which ann's is revoked.
+/// Writes a CA, a certificate for both the server and a client without a name, a client certificate for ann, and a CRL
+/// that revokes ann's.
 pub fn write_certificates(dir: &Path) {
     let mut ca = CertificateParams::new(Vec::new()).expect("no names");
     ca.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -114,7 +114,7 @@ impl Server {
         server
     }
 
-    /// Not started yet.
+    /// Creates the server without starting it.
     pub fn new(flags: &[&str]) -> Server {
         let dir = tempfile::tempdir().expect("a temporary directory");
         write_certificates(dir.path());
@@ -140,8 +140,8 @@ impl Server {
         format!("{scheme}://127.0.0.1:{}", self.peer_port)
     }
 
-    /// Members show each other this pair of files.
-    pub fn show_peers(&mut self, file: &str) {
+    /// Enables peer TLS with the certificate and key of this name.
+    pub fn enable_peer_tls(&mut self, file: &str) {
         self.peer_tls = true;
         let ca = self.path("ca.crt").display().to_string();
         let path = |end| self.path(&format!("{file}.{end}")).display().to_string();
@@ -175,13 +175,13 @@ impl Server {
         command
     }
 
-    /// Starts the process on the data that is there and waits until it serves.
+    /// Starts the process on the existing data, and waits until it serves.
     pub fn restart(&mut self) {
         self.launch();
         self.await_line("ready to serve client requests");
     }
 
-    /// Starts the process on the data that is there.
+    /// Starts the process on the existing data.
     pub fn launch(&mut self) {
         assert!(self.child.is_none(), "stopped before");
         let mut child = self.command().stderr(Stdio::piped()).spawn().expect("the binary was built");
@@ -189,7 +189,7 @@ impl Server {
         self.child = Some(child);
     }
 
-    /// Waits until the log says so.
+    /// Waits for a log line that contains `words`.
     pub fn await_line(&mut self, words: &str) {
         let lines = self.lines.as_ref().expect("launched");
         let mut log = String::new();
@@ -202,7 +202,7 @@ impl Server {
         // The reader goes on draining the log, so that the server never blocks on it.
     }
 
-    /// Waits until the process has ended by itself.
+    /// Waits until the process exits.
     pub fn await_end(&mut self) -> std::process::ExitStatus {
         let status = self.child().wait().expect("a child");
         self.child = None;
@@ -233,7 +233,7 @@ impl Server {
         self.child = None;
     }
 
-    /// As an init system would; the exit must be clean.
+    /// Sends SIGTERM, and checks that the process exits cleanly.
     pub fn terminate(&mut self) {
         self.signal(Signal::SIGTERM);
         assert!(self.child().wait().expect("ends").success());
@@ -253,25 +253,25 @@ impl Server {
         self.client_with(&self.path("ca.crt"), Some(self.identity())).await
     }
 
-    /// Authenticates at once.
+    /// Returns a client that has authenticated as this user.
     pub async fn client_as(&self, user: &str, password: &str) -> Result<Client, etcd_client::Error> {
         let options = self.tls(&self.path("ca.crt"), Some(self.identity())).with_user(user, password);
         Client::connect([self.endpoint()], Some(options)).await
     }
 
-    /// Is refused, and its streams end, where there is no leader.
+    /// Returns a client that requires a leader. Without one, its requests fail and its streams end.
     pub async fn client_of_a_leader(&self) -> Client {
         let options = self.tls(&self.path("ca.crt"), Some(self.identity())).with_require_leader(true);
         Client::connect([self.endpoint()], Some(options)).await.expect("a valid endpoint")
     }
 
-    /// Connects with the first request.
+    /// Returns a client that connects lazily, on its first request.
     pub async fn client_with(&self, ca: &Path, identity: Option<Identity>) -> Client {
         let connected = Client::connect([self.endpoint()], Some(self.tls(ca, identity)));
         connected.await.expect("a valid endpoint")
     }
 
-    /// For services that etcd-client does not know.
+    /// Returns a raw channel, for services that etcd-client does not support.
     pub async fn channel(&self) -> tonic::transport::Channel {
         use tonic::transport::{Certificate, ClientTlsConfig, Endpoint, Identity};
         let pem = |name: &str| std::fs::read(self.path(name)).expect("written at the start");
@@ -309,14 +309,14 @@ fn lines(stderr: std::process::ChildStderr) -> Receiver<String> {
     let (sender, receiver) = channel();
     std::thread::spawn(move || {
         for line in BufReader::new(stderr).lines().map_while(Result::ok) {
-            // Once nobody listens the lines are read and dropped.
+            // After the receiver is dropped, the lines are still read and discarded.
             let _ = sender.send(line);
         }
     });
     receiver
 }
 
-/// The gRPC code and words of a refusal.
+/// Returns the gRPC code and message of an error.
 pub fn refusal<T: std::fmt::Debug>(answer: Result<T, etcd_client::Error>) -> (i32, String) {
     match answer.expect_err("a refusal") {
         etcd_client::Error::GRpcStatus(status) => (status.code().into(), status.message().to_owned()),

@@ -1,6 +1,5 @@
-//! Ten clients do everything at once, the server is killed twice meanwhile, and what they
-//! were told is checked: linearizability of keys, transactions and leases, and every promise
-//! that watches are given.
+//! Ten clients run all kinds of operations concurrently while the server is killed twice. The recorded history is
+//! checked for the linearizability of keys, transactions and leases, and for the watch guarantees.
 
 use std::sync::Arc;
 
@@ -15,12 +14,11 @@ use crate::harness::{DEADLINE, Server};
 
 const CLIENTS: u32 = 10;
 const OPERATIONS_PER_CLIENT: usize = 350;
-/// After how many answers the server is killed.
+/// The numbers of responses after which the server is killed.
 const KILLS: [usize; 2] = [1_000, 2_200];
 const FIRST_OBSERVER: u32 = 100;
 
-/// What everyone is told while the test runs: whether the server is there, and the last revision to be waited for, 0
-/// until it is known.
+/// The state that all clients share: whether the server is up, and the final revision, which is 0 until it is known.
 #[derive(Clone)]
 struct Stage {
     up: watch::Receiver<bool>,
@@ -38,8 +36,7 @@ async fn work(mut worker: Worker, mut client: Client, recorder: Arc<Recorder>, m
     }
 }
 
-/// Watches until it has been told of the last revision, taking the watch up again whenever it
-/// breaks off.
+/// Watches until the final revision, and resumes the watch whenever it breaks.
 async fn watch_on(mut watch: Watch, mut client: Client, recorder: Arc<Recorder>, mut stage: Stage) -> Vec<Watch> {
     let mut watches = Vec::new();
     loop {
@@ -54,8 +51,8 @@ async fn watch_on(mut watch: Watch, mut client: Client, recorder: Arc<Recorder>,
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_clients_are_told_through_two_kills() {
-    // Few entries per checkpoint: a kill finds one under way now and then.
+async fn the_history_is_linearizable_across_two_kills() {
+    // Checkpoints are frequent, so that some kills interrupt one.
     let mut server = Server::start(&["--snapshot-count", "300", "--watch-progress-notify-interval", "100ms"]);
     let recorder = Arc::new(Recorder::new(DEADLINE));
     let ((up, is_up), (last, is_last)) = (watch::channel(true), watch::channel(0));

@@ -1,4 +1,4 @@
-//! Puts, reads, deletions, transactions, compaction; and etcd's words for what is wrong.
+//! Puts, reads, deletions, transactions and compaction, with etcd's error messages.
 
 use etcd_client::{
     AlarmAction, AlarmOptions, AlarmType, Client, Compare, CompareOp, DeleteOptions, GetOptions, PutOptions, SortOrder,
@@ -112,7 +112,7 @@ async fn refusals_have_etcds_codes_and_words() {
     let neither = keep.clone().map(|keep| keep.with_lease(77));
     check(refusal(client.put("none", "", neither).await), NOT_FOUND, "requested lease not found");
     check(refusal(client.put("key", "x", keep).await), INVALID_ARGUMENT, "value is provided");
-    // Within a transaction: the puts' keys, their leases, then the ranges' revisions.
+    // A transaction validates the puts' keys first, then their leases, and then the ranges' revisions.
     let put_with = |options: PutOptions| TxnOp::put("none", "", Some(options));
     let kept = txn(vec![put_with(PutOptions::new().with_ignore_value().with_lease(77))]);
     check(refusal(client.txn(kept).await), INVALID_ARGUMENT, "key not found");
@@ -154,7 +154,7 @@ async fn the_quota_raises_an_alarm_until_space_is_made() {
     put(client).await.expect("there is room again");
 }
 
-/// Deletions that the compaction keeps, for watches that go on from there, must not be what the quota is full of.
+/// Tombstones that a compaction keeps for resuming watches must not fill the quota.
 #[tokio::test]
 async fn when_all_is_deleted_and_compacted_there_is_room() {
     let server = Server::start(&["--quota-backend-bytes", "100000"]);
@@ -176,7 +176,7 @@ async fn when_all_is_deleted_and_compacted_there_is_room() {
     client.put("key", vec![0; 40_000], None).await.expect("there is room");
 }
 
-/// Who asks at once is not told to go ahead for the room that all of them see.
+/// Concurrent writes must not all be admitted against the same free space.
 #[tokio::test]
 async fn the_quota_holds_for_writes_at_once() {
     let server = Server::start(&["--quota-backend-bytes", "20000"]);
@@ -195,7 +195,7 @@ async fn the_quota_holds_for_writes_at_once() {
     assert!(status.errors()[0].contains("NOSPACE"), "{:?}", status.errors());
 }
 
-/// A comparison that fails adds nothing, however many come at once.
+/// Transactions whose comparisons fail add nothing, so they must not exhaust the quota, even concurrently.
 #[tokio::test]
 async fn the_quota_is_for_what_is_added() {
     let server = Server::start(&["--quota-backend-bytes", "20000"]);
@@ -212,13 +212,13 @@ async fn the_quota_is_for_what_is_added() {
     assert!(status.errors().is_empty(), "{:?}", status.errors());
 }
 
-/// The limit is for what etcd would log; beyond the transport's own limit Go's words are used.
+/// The limit applies to the size of the entry that etcd would log. Above the transport's limit, the error is grpc-go's.
 #[tokio::test]
 async fn a_request_beyond_the_limits_is_refused_in_etcds_words() {
     let server = Server::start(&[]);
     let mut client = server.client().await;
     let mut put = async |bytes: usize| client.put("k", vec![0; bytes], None).await;
-    // A key of one byte, and what describes the fields.
+    // The overhead of a one-byte key and the protobuf framing.
     const AROUND: usize = 3 + 4 + 18;
     put((1536 << 10) - AROUND).await.expect("just fits");
     let refused = refusal(put((1536 << 10) - AROUND + 1).await);

@@ -10,7 +10,6 @@ mod concurrency;
 mod connections;
 mod crash;
 mod damage;
-mod ending;
 mod etcdctl;
 #[cfg(feature = "failpoints")]
 mod failpoints;
@@ -21,5 +20,6 @@ mod lease;
 mod real_etcd;
 mod restart;
 mod setup;
+mod shutdown;
 mod tls;
 mod watch;

@@ -14,7 +14,7 @@ pub struct Etcd {
 }
 
 impl Etcd {
-    /// On a directory that is empty, or holds a lone member's data. Returns once it answers.
+    /// Starts etcd on an empty directory or a single member's data, and waits until it responds.
     pub fn start(dir: &Path, flags: &[&str]) -> Etcd {
         need("etcdctl");
         need("etcd");

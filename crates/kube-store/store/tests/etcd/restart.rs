@@ -1,4 +1,4 @@
-//! A large store after `kill -9`: everything is there again, from checkpoint and log.
+//! A large store recovers all its data from the checkpoint and the WAL after `kill -9`.
 
 use etcd_client::{Client, GetOptions, Txn, TxnOp};
 use tokio::task::JoinSet;
@@ -20,7 +20,7 @@ fn value(n: usize) -> Vec<u8> {
     n.to_le_bytes().repeat(VALUE_BYTES / size_of::<usize>())
 }
 
-/// Every eighth transaction, beginning with the writer's own.
+/// Writes this writer's share of the transactions.
 async fn write(mut client: Client, writer: usize) {
     for first in (0..KEYS).step_by(PER_TXN).skip(writer).step_by(WRITERS) {
         let puts: Vec<TxnOp> = (first..first + PER_TXN).map(|n| TxnOp::put(key(n), value(n), None)).collect();

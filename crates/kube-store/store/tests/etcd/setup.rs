@@ -1,4 +1,4 @@
-//! Certificates, the side port, configuration mistakes, backup and restore.
+//! Certificates, the HTTP endpoints, configuration errors, backup and restore.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -15,22 +15,22 @@ async fn a_client_without_a_certificate_is_not_served() {
     assert!(client.get("key", None).await.is_err());
 }
 
-/// Whoever connects and says nothing holds up nobody but himself.
+/// A client that connects and sends nothing must not delay others.
 #[tokio::test]
-async fn silent_connections_hold_up_nobody() {
+async fn idle_connections_do_not_block_others() {
     const MANY: usize = 300;
     let server = Server::start(&[]);
     let silent: Vec<TcpStream> =
         (0..MANY).map(|_| TcpStream::connect(("127.0.0.1", server.port)).expect("open")).collect();
-    // A silent one is let go after ten seconds; who had to wait for that would be too late.
+    // An idle connection is closed after ten seconds, so a client that had to wait for that would time out here.
     let served = async { server.client().await.put("key", "", None).await };
     let served = tokio::time::timeout(std::time::Duration::from_secs(8), served).await;
     served.expect("in time").expect("a plain put");
     drop(silent);
 }
 
-/// The server's certificate is replaced by one of another authority, which only a client that
-/// trusts that authority accepts. The connection that is open stays.
+/// Replaces the server's certificate with one from another CA, which only a client that trusts that CA accepts.
+/// Existing connections stay open.
 #[tokio::test]
 async fn a_renewed_certificate_is_used_without_a_restart() {
     let server = Server::start(&[]);
@@ -107,7 +107,7 @@ async fn the_side_port_tells_health_and_metrics() {
     ] {
         assert!(metrics.contains(line), "{line} is not in {metrics}");
     }
-    // Also before there is a checkpoint: the quota is compared with it.
+    // The size is reported even before the first checkpoint, because the quota is compared with it.
     assert!(
         number(&metrics, "etcd_mvcc_db_total_size_in_bytes")
             >= number(&metrics, "etcd_mvcc_db_total_size_in_use_in_bytes")
@@ -143,9 +143,9 @@ async fn the_client_port_tells_the_same_by_http1() {
     }
 }
 
-/// Else what was wrong would be the cluster's for good, whatever is said the next time.
+/// Otherwise the wrong configuration would be stored permanently, and corrected flags would have no effect.
 #[test]
-fn who_cannot_listen_founds_nothing() {
+fn a_member_that_cannot_listen_does_not_bootstrap() {
     let mut server = Server::new(&["--listen-metrics-urls", "http://192.0.2.1:1"]);
     server.launch();
     server.await_line("cannot listen on 192.0.2.1:1");

@@ -1,4 +1,4 @@
-//! Who is spoken with, and by which TLS.
+//! Accepted certificates and TLS settings.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
@@ -12,7 +12,7 @@ use rustls::{CipherSuite, ClientConfig, ClientConnection, RootCertStore, StreamO
 use crate::harness::Server;
 use crate::setup::connect;
 
-/// What a client speaks and shows, below HTTP.
+/// A client's TLS settings and certificate.
 pub struct TlsClient<'a> {
     pub file: &'a str,
     pub protocol: &'a str,
@@ -25,7 +25,7 @@ impl Default for TlsClient<'_> {
     }
 }
 
-/// A connection as curl would open it; the handshake comes with the first use.
+/// Opens a connection as curl would. The handshake happens on first use.
 pub fn connect_tls(server: &Server, port: u16, client: &TlsClient) -> StreamOwned<ClientConnection, TcpStream> {
     let certificate = |name: &str| CertificateDer::from_pem_file(server.path(name)).expect("written at the start");
     let mut roots = RootCertStore::empty();
@@ -59,9 +59,9 @@ fn versions_and_suites_are_those_that_are_allowed() {
     assert_eq!(agreed(&one, &[&TLS12]), Some(CipherSuite::TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256));
 }
 
-/// Their authority is the same.
+/// Both certificates come from the same CA.
 #[tokio::test]
-async fn who_is_revoked_is_not_served() {
+async fn a_revoked_certificate_is_rejected() {
     let mut server = Server::new(&[]);
     let list = server.path("revoked.crl").display().to_string();
     server.add_flags(&["--client-crl-file", &list]);
@@ -74,11 +74,11 @@ async fn who_is_revoked_is_not_served() {
     assert!(!is_served("ann").await);
 }
 
-/// All the certificates are the same authority's.
+/// All the certificates come from the same CA.
 #[test]
-fn a_member_has_the_name_that_members_have() {
+fn a_peer_certificate_needs_an_allowed_name() {
     let mut server = Server::new(&["--peer-cert-allowed-cn=ann"]);
-    server.show_peers("ann");
+    server.enable_peer_tls("ann");
     server.restart();
     let is_served = |file| {
         let mut stream =

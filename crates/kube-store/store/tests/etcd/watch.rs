@@ -13,7 +13,7 @@ pub async fn next(stream: &mut WatchStream) -> WatchResponse {
     message.expect("in time").expect("no error").expect("the stream goes on")
 }
 
-/// Opens a stream with one watch and takes its creation off.
+/// Opens a stream with one watch, and returns it with the creation response.
 async fn watch(client: &mut Client, key: &str, options: WatchOptions) -> (WatchStream, WatchResponse) {
     let mut stream = client.watch(key, Some(options)).await.expect("a new stream");
     let created = next(&mut stream).await;
@@ -49,7 +49,7 @@ async fn a_watch_resumes_anywhere_and_sees_everything_once() {
     put_all(&mut client, 20..25).await;
     assert_eq!(revisions(&mut stream, 5).await, (22..=26).collect::<Vec<i64>>());
 
-    // The history outlives the process, whether it came from the log or a checkpoint.
+    // The history survives a restart, from the WAL or from a checkpoint.
     server.terminate();
     server.restart();
     let mut client = server.client().await;
@@ -103,7 +103,7 @@ async fn a_compacted_start_is_cancelled_with_the_revision_to_go_on_from() {
     assert_eq!(revisions(&mut stream, 4).await, [8, 9, 10, 11]);
 }
 
-/// Until its client has cancelled it, too.
+/// The ID stays in use until the client also cancels the watch.
 #[tokio::test]
 async fn a_compacted_watch_keeps_its_id() {
     let server = Server::start(&[]);
@@ -123,9 +123,9 @@ async fn a_compacted_watch_keeps_its_id() {
     assert!(!next(&mut stream).await.canceled());
 }
 
-/// What was there before the first revision that is left is known to a member that has not been restarted, and only to it.
+/// A compacted previous version is not sent. Only members that have not restarted still have it, so they would differ.
 #[tokio::test]
-async fn nothing_is_told_of_what_is_compacted() {
+async fn a_compacted_prev_kv_is_not_sent() {
     let server = Server::start(&[]);
     let mut client = server.client().await;
     for n in 0..3 {
@@ -166,9 +166,9 @@ async fn many_watches_share_a_stream() {
     assert_eq!(next(&mut stream).await.watch_id(), ids[&8]);
 }
 
-/// As a client does that has a list of requests, not a channel.
+/// A client that sends a fixed list of requests closes its side of the stream.
 #[tokio::test]
-async fn who_asks_for_nothing_more_is_still_told() {
+async fn a_half_closed_stream_still_gets_events() {
     use store::pb::etcdserverpb as pb;
     let server = Server::start(&[]);
     let mut client = server.client().await;
@@ -185,7 +185,7 @@ async fn who_asks_for_nothing_more_is_still_told() {
     }
 }
 
-/// Dashboards show the difference as what is open.
+/// Dashboards show the difference as the number of open streams.
 #[tokio::test(flavor = "multi_thread")]
 async fn streams_are_counted_when_they_begin_and_when_they_end() {
     let server = Server::start(&[]);
@@ -206,7 +206,7 @@ async fn streams_are_counted_when_they_begin_and_when_they_end() {
 }
 
 #[tokio::test]
-async fn progress_is_told_to_who_waits_for_the_future() {
+async fn a_watch_of_a_future_revision_gets_progress() {
     let server = Server::start(&["--watch-progress-notify-interval", "50ms"]);
     let mut client = server.client().await;
     let options = WatchOptions::new().with_progress_notify().with_start_revision(100);
@@ -215,7 +215,7 @@ async fn progress_is_told_to_who_waits_for_the_future() {
 }
 
 #[tokio::test]
-async fn progress_is_told_on_request_and_by_the_clock() {
+async fn progress_is_sent_on_request_and_periodically() {
     let server = Server::start(&["--watch-progress-notify-interval", "50ms"]);
     let mut client = server.client().await;
     let options = WatchOptions::new().with_progress_notify();
@@ -267,7 +267,7 @@ async fn progress_never_goes_back_behind_an_event() {
     }
 }
 
-/// Writes so much at once, and tells at which revision which key was put.
+/// Puts the keys concurrently, and returns them by revision.
 async fn put_at_once(client: &Client, keys: std::ops::Range<i32>) -> BTreeMap<i64, String> {
     let puts = keys.map(|n| {
         let mut client = client.clone();
@@ -280,8 +280,8 @@ async fn put_at_once(client: &Client, keys: std::ops::Range<i32>) -> BTreeMap<i6
     futures::future::join_all(puts).await.into_iter().collect()
 }
 
-/// One that wants the past reads it in parts; it is told all of it once, before any progress beyond, and so is who began
-/// with the present on the same stream.
+/// A watch of past revisions catches up in batches. It gets every event once, before any later progress notification,
+/// and so does a current watch on the same stream.
 #[tokio::test]
 async fn watches_of_the_past_and_of_the_present_share_a_stream() {
     let server = Server::start(&[]);

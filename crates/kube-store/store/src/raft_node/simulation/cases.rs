@@ -320,7 +320,7 @@ pub fn parted(seed: u64, bug: Option<InjectedBug>) -> Done {
 /// Past bug: the remaining member served local reads before it had applied a write that the removed one had
 /// acknowledged.
 #[test]
-fn who_is_left_alone_has_applied_what_the_other_answered() -> Done {
+fn the_last_member_has_applied_all_acknowledged_writes() -> Done {
     (0..100).try_for_each(|seed| parted(seed, None))
 }
 
@@ -348,7 +348,7 @@ pub fn committed_one_by_one(bug: Option<InjectedBug>) -> Done {
 /// Past bug: the commit index was written only if it changed together with a new entry. A member that lost it reverted
 /// to earlier configurations, and could be elected by removed members.
 #[test]
-fn an_entry_is_kept_with_what_was_committed_by_then() -> Done {
+fn an_entry_is_persisted_with_the_commit_index() -> Done {
     committed_one_by_one(None)
 }
 

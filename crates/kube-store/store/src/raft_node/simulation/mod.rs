@@ -142,7 +142,7 @@ fn seeds() {
 }
 
 #[test]
-fn a_seed_replays_what_happened() {
+fn a_seed_determines_the_run() {
     let stats = |seed| check(seed).expect("a right store");
     assert_eq!(stats(3), stats(3));
     assert_ne!(stats(3), stats(4));

@@ -24,7 +24,7 @@ fn check(bug: InjectedBug, checks_internals: bool, seeds: u64) {
 }
 
 #[test]
-fn what_is_answered_too_early_is_found() {
+fn durability_bugs_are_found() {
     for bug in
         [InjectedBug::AnswerBeforeSync, InjectedBug::SendBeforeSync, InjectedBug::ForgetVote, InjectedBug::LyingDisk]
     {
@@ -37,7 +37,7 @@ fn what_is_answered_too_early_is_found() {
 
 /// Random runs need thousands of seeds to find these two, so directed scenarios are used.
 #[test]
-fn what_is_forgotten_is_found() {
+fn state_lost_in_a_restart_is_found() {
     let reverted =
         (0..150).find_map(|delay| interrupted_compaction(delay, Some(InjectedBug::RevisionFromRecords)).err());
     let what = reverted.expect("some end of the process shows it");
@@ -54,7 +54,7 @@ fn a_wrong_checkpoint_is_found() {
 }
 
 #[test]
-fn what_clients_and_watchers_may_not_see_is_found() {
+fn read_and_watch_bugs_are_found() {
     for bug in [
         InjectedBug::ReadWithoutIndex,
         InjectedBug::DropEvent,
@@ -69,7 +69,7 @@ fn what_clients_and_watchers_may_not_see_is_found() {
 }
 
 #[test]
-fn what_leases_may_not_do_is_found() {
+fn lease_bugs_are_found() {
     check(InjectedBug::HastyLeases, false, 300);
     let ended = (0..20).find_map(|seed| renewed_elsewhere(seed, Some(InjectedBug::EndLeasesAsAnyone)).err());
     let what = ended.expect("it is ended by who slept");
@@ -83,7 +83,7 @@ fn what_leases_may_not_do_is_found() {
 }
 
 #[test]
-fn what_members_may_not_do_to_each_other_is_found() {
+fn replication_bugs_are_found() {
     for bug in [InjectedBug::ApplyUncommitted, InjectedBug::ForwardTwice, InjectedBug::JoinerFounds] {
         check(bug, true, 30);
     }

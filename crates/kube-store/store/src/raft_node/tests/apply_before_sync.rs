@@ -7,7 +7,7 @@ use crate::raft_node::followers::is_sole_member;
 
 /// Otherwise reads on a member with a slow disk would wait for it, although a quorum has the entries.
 #[test]
-fn what_is_committed_is_applied_before_it_is_durable_here() {
+fn committed_entries_are_applied_before_the_local_sync() {
     use EntryType::{EntryConfChangeV2, EntryNormal};
     let mut core = member(vec![1, 2, 3], 1);
     committed(&mut core, &[EntryNormal, EntryNormal, EntryConfChangeV2, EntryNormal]);
@@ -63,7 +63,7 @@ fn a_change_of_members_waits_until_it_is_durable_that_it_is_committed() {
 
 /// A removed member may have applied and acknowledged everything that was committed until then.
 #[test]
-fn nobody_reads_alone_before_all_that_is_committed_is_applied() {
+fn local_reads_wait_until_all_committed_entries_are_applied() {
     let mut core = member_that_takes(1, vec![1, 2], 1_000);
     for id in [1, 2] {
         let member = pb::Member { id, name: format!("m{id}"), ..Default::default() };
@@ -111,7 +111,7 @@ fn delivered(core: &mut Core) -> Vec<Result<(), Refusal>> {
 
 /// A follower may have applied a change and responded while the leader still waits for its disk.
 #[test]
-fn who_asks_for_a_change_that_the_leader_cannot_take_yet_is_told() {
+fn a_premature_membership_change_gets_a_response() {
     let mut follower = member(vec![1, 2, 3], 1_000);
     hear(&mut follower, MessageType::MsgHeartbeat, 1, 0);
     let (second, _answered) = proposal(learner(5));

@@ -8,7 +8,7 @@ use crate::raft_node::entry::member_change_entry;
 
 /// A member that shuts down waits for one election, but not for a lost quorum.
 #[test]
-fn without_a_quorum_a_member_that_ends_keeps_nobody_waiting() {
+fn shutdown_without_a_quorum_fails_pending_requests() {
     let mut core = member(vec![1, 2, 3], 1_000);
     hear(&mut core, MessageType::MsgHeartbeat, 1, 0);
     let (put, mut forwarded) = proposal(put_of("a"));
@@ -36,7 +36,7 @@ fn without_a_quorum_a_member_that_ends_keeps_nobody_waiting() {
 
 /// A leader forgets a removed member, and answers none of its requests.
 #[test]
-fn who_was_removed_keeps_nobody_waiting() {
+fn a_removed_member_fails_pending_requests() {
     let mut core = member(vec![1, 2, 3], 1_000);
     let of = |id| pb::Member { id, ..pb::Member::default() };
     core.shared.state.write().members = (1..=3).map(|id| (id, of(id))).collect();

@@ -1,4 +1,4 @@
-//! How members end: they answer first.
+//! A member that shuts down first responds to its requests in flight.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -12,10 +12,10 @@ use crate::cluster::Cluster;
 use crate::harness::DEADLINE;
 
 const WRITERS: usize = 32;
-/// In all, before the member is told to end.
+/// The total number of puts before the member is stopped.
 const PUTS: usize = 2_000;
 
-/// Writes for as long as it is answered. What it was told at last, if the member has told it.
+/// Writes until a put fails. Returns the error message if it came from the server.
 async fn write(mut client: Client, done: Arc<AtomicUsize>) -> Option<String> {
     loop {
         match client.put("k", "v", None).await {
@@ -28,7 +28,7 @@ async fn write(mut client: Client, done: Arc<AtomicUsize>) -> Option<String> {
     }
 }
 
-/// Writers at one member, which has answered many of them.
+/// Starts writers at one member, and returns after [`PUTS`] puts have succeeded.
 async fn busy(cluster: &Cluster, member: usize) -> JoinSet<Option<String>> {
     let done = Arc::new(AtomicUsize::new(0));
     let mut writers = JoinSet::new();
@@ -41,9 +41,9 @@ async fn busy(cluster: &Cluster, member: usize) -> JoinSet<Option<String>> {
     writers
 }
 
-/// Until the end it needs to hear the others, for all that it has under way.
+/// The leader must keep receiving peer messages until its proposals in flight are committed.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_that_ends_answers_what_is_under_way() {
+async fn a_stopping_leader_answers_requests_in_flight() {
     let mut cluster = Cluster::start(&[]);
     for _ in 0..3 {
         let leader = timeout(DEADLINE, cluster.leader()).await.expect("a leader is elected");
@@ -56,9 +56,10 @@ async fn a_leader_that_ends_answers_what_is_under_way() {
     }
 }
 
-/// It stays a little for its peers, but serves nobody any more: not as what it is to Raft, nor until time runs out.
+/// A removed member keeps running briefly for its peers. Its clients get "server stopped", and not a Raft error or a
+/// timeout.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_that_was_removed_sends_its_clients_away() {
+async fn a_removed_member_rejects_its_clients() {
     let mut cluster = Cluster::start(&[]);
     let leader = timeout(DEADLINE, cluster.leader()).await.expect("a leader is elected");
     let follower = (leader + 1) % 3;

@@ -11,7 +11,7 @@ use proxyrules::{Config, Family, LocalDetector, Mode};
 use serde_json::{Value, json};
 
 pub const POD_PORT: u16 = 8080;
-/// Hosts of the pods' network that the pod answers for.
+/// The host numbers of the pod's addresses in the pod network.
 pub const HOSTS: [u8; 4] = [5, 6, 7, 8];
 
 /// A mode and family to test, with the addresses of that family.
@@ -62,7 +62,7 @@ impl Case {
         }
     }
 
-    /// Must run in the node's namespace.
+    /// Creates the pod. Must run in the node's namespace.
     pub fn pod(self) -> Namespace {
         let pod = Namespace::new();
         without_duplicate_detection();
@@ -70,7 +70,7 @@ impl Case {
         command(&format!("ip link add veth0 type veth peer name eth0 netns {}", pod.id()));
         command(&format!("ip address add {} dev veth0", self.network(244, 1)));
         command("ip link set veth0 up");
-        // Where Services are routed to does not matter, as their packets never get there.
+        // The route's target does not matter, because Service packets are translated before they use it.
         command(&format!("ip route add {} dev veth0", self.network(96, 0)));
         for setting in ["ipv4/ip_forward", "ipv6/conf/all/forwarding", "ipv4/conf/all/route_localnet"] {
             std::fs::write(format!("/proc/sys/net/{setting}"), "1").expect("the namespace's own setting");
@@ -126,10 +126,10 @@ pub struct Seen {
     pub endpoint: IpAddr,
 }
 
-/// Or why there was no answer.
+/// The pod's reply, or the reason why there was none.
 pub type Answer = Result<Seen, String>;
 
-/// Answers every line and datagram with what it sees. Ends with the test's process.
+/// Replies to every line and datagram with the addresses that it sees. Runs until the test process exits.
 fn serve(address: SocketAddr) {
     let tcp = TcpListener::bind(address).expect("a free port");
     let udp = UdpSocket::bind(address).expect("a free port");
