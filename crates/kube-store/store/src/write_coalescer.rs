@@ -161,19 +161,19 @@ mod tests {
     }
 
     struct Driven {
-        gather: WriteCoalescer<Socket>,
+        coalescer: WriteCoalescer<Socket>,
         wakes: Arc<WakeFlag>,
     }
 
     impl Driven {
         fn new(room: usize) -> Driven {
-            let gather = WriteCoalescer::new(Socket { writes: Vec::new(), room }, Traffic::default());
-            Driven { gather, wakes: Arc::default() }
+            let coalescer = WriteCoalescer::new(Socket { writes: Vec::new(), room }, Traffic::default());
+            Driven { coalescer, wakes: Arc::default() }
         }
 
         fn poll<R>(&mut self, step: impl FnOnce(Pin<&mut WriteCoalescer<Socket>>, &mut Context<'_>) -> R) -> R {
             let waker = Waker::from(self.wakes.clone());
-            step(Pin::new(&mut self.gather), &mut Context::from_waker(&waker))
+            step(Pin::new(&mut self.coalescer), &mut Context::from_waker(&waker))
         }
 
         fn write(&mut self, bytes: &[u8]) -> bool {
@@ -184,14 +184,14 @@ mod tests {
         }
 
         /// Polls as a woken connection does. Returns whether a wake-up was requested since the last call.
-        fn turn(&mut self) -> bool {
+        fn poll_once(&mut self) -> bool {
             let woken = self.wakes.0.swap(0, Ordering::Relaxed) > 0;
             assert!(self.poll(|g, cx| g.poll_read(cx, &mut ReadBuf::new(&mut [0; 8]))).is_pending());
             woken
         }
 
         fn writes(&self) -> Vec<&[u8]> {
-            self.gather.inner.writes.iter().map(Vec::as_slice).collect()
+            self.coalescer.inner.writes.iter().map(Vec::as_slice).collect()
         }
     }
 
@@ -202,19 +202,19 @@ mod tests {
         assert!(driven.write(b"two"));
         assert!(driven.write(b"three"));
         assert!(driven.writes().is_empty());
-        assert!(driven.turn());
+        assert!(driven.poll_once());
         assert_eq!(driven.writes(), [b"onetwothree"]);
-        assert!(!driven.turn(), "nothing is left to do");
+        assert!(!driven.poll_once(), "nothing is left to do");
     }
 
     #[test]
     fn the_rest_of_a_partial_write_is_sent_later() {
         let mut driven = Driven::new(4);
         driven.write(b"abcdef");
-        driven.turn();
+        driven.poll_once();
         assert_eq!(driven.writes(), [b"abcd"]);
-        driven.gather.inner.room = 4;
-        driven.turn();
+        driven.coalescer.inner.room = 4;
+        driven.poll_once();
         assert_eq!(driven.writes(), [&b"abcd"[..], b"ef"]);
     }
 

@@ -10,11 +10,11 @@ use super::render::{FAMILY, TABLE};
 #[derive(Debug, Default)]
 pub struct Table {
     /// None before the first sync, after a failed one, and once somebody else has changed the table.
-    known: Option<Known>,
+    known: Option<AppliedTable>,
 }
 
 #[derive(Debug)]
-struct Known {
+struct AppliedTable {
     text: Option<String>,
     /// The table as nft lists it, which differs from the text that was written.
     outline: Option<String>,
@@ -36,13 +36,13 @@ impl Table {
             outline.is_some() == wanted.is_some(),
             "another process is modifying the NetworkPolicy nftables table"
         );
-        self.known = Some(Known { text: wanted, outline });
+        self.known = Some(AppliedTable { text: wanted, outline });
         Ok(script.is_some())
     }
 
     /// Returns whether the table is unchanged. If not, the next sync writes it again.
     pub async fn is_intact(&mut self) -> anyhow::Result<bool> {
-        let Some(Known { outline: Some(written), text: Some(text) }) = &self.known else { return Ok(true) };
+        let Some(AppliedTable { outline: Some(written), text: Some(text) }) = &self.known else { return Ok(true) };
         let probe = probe(text);
         if outline().await?.as_ref() != Some(written) || !(probe.is_empty() || nft::finds(&probe).await?) {
             self.known = None;

@@ -221,12 +221,12 @@ impl<'a> Plane<'a> {
         Ok(used)
     }
 
-    async fn begin(&self) -> Result<Begun> {
-        Ok(Begun { requests: self.requests_at_rest().await?, used: self.usage(&[])?, at: Instant::now() })
+    async fn begin(&self) -> Result<PhaseStart> {
+        Ok(PhaseStart { requests: self.requests_at_rest().await?, used: self.usage(&[])?, at: Instant::now() })
     }
 
     /// Returns the result of a row that has just ended.
-    async fn line(&self, begun: Begun, pods: usize, daemons: &[(&'static str, &Process)]) -> Result<Value> {
+    async fn line(&self, begun: PhaseStart, pods: usize, daemons: &[(&'static str, &Process)]) -> Result<Value> {
         let (seconds, used) = (begun.at.elapsed().as_secs_f64(), self.usage(daemons)?);
         let round = |value: f64| (value * 100.0).round() / 100.0;
         let requests = (self.requests_at_rest().await? - begun.requests) / pods as f64;
@@ -240,7 +240,7 @@ impl<'a> Plane<'a> {
 
 type Used = BTreeMap<&'static str, Usage>;
 
-struct Begun {
+struct PhaseStart {
     at: Instant,
     requests: f64,
     used: Used,

@@ -42,7 +42,7 @@ fn apply(file: &mut Vec<u8>, step: &Step) {
 }
 
 #[derive(Debug, Default)]
-struct Platter {
+struct DiskState {
     /// The contents that survive a power loss.
     synced: Vec<u8>,
     /// The steps since the last sync.
@@ -55,7 +55,7 @@ struct Platter {
     read_bytes: usize,
 }
 
-impl Platter {
+impl DiskState {
     fn step(&mut self) -> io::Result<()> {
         match &mut self.left {
             None => Ok(()),
@@ -97,7 +97,7 @@ impl Platter {
 }
 
 #[derive(Debug, Clone, Default)]
-struct Disk(Arc<Mutex<Platter>>);
+struct Disk(Arc<Mutex<DiskState>>);
 
 impl Disk {
     fn holding(file: Vec<u8>) -> Disk {
@@ -106,7 +106,7 @@ impl Disk {
         disk
     }
 
-    fn with<T>(&self, body: impl FnOnce(&mut Platter) -> T) -> T {
+    fn with<T>(&self, body: impl FnOnce(&mut DiskState) -> T) -> T {
         body(&mut self.0.lock().expect("no test panics while holding it"))
     }
 }

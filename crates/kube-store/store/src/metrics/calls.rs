@@ -73,7 +73,7 @@ struct Method {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct Handled {
+struct HandledLabels {
     grpc_code: String,
     grpc_method: &'static str,
     grpc_service: &'static str,
@@ -99,7 +99,7 @@ struct Counters {
     sent: Counter,
     handled_well: Counter,
     /// The counters for error codes are looked up when they occur.
-    handled: Family<Handled, Counter>,
+    handled: Family<HandledLabels, Counter>,
     method: Method,
 }
 
@@ -120,7 +120,7 @@ impl Drop for Call {
     fn drop(&mut self) {
         let Counters { method, sent, handled_well, handled, .. } = &*self.counters;
         if self.code != Code::Ok {
-            handled.get_or_create(&Handled::new(method.grpc_service, method.grpc_method, self.code)).inc();
+            handled.get_or_create(&HandledLabels::new(method.grpc_service, method.grpc_method, self.code)).inc();
         } else if method.grpc_type == "unary" {
             // A successful stream is still open, and [`Counted`] records its end.
             sent.inc();
@@ -137,7 +137,7 @@ pub struct Calls {
     received: Family<Method, Counter>,
     sent: Family<Method, Counter>,
     clients: Family<Client, Counter>,
-    handled: Family<Handled, Counter>,
+    handled: Family<HandledLabels, Counter>,
 }
 
 impl Default for Calls {
@@ -173,7 +173,7 @@ impl Calls {
             sent: self.sent.get_or_create(method).clone(),
             handled_well: self
                 .handled
-                .get_or_create(&Handled::new(method.grpc_service, method.grpc_method, Code::Ok))
+                .get_or_create(&HandledLabels::new(method.grpc_service, method.grpc_method, Code::Ok))
                 .clone(),
             handled: self.handled.clone(),
             method: method.clone(),
@@ -227,15 +227,15 @@ impl Calls {
     }
 }
 
-impl Handled {
-    fn new(service: &'static str, method: &'static str, code: Code) -> Handled {
+impl HandledLabels {
+    fn new(service: &'static str, method: &'static str, code: Code) -> HandledLabels {
         // As grpc-go spells them.
         let grpc_code = match code {
             Code::Ok => "OK".to_owned(),
             Code::Cancelled => "Canceled".to_owned(),
             code => format!("{code:?}"),
         };
-        Handled { grpc_code, grpc_method: method, grpc_service: service, grpc_type: kind(method) }
+        HandledLabels { grpc_code, grpc_method: method, grpc_service: service, grpc_type: kind(method) }
     }
 }
 
@@ -281,6 +281,6 @@ impl<T, S: Stream<Item = Result<T, Status>> + Unpin> Stream for Counted<S> {
 
 impl<S> Drop for Counted<S> {
     fn drop(&mut self) {
-        self.gauges.calls.handled.get_or_create(&Handled::new(self.service, self.method, self.code)).inc();
+        self.gauges.calls.handled.get_or_create(&HandledLabels::new(self.service, self.method, self.code)).inc();
     }
 }

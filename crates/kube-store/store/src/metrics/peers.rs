@@ -9,7 +9,7 @@ use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
 
 /// Label names and their values.
-type By<const LABELS: usize> = [(&'static str, String); LABELS];
+type Labels<const LABELS: usize> = [(&'static str, String); LABELS];
 
 /// etcd's buckets for round trips, from 0.1 ms to 3.3 s.
 #[derive(Debug, Clone)]
@@ -22,7 +22,7 @@ impl MetricConstructor<Histogram> for RoundTripBuckets {
 }
 
 #[derive(Debug)]
-struct RoundTrips(Family<By<1>, Histogram, RoundTripBuckets>);
+struct RoundTrips(Family<Labels<1>, Histogram, RoundTripBuckets>);
 
 impl Default for RoundTrips {
     fn default() -> Self {
@@ -32,11 +32,11 @@ impl Default for RoundTrips {
 
 #[derive(Debug, Default)]
 pub struct PeerTraffic {
-    sent: Family<By<1>, Counter>,
-    received: Family<By<1>, Counter>,
-    failures: Family<By<1>, Counter>,
-    active: Family<By<2>, Gauge>,
-    disconnected: Family<By<2>, Counter>,
+    sent: Family<Labels<1>, Counter>,
+    received: Family<Labels<1>, Counter>,
+    failures: Family<Labels<1>, Counter>,
+    active: Family<Labels<2>, Gauge>,
+    disconnected: Family<Labels<2>, Counter>,
     round_trips: RoundTrips,
 }
 

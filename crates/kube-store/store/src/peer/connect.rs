@@ -55,19 +55,19 @@ impl Connector {
             .initial_connection_window_size(WINDOW_BYTES)
             .buffer_size(MAX_BATCH_BYTES);
         let uris: Vec<Uri> = urls.iter().filter_map(|url| url.parse().ok()).collect();
-        endpoint.connect_with_connector_lazy(Dial { with: self.clone(), uris: uris.into(), next: 0 })
+        endpoint.connect_with_connector_lazy(Dialer { with: self.clone(), uris: uris.into(), next: 0 })
     }
 }
 
 /// The connector of a channel.
 #[derive(Clone)]
-struct Dial {
+struct Dialer {
     with: Connector,
     uris: Arc<[Uri]>,
     next: usize,
 }
 
-impl tower::Service<Uri> for Dial {
+impl tower::Service<Uri> for Dialer {
     type Response = Stream;
     type Error = io::Error;
     type Future = BoxFuture<'static, io::Result<Stream>>;

@@ -12,7 +12,7 @@ use super::client::PeerClient;
 use super::wire;
 use crate::error::Refusal;
 use crate::pb::kvraft::SnapshotPiece;
-use crate::raft_node::{Arrived, Input, Outgoing};
+use crate::raft_node::{Input, Outgoing, ReceivedSnapshot};
 use crate::snapshot::{Reader, Writer};
 use crate::state::State;
 
@@ -33,7 +33,7 @@ pub async fn send(mut client: PeerClient, outgoing: Outgoing) -> Result<(), Stat
 pub struct Incoming {
     /// The term of the newest snapshot, and the token that cancels it when it is superseded.
     newest: Mutex<(u64, CancellationToken)>,
-    turn: Arc<AsyncMutex<()>>,
+    receive_lock: Arc<AsyncMutex<()>>,
     /// Cancelled when this member shuts down, which aborts any transfer.
     drain: CancellationToken,
 }
@@ -54,9 +54,9 @@ impl Incoming {
             .ok_or_else(|| Status::invalid_argument("the snapshot stream does not start with a Raft message"))?;
         let outdated = self.begin(message.term)?;
         let receiving = async {
-            let turn = self.turn.clone().lock_owned().await;
+            let receive_lock = self.receive_lock.clone().lock_owned().await;
             let state = Box::new(read(pieces).await?);
-            Ok(Arrived { state, turn: Some(turn) })
+            Ok(ReceivedSnapshot { state, receive_lock: Some(receive_lock) })
         };
         let arrived = outdated.run_until_cancelled(receiving).await.unwrap_or_else(|| Err(self.why_ended()))?;
         Ok(Input::Snapshot(message, arrived))

@@ -19,7 +19,7 @@ use super::durability::Durability;
 use super::effects::{Delivery, Effects};
 use super::entry::{RequestIds, id_context};
 use super::followers::{FollowerActivity, best_transferee, is_sole_member};
-use super::input::{Arrived, Input, Progress};
+use super::input::{Input, Progress, ReceivedSnapshot};
 use super::log_view::LogView;
 use super::log_writer::entry_from_log;
 use super::messages::{self, Blocked, MessageFilter};
@@ -250,7 +250,7 @@ impl Core {
         Ok(())
     }
 
-    fn step_snapshot(&mut self, message: Message, arrived: Arrived) -> Result<()> {
+    fn step_snapshot(&mut self, message: Message, arrived: ReceivedSnapshot) -> Result<()> {
         if self.checkpoints.is_in_progress() {
             self.snapshots.postpone(message, arrived);
             return Ok(());

@@ -38,11 +38,11 @@ pub struct Job {
 /// A snapshot for a follower that is too far behind, with its `MsgSnapshot`.
 pub struct Outgoing {
     pub message: Message,
-    pub captured: Arc<Captured>,
+    pub captured: Arc<CapturedState>,
 }
 
 /// The whole state as of one entry.
-pub struct Captured {
+pub struct CapturedState {
     pub head: Head,
     pub records: Vec<(Revision, Record)>,
 }

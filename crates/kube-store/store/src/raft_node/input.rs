@@ -16,7 +16,7 @@ pub enum Input {
     /// Raft messages from peers.
     Messages(Vec<Message>),
     /// A completely received snapshot, with its `MsgSnapshot`.
-    Snapshot(Message, Arrived),
+    Snapshot(Message, ReceivedSnapshot),
     Unreachable(u64),
     /// The result of sending a snapshot to member `to` as the leader of `term`.
     SnapshotSent {
@@ -52,15 +52,15 @@ impl Input {
 }
 
 /// The data of a completely received snapshot.
-pub struct Arrived {
+pub struct ReceivedSnapshot {
     pub state: Box<State>,
     /// Blocks the receipt of another snapshot until this one is durable or discarded.
-    pub turn: Option<OwnedMutexGuard<()>>,
+    pub receive_lock: Option<OwnedMutexGuard<()>>,
 }
 
-impl From<State> for Arrived {
-    fn from(state: State) -> Arrived {
-        Arrived { state: Box::new(state), turn: None }
+impl From<State> for ReceivedSnapshot {
+    fn from(state: State) -> ReceivedSnapshot {
+        ReceivedSnapshot { state: Box::new(state), receive_lock: None }
     }
 }
 

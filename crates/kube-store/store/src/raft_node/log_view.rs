@@ -11,7 +11,7 @@ use std::sync::Arc;
 use raft::prelude::{ConfState, Entry, HardState, Snapshot, SnapshotMetadata};
 use raft::{GetEntriesContext, NO_LIMIT, RaftState, Storage, StorageError, util};
 
-use super::effects::Captured;
+use super::effects::CapturedState;
 use crate::state::{Applied, conf_of};
 
 /// The size limit of the applied entries that are always kept.
@@ -60,7 +60,7 @@ pub struct LogView {
     kept: Retention,
     /// Raft requested a snapshot for a follower, and will request it again.
     wants_snapshot: Cell<bool>,
-    captured: Option<(Arc<Captured>, u32)>,
+    captured: Option<(Arc<CapturedState>, u32)>,
 }
 
 impl LogView {
@@ -104,12 +104,12 @@ impl LogView {
         self.wants_snapshot.get()
     }
 
-    pub fn set_captured(&mut self, captured: Captured) {
+    pub fn set_captured(&mut self, captured: CapturedState) {
         self.wants_snapshot.set(false);
         self.captured = Some((Arc::new(captured), 0));
     }
 
-    pub fn captured(&self) -> Option<Arc<Captured>> {
+    pub fn captured(&self) -> Option<Arc<CapturedState>> {
         self.captured.as_ref().map(|(captured, _)| captured.clone())
     }
 

@@ -85,7 +85,7 @@ pub use config::{Config, MAX_APPLIED_BYTES, MAX_UNSAVED_BYTES, MAX_WAITING_BYTES
 pub use effects::Outgoing;
 pub use entry::{leave_joint_entry, member_change_entry};
 pub use handle::{Answer, Handle};
-pub use input::{Arrived, Input};
+pub use input::{Input, ReceivedSnapshot};
 pub use log_view::Retention;
 pub use log_writer::to_log;
 pub use node::{Outbound, Parts, inputs, start};

@@ -14,7 +14,7 @@ use raftlog::Mark;
 use super::apply::{Applier, may_be_slow};
 use super::core::Core;
 use super::durability::is_safe_before_sync;
-use super::effects::{Captured, Delivery, Effects, Job, Outgoing, Write};
+use super::effects::{CapturedState, Delivery, Effects, Job, Outgoing, Write};
 use super::followers::is_sole_member;
 use super::log_view::{FollowerLag, LogView, bytes_of};
 use super::snapshot_installer::WalReset;
@@ -278,7 +278,7 @@ fn send(node: &mut RawNode<LogView>, effects: &mut Effects, messages: Vec<Messag
 fn capture_snapshot_if_wanted(log: &mut LogView, shared: &Shared) {
     if log.wants_snapshot() {
         let state = shared.state.read();
-        log.set_captured(Captured { head: state.head(), records: state.kv.snapshot() });
+        log.set_captured(CapturedState { head: state.head(), records: state.kv.snapshot() });
     }
 }
 

@@ -15,7 +15,7 @@ use raftlog::Mark;
 use tokio::sync::OwnedMutexGuard;
 
 use super::effects::Write;
-use super::input::Arrived;
+use super::input::ReceivedSnapshot;
 use crate::state::{Applied, State};
 
 /// The WAL work that waits until the checkpoint of a snapshot is durable.
@@ -30,25 +30,25 @@ pub struct WalReset {
 
 #[derive(Default)]
 pub struct SnapshotInstaller {
-    postponed: Option<(Message, Arrived)>,
-    accepted: Option<(Mark, Arrived)>,
-    /// With the guard from [`Arrived::turn`].
+    postponed: Option<(Message, ReceivedSnapshot)>,
+    accepted: Option<(Mark, ReceivedSnapshot)>,
+    /// With the guard from [`ReceivedSnapshot::receive_lock`].
     saving: Option<(WalReset, Option<OwnedMutexGuard<()>>)>,
     /// The `Ready` number and log index of a snapshot that is in the state but not yet reported to Raft as applied.
     unreported: Option<(u64, u64)>,
 }
 
 impl SnapshotInstaller {
-    pub fn postpone(&mut self, message: Message, arrived: Arrived) {
+    pub fn postpone(&mut self, message: Message, arrived: ReceivedSnapshot) {
         self.postponed = Some((message, arrived));
     }
 
-    pub fn take_postponed(&mut self) -> Option<(Message, Arrived)> {
+    pub fn take_postponed(&mut self) -> Option<(Message, ReceivedSnapshot)> {
         self.postponed.take()
     }
 
     /// Keeps the data if it belongs to the snapshot that Raft wants. Successive leaders may each have sent one.
-    pub fn accept_if_wanted(&mut self, arrived: Arrived, wanted: Option<&Snapshot>) {
+    pub fn accept_if_wanted(&mut self, arrived: ReceivedSnapshot, wanted: Option<&Snapshot>) {
         let mark = Mark::from(arrived.state.applied);
         let wanted = wanted.and_then(|snapshot| snapshot.metadata.as_ref());
         if wanted.is_some_and(|wanted| (wanted.index, wanted.term) == (mark.index, mark.term)) {
@@ -59,8 +59,9 @@ impl SnapshotInstaller {
     /// Starts to install the snapshot at `mark` from `Ready` `number`, and returns its state.
     pub fn begin(&mut self, mark: Mark, number: u64) -> Result<Box<State>> {
         let accepted = self.accepted.take().filter(|(accepted, _)| *accepted == mark);
-        let (_, Arrived { state, turn }) = accepted.context("Raft accepted a snapshot whose data was not received")?;
-        self.saving = Some((WalReset { mark, number, writes: Vec::new() }, turn));
+        let (_, ReceivedSnapshot { state, receive_lock }) =
+            accepted.context("Raft accepted a snapshot whose data was not received")?;
+        self.saving = Some((WalReset { mark, number, writes: Vec::new() }, receive_lock));
         self.unreported = Some((number, mark.index));
         Ok(state)
     }
@@ -116,7 +117,7 @@ mod tests {
 
     const MARK: Mark = Mark { index: 60, term: 2 };
 
-    fn arrived() -> Arrived {
+    fn arrived() -> ReceivedSnapshot {
         State { applied: Applied { index: MARK.index, term: MARK.term }, ..State::default() }.into()
     }
 
@@ -132,8 +133,8 @@ mod tests {
     #[test]
     fn the_wal_waits_for_the_checkpoint_and_raft_waits_for_the_wal() {
         let (mut snapshots, receiving) = (SnapshotInstaller::default(), Arc::new(Mutex::new(())));
-        let turn = receiving.clone().try_lock_owned().ok();
-        snapshots.accept_if_wanted(Arrived { turn, ..arrived() }, Some(&wanted(MARK.index)));
+        let receive_lock = receiving.clone().try_lock_owned().ok();
+        snapshots.accept_if_wanted(ReceivedSnapshot { receive_lock, ..arrived() }, Some(&wanted(MARK.index)));
         snapshots.begin(MARK, 5).expect("accepted");
         assert!(snapshots.buffer_if_saving(append(5)).is_none() && snapshots.buffer_if_saving(append(6)).is_none());
         assert!(snapshots.blocks_appends() && receiving.try_lock().is_err());

@@ -21,7 +21,7 @@ pub struct Quota {
     taken: Mutex<usize>,
     freed: Notify,
     /// Makes waiting requests check for space one at a time, in order.
-    turn: tokio::sync::Mutex<()>,
+    wait_lock: tokio::sync::Mutex<()>,
 }
 
 /// A reservation, held until the request has been applied or has failed.
@@ -73,7 +73,7 @@ impl Context {
     }
 
     async fn wait_for_room(&self, bytes: usize) -> Result<Reservation, Refusal> {
-        let _turn = self.room.turn.lock().await;
+        let _waiting = self.room.wait_lock.lock().await;
         loop {
             match self.try_reserve(bytes)? {
                 Admission::Fits(taken) => return Ok(taken),

@@ -20,28 +20,33 @@ const FIRST_OBSERVER: u32 = 100;
 
 /// The state that all clients share: whether the server is up, and the final revision, which is 0 until it is known.
 #[derive(Clone)]
-struct Stage {
+struct RunState {
     up: watch::Receiver<bool>,
     last: watch::Receiver<i64>,
 }
 
-async fn work(mut worker: Worker, mut client: Client, recorder: Arc<Recorder>, mut stage: Stage) {
+async fn work(mut worker: Worker, mut client: Client, recorder: Arc<Recorder>, mut run_state: RunState) {
     for _ in 0..OPERATIONS_PER_CLIENT {
         let request = worker.request();
         let outcome = recorder.run(worker.number, &mut client, request).await;
         worker.learn(&outcome);
         if outcome == Outcome::Unknown {
-            stage.up.wait_for(|up| *up).await.expect("the test is waiting");
+            run_state.up.wait_for(|up| *up).await.expect("the test is waiting");
         }
     }
 }
 
 /// Watches until the final revision, and resumes the watch whenever it breaks.
-async fn watch_on(mut watch: Watch, mut client: Client, recorder: Arc<Recorder>, mut stage: Stage) -> Vec<Watch> {
+async fn watch_on(
+    mut watch: Watch,
+    mut client: Client,
+    recorder: Arc<Recorder>,
+    mut run_state: RunState,
+) -> Vec<Watch> {
     let mut watches = Vec::new();
     loop {
-        stage.up.wait_for(|up| *up).await.expect("the test is waiting");
-        let end = observe(&mut watch, &mut client, &recorder, stage.last.clone(), DEADLINE).await;
+        run_state.up.wait_for(|up| *up).await.expect("the test is waiting");
+        let end = observe(&mut watch, &mut client, &recorder, run_state.last.clone(), DEADLINE).await;
         let next = resumed(&watch);
         watches.push(std::mem::replace(&mut watch, next));
         if end == End::Complete {
@@ -56,15 +61,15 @@ async fn the_history_is_linearizable_across_two_kills() {
     let mut server = Server::start(&["--snapshot-count", "300", "--watch-progress-notify-interval", "100ms"]);
     let recorder = Arc::new(Recorder::new(DEADLINE));
     let ((up, is_up), (last, is_last)) = (watch::channel(true), watch::channel(0));
-    let stage = Stage { up: is_up, last: is_last };
+    let run_state = RunState { up: is_up, last: is_last };
     let mut workers = Vec::new();
     for number in 1..=CLIENTS {
         let worker = Worker::new(number, u64::from(number));
-        workers.push(tokio::spawn(work(worker, server.client().await, recorder.clone(), stage.clone())));
+        workers.push(tokio::spawn(work(worker, server.client().await, recorder.clone(), run_state.clone())));
     }
     let mut observers = Vec::new();
     for watch in watches(FIRST_OBSERVER) {
-        let observer = watch_on(watch, server.client().await, recorder.clone(), stage.clone());
+        let observer = watch_on(watch, server.client().await, recorder.clone(), run_state.clone());
         observers.push(tokio::spawn(observer));
     }
     for kill in KILLS {
