@@ -103,7 +103,7 @@ pub async fn run(config: Config, stop: CancellationToken) -> Result<()> {
         limits,
         drain: drain.clone(),
         peers: peers.clone(),
-        room: Arc::default(),
+        quota: Arc::default(),
         pages: health,
     };
     // Serve peers before this member sends any request to the cluster, because a quorum may need its responses.

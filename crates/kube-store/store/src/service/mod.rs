@@ -83,7 +83,7 @@ pub struct Context {
     /// Cancelled when the server drains, which ends all streams.
     pub drain: CancellationToken,
     pub peers: Arc<Peers>,
-    pub room: Arc<Quota>,
+    pub quota: Arc<Quota>,
     /// The HTTP endpoints on the client port.
     pub pages: Health,
 }

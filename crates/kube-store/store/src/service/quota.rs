@@ -27,14 +27,14 @@ pub struct Quota {
 /// A reservation, held until the request has been applied or has failed.
 #[derive(Debug)]
 pub struct Reservation {
-    room: Arc<Quota>,
+    quota: Arc<Quota>,
     bytes: usize,
 }
 
 impl Drop for Reservation {
     fn drop(&mut self) {
-        *self.room.taken.lock() -= self.bytes;
-        self.room.freed.notify_one();
+        *self.quota.taken.lock() -= self.bytes;
+        self.quota.freed.notify_one();
     }
 }
 
@@ -52,7 +52,7 @@ impl Quota {
         let fits = |others: usize| used.saturating_add(others).saturating_add(bytes) as u64 <= quota;
         if fits(*taken) {
             *taken += bytes;
-            return Admission::Fits(Reservation { room: self.clone(), bytes });
+            return Admission::Fits(Reservation { quota: self.clone(), bytes });
         }
         if *taken > 0 { Admission::Later } else { Admission::Never }
     }
@@ -73,12 +73,12 @@ impl Context {
     }
 
     async fn wait_for_room(&self, bytes: usize) -> Result<Reservation, Refusal> {
-        let _waiting = self.room.wait_lock.lock().await;
+        let _waiting = self.quota.wait_lock.lock().await;
         loop {
             match self.try_reserve(bytes)? {
                 Admission::Fits(taken) => return Ok(taken),
                 Admission::Never => return Err(self.raise().await?),
-                Admission::Later => self.room.freed.notified().await,
+                Admission::Later => self.quota.freed.notified().await,
             }
         }
     }
@@ -92,7 +92,7 @@ impl Context {
                 return Err(refusal);
             }
         }
-        Ok(self.room.take(state.kv.size_bytes(), bytes, self.limits.quota_bytes))
+        Ok(self.quota.take(state.kv.size_bytes(), bytes, self.limits.quota_bytes))
     }
 
     async fn raise(&self) -> Result<Refusal, Refusal> {
@@ -117,13 +117,13 @@ mod tests {
 
     #[test]
     fn a_write_blocked_by_reservations_waits() {
-        let room = Arc::new(Quota::default());
-        let Admission::Fits(first) = room.take(10, 60, 100) else { panic!("it fits") };
-        assert!(matches!(room.take(10, 30, 100), Admission::Fits(_)), "and is done at once");
-        assert!(matches!(room.take(10, 31, 100), Admission::Later));
+        let quota = Arc::new(Quota::default());
+        let Admission::Fits(first) = quota.take(10, 60, 100) else { panic!("it fits") };
+        assert!(matches!(quota.take(10, 30, 100), Admission::Fits(_)), "and is done at once");
+        assert!(matches!(quota.take(10, 31, 100), Admission::Later));
         drop(first);
-        assert!(matches!(room.take(10, 90, 100), Admission::Fits(_)), "the first has added nothing");
-        assert!(matches!(room.take(70, 31, 100), Admission::Never), "the first has added what it carried");
-        assert!(matches!(room.take(0, usize::MAX, u64::MAX), Admission::Fits(_)), "without a limit");
+        assert!(matches!(quota.take(10, 90, 100), Admission::Fits(_)), "the first has added nothing");
+        assert!(matches!(quota.take(70, 31, 100), Admission::Never), "the first has added what it carried");
+        assert!(matches!(quota.take(0, usize::MAX, u64::MAX), Admission::Fits(_)), "without a limit");
     }
 }
