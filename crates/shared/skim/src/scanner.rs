@@ -20,7 +20,7 @@ const MAX_DEPTH: usize = 128;
 /// A cursor in JSON text.
 #[derive(Clone)]
 pub struct Skim<'a, E = Error> {
-    rest: &'a [u8],
+    pub(crate) rest: &'a [u8],
     depth: usize,
     error: PhantomData<E>,
 }
@@ -82,7 +82,11 @@ impl<'a, E: From<Error>> Skim<'a, E> {
     }
 
     #[inline]
-    fn between(&mut self, [open, close]: [u8; 2], mut each: impl FnMut(&mut Self) -> Result<(), E>) -> Result<(), E> {
+    pub(crate) fn between(
+        &mut self,
+        [open, close]: [u8; 2],
+        mut each: impl FnMut(&mut Self) -> Result<(), E>,
+    ) -> Result<(), E> {
         self.expect(open)?;
         self.depth += 1;
         if self.depth > MAX_DEPTH {
@@ -100,7 +104,7 @@ impl<'a, E: From<Error>> Skim<'a, E> {
     }
 
     #[inline]
-    fn text(&mut self) -> Result<Cow<'a, [u8]>, E> {
+    pub(crate) fn text(&mut self) -> Result<Cow<'a, [u8]>, E> {
         if self.peek()? != b'"' {
             return Err(Error::Json.into());
         }
@@ -118,7 +122,7 @@ impl<'a, E: From<Error>> Skim<'a, E> {
     }
 
     #[inline]
-    fn expect(&mut self, byte: u8) -> Result<(), E> {
+    pub(crate) fn expect(&mut self, byte: u8) -> Result<(), E> {
         if self.peek()? != byte {
             return Err(Error::Json.into());
         }
@@ -128,7 +132,7 @@ impl<'a, E: From<Error>> Skim<'a, E> {
 
     /// Skips white space, and returns the next byte without consuming it.
     #[inline]
-    fn peek(&mut self) -> Result<u8, E> {
+    pub(crate) fn peek(&mut self) -> Result<u8, E> {
         loop {
             match *self.rest.first().ok_or(Error::Json)? {
                 ..=b' ' => self.take(1),

@@ -8,7 +8,7 @@ use super::path::Element;
 use super::typed::{Form, Type};
 use crate::node::Node;
 
-pub(super) const MANAGED_FIELDS: &str = "managedFields";
+const MANAGED_FIELDS: &str = "managedFields";
 
 /// Like [`merge`], but avoids copying `managedFields`.
 pub(super) fn merge_unowned(live: &Value, config: &Value, node: &Node) -> Value {

@@ -13,7 +13,6 @@ use serde_json::Value;
 
 use super::compare::Comparison;
 use super::managed::{Entry, Managed, Operation};
-use super::merge::MANAGED_FIELDS;
 use super::path::{Element, show};
 use super::set::FieldSet;
 use super::typed::{Type, TypeError, Walk};

@@ -5,7 +5,7 @@ use kube_cel::cel::common::ast::{CallExpr, Expr, IdedExpr, LiteralValue};
 
 use super::budget::Budget;
 use super::types::{BOOL, INT, OPTIONAL, STRING, Type};
-use super::{calls, functions, printing, words};
+use super::{calls, error_message, functions, printing};
 use crate::re2::Pattern;
 
 pub(super) fn type_of(literal: &LiteralValue) -> Type<'static> {
@@ -44,7 +44,7 @@ pub(super) fn bad_argument(call: &CallExpr) -> Option<String> {
 fn failed_conversion(name: &str, given: &IdedExpr) -> Option<String> {
     let Expr::Literal(_) = &given.expr else { return None };
     let convert = |value| calls::call(name, false, &[value], &mut Budget::after(0));
-    std::panic::catch_unwind(|| Value::resolve(given, functions()).and_then(convert).err().as_ref().map(words))
+    std::panic::catch_unwind(|| Value::resolve(given, functions()).and_then(convert).err().as_ref().map(error_message))
         .unwrap_or_else(|_| Some("type conversion error".to_owned()))
 }
 
