@@ -11,7 +11,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 /// The kernel's boot ID. Mounts and devices that were set up under another ID are gone.
-pub static BOOT: LazyLock<String> =
+pub static BOOT_ID: LazyLock<String> =
     LazyLock::new(|| std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default().trim().to_owned());
 
 pub trait Checkpoint: Serialize + DeserializeOwned {
@@ -37,7 +37,7 @@ pub fn write<R: Checkpoint>(pod_dir: &Path, name: &str, record: &R) -> Result<()
 }
 
 /// Writes a checkpoint without syncing it. It survives a kubelet restart, but may not survive a power loss.
-pub fn jot<R: Checkpoint>(pod_dir: &Path, name: &str, record: &R) -> Result<(), String> {
+pub fn write_unsynced<R: Checkpoint>(pod_dir: &Path, name: &str, record: &R) -> Result<(), String> {
     store(pod_dir, name, record, |_| Ok(()))
 }
 
@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_was_written_whole_is_read() {
+    fn only_complete_checkpoints_are_read() {
         let pods = tempfile::tempdir().expect("a temporary directory");
         let [a, b] = ["a", "b"].map(|pod| pods.path().join(pod));
         write(&a, "x.y", &1).and(write(&b, "x.y", &2)).expect("writable");

@@ -87,7 +87,7 @@ accessors! {
     /// Provides the node's current IP addresses.
     pub trait HasHostIps { fn host_ips(&self) -> Vec<String>; }
     /// Provides the state of the eviction thresholds.
-    pub trait HasPressure { fn pressure(&self) -> &Mutex<podsync::eviction::Watch>; }
+    pub trait HasPressure { fn pressure(&self) -> &Mutex<podsync::eviction::ThresholdState>; }
     /// Provides the flag that is set during graceful node shutdown.
     pub trait HasShutdown { fn is_shutting_down(&self) -> &AtomicBool; }
 }

@@ -19,10 +19,6 @@ pub struct Events {
     limiter: Arc<Mutex<LogLimiter>>,
 }
 
-// A panic cannot leave the limiter inconsistent.
-impl std::panic::UnwindSafe for Events {}
-impl std::panic::RefUnwindSafe for Events {}
-
 impl Events {
     pub fn new(recorder: Option<Recorder>) -> Events {
         Events { recorder, limiter: Arc::default() }

@@ -8,12 +8,12 @@ use std::path::Path;
 use nix::fcntl::OFlag;
 
 /// Opens a file for reading without blocking. A normal open waits 45 s if a container holds a lease on the file.
-pub fn open_at_once(path: &Path) -> io::Result<File> {
-    at_once().read(true).open(path)
+pub fn open_nonblocking(path: &Path) -> io::Result<File> {
+    nonblocking_options().read(true).open(path)
 }
 
 /// Returns options with which an open of a leased file fails with [`io::ErrorKind::WouldBlock`].
-pub fn at_once() -> std::fs::OpenOptions {
+pub fn nonblocking_options() -> std::fs::OpenOptions {
     let mut options = File::options();
     options.custom_flags(OFlag::O_NONBLOCK.bits());
     options

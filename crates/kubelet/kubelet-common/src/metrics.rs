@@ -12,7 +12,7 @@ use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::metrics::{MetricType, TypedMetric};
 use prometheus_client::registry::Registry;
 
-const USUAL: [f64; 11] = [0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0];
+const DEFAULT_BUCKETS: [f64; 11] = [0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0];
 const STARTS: [f64; 25] = [
     0.5, 1., 2., 3., 4., 5., 6., 8., 10., 20., 30., 45., 60., 120., 180., 240., 300., 360., 480., 600., 900., 1200.,
     1800., 2700., 3600.,
@@ -73,7 +73,7 @@ struct Global {
 static GLOBAL: LazyLock<Global> = LazyLock::new(|| Global {
     client_renewals_failed: BareCounter::default(),
     server_renewals_failed: BareCounter::default(),
-    cgroup_operations: By::new_with_constructor(|| Histogram::new(USUAL)),
+    cgroup_operations: By::new_with_constructor(|| Histogram::new(DEFAULT_BUCKETS)),
     storage_operations: Family::new_with_constructor(|| Histogram::new(STORAGE)),
     selinux: Default::default(),
     image_volumes_requested: Counter::default(),
@@ -221,15 +221,15 @@ impl Metrics {
     pub fn new(registry: &mut Registry) -> Self {
         let all = Self {
             starts: Histogram::new(STARTS),
-            relists: Histogram::new(USUAL),
-            steps: By::new_with_constructor(|| Histogram::new(USUAL)),
+            relists: Histogram::new(DEFAULT_BUCKETS),
+            steps: By::new_with_constructor(|| Histogram::new(DEFAULT_BUCKETS)),
             calls: By::default(),
             failed_calls: By::default(),
             call_durations: By::new_with_constructor(|| Histogram::new(exponential_buckets(0.005, 2.5, 14))),
             evictions: By::default(),
             terminations: Family::default(),
             // With container events, relists are 30 s apart.
-            relist_intervals: Histogram::new(USUAL.into_iter().chain([30.0, 35.0, 60.0])),
+            relist_intervals: Histogram::new(DEFAULT_BUCKETS.into_iter().chain([30.0, 35.0, 60.0])),
             last_relist: Arc::default(),
         };
         GLOBAL.clone().register(registry);

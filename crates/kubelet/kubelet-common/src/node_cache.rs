@@ -21,7 +21,7 @@ impl NodeCache {
     }
 
     /// Stores the Node unless the cached one is newer. Watch events and responses to writes can arrive in any order.
-    pub fn learn(&self, node: Arc<Node>) {
+    pub fn update(&self, node: Arc<Node>) {
         self.known.send_if_modified(|known| {
             let is_news = known.as_ref().is_none_or(|known| version(known) < version(&node));
             if is_news {
@@ -37,7 +37,7 @@ impl NodeCache {
         if version(&new) < version(old) {
             self.known.send_replace(Some(new));
         } else {
-            self.learn(new);
+            self.update(new);
         }
     }
 
@@ -65,25 +65,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_late_answer_does_not_undo_what_the_watch_brought() {
+    fn a_late_response_does_not_replace_a_newer_watch_event() {
         let own = NodeCache::default();
         for version in ["9", "10", "8"] {
             let mut node = Node::default();
             node.metadata.resource_version = Some(version.into());
-            own.learn(Arc::new(node));
+            own.update(Arc::new(node));
         }
         assert_eq!(own.get().as_deref().map(version), Some(10));
     }
 
     #[test]
-    fn a_restored_store_is_believed() {
+    fn an_older_version_after_a_restore_replaces_the_cache() {
         let at = |version: &str| {
             let mut node = Node::default();
             node.metadata.resource_version = Some(version.into());
             Arc::new(node)
         };
         let own = NodeCache::default();
-        own.learn(at("10"));
+        own.update(at("10"));
         own.follow(&at("8"), at("9"));
         assert_eq!(own.get(), Some(at("10")));
         own.follow(&at("9"), at("3"));

@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_watch_knows_what_is_not_there() {
+    async fn a_watched_missing_object_is_not_requested_again() {
         let (send, line) = oneshot::channel();
         let (client, reads) = server(line);
         let objects = ObjectCache::new(Some(client));

@@ -122,8 +122,8 @@ pub fn read(flags: &Flags) -> anyhow::Result<Vec<Provider>> {
     else {
         return Ok(Vec::new());
     };
-    let is_one = |path: &PathBuf| path.extension().is_some_and(|end| end == "json" || end == "yaml" || end == "yml");
-    let within = std::fs::read_dir(path).map(|all| all.flatten().map(|entry| entry.path()).filter(is_one).collect());
+    let is_config = |path: &PathBuf| path.extension().is_some_and(|end| end == "json" || end == "yaml" || end == "yml");
+    let within = std::fs::read_dir(path).map(|all| all.flatten().map(|entry| entry.path()).filter(is_config).collect());
     let (mut files, mut all): (Vec<PathBuf>, _) = (within.unwrap_or_else(|_| vec![path.clone()]), Vec::new());
     files.sort();
     for path in files {

@@ -234,10 +234,10 @@ pub struct Logging {
 }
 
 impl KubeletConfiguration {
-    pub fn pulls_at_once(&self) -> usize {
-        const UNLESS_SAID: u16 = 8;
+    pub fn max_parallel_pulls(&self) -> usize {
+        const DEFAULT_PARALLEL_PULLS: u16 = 8;
         self.max_parallel_image_pulls
-            .unwrap_or(if self.serialize_image_pulls == Some(false) { UNLESS_SAID } else { 1 })
+            .unwrap_or(if self.serialize_image_pulls == Some(false) { DEFAULT_PARALLEL_PULLS } else { 1 })
             .into()
     }
 

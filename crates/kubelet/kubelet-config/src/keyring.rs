@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn capitals_and_nulls_are_read() {
+    fn field_names_are_case_insensitive_and_may_be_null() {
         let config = br#"{"auths": {"a.example": {"Username": "u", "Password": "p", "auth": null}, "b": null}}"#;
         let found = matching(&of_config(config).expect("valid"), "a.example/app");
         assert_eq!((found[0].username.as_str(), found[0].password.as_str()), ("u", "p"));

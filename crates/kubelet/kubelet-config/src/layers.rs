@@ -8,7 +8,7 @@ use serde_json::{Map, Value, json};
 
 use crate::fields::{API_VERSION, KIND, KubeletConfiguration};
 use crate::flags::Flags;
-use crate::overrides::{FLAGS, Shape};
+use crate::overrides::{FLAGS, ValueSyntax};
 use crate::unsupported::{self, Field};
 use crate::{lenient, memory_qos};
 
@@ -29,7 +29,7 @@ const DEFAULTED_NUMBERS: [&str; 3] = ["maxPods", "nodeLeaseDurationSeconds", "po
 struct Layers {
     fields: Map<String, Value>,
     memory_qos: Map<String, Value>,
-    idle: Vec<String>,
+    ignored: Vec<String>,
     /// Unsupported values in files, by field. A later layer can still override them.
     refused: BTreeMap<String, anyhow::Error>,
 }
@@ -40,7 +40,7 @@ pub struct Merged {
     /// The values of [`memory_qos::FIELDS`].
     pub memory_qos: Map<String, Value>,
     /// The fields that were given but are ignored.
-    pub idle: Vec<String>,
+    pub ignored: Vec<String>,
 }
 
 /// Reads and merges all layers.
@@ -63,14 +63,14 @@ pub fn read_document(document: &Value, flags: &Flags) -> anyhow::Result<Merged> 
 
 /// Applies the flags to the layers from files.
 fn finish(mut all: Layers, flags: &Flags) -> anyhow::Result<Merged> {
-    for (flag, path, shape, _) in FLAGS {
+    for (flag, path, syntax, _) in FLAGS {
         let Some(given) = flags.fields.0.get_many::<String>(flag) else { continue };
         let mut names = path.split('.');
         let field = names.next().unwrap_or(path);
-        if !matches!(shape, Shape::Switches) {
+        if !matches!(syntax, ValueSyntax::Switches) {
             all.fields.remove(*path);
         }
-        let value = shape
+        let value = syntax
             .value(given.map(String::as_str).collect())
             .map(|value| names.rfold(value, |inner, name| json!({name: inner})));
         value.and_then(|value| all.add(field, value)).with_context(|| format!("--{flag}"))?;
@@ -78,14 +78,14 @@ fn finish(mut all: Layers, flags: &Flags) -> anyhow::Result<Merged> {
     if let Some((_, error)) = all.refused.pop_first() {
         return Err(error);
     }
-    lenient::remove_invalid(&mut all.fields, &mut all.idle)?;
+    lenient::remove_invalid(&mut all.fields, &mut all.ignored)?;
     let mut config: KubeletConfiguration = serde_json::from_value(all.fields.into())?;
-    lenient::remove_unsupported_gates(&mut config, &mut all.idle)?;
+    lenient::remove_unsupported_gates(&mut config, &mut all.ignored)?;
     if config.node_status_update_frequency.is_zero() {
         config.node_status_update_frequency = KubeletConfiguration::default().node_status_update_frequency;
-        all.idle.push("nodeStatusUpdateFrequency (must be positive)".to_owned());
+        all.ignored.push("nodeStatusUpdateFrequency (must be positive)".to_owned());
     }
-    Ok(Merged { config, memory_qos: all.memory_qos, idle: all.idle })
+    Ok(Merged { config, memory_qos: all.memory_qos, ignored: all.ignored })
 }
 
 /// Lists the `*.conf` files in `dir` and its subdirectories, sorted by path.
@@ -119,7 +119,7 @@ impl Layers {
     fn add_document(&mut self, document: &Value, locate: &dyn Fn(&str) -> String) -> anyhow::Result<()> {
         for (field, value) in document.as_object().into_iter().flatten() {
             let place = || locate(field);
-            match unsupported::judge(field, value) {
+            match unsupported::classify(field, value) {
                 Ok(_) => self.add(field, unset_zeros(field, value)).with_context(place)?,
                 Err(error) => drop(self.refused.insert(field.clone(), error.context(place()))),
             }
@@ -129,12 +129,12 @@ impl Layers {
 
     fn add(&mut self, field: &str, mut value: Value) -> anyhow::Result<()> {
         self.refused.remove(field);
-        match unsupported::judge(field, &value)? {
-            Field::Met => {}
-            Field::Idle if self.idle.iter().any(|known| known == field) => {}
-            Field::Idle => self.idle.push(field.to_owned()),
-            Field::Ours if memory_qos::FIELDS.contains(&field) => merge(&mut self.memory_qos, field, value),
-            Field::Ours => {
+        match unsupported::classify(field, &value)? {
+            Field::NoOp => {}
+            Field::Ignored if self.ignored.iter().any(|known| known == field) => {}
+            Field::Ignored => self.ignored.push(field.to_owned()),
+            Field::Supported if memory_qos::FIELDS.contains(&field) => merge(&mut self.memory_qos, field, value),
+            Field::Supported => {
                 if value.is_object() || !lenient::covers(field, &value) {
                     quote_amounts(field, &mut value);
                 }

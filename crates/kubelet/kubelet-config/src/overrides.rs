@@ -5,10 +5,10 @@ use clap::{Arg, ArgAction, ArgMatches, Command};
 use serde_json::Value;
 
 use crate::resource_managers::parse_reservations;
-use Shape::{List, Number, Pairs, Reservations, Switch, Switches, Text};
+use ValueSyntax::{List, Number, Pairs, Reservations, Switch, Switches, Text};
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Shape {
+pub(crate) enum ValueSyntax {
     Text,
     Number,
     Switch,
@@ -20,7 +20,7 @@ pub(crate) enum Shape {
     Reservations,
 }
 
-impl Shape {
+impl ValueSyntax {
     pub(crate) fn value(self, given: Vec<&str>) -> anyhow::Result<Value> {
         let items = given.iter().map(|item| item.trim()).filter(|item| !item.is_empty());
         match self {
@@ -46,7 +46,7 @@ impl Shape {
 }
 
 /// Flag name, configuration field, value syntax and help text.
-pub(crate) const FLAGS: &[(&str, &str, Shape, &str)] = &[
+pub(crate) const FLAGS: &[(&str, &str, ValueSyntax, &str)] = &[
     ("address", "address", Text, "IP address on which the kubelet API listens"),
     (
         "allowed-unsafe-sysctls",
@@ -297,7 +297,7 @@ pub(crate) const FLAGS: &[(&str, &str, Shape, &str)] = &[
     ("topology-manager-scope", "topologyManagerScope", Text, "Unit of NUMA alignment: container or pod"),
 ];
 
-/// Those of [`FLAGS`] that were given.
+/// The [`FLAGS`] that were given on the command line.
 #[derive(Debug)]
 pub struct Overrides(pub(crate) ArgMatches);
 
@@ -314,11 +314,11 @@ impl clap::FromArgMatches for Overrides {
 
 impl clap::Args for Overrides {
     fn augment_args(command: Command) -> Command {
-        command.args(FLAGS.iter().map(|(flag, field, shape, help)| {
+        command.args(FLAGS.iter().map(|(flag, field, syntax, help)| {
             let help = format!("{help} [config field: {field}]");
             let arg =
                 Arg::new(flag).long(flag).value_name("VALUE").help(help).help_heading("KubeletConfiguration overrides");
-            match shape {
+            match syntax {
                 Switch => daemon::flags::optional_value(arg),
                 Reservations => arg.action(ArgAction::Append),
                 List | Pairs(_) | Switches => arg.action(ArgAction::Append).value_delimiter(','),

@@ -35,7 +35,7 @@ pub struct Settings {
     pub has_cloud: bool,
     pub credential_providers: Vec<Provider>,
     /// The configuration fields that were set but have no effect.
-    pub idle: Vec<String>,
+    pub ignored: Vec<String>,
     pub node_labels: BTreeMap<String, String>,
     pub taints: Vec<Taint>,
     pub log_max_bytes: u64,
@@ -71,11 +71,11 @@ impl Settings {
     /// # Errors
     /// Fails as [`Settings::load`] would, except for the host's swap and credential providers.
     pub fn check(document: &serde_json::Value, flags: &Flags) -> anyhow::Result<Vec<String>> {
-        Ok(Self::new(layers::read_document(document, flags)?, flags)?.idle)
+        Ok(Self::new(layers::read_document(document, flags)?, flags)?.ignored)
     }
 
-    fn new(Merged { mut config, memory_qos, mut idle }: Merged, flags: &Flags) -> anyhow::Result<Settings> {
-        idle.extend(remove_containerfs_thresholds(&mut config));
+    fn new(Merged { mut config, memory_qos, mut ignored }: Merged, flags: &Flags) -> anyhow::Result<Settings> {
+        ignored.extend(remove_containerfs_thresholds(&mut config));
         let defaults = Features::of(flags.emulated_version());
         for gate in Gate::all().filter(|gate| defaults.is_on(*gate)) {
             config.feature_gates.entry(gate.name().to_owned()).or_insert(true);
@@ -131,8 +131,8 @@ impl Settings {
                 &config.shutdown_grace_period_by_pod_priority,
             )
             .map_err(|why| anyhow!(why))?,
-            memory_qos: memory_qos::parse(&memory_qos, is_memory_qos_on, &mut idle)?,
-            idle,
+            memory_qos: memory_qos::parse(&memory_qos, is_memory_qos_on, &mut ignored)?,
+            ignored,
             config,
         })
     }
@@ -322,7 +322,7 @@ mod tests {
     }
 
     #[test]
-    fn is_shown_as_it_is_written() {
+    fn the_configuration_survives_a_round_trip() {
         let shown = serde_json::to_value(KubeletConfiguration::default()).expect("plain data");
         assert_eq!(shown["nodeStatusReportFrequency"], "5m0s");
         assert_eq!(shown["authorization"]["webhook"]["cacheAuthorizedTTL"], "5m0s");
@@ -380,7 +380,7 @@ mod tests {
     }
 
     #[test]
-    fn drop_ins_count_more_than_the_file_and_flags_most_and_zero_is_the_default() {
+    fn flags_override_drop_ins_which_override_the_file() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         for (name, body) in [
             (
@@ -399,9 +399,9 @@ mod tests {
             "--config={0}/main --config-dir={0} --max-pods=3 --eviction-hard=memory.available<1Gi --seccomp-default",
             dir.path().display()
         );
-        let Settings { config, idle, .. } = load(&flags).expect("valid");
+        let Settings { config, ignored, .. } = load(&flags).expect("valid");
         assert_eq!(
-            (config.port, config.max_pods, config.seccomp_default, idle),
+            (config.port, config.max_pods, config.seccomp_default, ignored),
             (2, 3, true, vec!["kubeAPIQPS".to_owned()])
         );
         assert_eq!(
@@ -413,7 +413,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_name_is_the_hosts() {
+    fn an_empty_node_name_selects_the_hostname() {
         assert_eq!(node_name(Some("")).ok(), node_name(None).ok());
     }
 

@@ -84,7 +84,7 @@ pub fn flags() -> Vec<clap::Arg> {
 }
 
 /// Ignored fields: polling periods, rate limits, profiling, and the cgroups of daemons, which systemd manages.
-const IDLE: &[&str] = &[
+const IGNORED_FIELDS: &[&str] = &[
     "configMapAndSecretChangeDetectionStrategy",
     "containerLogMaxWorkers",
     "contentType",
@@ -134,22 +134,22 @@ const REFUSED_FIELDS: &[(&str, &str, &str)] = &[
 ];
 
 pub enum Field {
-    Ours,
-    Idle,
+    Supported,
+    Ignored,
     /// The field is unset, or has the value that describes what the kubelet does anyway.
-    Met,
+    NoOp,
 }
 
-pub fn judge(field: &str, value: &Value) -> anyhow::Result<Field> {
+pub fn classify(field: &str, value: &Value) -> anyhow::Result<Field> {
     let text = value.to_string();
     let is_unset = matches!(&*text, "null" | "{}" | "0" | r#""""# | r#""0s""#);
     if let Some((_, only, reason)) = REFUSED_FIELDS.iter().find(|(name, ..)| *name == field) {
         ensure!(is_unset || text == *only, "{text} is not supported ({reason}); the only supported value is {only}");
-        return Ok(Field::Met);
+        return Ok(Field::NoOp);
     }
-    Ok(match IDLE.contains(&field) || DEPENDENT.contains(&field) {
-        false => Field::Ours,
-        true if is_unset || value == false => Field::Met,
-        true => Field::Idle,
+    Ok(match IGNORED_FIELDS.contains(&field) || DEPENDENT.contains(&field) {
+        false => Field::Supported,
+        true if is_unset || value == false => Field::NoOp,
+        true => Field::Ignored,
     })
 }

@@ -122,9 +122,9 @@ fn every_field_is_known() {
 
 #[test]
 fn common_configurations_load() {
-    assert!(load(KUBEADM, "--pod-infra-container-image=pause").expect("valid").idle.is_empty());
+    assert!(load(KUBEADM, "--pod-infra-container-image=pause").expect("valid").ignored.is_empty());
     let flags = "--enable-server --maximum-dead-containers -1 --kernel-memcg-notification --containerd=/run/x.sock";
-    let ignored = load(DISTRIBUTION, flags).expect("valid").idle;
+    let ignored = load(DISTRIBUTION, flags).expect("valid").ignored;
     assert!(ignored.contains(&"evictionHard[containerfs.available]".to_owned()), "{ignored:?}");
 }
 
@@ -220,8 +220,8 @@ fn values_that_the_first_release_ignored_only_cause_a_warning() {
         ("cpuManagerPolicyOptions: 0", "", "cpuManagerPolicyOptions"),
         ("reservedMemory: {}", "", "reservedMemory"),
     ] {
-        let Settings { config, idle, .. } = load(fields, flags).expect(expected);
-        assert!(idle.concat().contains(expected), "{idle:?}");
+        let Settings { config, ignored, .. } = load(fields, flags).expect(expected);
+        assert!(ignored.concat().contains(expected), "{ignored:?}");
         assert!(config.tracing.is_none() && !config.node_status_update_frequency.is_zero());
     }
 }
@@ -235,7 +235,7 @@ fn the_emulated_version_sets_gate_defaults_that_files_and_flags_override() {
         ("featureGates: {SELinuxMount: true}", "--emulated-version=1.37 --feature-gates=SELinuxMount=false", false),
     ] {
         let settings = load(fields, flags).expect("valid");
-        assert_eq!((settings.is_on(Gate::SELinuxMount), settings.idle.len()), (expected, 0), "{fields} {flags}");
+        assert_eq!((settings.is_on(Gate::SELinuxMount), settings.ignored.len()), (expected, 0), "{fields} {flags}");
     }
 }
 

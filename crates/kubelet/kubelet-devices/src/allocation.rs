@@ -30,15 +30,15 @@ pub fn is_rejection(reason: &str) -> bool {
 }
 
 /// Adds a container's allocated CPUs, memory and devices to its CRI configuration.
-pub async fn equip(
+pub async fn configure_container(
     deps: &dyn AllocationDeps,
     pod: &Pod,
     container: &Container,
     config: &mut ContainerConfig,
 ) -> Result<(), String> {
-    cpu_manager::equip(deps.settings(), deps.cpu_manager(), pod, &container.name, config);
-    memory_manager::equip(deps.settings(), pod, &container.name, config);
-    device_manager::equip(deps.settings(), deps.plugins(), pod, container, config).await?;
+    cpu_manager::configure_container(deps.settings(), deps.cpu_manager(), pod, &container.name, config);
+    memory_manager::configure_container(deps.settings(), pod, &container.name, config);
+    device_manager::configure_container(deps.settings(), deps.plugins(), pod, container, config).await?;
     config.cdi_devices.extend(dra::devices(deps.settings(), pod, container).into_iter().map(|name| CdiDevice { name }));
     config.cdi_devices.sort_by(|a, b| a.name.cmp(&b.name));
     config.cdi_devices.dedup();

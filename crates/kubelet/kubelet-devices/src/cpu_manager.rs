@@ -45,7 +45,7 @@ pub struct CpuManager {
     /// CPUs that are never assigned exclusively, so that the shared pool is never empty.
     reserved: Set,
     /// The cpuset that was last applied to each container, by ID.
-    told: tokio::sync::Mutex<HashMap<String, Set>>,
+    applied: tokio::sync::Mutex<HashMap<String, Set>>,
 }
 
 impl CpuManager {
@@ -80,7 +80,7 @@ impl CpuManager {
         Ok(Some(Self {
             layout: Layout { cores: topology, nodes, caches, options },
             reserved,
-            told: Default::default(),
+            applied: Default::default(),
         }))
     }
 
@@ -120,7 +120,7 @@ fn shared_pool(allocatable: &Set, reserved: &Set, assigned: &Set, strict: bool) 
     if pool.is_empty() { reserved.clone() } else { pool }
 }
 
-pub fn own(settings: &Settings, uid: &str, container: &str) -> Option<Set> {
+pub fn exclusive_cpus(settings: &Settings, uid: &str, container: &str) -> Option<Set> {
     checkpoint::read::<CpuAssignments>(&settings.pod_dir(uid), NAME)?.0.remove(container)
 }
 
@@ -130,7 +130,7 @@ pub fn release(pod_dir: &std::path::Path) -> Result<(), String> {
 
 /// The number of exclusive CPUs of a container in a Guaranteed pod.
 pub(crate) fn count(container: &Container) -> usize {
-    cpus::whole(container).unwrap_or(0)
+    cpus::integer_request(container).unwrap_or(0)
 }
 
 /// The allocation of one pod's CPUs. Other pods wait until it is committed or dropped.
@@ -183,7 +183,7 @@ impl<'a> Transaction<'a> {
     }
 
     pub fn take(&mut self, step: Step<'_>, affinity: Mask) -> Result<(), String> {
-        let Some(count) = cpus::whole(step.container) else { return Ok(()) };
+        let Some(count) = cpus::integer_request(step.container) else { return Ok(()) };
         let take = |count, from: &Set| self.manager.layout.take(count, from, affinity).ok_or_else(|| self.shortage());
         let reused = take(count.min(self.reusable.len()), &self.reusable)?;
         let cpus = &reused | &take(count - reused.len(), &self.free)?;
@@ -198,7 +198,7 @@ impl<'a> Transaction<'a> {
     }
 }
 
-pub fn equip(
+pub fn configure_container(
     settings: &Settings,
     cpu_manager: Option<&CpuManager>,
     pod: &Pod,
@@ -206,28 +206,28 @@ pub fn equip(
     config: &mut ContainerConfig,
 ) {
     let resources = config.linux.as_mut().and_then(|linux| linux.resources.as_mut());
-    let Some((processors, resources)) = cpu_manager.zip(resources) else { return };
-    let own = own(settings, spec::uid(pod), container);
+    let Some((manager, resources)) = cpu_manager.zip(resources) else { return };
+    let own = exclusive_cpus(settings, spec::uid(pod), container);
     if own.is_some() {
         // A CFS quota would needlessly throttle a container with exclusive CPUs.
         resources.cpu_quota = 0;
     }
-    resources.cpuset_cpus = cpus::format(&own.unwrap_or_else(|| processors.shared(settings)));
+    resources.cpuset_cpus = cpus::format(&own.unwrap_or_else(|| manager.shared(settings)));
 }
 
 /// Sets the cpuset of each running container to its exclusive CPUs or the shared pool. The next call retries failures.
-pub async fn confine(deps: &dyn CpuManagerDeps) {
-    let Some(processors) = deps.cpu_manager() else { return };
-    let mut told = processors.told.lock().await;
+pub async fn reconcile(deps: &dyn CpuManagerDeps) {
+    let Some(manager) = deps.cpu_manager() else { return };
+    let mut applied = manager.applied.lock().await;
     let Ok(list) = deps.cri().list_containers(ListContainersRequest::default()).await else { return };
-    let (shared, before) = (processors.shared(deps.settings()), std::mem::take(&mut *told));
+    let (shared, before) = (manager.shared(deps.settings()), std::mem::take(&mut *applied));
     for container in list.containers.iter().filter(|container| container.state() == ContainerState::ContainerRunning) {
         let [Some(uid), Some(name)] = [labels::POD_UID, labels::CONTAINER_NAME].map(|key| container.labels.get(key))
         else {
             continue;
         };
         // A container that started before its pod got exclusive CPUs is moved to them.
-        let due = own(deps.settings(), uid, name).unwrap_or_else(|| shared.clone());
+        let due = exclusive_cpus(deps.settings(), uid, name).unwrap_or_else(|| shared.clone());
         if before.get(&container.id) != Some(&due) {
             let linux = Some(LinuxContainerResources { cpuset_cpus: cpus::format(&due), ..Default::default() });
             let request = UpdateContainerResourcesRequest { container_id: container.id.clone(), linux };
@@ -236,7 +236,7 @@ pub async fn confine(deps: &dyn CpuManagerDeps) {
                 continue;
             }
         }
-        told.insert(container.id.clone(), due);
+        applied.insert(container.id.clone(), due);
     }
 }
 

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use cri::v1::{CdiDevice, ContainerConfig, Device, KeyValue, Mount};
 use k8s_openapi::api::core::v1::{Container, Pod, PodStatus, ResourceHealth, ResourceStatus};
-use kubelet_common::checkpoint::{self, BOOT, Checkpoint};
+use kubelet_common::checkpoint::{self, BOOT_ID, Checkpoint};
 use kubelet_common::dependencies;
 use kubelet_common::deps::{HasLocks, HasSettings};
 use kubelet_config::settings::Settings;
-use podsync::devices::{Need, choose, needs};
+use podsync::devices::{DeviceRequest, choose, needs};
 use podsync::pod as spec;
 use serde::{Deserialize, Serialize};
 use tokio::sync::OwnedMutexGuard;
@@ -30,18 +30,18 @@ dependencies! {
     pub trait DeviceManagerDeps: HasLocks + HasPlugins + HasSettings {}
 }
 
-const ASK: Duration = Duration::from_secs(30);
+const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 const NAME: &str = "all";
 
 /// The checkpoint of one pod's devices. After a reboot the devices may have changed, so they are allocated again.
 #[derive(Serialize, Deserialize)]
-struct Grants {
+struct PodDevices {
     boot: String,
-    all: Vec<Grant>,
+    all: Vec<ContainerDevices>,
 }
 
 #[derive(Serialize, Deserialize)]
-struct Grant {
+struct ContainerDevices {
     container: String,
     resource: String,
     ids: Vec<String>,
@@ -50,19 +50,19 @@ struct Grant {
     is_announced: bool,
 }
 
-impl Checkpoint for Grants {
+impl Checkpoint for PodDevices {
     const FOLDER: &str = "devices";
 }
 
-fn granted(settings: &Settings, pod: &Pod) -> Option<Vec<Grant>> {
-    let grants: Grants = checkpoint::read(&settings.pod_dir(spec::uid(pod)), NAME)?;
-    (grants.boot == *BOOT).then_some(grants.all)
+fn granted(settings: &Settings, pod: &Pod) -> Option<Vec<ContainerDevices>> {
+    let grants: PodDevices = checkpoint::read(&settings.pod_dir(spec::uid(pod)), NAME)?;
+    (grants.boot == *BOOT_ID).then_some(grants.all)
 }
 
 /// Adds the device health that device plugins and DRA drivers report to each container's status (KEP-4680).
-pub fn tell_health(settings: &Settings, plugins: &Plugins, pod: &Pod, status: &mut PodStatus) {
+pub fn add_health(settings: &Settings, plugins: &Plugins, pod: &Pod, status: &mut PodStatus) {
     let grants = if needs(pod).is_empty() { None } else { granted(settings, pod) };
-    let told = |grant: &Grant| {
+    let told = |grant: &ContainerDevices| {
         let known =
             plugins.devices.get(&grant.resource).filter(|resource| resource.plugin.is_some()).unwrap_or_default();
         let one = |id: &String| {
@@ -87,12 +87,12 @@ pub(crate) fn assigned(settings: &Settings, pod: &Pod, container: &str) -> Vec<(
 }
 
 pub fn release(pod_dir: &std::path::Path) -> Result<(), String> {
-    checkpoint::remove::<Grants>(pod_dir, NAME)
+    checkpoint::remove::<PodDevices>(pod_dir, NAME)
 }
 
 /// The devices of one resource that a pod can use.
 #[derive(Default)]
-struct Stock {
+struct DevicePool {
     plugin: Option<Arc<Plugin>>,
     locations: BTreeMap<String, Mask>,
     free: Vec<String>,
@@ -100,7 +100,7 @@ struct Stock {
     reusable: Vec<String>,
 }
 
-impl Stock {
+impl DevicePool {
     fn location(&self, id: &str) -> Mask {
         self.locations.get(id).copied().unwrap_or(0)
     }
@@ -127,9 +127,9 @@ impl Stock {
 
 /// The allocation of one pod's devices. Other pods wait until it is committed or dropped.
 pub(crate) struct Transaction<'a> {
-    needs: Vec<Need<'a>>,
-    stocks: BTreeMap<&'a str, Stock>,
-    grants: Vec<Grant>,
+    needs: Vec<DeviceRequest<'a>>,
+    pools: BTreeMap<&'a str, DevicePool>,
+    grants: Vec<ContainerDevices>,
     _lock: OwnedMutexGuard<()>,
 }
 
@@ -143,34 +143,34 @@ impl<'a> Transaction<'a> {
         if needs.is_empty() || granted(deps.settings(), pod).is_some() {
             return None;
         }
-        let _lock = deps.locks().take(Grants::FOLDER).await;
-        let others = checkpoint::of_node::<Grants>(&deps.settings().pods_dir());
-        let stock = |name: &str| {
-            let grants = others.iter().filter(|of| of.boot == *BOOT).flat_map(|of| &of.all);
+        let _lock = deps.locks().take(PodDevices::FOLDER).await;
+        let others = checkpoint::of_node::<PodDevices>(&deps.settings().pods_dir());
+        let pool = |name: &str| {
+            let grants = others.iter().filter(|of| of.boot == *BOOT_ID).flat_map(|of| &of.all);
             let taken: BTreeSet<_> =
                 grants.filter(|grant| grant.resource == name).flat_map(|grant| &grant.ids).collect();
             let resource = resources.get(name).unwrap_or_default();
             let free = resource.devices.into_iter().filter(|(id, healthy)| *healthy && !taken.contains(id));
             let free = free.map(|(id, _)| id).collect();
-            Stock { plugin: resource.plugin, locations: resources.locations(name), free, reusable: Vec::new() }
+            DevicePool { plugin: resource.plugin, locations: resource.locations, free, reusable: Vec::new() }
         };
-        let stocks = needs.iter().map(|need| (need.resource, stock(need.resource))).collect();
-        Some(Self { needs, stocks, grants: Vec::new(), _lock })
+        let pools = needs.iter().map(|need| (need.resource, pool(need.resource))).collect();
+        Some(Self { needs, pools, grants: Vec::new(), _lock })
     }
 
     /// Returns hints for each resource with devices on the NUMA nodes in `machine`. Fails if too few devices are free.
     pub fn hints(&self, steps: &[Step<'_>], machine: Mask) -> Result<Vec<Hints>, String> {
         let mut hints = Vec::new();
-        for (name, stock) in &self.stocks {
+        for (name, pool) in &self.pools {
             let count = numa::peak(steps, |container| {
                 let need = self.needs.iter().find(|need| need.resource == *name && need.container == container.name);
                 need.map_or(0, |need| need.count as u64)
             });
-            stock.check(name, count)?;
-            let all = Vec::from_iter(stock.locations.values().map(|location| location & machine));
-            let locate = |ids: &[String]| Vec::from_iter(ids.iter().map(|id| stock.location(id) & machine));
+            pool.check(name, count)?;
+            let all = Vec::from_iter(pool.locations.values().map(|location| location & machine));
+            let locate = |ids: &[String]| Vec::from_iter(ids.iter().map(|id| pool.location(id) & machine));
             if count > 0 && all.iter().any(|location| *location != 0) {
-                hints.push(Hints::of_units(count, &all, &locate(&stock.free), &locate(&stock.reusable)));
+                hints.push(Hints::of_units(count, &all, &locate(&pool.free), &locate(&pool.reusable)));
             }
         }
         Ok(hints)
@@ -181,34 +181,34 @@ impl<'a> Transaction<'a> {
             if need.container != step.container.name {
                 continue;
             }
-            let stock = self.stocks.entry(need.resource).or_default();
-            let grant = Box::pin(grant(stock, need, affinity)).await?;
-            stock.free.retain(|id| !grant.ids.contains(id));
-            stock.reusable.retain(|id| !grant.ids.contains(id));
-            stock.reusable.extend(grant.ids.iter().filter(|_| need.is_passing).cloned());
+            let pool = self.pools.entry(need.resource).or_default();
+            let grant = Box::pin(grant(pool, need, affinity)).await?;
+            pool.free.retain(|id| !grant.ids.contains(id));
+            pool.reusable.retain(|id| !grant.ids.contains(id));
+            pool.reusable.extend(grant.ids.iter().filter(|_| need.is_passing).cloned());
             self.grants.push(grant);
         }
         Ok(())
     }
 
     pub fn commit(self, pod_dir: &std::path::Path) -> Result<(), String> {
-        checkpoint::write(pod_dir, NAME, &Grants { boot: BOOT.clone(), all: self.grants })
+        checkpoint::write(pod_dir, NAME, &PodDevices { boot: BOOT_ID.clone(), all: self.grants })
     }
 }
 
-async fn grant(stock: &Stock, need: &Need<'_>, affinity: Mask) -> Result<Grant, String> {
+async fn grant(pool: &DevicePool, need: &DeviceRequest<'_>, affinity: Mask) -> Result<ContainerDevices, String> {
     let (name, count) = (need.resource, need.count);
-    let plugin = stock.check(name, count as u64)?;
-    let (required, optional) = stock.candidates(count, affinity);
+    let plugin = pool.check(name, count as u64)?;
+    let (required, optional) = pool.candidates(count, affinity);
     let preferred = match (required.len() + 1..required.len() + optional.len()).contains(&count) {
         true => preferred(plugin, count, &required, &optional).await?,
         false => Vec::new(),
     };
     let ids = choose(count, &required, &optional, &preferred).expect("the stock was checked");
     let asked = AllocateRequest { container_requests: vec![ContainerAllocateRequest { devices_ids: ids.clone() }] };
-    let answer = call(ASK, plugin.client.clone().allocate(asked)).await?;
+    let answer = call(CALL_TIMEOUT, plugin.client.clone().allocate(asked)).await?;
     let how = answer.container_responses.into_iter().next().ok_or("no containers return in allocation response")?;
-    Ok(Grant {
+    Ok(ContainerDevices {
         container: need.container.to_owned(),
         resource: name.to_owned(),
         ids,
@@ -227,11 +227,11 @@ async fn preferred(plugin: &Plugin, count: usize, spare: &[String], free: &[Stri
         allocation_size: i32::try_from(count).unwrap_or(i32::MAX),
     };
     let asked = PreferredAllocationRequest { container_requests: vec![asked] };
-    let answer = call(ASK, plugin.client.clone().get_preferred_allocation(asked)).await?;
+    let answer = call(CALL_TIMEOUT, plugin.client.clone().get_preferred_allocation(asked)).await?;
     Ok(answer.container_responses.into_iter().next().unwrap_or_default().device_ids)
 }
 
-pub async fn equip(
+pub async fn configure_container(
     settings: &Settings,
     plugins: &Plugins,
     pod: &Pod,
@@ -243,7 +243,7 @@ pub async fn equip(
             let plugin = plugins.devices.get(&grant.resource).and_then(|resource| resource.plugin);
             let plugin = plugin.ok_or_else(|| format!("the device plugin for {} is not registered", grant.resource))?;
             let asked = PreStartContainerRequest { devices_ids: grant.ids };
-            call(ASK, plugin.client.clone().pre_start_container(asked)).await?;
+            call(CALL_TIMEOUT, plugin.client.clone().pre_start_container(asked)).await?;
         }
         add(grant.how, config);
     }
@@ -281,9 +281,9 @@ mod tests {
     #[test]
     fn a_plugin_chooses_distant_devices_only_when_aligned_ones_run_out() {
         let locations = BTreeMap::from([("a", 1), ("b", 2), ("c", 2), ("d", 0)].map(|(id, at)| (id.to_owned(), at)));
-        let stock = Stock { free: locations.keys().cloned().collect(), locations, ..Stock::default() };
+        let pool = DevicePool { free: locations.keys().cloned().collect(), locations, ..DevicePool::default() };
         for (count, affinity, expected) in [(1, 0, "/abcd"), (1, 2, "/bc"), (3, 2, "bc/ad")] {
-            let (required, optional) = stock.candidates(count, affinity);
+            let (required, optional) = pool.candidates(count, affinity);
             assert_eq!(format!("{}/{}", required.concat(), optional.concat()), expected);
         }
     }

@@ -12,7 +12,7 @@ use api::extended;
 use k8s_openapi::api::core::v1::{Container, Pod, ResourceHealth, ResourceStatus};
 use k8s_openapi::api::resource::v1::{ResourceClaim, ResourceSlice};
 use kube::api::{Api, DeleteParams, ListParams};
-use kubelet_common::checkpoint::{self, BOOT, Checkpoint};
+use kubelet_common::checkpoint::{self, BOOT_ID, Checkpoint};
 use kubelet_common::dependencies;
 use kubelet_common::deps::{HasApi, HasLocks, HasSettings};
 use kubelet_config::settings::Settings;
@@ -29,10 +29,10 @@ dependencies! {
     pub trait DraDeps: HasApi + HasLocks + HasPlugins + HasSettings {}
 }
 
-const ASK: Duration = Duration::from_secs(45);
+const CALL_TIMEOUT: Duration = Duration::from_secs(45);
 /// How long the ResourceSlices of an unregistered driver are kept. A driver that is being upgraded returns within this
 /// time.
-const ABSENCE: Duration = Duration::from_secs(30);
+const UNREGISTER_GRACE_PERIOD: Duration = Duration::from_secs(30);
 
 /// The checkpoint name of the claim for extended resources, which has no entry in the pod. It is not a valid entry
 /// name.
@@ -62,7 +62,7 @@ impl ClaimState {
     }
 
     fn devices(&self) -> Option<&[Device]> {
-        self.prepared.as_ref().filter(|(boot, _)| *boot == *BOOT).map(|(_, devices)| &devices[..])
+        self.prepared.as_ref().filter(|(boot, _)| *boot == *BOOT_ID).map(|(_, devices)| &devices[..])
     }
 
     /// The prepared devices of one request or of all, each with its driver.
@@ -95,14 +95,14 @@ fn check_predecessor(settings: &Settings, new: &ClaimState) -> Result<(), String
     }
 }
 
-/// Prepares the pod's claims. With `anew`, claims that were already prepared are prepared again, because whatever
+/// Prepares the pod's claims. With `force`, claims that were already prepared are prepared again, because whatever
 /// destroyed the pod's sandbox may have undone that without a reboot.
-pub async fn prepare(deps: &dyn DraDeps, pod: &Pod, anew: bool) -> Result<(), String> {
+pub async fn prepare(deps: &dyn DraDeps, pod: &Pod, force: bool) -> Result<(), String> {
     let dir = deps.settings().pod_dir(spec::uid(pod));
     let for_extended = extended::status(pod).map(|status| (EXTENDED, Named::Own(&status.resource_claim_name)));
     let all = Vec::from_iter(entries(pod).map(|(entry, named)| (&*entry.name, named)).chain(for_extended));
     for (entry, named) in all {
-        if !anew && checkpoint::read::<ClaimState>(&dir, entry).is_some_and(|held| held.devices().is_some()) {
+        if !force && checkpoint::read::<ClaimState>(&dir, entry).is_some_and(|held| held.devices().is_some()) {
             continue;
         }
         let Some(mut held) = look_up(deps.api(), pod, named).await? else { continue };
@@ -110,14 +110,14 @@ pub async fn prepare(deps: &dyn DraDeps, pod: &Pod, anew: bool) -> Result<(), St
         // The checkpoint is written only once all drivers are registered, so that until then the pod can be deleted
         // without them.
         let clients = held.drivers.iter().map(|name| driver(deps.plugins(), name)).collect::<Result<Vec<_>, _>>()?;
-        let _turn = deps.locks().take(&held.uid).await;
+        let _guard = deps.locks().take(&held.uid).await;
         checkpoint::write(&dir, entry, &held)?;
         let mut devices = Vec::new();
         for (name, client) in held.drivers.iter().zip(clients) {
             let asked = NodePrepareResourcesRequest { claims: held.claims() };
             let mut answer = match client {
-                Driver::V1(mut client) => call(ASK, client.node_prepare_resources(asked)).await?,
-                Driver::V1Beta1(mut client) => call(ASK, client.node_prepare_resources(asked)).await?,
+                Driver::V1(mut client) => call(CALL_TIMEOUT, client.node_prepare_resources(asked)).await?,
+                Driver::V1Beta1(mut client) => call(CALL_TIMEOUT, client.node_prepare_resources(asked)).await?,
             };
             let answer = answer.claims.remove(&held.uid).ok_or("NodePrepareResources skipped the ResourceClaim")?;
             if !answer.error.is_empty() {
@@ -126,7 +126,7 @@ pub async fn prepare(deps: &dyn DraDeps, pod: &Pod, anew: bool) -> Result<(), St
             devices.extend(answer.devices);
             held.device_drivers.resize(devices.len(), name.clone());
         }
-        held.prepared = Some((BOOT.clone(), devices));
+        held.prepared = Some((BOOT_ID.clone(), devices));
         checkpoint::write(&dir, entry, &held)?;
     }
     Ok(())
@@ -239,14 +239,14 @@ pub fn are_held(settings: &Settings, uid: &str) -> bool {
 pub async fn release(deps: &dyn DraDeps, uid: &str) -> Result<(), String> {
     let dir = deps.settings().pod_dir(uid);
     for (entry, held) in checkpoint::of_pod::<ClaimState>(&dir) {
-        let _turn = deps.locks().take(&held.uid).await;
+        let _guard = deps.locks().take(&held.uid).await;
         let holders = checkpoint::of_node::<ClaimState>(&deps.settings().pods_dir());
         let is_last = holders.iter().filter(|other| other.uid == held.uid).count() <= 1;
         for name in held.drivers.iter().filter(|_| is_last) {
             let asked = NodeUnprepareResourcesRequest { claims: held.claims() };
             let mut answer = match driver(deps.plugins(), name)? {
-                Driver::V1(mut client) => call(ASK, client.node_unprepare_resources(asked)).await?,
-                Driver::V1Beta1(mut client) => call(ASK, client.node_unprepare_resources(asked)).await?,
+                Driver::V1(mut client) => call(CALL_TIMEOUT, client.node_unprepare_resources(asked)).await?,
+                Driver::V1Beta1(mut client) => call(CALL_TIMEOUT, client.node_unprepare_resources(asked)).await?,
             };
             let answer = answer.claims.remove(&held.uid).ok_or("NodeUnprepareResources skipped the ResourceClaim")?;
             if !answer.error.is_empty() {
@@ -270,7 +270,7 @@ pub async fn withdraw_slices(deps: Arc<dyn DraDeps>, driver: Option<String>) {
     let Some(client) = deps.api().cloned() else { return };
     let slices = Api::<ResourceSlice>::all(client);
     loop {
-        tokio::time::sleep(ABSENCE).await;
+        tokio::time::sleep(UNREGISTER_GRACE_PERIOD).await;
         match withdraw(deps.settings(), deps.plugins(), &slices, driver.as_deref()).await {
             Ok(()) => return,
             Err(error) => tracing::warn!(%error, "failed to delete ResourceSlices of unregistered DRA drivers"),
@@ -287,7 +287,7 @@ async fn withdraw(
     let here = format!("spec.nodeName={}", settings.node_name);
     let offered = slices.list(&ListParams::default().fields(&here)).await?;
     let drivers: BTreeSet<&str> = offered.iter().map(|slice| &*slice.spec.driver).collect();
-    plugins.dra_departures.lock().retain(|_, left| left.elapsed() < ABSENCE);
+    plugins.dra_departures.lock().retain(|_, left| left.elapsed() < UNREGISTER_GRACE_PERIOD);
     let may_return = |name: &str| plugins.dra_departures.lock().contains_key(name);
     let is_gone =
         |name: &&str| only.is_none_or(|only| only == *name) && driver(plugins, name).is_err() && !may_return(name);
@@ -325,14 +325,13 @@ mod tests {
     #[test]
     fn checkpoints_without_device_names_still_load() {
         let devices = serde_json::json!([{"request_names": [], "cdi_device_ids": ["a/b=c"]}]);
-        let old =
-            serde_json::json!({"namespace": "n", "name": "c", "uid": "u", "drivers": [], "prepared": [*BOOT, devices]});
+        let old = serde_json::json!({"namespace": "n", "name": "c", "uid": "u", "drivers": [], "prepared": [*BOOT_ID, devices]});
         let held: ClaimState = serde_json::from_slice(old.to_string().as_bytes()).expect("a checkpoint");
         assert_eq!(held.serving(None)[0].1.cdi_device_ids, ["a/b=c"]);
     }
 
     #[test]
-    fn a_request_takes_its_alternatives_and_what_is_for_all() {
+    fn a_request_gets_the_devices_of_its_subrequests_and_the_shared_ones() {
         let of = |names: &[&str]| Device {
             request_names: names.iter().map(|&name| name.into()).collect(),
             ..Device::default()

@@ -13,7 +13,7 @@ use kubelet_config::resource_managers::MemoryPolicy;
 use kubelet_config::settings::Settings;
 use podsync::eviction::Signal;
 use podsync::qos::{self, Qos};
-use podsync::resize::Wish;
+use podsync::resize::ResizeRequest;
 use podsync::resources::HUGE_PAGES;
 use podsync::{Reason, cpus, pod as spec, quantity};
 use serde::{Deserialize, Serialize};
@@ -54,7 +54,8 @@ pub(crate) fn capacity(settings: &Settings, nodes: &BTreeMap<u32, Node>) -> anyh
     let config = &settings.config;
     let bytes = |text: &String| quantity::value(&Quantity(text.clone())).unsigned_abs();
     let mut capacity: Capacity = nodes.iter().map(|(id, node)| (*id, node.memory.clone())).collect();
-    let threshold = settings.eviction.kept(Signal::MemoryAvailable, capacity.values().flat_map(Amounts::values).sum());
+    let threshold =
+        settings.eviction.allocated(Signal::MemoryAvailable, capacity.values().flat_map(Amounts::values).sum());
     let daemons = [&config.kube_reserved, &config.system_reserved].into_iter().filter_map(|list| list.get(MEMORY));
     let expected = daemons.map(bytes).fold(threshold, u64::saturating_add);
     let mut total = 0;
@@ -84,11 +85,12 @@ fn request(container: &Container) -> Amounts {
 }
 
 /// Returns the reason to refuse a resize that would change pinned memory.
-pub fn refuse_resize(settings: &Settings, wish: &Wish) -> Option<Reason> {
+pub fn refuse_resize(settings: &Settings, resize_request: &ResizeRequest) -> Option<Reason> {
     let requests = |pod: &Pod| Vec::from_iter(numa::steps(pod).iter().map(|step| request(step.container)));
     let message = r#"Resize is infeasible for Guaranteed Pods alongside Memory Manager policy "Static""#;
-    (applies(settings, &wish.kept) && requests(&wish.kept) != requests(&wish.asked))
-        .then(|| Reason::new("Infeasible", message))
+    (applies(settings, &resize_request.allocated)
+        && requests(&resize_request.allocated) != requests(&resize_request.desired))
+    .then(|| Reason::new("Infeasible", message))
 }
 
 pub(crate) fn assigned(settings: &Settings, pod: &Pod, container: &str) -> Option<Block> {
@@ -96,7 +98,7 @@ pub(crate) fn assigned(settings: &Settings, pod: &Pod, container: &str) -> Optio
     checkpoint::read::<Blocks>(&dir, NAME)?.0.into_iter().find(|block| block.container == container)
 }
 
-pub(crate) fn equip(settings: &Settings, pod: &Pod, container: &str, config: &mut ContainerConfig) {
+pub(crate) fn configure_container(settings: &Settings, pod: &Pod, container: &str, config: &mut ContainerConfig) {
     let resources = config.linux.as_mut().and_then(|linux| linux.resources.as_mut());
     if let Some((block, resources)) = assigned(settings, pod, container).zip(resources) {
         resources.cpuset_mems = cpus::format(&numa::nodes(block.nodes).collect());

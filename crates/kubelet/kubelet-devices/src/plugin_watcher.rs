@@ -30,10 +30,10 @@ dependencies! {
     pub trait WatcherDeps: DraDeps {}
 }
 
-const ASK: Duration = Duration::from_secs(10);
+const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// The first retry delay of a registration. A socket file exists shortly before its plugin listens.
 const RETRY_FIRST: Duration = Duration::from_millis(50);
-const RETRY_MOST: Duration = Duration::from_secs(120);
+const RETRY_MAX: Duration = Duration::from_secs(120);
 /// How long startup waits for the existing plugins to register.
 const SETTLE: Duration = Duration::from_secs(2);
 
@@ -60,9 +60,9 @@ impl Watcher {
     }
 
     /// Waits until registration was attempted for each existing plugin, so that the node is not reported without them.
-    pub async fn settle(&mut self) {
+    pub async fn register_existing(&mut self) {
         let (asking, mut asked) = mpsc::channel(1);
-        self.look(&asking).await;
+        self.scan(&asking).await;
         drop(asking);
         let _ = tokio::time::timeout(SETTLE, asked.recv()).await;
     }
@@ -70,11 +70,11 @@ impl Watcher {
     pub async fn run(mut self) {
         let ((asking, _), mut said) = (mpsc::channel(1), vec![0; 4096]);
         while self.events.read(&mut said).await.is_ok() {
-            self.look(&asking).await;
+            self.scan(&asking).await;
         }
     }
 
-    async fn look(&mut self, asking: &mpsc::Sender<()>) {
+    async fn scan(&mut self, asking: &mpsc::Sender<()>) {
         let mut found = BTreeMap::new();
         self.sockets(&self.dir, &mut found);
         let gone = self.known.extract_if(.., |socket, (identity, _)| found.get(socket) != Some(identity));
@@ -84,7 +84,8 @@ impl Watcher {
             forget(&self.deps, &socket);
         }
         for (socket, identity) in found {
-            let begin = || (identity, tokio::spawn(welcome(self.deps.clone(), socket.clone(), asking.clone())));
+            let begin =
+                || (identity, tokio::spawn(register_with_retries(self.deps.clone(), socket.clone(), asking.clone())));
             self.known.entry(socket.clone()).or_insert_with(begin);
         }
     }
@@ -108,20 +109,20 @@ impl Watcher {
 }
 
 /// Registers the plugin at `socket`, with retries. `asking` is dropped after the first attempt.
-async fn welcome(deps: Arc<dyn WatcherDeps>, socket: PathBuf, asking: mpsc::Sender<()>) {
+async fn register_with_retries(deps: Arc<dyn WatcherDeps>, socket: PathBuf, asking: mpsc::Sender<()>) {
     let (mut asking, mut pause) = (Some(asking), RETRY_FIRST);
     let mut client = RegistrationClient::new(cri::lazy_channel(&socket));
     let info = loop {
         match register(deps.plugins(), &socket, &mut client).await {
             Ok(info) => break info,
-            Err(error) if pause > ASK / 10 => {
+            Err(error) if pause > CALL_TIMEOUT / 10 => {
                 tracing::warn!(error, socket = %socket.display(), "failed to register plugin; retrying")
             }
             Err(_) => {}
         }
         asking.take();
         tokio::time::sleep(pause).await;
-        pause = (pause * 2).min(RETRY_MOST);
+        pause = (pause * 2).min(RETRY_MAX);
     };
     tracing::info!(kind = info.r#type, name = info.name, "plugin registered");
     deps.plugins().changed();
@@ -162,11 +163,11 @@ async fn register(
     socket: &Path,
     client: &mut RegistrationClient<tonic::transport::Channel>,
 ) -> Result<PluginInfo, String> {
-    let info = call(ASK, client.get_info(InfoRequest {})).await?;
+    let info = call(CALL_TIMEOUT, client.get_info(InfoRequest {})).await?;
     let taken = take(plugins, socket, &info).await;
     let status =
         RegistrationStatus { plugin_registered: taken.is_ok(), error: taken.clone().err().unwrap_or_default() };
-    if let Err(error) = call(ASK, client.notify_registration_status(status)).await {
+    if let Err(error) = call(CALL_TIMEOUT, client.notify_registration_status(status)).await {
         tracing::debug!(error, name = info.name, "failed to notify plugin of its registration status");
     }
     taken.map(|()| info)
@@ -189,7 +190,7 @@ async fn take(plugins: &Plugins, socket: &Path, info: &PluginInfo) -> Result<(),
     match &*info.r#type {
         "CSIPlugin" => {
             is_named().and(speaks("1.x", |version| version.trim_start_matches('v').starts_with("1.")))?;
-            plugins.csi.add(&info.name, socket, Arc::new(meet(NodeClient::new(channel)).await?));
+            plugins.csi.add(&info.name, socket, Arc::new(query_csi_driver(NodeClient::new(channel)).await?));
         }
         "DRAPlugin" if info.supported_versions.iter().any(|version| version == "v1.DRAPlugin") => {
             is_named()?;
@@ -207,14 +208,14 @@ async fn take(plugins: &Plugins, socket: &Path, info: &PluginInfo) -> Result<(),
     Ok(())
 }
 
-async fn meet(mut client: NodeClient<tonic::transport::Channel>) -> Result<CsiDriver, String> {
+async fn query_csi_driver(mut client: NodeClient<tonic::transport::Channel>) -> Result<CsiDriver, String> {
     let info = call(NODE_INFO_TIMEOUT, client.node_get_info(NodeGetInfoRequest {})).await?;
     if info.node_id.is_empty() {
         return Err("the CSI driver returned an empty node ID from NodeGetInfo".to_owned());
     }
-    let said = call(ASK, client.node_get_capabilities(NodeGetCapabilitiesRequest {})).await?;
-    let abilities = said.capabilities.iter().filter_map(|ability| Some(ability.rpc?.r#type())).collect();
-    Ok(CsiDriver { client, info, abilities })
+    let said = call(CALL_TIMEOUT, client.node_get_capabilities(NodeGetCapabilitiesRequest {})).await?;
+    let capabilities = said.capabilities.iter().filter_map(|ability| Some(ability.rpc?.r#type())).collect();
+    Ok(CsiDriver { client, info, capabilities })
 }
 
 fn forget(deps: &Arc<dyn WatcherDeps>, socket: &Path) {

@@ -51,7 +51,7 @@ fn of_pod(deps: &dyn TopologyDeps, pod: &Pod) -> PodResources {
 
 fn of_container(deps: &dyn TopologyDeps, pod: &Pod, container: &Container) -> ContainerResources {
     let (settings, name) = (deps.settings(), &container.name);
-    let cpus = deps.cpu_manager().and_then(|_| cpu_manager::own(settings, spec::uid(pod), name));
+    let cpus = deps.cpu_manager().and_then(|_| cpu_manager::exclusive_cpus(settings, spec::uid(pod), name));
     let block = memory_manager::assigned(settings, pod, name);
     let assigned = device_manager::assigned(settings, pod, name);
     ContainerResources {
@@ -81,7 +81,7 @@ fn topology(mask: Mask) -> Option<TopologyInfo> {
 }
 
 fn devices(deps: &dyn TopologyDeps, resource: &str, ids: Vec<String>) -> Vec<ContainerDevices> {
-    let locations = deps.plugins().devices.locations(resource);
+    let locations = deps.plugins().devices.get(resource).unwrap_or_default().locations;
     Vec::from_iter(ids.into_iter().map(|id| ContainerDevices {
         resource_name: resource.to_owned(),
         topology: locations.get(&id).copied().and_then(topology),

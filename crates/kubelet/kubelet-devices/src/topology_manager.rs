@@ -106,7 +106,7 @@ impl Pending<'_> {
 fn pinned(deps: &dyn TopologyDeps, pod: &Pod, steps: &[Step<'_>]) -> Mask {
     numa::union(steps.iter().flat_map(|step| {
         let name = &step.container.name;
-        let cpus = deps.cpu_manager().zip(cpu_manager::own(deps.settings(), spec::uid(pod), name));
+        let cpus = deps.cpu_manager().zip(cpu_manager::exclusive_cpus(deps.settings(), spec::uid(pod), name));
         let memory = memory_manager::assigned(deps.settings(), pod, name).map(|block| block.nodes);
         cpus.into_iter().flat_map(|(manager, cpus)| manager.locations(&cpus)).chain(memory)
     }))
@@ -143,6 +143,6 @@ pub(crate) async fn allocate(deps: &dyn TopologyDeps, pod: &Pod, for_new_sandbox
         }
     }
     pending.commit(&settings.pod_dir(spec::uid(pod))).map_err(retry)?;
-    cpu_manager::confine(deps).await;
+    cpu_manager::reconcile(deps).await;
     Ok(())
 }

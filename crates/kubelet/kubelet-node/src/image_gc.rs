@@ -36,7 +36,7 @@ pub async fn run(deps: Arc<dyn ImageGcDeps>, pods: Arc<Pods>, token: Cancellatio
         loop {
             // This runs even if nothing has to be freed, to record which images are in use.
             let level = pressure::image_disk(deps.cri()).await;
-            let wanted = level.map_or(0, |l| image_gc::wanted(l.capacity, l.available, high, low));
+            let wanted = level.map_or(0, |l| image_gc::bytes_to_free(l.capacity, l.available, high, low));
             let freed = traces::Span::root("Images/GarbageCollect").run(Box::pin(collect(&*deps, &pods, wanted))).await;
             if freed < wanted {
                 let text = format!(
@@ -54,7 +54,7 @@ pub async fn run(deps: Arc<dyn ImageGcDeps>, pods: Arc<Pods>, token: Cancellatio
 /// Tries to free `wanted` bytes, and returns how many were freed.
 pub async fn collect(deps: &dyn ImageGcDeps, pods: &Pods, wanted: u64) -> u64 {
     let now = Timestamp::now();
-    let (images, in_use) = match survey(deps.cri(), deps.images(), pods).await {
+    let (images, in_use) = match list_images(deps.cri(), deps.images(), pods).await {
         Ok(found) => found,
         Err(error) => {
             tracing::warn!(%error, "failed to list images in use; skipping image garbage collection");
@@ -65,7 +65,7 @@ pub async fn collect(deps: &dyn ImageGcDeps, pods: &Pods, wanted: u64) -> u64 {
     let ages = Ages { minimum: config.image_minimum_gc_age, maximum: config.image_maximum_gc_age };
     let chosen: Vec<Image> = {
         let mut ledger = deps.images_used().lock();
-        ledger.note(&images, &in_use, now);
+        ledger.observe(&images, &in_use, now);
         ledger.choose(&images, wanted, ages, now).into_iter().cloned().collect()
     };
     let mut freed = 0;
@@ -84,7 +84,7 @@ pub async fn collect(deps: &dyn ImageGcDeps, pods: &Pods, wanted: u64) -> u64 {
 }
 
 /// Lists the images that the runtime has not pinned, and the IDs of those that pods use or kubeadm has pinned.
-async fn survey(cri: &cri::Client, images: &Images, pods: &Pods) -> cri::Result<(Vec<Image>, BTreeSet<String>)> {
+async fn list_images(cri: &cri::Client, images: &Images, pods: &Pods) -> cri::Result<(Vec<Image>, BTreeSet<String>)> {
     let containers = cri.list_containers(ListContainersRequest::default()).await?.containers;
     // CRI-O's `image_ref` is a repository digest, which an image loses when its tag moves.
     let mut names = BTreeSet::from_iter(containers.into_iter().flat_map(|it| [it.image_ref, it.image_id]));
@@ -95,7 +95,7 @@ async fn survey(cri: &cri::Client, images: &Images, pods: &Pods) -> cri::Result<
         let made_of = podsync::pod::containers(&pod).iter().chain(podsync::pod::init_containers(&pod));
         names.extend(made_of.filter_map(|container| container.image.clone()));
     }
-    names.extend(containerd::facts(cri).await?.sandbox_image);
+    names.extend(containerd::runtime_info(cri).await?.sandbox_image);
     names.extend(pinned_images::names().await);
     let listed = cri.list_images(ListImagesRequest::default()).await?.images;
     if let Err(error) = images.pulls.expire(&listed, Timestamp::now()) {
@@ -114,5 +114,5 @@ async fn survey(cri: &cri::Client, images: &Images, pods: &Pods) -> cri::Result<
 
 accessors! {
     /// Provides the record of when each image was last used.
-    pub trait HasImageUsage { fn images_used(&self) -> &Mutex<podsync::image_gc::Ledger>; }
+    pub trait HasImageUsage { fn images_used(&self) -> &Mutex<podsync::image_gc::ImageRecords>; }
 }

@@ -14,26 +14,26 @@ const EXPECTED: [(&str, i64, i64); 6] = [
 ];
 
 pub fn check() -> anyhow::Result<()> {
-    let amiss = amiss(|key| std::fs::read_to_string(format!("/proc/sys/{key}")).ok()?.trim().parse().ok());
+    let mismatches = mismatches(|key| std::fs::read_to_string(format!("/proc/sys/{key}")).ok()?.trim().parse().ok());
     ensure!(
-        amiss.is_empty(),
+        mismatches.is_empty(),
         "protectKernelDefaults: invalid kernel flags; to fix them, run: sysctl -w {}",
-        amiss.join(" ")
+        mismatches.join(" ")
     );
     Ok(())
 }
 
 /// Returns the expected setting of each sysctl that is out of range. Those that the kernel lacks are skipped.
-fn amiss(read: impl Fn(&str) -> Option<i64>) -> Vec<String> {
-    let amiss =
+fn mismatches(read: impl Fn(&str) -> Option<i64>) -> Vec<String> {
+    let mismatches =
         EXPECTED.iter().filter(|(key, least, most)| read(key).is_some_and(|value| !(*least..=*most).contains(&value)));
-    amiss.map(|(key, least, _)| format!("{}={least}", key.replace('/', "."))).collect()
+    mismatches.map(|(key, least, _)| format!("{}={least}", key.replace('/', "."))).collect()
 }
 
 #[cfg(test)]
 mod tests {
     #[test]
-    fn the_mend_is_named() {
-        assert_eq!(super::amiss(|key| key.starts_with("vm/").then_some(0)), ["vm.overcommit_memory=1"]);
+    fn a_mismatch_names_the_expected_value() {
+        assert_eq!(super::mismatches(|key| key.starts_with("vm/").then_some(0)), ["vm.overcommit_memory=1"]);
     }
 }

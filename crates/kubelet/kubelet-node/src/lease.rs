@@ -20,9 +20,9 @@ dependencies! {
 
 const NAMESPACE: &str = "kube-node-lease";
 const RETRY_FIRST: Duration = Duration::from_millis(200);
-const RETRY_MOST: Duration = Duration::from_secs(7);
+const RETRY_MAX: Duration = Duration::from_secs(7);
 /// The timeout of a renewal. The API server's own is one minute, by which time the node would be marked unreachable.
-const PATIENCE: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub async fn run(deps: Arc<dyn LeaseDeps>, client: kube::Client, token: CancellationToken) {
     let api: Api<Lease> = Api::namespaced(client, NAMESPACE);
@@ -33,7 +33,8 @@ pub async fn run(deps: Arc<dyn LeaseDeps>, client: kube::Client, token: Cancella
         let mut retry = RETRY_FIRST;
         loop {
             let renewed =
-                tokio::time::timeout(PATIENCE, renew(deps.settings(), deps.node(), &api, held.take(), seconds)).await;
+                tokio::time::timeout(REQUEST_TIMEOUT, renew(deps.settings(), deps.node(), &api, held.take(), seconds))
+                    .await;
             match renewed.unwrap_or_else(|late| Err(kube::Error::Service(late.into()))) {
                 Ok(lease) => {
                     held = Some(lease);
@@ -43,7 +44,7 @@ pub async fn run(deps: Arc<dyn LeaseDeps>, client: kube::Client, token: Cancella
                 Err(error) => {
                     tracing::debug!(%error, "failed to renew node lease");
                     tokio::time::sleep(client::backoff::jitter(retry)).await;
-                    retry = (retry * 2).min(RETRY_MOST);
+                    retry = (retry * 2).min(RETRY_MAX);
                 }
             }
         }

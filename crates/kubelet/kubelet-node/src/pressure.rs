@@ -18,10 +18,10 @@ dependencies! {
 }
 
 /// Observes the signals. Returns the node's pressure conditions, and the thresholds that require evictions.
-pub async fn look(deps: &dyn PressureDeps) -> (Vec<Pressure>, Vec<Crossed>) {
+pub async fn observe(deps: &dyn PressureDeps) -> (Vec<Pressure>, Vec<Crossed>) {
     let levels = levels(deps).await;
     let transition = deps.settings().config.eviction_pressure_transition_period;
-    deps.pressure().lock().look(&deps.settings().eviction, &levels, transition, Timestamp::now())
+    deps.pressure().lock().observe(&deps.settings().eviction, &levels, transition, Timestamp::now())
 }
 
 /// The kinds of data on the filesystem that an eviction signal measures (KEP-4191).
@@ -68,13 +68,13 @@ async fn levels(deps: &dyn PressureDeps) -> BTreeMap<Signal, Level> {
     levels
 }
 
-/// Where the runtime keeps images.
+/// Returns the mount point of the runtime's image filesystem.
 async fn image_path(cri: &cri::Client) -> Option<PathBuf> {
     let info = cri.image_fs_info(ImageFsInfoRequest {}).await.ok()?;
     Some(info.image_filesystems.first()?.fs_id.as_ref()?.mountpoint.clone().into())
 }
 
-/// How full the disk with the images is.
+/// Returns the available bytes and capacity of the image filesystem.
 pub async fn image_disk(cri: &cri::Client) -> Option<Level> {
     let levels = disk(&image_path(cri).await?, Signal::ImagefsAvailable, Signal::ImagefsInodesFree);
     levels.first().map(|(_, level)| *level)

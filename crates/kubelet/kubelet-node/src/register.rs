@@ -12,7 +12,7 @@ use daemon::CancellationToken;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, NodeSpec, Taint};
 use kube::api::{Api, Patch, PatchParams, PostParams};
-use kubelet_common::checkpoint::BOOT;
+use kubelet_common::checkpoint::BOOT_ID;
 use kubelet_common::dependencies;
 use kubelet_common::deps::{HasEvents, HasMachine, HasNode, HasShutdown};
 use kubelet_common::events::node_reference;
@@ -36,11 +36,11 @@ const PROVIDED_IP: &str = "alpha.kubernetes.io/provided-node-ip";
 const UNINITIALIZED: &str = "node.cloudprovider.kubernetes.io/uninitialized";
 const RETRY: Duration = Duration::from_secs(1);
 /// How often the status is synced while the node is not Ready.
-const UNREADY: Duration = Duration::from_millis(500);
+const NOT_READY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// How long the runtime may be unresponsive before it is reported as down, as upstream. Until then its last observed
 /// state is reported, since its containers keep running.
-const RUNTIME_PATIENCE: Duration = Duration::from_secs(30);
+const RUNTIME_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The node is registered only once. A deleted Node is not recreated, because it would lose its cordon, its taints and
 /// possibly its pod CIDR.
@@ -55,9 +55,9 @@ pub struct Registrar {
     api: Api<Node>,
     /// The CSI drivers that were last published, with the UID of the Node at that time.
     published: Option<(Option<String>, Drivers)>,
-    announced: Option<String>,
+    sent_pod_cidr: Option<String>,
     reported: Option<Instant>,
-    standing: Registration,
+    registration: Registration,
     /// The UID of the Node whose labels have been reconciled.
     reconciled: Option<String>,
     was_ready: bool,
@@ -69,7 +69,7 @@ pub struct Registrar {
 
 /// Returns whether the Node has its OS and architecture labels. They are restored if removed, because most system
 /// workloads select on them.
-fn tells_its_platform(node: &Node) -> bool {
+fn has_platform_labels(node: &Node) -> bool {
     let labels = node.metadata.labels.as_ref();
     labels.is_some_and(|all| all.contains_key("kubernetes.io/os") && all.contains_key("kubernetes.io/arch"))
 }
@@ -80,9 +80,9 @@ impl Registrar {
             deps,
             api: Api::all(client),
             published: None,
-            announced: None,
+            sent_pod_cidr: None,
             reported: None,
-            standing: Registration::New,
+            registration: Registration::New,
             reconciled: None,
             was_ready: false,
             was_cordoned: false,
@@ -96,7 +96,7 @@ impl Registrar {
             loop {
                 let pause = match self.sync().await {
                     Ok(()) if self.was_ready => self.deps.settings().config.node_status_update_frequency,
-                    Ok(()) => UNREADY,
+                    Ok(()) => NOT_READY_INTERVAL,
                     Err(error) => {
                         tracing::warn!(%error, "failed to register node or update node status");
                         client::backoff::jitter(RETRY)
@@ -111,11 +111,11 @@ impl Registrar {
     async fn sync(&mut self) -> kube::Result<()> {
         let name = self.deps.settings().node_name.clone();
         let Some(node) = self.find(&name).await? else { return Ok(()) };
-        self.standing = Registration::Registered;
+        self.registration = Registration::Registered;
         self.reconciled.clone_from(&node.metadata.uid);
         // If the runtime hangs, it gets the pod CIDR at the next sync.
-        let _ = tokio::time::timeout(RUNTIME_PATIENCE / 6, self.announce(&node)).await;
-        let mut seen = self.observe_patiently().await;
+        let _ = tokio::time::timeout(RUNTIME_TIMEOUT / 6, self.send_pod_cidr(&node)).await;
+        let mut seen = self.observe_with_timeout().await;
         if self.deps.is_shutting_down().load(std::sync::atomic::Ordering::Relaxed) {
             seen.not_ready.push("node is shutting down".to_owned());
         }
@@ -131,39 +131,39 @@ impl Registrar {
         let removed = status::removed_resources(&old, &new);
         if due || !removed.is_empty() || differs_from(&old, &new) {
             current = Arc::new(self.write(&name, &new, &removed).await?);
-            self.deps.node().learn(current.clone());
+            self.deps.node().update(current.clone());
             self.reported = Some(Instant::now());
-            status::condition_events(&old, &new).into_iter().for_each(|reason| self.tell(&name, reason));
-            self.tell_reboot(&name, &old);
+            status::condition_events(&old, &new).into_iter().for_each(|reason| self.record_event(&name, reason));
+            self.report_reboot(&name, &old);
         }
-        self.tell_schedulable(&name, &current);
+        self.report_schedulable(&name, &current);
         self.was_ready = ready;
         self.publish_drivers(&current).await?;
         if let Some(patch) = host_addresses::assigned().ok().and_then(|all| host_addresses::patch(&current, &all)) {
-            self.deps.node().learn(self.api.patch(&name, &PatchParams::default(), &Patch::Merge(patch)).await?.into());
+            self.deps.node().update(self.api.patch(&name, &PatchParams::default(), &Patch::Merge(patch)).await?.into());
         }
         Ok(())
     }
 
     async fn find(&mut self, name: &str) -> kube::Result<Option<Arc<Node>>> {
         let fetched = match self.deps.node().get() {
-            Some(node) if node.metadata.uid != self.reconciled || !tells_its_platform(&node) => {
+            Some(node) if node.metadata.uid != self.reconciled || !has_platform_labels(&node) => {
                 return Ok(Some(self.reconcile(Node::clone(&node)).await?.into()));
             }
             Some(node) => return Ok(Some(node)),
             None => self.api.get_opt(name).await?,
         };
-        let node = Arc::new(match (fetched, &self.standing) {
+        let node = Arc::new(match (fetched, &self.registration) {
             (Some(node), _) => self.reconcile(node).await?,
             (None, Registration::New) if self.deps.settings().config.register_node => self.create().await?,
             (None, Registration::Registered) => {
                 tracing::error!(node = name, "Node object was deleted; restart the kubelet to register it again");
-                self.standing = Registration::Deleted;
+                self.registration = Registration::Deleted;
                 return Ok(None);
             }
             (None, _) => return Ok(None),
         });
-        self.deps.node().learn(node.clone());
+        self.deps.node().update(node.clone());
         Ok(Some(node))
     }
 
@@ -178,13 +178,13 @@ impl Registrar {
         Ok(())
     }
 
-    fn tell(&self, name: &str, reason: &str) {
+    fn record_event(&self, name: &str, reason: &str) {
         let text = format!("Node {name} status is now: {reason}");
         self.deps.events().node(&node_reference(name), Type::Normal, reason, &text);
     }
 
-    fn tell_reboot(&self, name: &str, old: &k8s_openapi::api::core::v1::NodeStatus) {
-        let boot = BOOT.trim();
+    fn report_reboot(&self, name: &str, old: &k8s_openapi::api::core::v1::NodeStatus) {
+        let boot = BOOT_ID.trim();
         if old.node_info.as_ref().is_some_and(|info| !info.boot_id.is_empty() && info.boot_id != boot) {
             self.deps.events().node(
                 &node_reference(name),
@@ -195,10 +195,10 @@ impl Registrar {
         }
     }
 
-    fn tell_schedulable(&mut self, name: &str, node: &Node) {
+    fn report_schedulable(&mut self, name: &str, node: &Node) {
         let cordoned = node.spec.as_ref().and_then(|spec| spec.unschedulable).unwrap_or_default();
         if std::mem::replace(&mut self.was_cordoned, cordoned) != cordoned {
-            self.tell(name, if cordoned { "NodeNotSchedulable" } else { "NodeSchedulable" });
+            self.record_event(name, if cordoned { "NodeNotSchedulable" } else { "NodeSchedulable" });
         }
     }
 
@@ -293,22 +293,22 @@ impl Registrar {
     }
 
     /// Sends the pod CIDR to the runtime, which needs it if it writes its own CNI configuration.
-    async fn announce(&mut self, node: &Node) {
+    async fn send_pod_cidr(&mut self, node: &Node) {
         let Some(cidr) = node.spec.as_ref().and_then(|s| s.pod_cidrs.clone()).map(|all| all.join(",")) else { return };
-        if self.announced.as_ref() == Some(&cidr) {
+        if self.sent_pod_cidr.as_ref() == Some(&cidr) {
             return;
         }
         let network_config = Some(NetworkConfig { pod_cidr: cidr.clone() });
         let request = UpdateRuntimeConfigRequest { runtime_config: Some(RuntimeConfig { network_config }) };
         match self.deps.cri().update_runtime_config(request).await {
-            Ok(_) => self.announced = Some(cidr),
+            Ok(_) => self.sent_pod_cidr = Some(cidr),
             Err(error) => tracing::warn!(%error, cidr, "failed to update pod CIDR in the container runtime"),
         }
     }
 
-    async fn observe_patiently(&mut self) -> Observed {
+    async fn observe_with_timeout(&mut self) -> Observed {
         // Without a timeout, a hung runtime would delay the status update, and the node would keep looking healthy.
-        let seen = tokio::time::timeout(RUNTIME_PATIENCE / 2, self.observe()).await.unwrap_or_else(|_| Observed {
+        let seen = tokio::time::timeout(RUNTIME_TIMEOUT / 2, self.observe()).await.unwrap_or_else(|_| Observed {
             pressures: self.last_seen.as_ref().map(|(_, last)| last.pressures.clone()).unwrap_or_default(),
             ..self.observe_plugins()
         });
@@ -317,7 +317,7 @@ impl Registrar {
             return seen;
         }
         match &self.last_seen {
-            Some((at, last)) if at.elapsed() < RUNTIME_PATIENCE => Observed {
+            Some((at, last)) if at.elapsed() < RUNTIME_TIMEOUT => Observed {
                 runtime_version: last.runtime_version.clone(),
                 not_ready: last.not_ready.clone(),
                 images: last.images.clone(),
@@ -346,7 +346,7 @@ impl Registrar {
             }
             Err(error) => seen.not_ready.push(format!("container runtime status check failed: {error}")),
         }
-        seen.not_ready.extend(self.deps.cgroups().trouble().await);
+        seen.not_ready.extend(self.deps.cgroups().setup_error().await);
         let images = self.deps.cri().list_images(ListImagesRequest::default()).await;
         seen.images = images.map(|list| list.images).unwrap_or_default();
         seen.images.sort_by(|a, b| (b.size, &a.id).cmp(&(a.size, &b.id)));
@@ -382,7 +382,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn conditions_of_others_and_their_order_are_no_difference() {
+    fn foreign_conditions_and_their_order_are_ignored() {
         let with = |types: &[&str]| -> k8s_openapi::api::core::v1::NodeStatus {
             let all = Vec::from_iter(types.iter().map(|kind| json!({"type": kind, "status": "True"})));
             serde_json::from_value(json!({"conditions": all, "images": [], "volumesInUse": []})).expect("a status")

@@ -97,7 +97,9 @@ fn fit(periods: &[Period], delay: u64) -> Vec<Period> {
 async fn end_pods(settings: &Settings, periods: &[Period], pods: &Pods) {
     for (turn, period) in periods.iter().enumerate() {
         let (seconds, mut due) = (period.shutdown_grace_period_seconds, pods.active_except(""));
-        due.retain(|pod| turn == if spec::is_static(pod) { periods.len() - 1 } else { shutdown::turn(periods, pod) });
+        due.retain(|pod| {
+            turn == if spec::is_static(pod) { periods.len() - 1 } else { shutdown::period_index(periods, pod) }
+        });
         tracing::info!(pods = due.len(), priority = period.priority, seconds, "terminating pods for node shutdown");
         let entries: Vec<_> =
             due.iter().filter_map(|pod| Some((pods.get(spec::uid(pod))?, spec::grace_period(pod)))).collect();

@@ -35,7 +35,7 @@ pub struct Observed {
     /// The largest images.
     pub images: Vec<cri::v1::Image>,
     pub pressures: Vec<Pressure>,
-    /// By resource: how many devices its plugin has, and how many of them are healthy.
+    /// The number of devices and of healthy devices, by resource name.
     pub devices: BTreeMap<String, (usize, usize)>,
     pub volumes_in_use: Vec<String>,
     pub handlers: Vec<cri::v1::RuntimeHandler>,
@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn pressures_are_told_as_they_come_and_go() {
+    fn pressure_changes_cause_events() {
         let with = |memory: &str| NodeStatus {
             conditions: Some(vec![NodeCondition {
                 type_: "MemoryPressure".into(),
@@ -281,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn heartbeats_are_no_difference() {
+    fn heartbeats_are_not_compared() {
         let machine = Machine {
             ips: vec![],
             capacity: Default::default(),
@@ -314,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn an_image_without_a_name_is_told_as_the_server_keeps_it() {
+    fn an_unnamed_image_is_reported_as_the_server_stores_it() {
         assert_eq!(images(&[cri::v1::Image::default()]), [ContainerImage::default()]);
     }
 }

@@ -15,8 +15,8 @@ use kubelet_config::settings::Settings;
 use kubelet_devices::cpu_manager::HasCpuManager;
 use kubelet_devices::memory_manager;
 use kubelet_runtime::cgroups;
-use podsync::admit::{PREEMPTING, admit, ahead_of, bears, crowded_out, victims};
-use podsync::resize::{self, Allocation, Wish};
+use podsync::admit::{PREEMPTING, admit, check_pressure, counted_pods, victims, victims_for_static_pods};
+use podsync::resize::{self, Allocation, ResizeRequest};
 use podsync::{PodRuntime, Reason, labels, newer_fields, pod as spec, sysctl};
 
 use crate::entry::Entry;
@@ -33,7 +33,7 @@ const RECORD: &str = "pod";
 
 /// Runs admission. Returns the pods that are preempted for this one, or the reason for its rejection. A pod that
 /// already has a sandbox was admitted before a kubelet restart, and is not checked again.
-pub async fn take(
+pub async fn admit_pod(
     deps: &dyn AdmissionDeps,
     pods: &Pods,
     pod: &Pod,
@@ -45,7 +45,7 @@ pub async fn take(
     let is_new = !over && runtime.sandboxes.is_empty();
     if is_new
         && spec::is_static(pod)
-        && let Err(error) = look_around(deps.cri(), deps.locks(), pods, pod).await
+        && let Err(error) = account_for_running_static_pods(deps.cri(), deps.locks(), pods, pod).await
     {
         tracing::warn!(%error, pod = spec::name(pod), "failed to find or stop previous instances of static pod");
     }
@@ -64,7 +64,7 @@ pub async fn take(
         // A retry must not replace the record of a later resize.
         entry.checkpoints.write("allocation", move || match checkpoint::read::<Allocation>(&dir, RECORD) {
             Some(_) => Ok(()),
-            None => checkpoint::jot(&dir, RECORD, &allocation),
+            None => checkpoint::write_unsynced(&dir, RECORD, &allocation),
         });
     }
     verdict
@@ -72,7 +72,12 @@ pub async fn take(
 
 /// Prepares the admission of a new static pod: counts the static pods that already run as admitted, and stops earlier
 /// versions of this one.
-async fn look_around(cri: &cri::Client, locks: &KeyedMutex, pods: &Pods, pod: &Pod) -> cri::Result<()> {
+async fn account_for_running_static_pods(
+    cri: &cri::Client,
+    locks: &KeyedMutex,
+    pods: &Pods,
+    pod: &Pod,
+) -> cri::Result<()> {
     let mut sandboxes = cri.list_pod_sandbox(ListPodSandboxRequest::default()).await?.items;
     sandboxes.retain(|sandbox| sandbox.annotations.get(labels::CONFIG_SOURCE).is_some_and(|source| source == "file"));
     pods.count_as_admitted(sandboxes.iter().filter_map(|sandbox| sandbox.labels.get(labels::POD_UID)));
@@ -80,15 +85,15 @@ async fn look_around(cri: &cri::Client, locks: &KeyedMutex, pods: &Pods, pod: &P
 }
 
 fn decide(deps: &dyn AdmissionDeps, pods: &Pods, pod: &Pod, turn: &AdmissionState) -> Result<Vec<Arc<Entry>>, Reason> {
-    let (mut others, node) = (pods.staying_beside(pod), deps.node().get());
-    if spec::is_static(pod) && !turn.is_room_made {
+    let (mut others, node) = (pods.competing_with_admission(pod), deps.node().get());
+    if spec::is_static(pod) && !turn.has_preempted_for_static {
         // Only static pods count, so that the result does not depend on how many API pods are known yet.
         others.iter_mut().for_each(|all| all.retain(|other| spec::is_static(other)));
     }
     let allocatable = &deps.machine().allocatable;
     let sysctls = &sysctl::allowed(&deps.settings().config.allowed_unsafe_sysctls, daemon::emulation::reported());
     let [taken, waiting] = others.each_ref().map(|all| Vec::from_iter(all.iter().map(AsRef::as_ref)));
-    let others = ahead_of(pod, taken, waiting, |other, beside| {
+    let others = counted_pods(pod, taken, waiting, |other, beside| {
         admit(other, beside.iter().copied(), allocatable, node.as_deref(), sysctls).is_ok()
             || !victims(other, beside, allocatable).is_empty()
     });
@@ -96,7 +101,7 @@ fn decide(deps: &dyn AdmissionDeps, pods: &Pods, pod: &Pod, turn: &AdmissionStat
     let staying =
         others.iter().copied().filter(|other| victims.iter().all(|victim| spec::uid(victim) != spec::uid(other)));
     let too_late = deps.is_shutting_down().load(Ordering::Relaxed).then(podsync::shutdown::refused);
-    let unfit = too_late.or_else(|| bears(pod, &deps.pressure().lock().pressures()).err());
+    let unfit = too_late.or_else(|| check_pressure(pod, &deps.pressure().lock().pressures()).err());
     if let Some(reason) = unfit.or_else(|| admit(pod, staying, allocatable, node.as_deref(), sysctls).err()) {
         deps.events().pod(pod, Type::Warning, &reason.reason, &reason.message);
         return Err(reason);
@@ -117,65 +122,71 @@ fn preempt(events: &Events, pods: &Pods, victim: &Pod) -> Option<Arc<Entry>> {
 
 /// Preempts pods for the static pods, once the API server's pods are known. Static pods are admitted without waiting
 /// for the API server, which may be one of them.
-pub async fn make_room_for_static(deps: Arc<dyn AdmissionDeps>, pods: Arc<Pods>) {
+pub async fn preempt_for_static_pods(deps: Arc<dyn AdmissionDeps>, pods: Arc<Pods>) {
     pods.sources_become_ready().await;
     for entry in pods.all() {
         entry.seen().await;
     }
     let mut turn = pods.admitting.lock();
-    turn.is_room_made = true;
+    turn.has_preempted_for_static = true;
     let stays = |pod: &&Pod| {
         let is_leaving = |entry: Arc<Entry>| entry.eviction().is_some() || entry.desired().removed;
         pod.metadata.deletion_timestamp.is_none() && !pods.get(spec::uid(pod)).is_none_or(is_leaving)
     };
     let active = pods.active_except("");
-    for victim in crowded_out(active.iter().map(AsRef::as_ref).filter(stays), &deps.machine().allocatable) {
+    for victim in victims_for_static_pods(active.iter().map(AsRef::as_ref).filter(stays), &deps.machine().allocatable) {
         preempt(deps.events(), &pods, victim);
     }
 }
 
 /// Reads a pod's checkpointed allocation.
-pub fn recalled(settings: &Settings, uid: &str) -> Option<Allocation> {
+pub fn read_allocation(settings: &Settings, uid: &str) -> Option<Allocation> {
     checkpoint::read(&settings.pod_dir(uid), RECORD)
 }
 
 /// Admits a pending resize, and returns the pod with its allocated resources. If the resize does not fit, the pod keeps
-/// its old allocation and `unresized` is set to the reason.
-pub fn granted(
+/// its old allocation and `pending_resize` is set to the reason.
+pub fn apply_resize(
     deps: &dyn AdmissionDeps,
     pods: &Pods,
     entry: &Entry,
     pod: Arc<Pod>,
-    unresized: &mut Option<Reason>,
+    pending_resize: &mut Option<Reason>,
 ) -> Arc<Pod> {
-    let (before, promised) = (unresized.take(), entry.allocation.lock().clone());
+    let (before, promised) = (pending_resize.take(), entry.allocation.lock().clone());
     if promised == Allocation::of(&pod) {
         return pod;
     }
-    let wish = Wish { asked: Pod::clone(&pod), kept: promised.put_into(Pod::clone(&pod)) };
+    let resize_request = ResizeRequest { desired: Pod::clone(&pod), allocated: promised.put_into(Pod::clone(&pod)) };
     if entry.view().status.is_some_and(|status| matches!(status.phase.as_deref(), Some("Failed" | "Succeeded"))) {
-        return Arc::new(wish.kept);
+        return Arc::new(resize_request.allocated);
     }
-    let Err(why) = grant(deps, pods, entry, &wish) else { return pod };
+    let Err(why) = admit_resize(deps, pods, entry, &resize_request) else { return pod };
     if before.as_ref() != Some(&why) {
         deps.events().pod(&pod, Type::Warning, &format!("Resize{}", why.reason), &why.message);
     }
-    *unresized = Some(why);
-    Arc::new(wish.kept)
+    *pending_resize = Some(why);
+    Arc::new(resize_request.allocated)
 }
 
-fn grant(deps: &dyn AdmissionDeps, pods: &Pods, entry: &Entry, wish: &Wish) -> Result<(), Reason> {
+fn admit_resize(
+    deps: &dyn AdmissionDeps,
+    pods: &Pods,
+    entry: &Entry,
+    resize_request: &ResizeRequest,
+) -> Result<(), Reason> {
     let _one_at_a_time = pods.admitting.lock();
     let early = || {
         (!pods.sources_are_ready())
             .then(|| Reason::new("Deferred", "The kubelet has not yet synced all pods on this node"))
     };
-    let pinned = deps.cpu_manager().and_then(|_| resize::refused_for_processors(wish));
-    let pinned = pinned.or_else(|| memory_manager::refuse_resize(deps.settings(), wish));
-    let swaps = || podsync::swap::refused_resize(wish).filter(|_| cgroups::allows_swap(&deps.settings().config));
-    let lack = || resize::refused(wish, &pods.wanting_room_beside(&entry.uid), &deps.machine().allocatable);
+    let pinned = deps.cpu_manager().and_then(|_| resize::refused_for_exclusive_cpus(resize_request));
+    let pinned = pinned.or_else(|| memory_manager::refuse_resize(deps.settings(), resize_request));
+    let swaps =
+        || podsync::swap::refused_resize(resize_request).filter(|_| cgroups::allows_swap(&deps.settings().config));
+    let lack = || resize::refused(resize_request, &pods.competing_with_resize(&entry.uid), &deps.machine().allocatable);
     pinned.or_else(swaps).or_else(lack).or_else(early).map_or(Ok(()), Err)?;
-    let allocation = Allocation::of(&wish.asked);
+    let allocation = Allocation::of(&resize_request.desired);
     checkpoint::write(&deps.settings().pod_dir(&entry.uid), RECORD, &allocation)
         .map_err(|why| Reason::new("Deferred", why))?;
     *entry.allocation.lock() = allocation;

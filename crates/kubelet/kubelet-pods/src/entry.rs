@@ -9,7 +9,7 @@ use kubelet_volumes::usage_cache::UsageCache;
 use kubelet_volumes::volume::Volumes;
 use parking_lot::Mutex;
 use podsync::resize::Allocation;
-use podsync::{PodRuntime, Probed, Reason};
+use podsync::{PodRuntime, ProbeResults, Reason};
 use tokio::sync::{Notify, Semaphore, watch};
 
 use crate::checkpoint_writer::CheckpointWriter;
@@ -62,12 +62,12 @@ pub struct Entry {
     pub uid: String,
     desired: Mutex<Desired>,
     /// The probe results by container ID.
-    pub probes: Mutex<BTreeMap<String, Probed>>,
+    pub probes: Mutex<BTreeMap<String, ProbeResults>>,
     /// The number of probes by container, probe type and result.
     pub probed: Mutex<BTreeMap<(String, String, &'static str), u64>>,
     view: Mutex<View>,
     /// Cancelled when the worker sets the first view. Until then only the pod's initial status is known.
-    unseen: CancellationToken,
+    first_sync: CancellationToken,
     /// The last status that the API server accepted, and the pod's resource version after that write.
     pub written: Mutex<Option<(PodStatus, u64)>>,
     /// Held during a status write, so that a newer status cannot overtake an older one.
@@ -85,7 +85,7 @@ pub struct Entry {
     /// The reason and the grace period in seconds, if the pod is being evicted.
     eviction: Mutex<Option<(Reason, i64)>>,
     /// The pods that preempted this one and wait for it to stop, by UID.
-    heirs: Mutex<BTreeMap<String, Weak<Entry>>>,
+    preemptors: Mutex<BTreeMap<String, Weak<Entry>>>,
     wake: Notify,
     updated: Notify,
 }
@@ -105,7 +105,7 @@ impl Entry {
             probes,
             probed: Mutex::default(),
             view: Mutex::new(view),
-            unseen: CancellationToken::new(),
+            first_sync: CancellationToken::new(),
             written: Mutex::default(),
             status_write: tokio::sync::Mutex::default(),
             sandbox: SandboxRecord::new(checkpoints.clone()),
@@ -115,7 +115,7 @@ impl Entry {
             log_readers: Arc::new(Semaphore::new(MAX_LOG_READERS)),
             allocation,
             eviction: Mutex::default(),
-            heirs: Mutex::default(),
+            preemptors: Mutex::default(),
             wake: Notify::new(),
             updated: Notify::new(),
         }
@@ -138,7 +138,7 @@ impl Entry {
 
     /// Applies a checkpointed status. It is used if the pod has no other, or if it is terminal and the API server's is
     /// not.
-    pub fn has_reached(&self, status: PodStatus) {
+    pub fn restore_status(&self, status: PodStatus) {
         self.probes.lock().extend(seed(Some(&status)));
         let said = &mut self.view.lock().status;
         if said.as_ref().is_none_or(|said| is_final(&status) && !is_final(said)) {
@@ -170,27 +170,30 @@ impl Entry {
 
     /// Waits until the worker has read the pod's state from the runtime for the first time.
     pub async fn seen(&self) {
-        self.unseen.cancelled().await;
+        self.first_sync.cancelled().await;
     }
 
     pub fn set_view(&self, view: View) {
         let runs = view.runtime.any_running();
         *self.view.lock() = view;
-        self.unseen.cancel();
+        self.first_sync.cancel();
         notify_change();
         if !runs {
-            std::mem::take(&mut *self.heirs.lock()).values().filter_map(Weak::upgrade).for_each(|heir| heir.wake());
+            std::mem::take(&mut *self.preemptors.lock())
+                .values()
+                .filter_map(Weak::upgrade)
+                .for_each(|preemptor| preemptor.wake());
         }
     }
 
-    /// Returns whether a container of this pod runs, or its state is not known yet. `heir` is woken once none runs.
-    pub fn holds_up(&self, heir: &Arc<Entry>) -> bool {
-        self.heirs.lock().insert(heir.uid.clone(), Arc::downgrade(heir));
-        !self.unseen.is_cancelled() || self.view.lock().runtime.any_running()
+    /// Returns whether a container of this pod runs, or its state is not known yet. `preemptor` is woken once none runs.
+    pub fn blocks(&self, preemptor: &Arc<Entry>) -> bool {
+        self.preemptors.lock().insert(preemptor.uid.clone(), Arc::downgrade(preemptor));
+        !self.first_sync.is_cancelled() || self.view.lock().runtime.any_running()
     }
 
     /// Returns [`Entry::pod`] with its allocated resources, so a resize counts only once it is admitted.
-    pub fn sized(&self) -> Pod {
+    pub fn allocated_pod(&self) -> Pod {
         let pod = self.pod();
         self.allocation.lock().put_into(pod)
     }
@@ -222,12 +225,12 @@ pub fn is_final(status: &PodStatus) -> bool {
 }
 
 /// A container reported as started before this kubelet began needs no second startup probe.
-fn seed(status: Option<&PodStatus>) -> BTreeMap<String, Probed> {
+fn seed(status: Option<&PodStatus>) -> BTreeMap<String, ProbeResults> {
     let all =
         [status.and_then(|s| s.init_container_statuses.as_ref()), status.and_then(|s| s.container_statuses.as_ref())];
     let started = all.into_iter().flatten().flatten().filter(|s| s.started == Some(true));
     let id = |id: &str| id.rsplit_once("://").map_or(id, |(_, id)| id).to_owned();
-    let passed = Probed { startup: Some(podsync::Outcome::Success), ..Probed::default() };
+    let passed = ProbeResults { startup: Some(podsync::Outcome::Success), ..ProbeResults::default() };
     started.filter_map(|s| Some((id(s.container_id.as_deref()?), passed))).collect()
 }
 
@@ -243,11 +246,11 @@ mod tests {
     }
 
     #[test]
-    fn a_victim_holds_its_room_until_it_has_been_looked_at() {
-        let [victim, heir] = [(); 2].map(|()| Arc::new(Entry::new(Arc::default())));
-        assert!(victim.holds_up(&heir));
+    fn a_victim_blocks_its_preemptor_until_its_first_sync() {
+        let [victim, preemptor] = [(); 2].map(|()| Arc::new(Entry::new(Arc::default())));
+        assert!(victim.blocks(&preemptor));
         victim.set_view(View::default());
-        assert!(!victim.holds_up(&heir));
+        assert!(!victim.blocks(&preemptor));
     }
 
     #[test]
@@ -260,7 +263,7 @@ mod tests {
             Arc::new(serde_json::from_value(pod).expect("a pod"))
         };
         let entry = Entry::new(asking("1500m"));
-        let taken = || podsync::resources::pod_request_milli(&entry.sized(), "cpu");
+        let taken = || podsync::resources::pod_request_milli(&entry.allocated_pod(), "cpu");
         assert_eq!(taken(), 100);
         *entry.allocation.lock() = Allocation::of(&entry.pod());
         entry.update(|desired| desired.pod = asking("3"));
@@ -272,6 +275,6 @@ mod tests {
         let spec = serde_json::json!({"containers": [{"name": "c"}], "resources": {"limits": {"cpu": "1"}}});
         let pod = serde_json::json!({"spec": spec, "status": {"containerStatuses": [{"name": "c", "resources": {}}]}});
         let entry = Entry::new(Arc::new(serde_json::from_value(pod).expect("a pod")));
-        assert_eq!(entry.sized(), entry.pod());
+        assert_eq!(entry.allocated_pod(), entry.pod());
     }
 }

@@ -141,7 +141,7 @@ mod tests {
     use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
     #[tokio::test]
-    async fn any_answer_will_do() {
+    async fn any_http_response_is_a_success() {
         let check = async |scheme: &str, answer: &str, expected: Option<Transport>| {
             let port = http::tests::serve(&[answer]).await;
             let action = HTTPGetAction {

@@ -61,7 +61,7 @@ pub async fn sweep(deps: &dyn HousekeepingDeps, pods: &Pods, running: impl Itera
     let ends = orphans.iter().map(|uid| async move { (!clear(deps, pods, uid).await).then_some(uid.as_str()) });
     let stuck = futures::future::join_all(ends).await;
     if !orphans.is_empty() {
-        cpu_manager::confine(deps).await;
+        cpu_manager::reconcile(deps).await;
         pods.mark_waiting();
     }
     let gone = |uid: &str| pods.get(uid).is_none() && !stuck.contains(&Some(uid));
@@ -116,7 +116,7 @@ pub async fn end_predecessors(
 /// Stops and removes a pod's containers and sandboxes. Each container gets its own grace period, up to `grace_seconds`.
 async fn remove_runtime(cri: &cri::Client, locks: &KeyedMutex, uid: &str, grace_seconds: i64) -> cri::Result<()> {
     // The lock keeps a second caller from shortening the grace period that the first has given.
-    let _turn = locks.take(uid).await;
+    let _guard = locks.take(uid).await;
     let selector = std::collections::HashMap::from([(labels::POD_UID.to_owned(), uid.to_owned())]);
     let filter = ContainerFilter { label_selector: selector.clone(), ..ContainerFilter::default() };
     let containers = cri.list_containers(ListContainersRequest { filter: Some(filter) }).await?.containers;

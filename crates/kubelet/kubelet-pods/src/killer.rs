@@ -29,7 +29,7 @@ dependencies! {
 const MINIMUM_GRACE_SECONDS: i64 = 2;
 /// The pause after a stop that the runtime confirms but cannot record, as on a full disk. It prevents a busy retry
 /// loop.
-const UNNOTED_PAUSE: Duration = Duration::from_secs(5);
+const UNRECORDED_STOP_PAUSE: Duration = Duration::from_secs(5);
 /// How often a stop checkpoints its remaining grace. A stop request that lasts this long has sent its signal.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -139,7 +139,7 @@ async fn signal(deps: &dyn KillerDeps, kill: &Kill, grace: &GracePeriod) -> cri:
                 "container runtime reports a stopped container as running; its disk may be full"
             );
             disk_reserve::release_if_full(&deps.settings().root_dir);
-            tokio::time::sleep(UNNOTED_PAUSE).await;
+            tokio::time::sleep(UNRECORDED_STOP_PAUSE).await;
             Ok(())
         }
         other => other,

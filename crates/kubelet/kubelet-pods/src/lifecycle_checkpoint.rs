@@ -9,7 +9,7 @@ use std::sync::Arc;
 use jiff::Timestamp;
 use kubelet_common::checkpoint::{self, Checkpoint};
 use parking_lot::Mutex;
-use podsync::Probed;
+use podsync::ProbeResults;
 use serde::{Deserialize, Serialize};
 
 use crate::checkpoint_writer::CheckpointWriter;
@@ -23,13 +23,13 @@ pub(crate) struct LifecycleCheckpoint {
     saved_at: Timestamp,
     /// The ID of the instance whose postStart hook has not succeeded, by container name.
     pub post_starts: BTreeMap<String, String>,
-    /// By container ID.
+    /// The stops in progress, by container ID.
     pub stops: BTreeMap<String, Stop>,
-    /// By container ID.
-    pub probes: BTreeMap<String, Probed>,
-    /// See [`podsync::Memory::restarting`].
+    /// The probe results, by container ID.
+    pub probes: BTreeMap<String, ProbeResults>,
+    /// See [`podsync::SyncState::restarting`].
     pub restarting: BTreeSet<String>,
-    /// See [`podsync::Memory::displaced`].
+    /// See [`podsync::SyncState::displaced`].
     pub displaced: BTreeMap<String, Option<Timestamp>>,
     /// The start and length in seconds of the whole pod's grace period, which its sidecars use.
     pub grace_period: Option<(Timestamp, i64)>,
@@ -105,7 +105,7 @@ impl LifecycleStore {
         if *state != before {
             let (dir, record) = (self.pod_dir.clone(), LifecycleCheckpoint { saved_at: clock::now(), ..state.clone() });
             // Hooks and stops do not outlive a power loss, so the write is not synced.
-            self.writer.write(LifecycleCheckpoint::FOLDER, move || checkpoint::jot(&dir, NAME, &record));
+            self.writer.write(LifecycleCheckpoint::FOLDER, move || checkpoint::write_unsynced(&dir, NAME, &record));
         }
         output
     }

@@ -183,7 +183,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn packs_and_orders() {
+    fn rotated_logs_are_compressed_and_ordered() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let path = dir.path().join("0.log");
         for name in ["0.log", "0.log.2", "0.log.1", "0.log.1.gz.tmp", "0.log.0.gz", "0.log.0.gz.tmp", "1.log"] {

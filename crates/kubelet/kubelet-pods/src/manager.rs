@@ -10,7 +10,7 @@ use kubelet_common::object_cache::Reference;
 use kubelet_runtime::ipam::{self, Ipam};
 use parking_lot::Mutex;
 use podsync::pod as spec;
-use podsync::resize::Wish;
+use podsync::resize::ResizeRequest;
 
 use crate::entry::Entry;
 use crate::mirror;
@@ -130,13 +130,16 @@ impl Pods {
 
     /// Returns the other pods whose resources count against a resize. That includes pods that await admission, because
     /// they would fail for lack of room, while a resize only waits.
-    pub fn wanting_room_beside(&self, uid: &str) -> Vec<Wish> {
-        let kept = self.active(|entry| entry.uid != uid && *entry.is_admitted.lock() != Some(false));
-        let wish = |kept: Arc<Pod>| {
-            let kept = Arc::unwrap_or_clone(kept);
-            Wish { asked: self.get(spec::uid(&kept)).map_or_else(|| kept.clone(), |entry| entry.pod()), kept }
+    pub fn competing_with_resize(&self, uid: &str) -> Vec<ResizeRequest> {
+        let allocated = self.active(|entry| entry.uid != uid && *entry.is_admitted.lock() != Some(false));
+        let resize_request = |allocated: Arc<Pod>| {
+            let allocated = Arc::unwrap_or_clone(allocated);
+            ResizeRequest {
+                desired: self.get(spec::uid(&allocated)).map_or_else(|| allocated.clone(), |entry| entry.pod()),
+                allocated,
+            }
         };
-        kept.into_iter().map(wish).collect()
+        allocated.into_iter().map(resize_request).collect()
     }
 
     /// Returns the other pods whose resources count against a new pod: the admitted ones, and those that await
@@ -144,7 +147,7 @@ impl Pods {
     ///
     /// Force-deleted pods are left out even while they stop, because the scheduler has already reused their resources,
     /// and a rejection is final.
-    pub fn staying_beside(&self, pod: &Pod) -> [Vec<Arc<Pod>>; 2] {
+    pub fn competing_with_admission(&self, pod: &Pod) -> [Vec<Arc<Pod>>; 2] {
         let stays = |entry: &Entry| entry.uid != spec::uid(pod) && !entry.desired().removed;
         [Some(true), None].map(|verdict| self.active(|entry| stays(entry) && *entry.is_admitted.lock() == verdict))
     }
@@ -155,7 +158,7 @@ impl Pods {
             let phase = pod.status.as_ref().and_then(|s| s.phase.as_deref());
             matches!(phase, Some("Succeeded" | "Failed"))
         };
-        others.map(|entry| Arc::new(entry.sized())).filter(|pod| !ended(pod)).collect()
+        others.map(|entry| Arc::new(entry.allocated_pod())).filter(|pod| !ended(pod)).collect()
     }
 
     pub fn wake(&self, uid: &str) {
@@ -212,7 +215,7 @@ impl Pods {
 #[derive(Default)]
 pub struct AdmissionState {
     /// Whether pods have been preempted for the static pods since startup.
-    pub(crate) is_room_made: bool,
+    pub(crate) has_preempted_for_static: bool,
 }
 
 #[cfg(test)]

@@ -64,8 +64,8 @@ async fn update_all(deps: &dyn ResizerDeps, pods: &Pods) -> anyhow::Result<()> {
     for entry in pods.all() {
         entry.seen().await;
     }
-    deps.cgroups().weigh(&pods.active_except(""));
-    deps.cgroups().settle().await?;
+    deps.cgroups().set_burstable_shares(&pods.active_except(""));
+    deps.cgroups().sync_qos_cgroups().await?;
     let mut outcome = Ok(());
     for entry in pods.all() {
         outcome = outcome.and(update(deps, &entry).await.with_context(|| format!("pod {}", entry.uid)));
@@ -74,7 +74,7 @@ async fn update_all(deps: &dyn ResizerDeps, pods: &Pods) -> anyhow::Result<()> {
 }
 
 async fn update(deps: &dyn ResizerDeps, entry: &Entry) -> anyhow::Result<()> {
-    let pod = entry.sized();
+    let pod = entry.allocated_pod();
     if deps.cgroups().read_pod(&pod, "memory", "memory.min").is_some() {
         deps.cgroups().apply_memory_qos(&pod).await?;
     }

@@ -42,7 +42,7 @@ const SETTLE_TRIES: u32 = 10;
 
 pub async fn run(deps: Arc<dyn PlegDeps>, pods: Arc<Pods>, health: Health, token: CancellationToken) {
     let (turned, last_turn) = watch::channel(Instant::now());
-    check_turns(&health, last_turn);
+    register_health_check(&health, last_turn);
     let streams = watch::Sender::new(0);
     clock::select! {
         () = token.cancelled() => {}
@@ -58,7 +58,7 @@ pub async fn run(deps: Arc<dyn PlegDeps>, pods: Arc<Pods>, health: Health, token
 }
 
 /// Registers the liveness check of the relist loop, under upstream's name `syncloop`.
-fn check_turns(health: &Health, last: watch::Receiver<Instant>) {
+fn register_health_check(health: &Health, last: watch::Receiver<Instant>) {
     health.live("syncloop", move || {
         let since = last.borrow().elapsed();
         if since < STALLED {
@@ -126,7 +126,7 @@ async fn relist_without_events(cri: &cri::Client, metrics: &Metrics, pods: &Pods
 }
 
 /// Waits until CRI agrees that the container has ended, then wakes its pod.
-async fn settle(deps: Arc<dyn PlegDeps>, pods: Arc<Pods>, event: Event) {
+async fn sync_qos_cgroups(deps: Arc<dyn PlegDeps>, pods: Arc<Pods>, event: Event) {
     let (Event::Exited { id } | Event::OutOfMemory { id }) = &event;
     if matches!(event, Event::OutOfMemory { .. }) {
         log_oom_kill(&*deps, &pods, id);
@@ -195,9 +195,9 @@ async fn relist(deps: &Arc<dyn PlegDeps>, pods: &Arc<Pods>, turned: &watch::Send
         if wake_changed(deps.cri(), deps.metrics(), pods, &mut last).await.is_err() {
             continue;
         }
-        cpu_manager::confine(&**deps).await;
-        deps.cgroups().weigh(&pods.active_except(""));
-        if let Err(error) = deps.cgroups().settle().await {
+        cpu_manager::reconcile(&**deps).await;
+        deps.cgroups().set_burstable_shares(&pods.active_except(""));
+        if let Err(error) = deps.cgroups().sync_qos_cgroups().await {
             tracing::warn!(error = format!("{error:#}"), "failed to set up pod cgroups");
         }
     }

@@ -50,18 +50,18 @@ impl Checkpoint for Termination {
     const FOLDER: &str = "pods";
 }
 
-const COURSE: &str = "pod";
+const PROGRESS: &str = "pod";
 
 fn terminations(settings: &Settings) -> PathBuf {
     settings.root_dir.join("terminating")
 }
 
-fn jot<R: Checkpoint + Send + 'static>(settings: &Settings, entry: &Entry, name: &str, record: R) {
+fn save<R: Checkpoint + Send + 'static>(settings: &Settings, entry: &Entry, name: &str, record: R) {
     let (dir, name) = (settings.pod_dir(&entry.uid), name.to_owned());
-    entry.checkpoints.write(&format!("{}/{name}", R::FOLDER), move || checkpoint::jot(&dir, &name, &record));
+    entry.checkpoints.write(&format!("{}/{name}", R::FOLDER), move || checkpoint::write_unsynced(&dir, &name, &record));
 }
 
-fn keep_termination(settings: &Settings, entry: &Entry, record: Termination) {
+fn save_termination(settings: &Settings, entry: &Entry, record: Termination) {
     let (dir, uid) = (terminations(settings), entry.uid.clone());
     entry.checkpoints.write(Termination::FOLDER, move || {
         // A static pod's spec can contain credentials.
@@ -71,7 +71,7 @@ fn keep_termination(settings: &Settings, entry: &Entry, record: Termination) {
     });
 }
 
-/// Reads the checkpointed instances for [`podsync::Memory::seen`].
+/// Reads the checkpointed instances for [`podsync::SyncState::seen`].
 pub fn instances(settings: &Settings, uid: &str) -> BTreeMap<String, Container> {
     checkpoint::of_pod(&settings.pod_dir(uid))
         .into_iter()
@@ -79,26 +79,26 @@ pub fn instances(settings: &Settings, uid: &str) -> BTreeMap<String, Container> 
         .collect()
 }
 
-pub fn keep_instances(settings: &Settings, entry: &Entry, news: Vec<Container>) {
-    news.into_iter().for_each(|instance| jot(settings, entry, &instance.name.clone(), LastInstance(instance)));
+pub fn save_instances(settings: &Settings, entry: &Entry, news: Vec<Container>) {
+    news.into_iter().for_each(|instance| save(settings, entry, &instance.name.clone(), LastInstance(instance)));
 }
 
 /// Records an eviction before the first signal. The next kubelet starts an evicted static pod again.
-pub fn keep_eviction(settings: &Settings, entry: &Entry, why: &Reason, grace_seconds: i64) {
+pub fn save_eviction(settings: &Settings, entry: &Entry, why: &Reason, grace_seconds: i64) {
     let pod = entry.desired().pod;
     if !spec::is_static(&pod) {
-        jot(settings, entry, COURSE, PodState::Evicted(why.clone(), grace_seconds));
-        keep_termination(settings, entry, Termination::Evicted(why.clone(), grace_seconds));
+        save(settings, entry, PROGRESS, PodState::Evicted(why.clone(), grace_seconds));
+        save_termination(settings, entry, Termination::Evicted(why.clone(), grace_seconds));
     } else if spec::containers(&pod).iter().any(|main| restart::policy(&pod, main) != RestartPolicy::Always) {
         // Its stopped containers would otherwise count as finished.
-        keep_removal(settings, entry);
+        save_removal(settings, entry);
     }
 }
 
 /// Records that a static pod is being removed.
-pub fn keep_removal(settings: &Settings, entry: &Entry) {
+pub fn save_removal(settings: &Settings, entry: &Entry) {
     let pod = podsync::newer_fields::encode(&entry.desired().pod).to_string();
-    keep_termination(settings, entry, Termination::Removed(pod));
+    save_termination(settings, entry, Termination::Removed(pod));
 }
 
 /// Returns the static pods whose removal an earlier kubelet did not finish.
@@ -111,26 +111,26 @@ pub fn unfinished_removals(settings: &Settings) -> Vec<Pod> {
 }
 
 /// Records the status of a running static pod, which has no API status to fall back on.
-pub fn keep_progress(settings: &Settings, entry: &Entry, status: &PodStatus) {
+pub fn save_progress(settings: &Settings, entry: &Entry, status: &PodStatus) {
     if spec::is_static(&entry.desired().pod) && !is_final(status) {
-        jot(settings, entry, COURSE, PodState::Reached(Box::new(status.clone())));
+        save(settings, entry, PROGRESS, PodState::Reached(Box::new(status.clone())));
     }
 }
 
 /// Records the final status after the pod's directory was emptied, except for a rejected or evicted static pod.
-pub fn keep_outcome(settings: &Settings, entry: &Entry, status: &PodStatus) {
+pub fn save_outcome(settings: &Settings, entry: &Entry, status: &PodStatus) {
     let desired = entry.desired();
-    let was_borne = *entry.is_admitted.lock() != Some(false) && entry.eviction().is_none();
-    if !desired.removed && (was_borne || !spec::is_static(&desired.pod)) {
-        jot(settings, entry, COURSE, PodState::Reached(Box::new(status.clone())));
+    let was_allowed_to_run = *entry.is_admitted.lock() != Some(false) && entry.eviction().is_none();
+    if !desired.removed && (was_allowed_to_run || !spec::is_static(&desired.pod)) {
+        save(settings, entry, PROGRESS, PodState::Reached(Box::new(status.clone())));
     }
 }
 
 /// Applies the checkpoints to `entry` before its worker starts.
 pub fn resume(settings: &Settings, entry: &Entry) {
-    match checkpoint::read(&settings.pod_dir(&entry.uid), COURSE) {
+    match checkpoint::read(&settings.pod_dir(&entry.uid), PROGRESS) {
         Some(PodState::Evicted(why, grace_seconds)) => entry.evict(why, grace_seconds),
-        Some(PodState::Reached(status)) => entry.has_reached(*status),
+        Some(PodState::Reached(status)) => entry.restore_status(*status),
         None => {
             if let Some(Termination::Evicted(why, seconds)) = checkpoint::read(&terminations(settings), &entry.uid) {
                 entry.evict(why, seconds);

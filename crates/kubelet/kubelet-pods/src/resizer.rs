@@ -10,7 +10,7 @@ use kubelet_common::dependencies;
 use kubelet_common::deps::{HasCri, HasEvents, HasSettings};
 use kubelet_devices::cpu_manager::{self, HasCpuManager};
 use kubelet_runtime::cgroups::{HasCgroups, NO_QUOTA};
-use podsync::{Group, Resize};
+use podsync::{PodCgroup, Resize};
 
 dependencies! {
     /// Dependencies of in-place resizes.
@@ -42,7 +42,7 @@ pub async fn run(
     deps: &dyn ResizerDeps,
     pod: &Pod,
     mut resizes: Vec<Resize>,
-) -> (Vec<Resize>, Option<Group>, Option<String>) {
+) -> (Vec<Resize>, Option<PodCgroup>, Option<String>) {
     // This can fail while the pod's cgroup has to shrink. It is repeated afterwards.
     let _ = deps.cgroups().create_pod(pod).await;
     // Memory is freed before it is given to other containers.
@@ -65,7 +65,7 @@ pub async fn run(
         deps.events().pod(pod, Type::Warning, "ResizeError", &format!("{error:#}"));
         failure = failure.or_else(|| Some(format!("{error:#}")));
     }
-    (done, grouped.ok().map(|()| Group::of(pod)), failure)
+    (done, grouped.ok().map(|()| PodCgroup::of(pod)), failure)
 }
 
 async fn one(deps: &dyn ResizerDeps, pod: &Pod, resize: &Resize) -> Result<(), String> {
@@ -73,7 +73,8 @@ async fn one(deps: &dyn ResizerDeps, pod: &Pod, resize: &Resize) -> Result<(), S
         leaves_room(deps.cri(), resize).await?;
     }
     let mut limits = resize.limits;
-    if deps.cpu_manager().is_some() && cpu_manager::own(deps.settings(), podsync::pod::uid(pod), &resize.name).is_some()
+    if deps.cpu_manager().is_some()
+        && cpu_manager::exclusive_cpus(deps.settings(), podsync::pod::uid(pod), &resize.name).is_some()
     {
         limits.cpu_quota = NO_QUOTA;
     }

@@ -11,7 +11,7 @@ use cri::v1::{
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{LinuxContainerUser, PodStatus};
 use kubelet_common::deps::{HasCri, HasNode, HasSettings};
-use kubelet_common::fs::open_at_once;
+use kubelet_common::fs::open_nonblocking;
 use kubelet_common::{checkpoint, dependencies};
 use kubelet_config::settings::Settings;
 use kubelet_runtime::logs::tail;
@@ -116,7 +116,8 @@ impl Observer {
         };
         // A sandbox with addresses from a former pod CIDR is reported without them, so that it is recreated.
         let had = found.annotations.get(pod_cidrs::ANNOTATION);
-        let is_lost = had.is_some_and(|had| pod_cidrs::are_given_up(&ips, had, &pod_cidrs::of_node(deps.node())));
+        let is_lost =
+            had.is_some_and(|had| pod_cidrs::is_from_former_cidr(&ips, had, &pod_cidrs::of_node(deps.node())));
         let ips = if is_lost { Vec::new() } else { ips };
         Ok(Some(Sandbox {
             attempt: found.metadata.map_or(0, |m| m.attempt),
@@ -183,7 +184,7 @@ fn convert(settings: &Settings, uid: &str, sandbox: &str, status: ContainerStatu
         ContainerState::ContainerExited => State::Exited(Exit {
             code: status.exit_code,
             reason: status.reason.clone(),
-            message: last_words(&settings.pod_dir(uid), &name, restart_count, &status),
+            message: termination_message(&settings.pod_dir(uid), &name, restart_count, &status),
             started_at: timestamp(status.started_at),
             finished_at: timestamp(status.finished_at),
         }),
@@ -218,7 +219,7 @@ fn user(told: cri::v1::ContainerUser) -> Option<LinuxContainerUser> {
 }
 
 /// The termination message: from its file, or from the log's end if the container failed silently.
-fn last_words(pod_dir: &Path, name: &str, restart_count: u32, status: &ContainerStatus) -> String {
+fn termination_message(pod_dir: &Path, name: &str, restart_count: u32, status: &ContainerStatus) -> String {
     // Another kubelet may have named the file; CRI-O does not keep the order of mounts.
     let mut paths = status.mounts.iter().map(|mount| PathBuf::from(&mount.host_path));
     let mounted = paths.rfind(|path| path.parent() == Some(&pod_dir.join("containers").join(name)));
@@ -234,7 +235,7 @@ fn last_words(pod_dir: &Path, name: &str, restart_count: u32, status: &Container
 
 /// Reads only the end of the file, because a container can make it arbitrarily large at no cost.
 fn end_of(path: &Path) -> io::Result<Vec<u8>> {
-    let (mut file, mut end) = (open_at_once(path)?, Vec::new());
+    let (mut file, mut end) = (open_nonblocking(path)?, Vec::new());
     file.seek(io::SeekFrom::Start(file.metadata()?.len().saturating_sub(MAX_MESSAGE_BYTES)))?;
     file.take(MAX_MESSAGE_BYTES).read_to_end(&mut end)?;
     Ok(end)
@@ -245,7 +246,7 @@ mod tests {
     use std::os::unix::fs::FileExt as _;
 
     #[test]
-    fn of_a_terabyte_the_end_is_read() {
+    fn only_the_end_of_a_huge_message_file_is_read() {
         let file = tempfile::NamedTempFile::new().expect("a file");
         file.as_file().write_all_at(b"bye", 1 << 40).expect("a sparse file");
         let end = super::end_of(file.path()).expect("read");

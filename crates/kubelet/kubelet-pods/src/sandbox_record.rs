@@ -126,6 +126,6 @@ impl SandboxRecord {
         tracked.saved.state = state;
         let (dir, saved) = (tracked.pod_dir.clone(), tracked.saved.clone());
         // Sandboxes do not outlive a power loss, so the write is not synced.
-        self.writer.write(Saved::FOLDER, move || checkpoint::jot(&dir, NAME, &saved));
+        self.writer.write(Saved::FOLDER, move || checkpoint::write_unsynced(&dir, NAME, &saved));
     }
 }

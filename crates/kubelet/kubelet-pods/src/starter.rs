@@ -39,7 +39,7 @@ dependencies! {
 }
 
 /// How long a terminating pod waits for volume setup in progress, which is long enough for a driver call to return.
-const LAST_MOUNT: std::time::Duration = std::time::Duration::from_secs(130);
+const MOUNT_DRAIN_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(130);
 
 /// How often a pod checks whether its predecessor has stopped.
 const PREDECESSOR_CHECK: std::time::Duration = std::time::Duration::from_millis(500);
@@ -81,7 +81,7 @@ pub struct Starter {
     pub volumes: Option<Volumes>,
     /// The newest instance of each container, by name.
     pub instances: BTreeMap<String, String>,
-    pub notes: mpsc::Sender<Progress>,
+    pub progress: mpsc::Sender<Progress>,
     /// Cancelled when the pod terminates, after which no new step begins. A runtime call in progress is not aborted,
     /// because the runtime would complete it anyway without the kubelet knowing.
     pub cancel: CancellationToken,
@@ -102,9 +102,9 @@ impl Starter {
         let ip = self.sandbox.as_ref().and_then(|(_, ips, _)| ips.first()).map(String::as_str);
         let began_at = instance.started_at().unwrap_or_else(clock::now);
         match self.post_start(&container, &instance.id, ip, began_at, lifecycle).await {
-            Ok(()) => self.note(Progress::Started(instance.name.clone())).await,
+            Ok(()) => self.report(Progress::Started(instance.name.clone())).await,
             Err(reason) if reason == cancelled() => {}
-            Err(reason) => self.note(Progress::Failed(instance.name.clone(), reason)).await,
+            Err(reason) => self.report(Progress::Failed(instance.name.clone(), reason)).await,
         }
     }
 
@@ -181,10 +181,10 @@ impl Starter {
             return;
         }
         let known_ips = self.sandbox.as_ref().map(|(_, ips, _)| ips.clone()).unwrap_or_default();
-        let before = config::facts(&*self.deps, &known_ips);
+        let before = config::downward_values(&*self.deps, &known_ips);
         let volumes = clock::select! {
             volumes = volume_manager::setup(&*self.deps, &self.pod, &before, self.volumes.as_ref()) => volumes,
-            () = self.cancel.cancelled().then(|()| tokio::time::sleep(LAST_MOUNT)) => return,
+            () = self.cancel.cancelled().then(|()| tokio::time::sleep(MOUNT_DRAIN_TIMEOUT)) => return,
         };
         let (outcome, shown) = match volumes {
             _ if is_obsolete() => return,
@@ -206,13 +206,13 @@ impl Starter {
         {
             self.deps.events().pod(&self.pod, Type::Warning, reason, &message);
             let rejection = is_rejection(reason).then(|| Reason::new(reason, message));
-            self.note(Progress::Blocked(rejection.or(shown))).await;
+            self.report(Progress::Blocked(rejection.or(shown))).await;
         }
     }
 
-    async fn note(&self, note: Progress) {
+    async fn report(&self, update: Progress) {
         // The worker outlives its job.
-        let _ = self.notes.send(note).await;
+        let _ = self.progress.send(update).await;
     }
 
     /// Returns the number of containers that failed to start.
@@ -244,16 +244,16 @@ impl Starter {
                     // The handler is recorded only once it has worked, because a RuntimeClass with a wrong one may be
                     // recreated.
                     let dir = self.deps.settings().pod_dir(spec::uid(&self.pod));
-                    checkpoint::jot(&dir, CLASS, &Handler(handler)).map_err(failed)?;
+                    checkpoint::write_unsynced(&dir, CLASS, &Handler(handler)).map_err(failed)?;
                 }
                 // Downward API files that contain the pod's IP address can be written only now.
-                let facts = config::facts(&*self.deps, &made.1);
-                let again = volume_manager::setup(&*self.deps, &self.pod, &facts, Some(&volumes)).await;
+                let downward = config::downward_values(&*self.deps, &made.1);
+                let again = volume_manager::setup(&*self.deps, &self.pod, &downward, Some(&volumes)).await;
                 volumes = again.map_err(|lack| ("FailedMount", lack.message))?;
                 made
             }
         };
-        self.note(Progress::Volumes(volumes.clone())).await;
+        self.report(Progress::Volumes(volumes.clone())).await;
         let mut sandbox = sandbox::config(&*self.deps, &self.pod, attempt);
         isolation.confine_sandbox(&mut sandbox);
         let mut failures = 0;
@@ -263,7 +263,7 @@ impl Starter {
             }
             let Some(container) = spec::container(&self.pod, &start.name) else { continue };
             let start = &self.counted(start);
-            self.note(Progress::Launching(start.clone())).await;
+            self.report(Progress::Launching(start.clone())).await;
             let launch = Launch {
                 starter: self,
                 container: &container,
@@ -274,11 +274,11 @@ impl Starter {
                 lifecycle,
             };
             match launch.run(&id, &sandbox).await {
-                Ok(()) => self.note(Progress::Started(start.name.clone())).await,
+                Ok(()) => self.report(Progress::Started(start.name.clone())).await,
                 Err(reason) if reason == cancelled() => break,
                 Err(reason) => {
                     failures += 1;
-                    self.note(Progress::Failed(start.name.clone(), reason)).await;
+                    self.report(Progress::Failed(start.name.clone(), reason)).await;
                 }
             }
         }
@@ -310,7 +310,7 @@ impl Starter {
     /// Creates the pod's cgroup. If the sandbox already runs, the cgroup exists, and a failure to apply its limits is
     /// left to the resizer so that it does not block container restarts.
     async fn group(&self) -> anyhow::Result<()> {
-        self.deps.cgroups().settle().await?;
+        self.deps.cgroups().sync_qos_cgroups().await?;
         let made = self.deps.cgroups().create_pod(&self.pod).await;
         if self.sandbox.is_some() && self.job.create_sandbox.is_none() { Ok(()) } else { made }
     }
@@ -342,7 +342,7 @@ impl Starter {
         })
     }
 
-    fn warn_of_resolver(&self) {
+    fn report_dns_warnings(&self) {
         for warning in sandbox::resolver(self.deps.settings(), &self.pod).1 {
             self.deps.events().pod(&self.pod, Type::Warning, "DNSConfigForming", &warning);
         }
@@ -364,7 +364,7 @@ impl Starter {
         if let Err(error) = std::fs::create_dir_all(&dir) {
             tracing::warn!(%error, dir = %dir.display(), "failed to create pod log directory");
         }
-        self.warn_of_resolver();
+        self.report_dns_warnings();
         let mut config = sandbox::config(&*self.deps, &self.pod, attempt);
         isolation.confine_sandbox(&mut config);
         let request = RunPodSandboxRequest { config: Some(config), runtime_handler: handler };
@@ -457,10 +457,10 @@ impl Launch<'_> {
         log_links::ensure(deps.settings(), pod, &self.container.name, &id, self.start.restart_count);
         self.event(Type::Normal, "Started", &format!("Started container {}", self.container.name));
         if has_hook {
-            self.starter.note(Progress::Running).await;
+            self.starter.report(Progress::Running).await;
         }
         // Another pod may have been given exclusive CPUs while this container was being created.
-        Box::pin(cpu_manager::confine(deps)).await;
+        Box::pin(cpu_manager::reconcile(deps)).await;
         let ip = self.ips.first().map(String::as_str);
         self.starter.post_start(self.container, &id, ip, clock::now(), self.lifecycle).await
     }

@@ -102,7 +102,7 @@ fn read(dir: &Path, node: &str, known: &mut BTreeMap<PathBuf, Pod>) -> Vec<Pod> 
 /// adds a toleration for node taints.
 fn parse(text: &str, path: &Path, node: &str) -> anyhow::Result<Pod> {
     let mut pod = pod_manifest::decode(text).context("failed to parse the manifest")?;
-    let meaning = meaning(&pod)?;
+    let meaning = identity_text(&pod)?;
     ensure!(references(&pod).is_empty(), "static pods may not reference Secrets or ConfigMaps");
     let spec = pod.spec.as_mut().context("spec is required")?;
     ensure!(!spec.containers.is_empty(), "spec.containers must not be empty");
@@ -147,7 +147,7 @@ fn parse(text: &str, path: &Path, node: &str) -> anyhow::Result<Pod> {
 }
 
 /// Returns the text that identifies a manifest. It must not depend on the emulated version or on the stash's format.
-fn meaning(pod: &Pod) -> serde_json::Result<String> {
+fn identity_text(pod: &Pod) -> serde_json::Result<String> {
     let restored = newer_fields::encode(pod);
     let had_stash = pod.metadata.self_link.is_some() && restored["metadata"]["selfLink"].is_null();
     if had_stash { Ok(restored.to_string()) } else { serde_json::to_string(pod) }
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn in_the_hosts_network_a_port_is_the_hosts() {
+    fn host_network_ports_default_to_host_ports() {
         for (is_shared, expected) in [(true, Some(80)), (false, None)] {
             let spec = format!(
                 "{{hostNetwork: {is_shared}, containers: [{{name: c, image: i, ports: [{{containerPort: 80}}]}}]}}"
@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn neither_a_comment_nor_a_slip_ends_a_pod() {
+    fn neither_a_comment_nor_a_typo_stops_a_pod() {
         let (dir, mut known) = (tempfile::tempdir().expect("a directory"), BTreeMap::new());
         let (file, good) =
             (dir.path().join("web.yaml"), "metadata: {name: web}\nspec: {containers: [{name: c, image: i}]}\n");
@@ -275,14 +275,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_cannot_be_watched_is_read_all_the_same() {
+    async fn a_path_that_cannot_be_watched_is_polled() {
         let mut reads = 0;
         futures::FutureExt::now_or_never(follow("/dev/null/manifests".into(), || reads += 1));
         assert_eq!(reads, 1);
     }
 
     #[test]
-    fn objects_of_the_api_are_not_to_be_had() {
+    fn references_to_api_objects_are_refused() {
         let check = |more: &str, kind: &str| {
             let text = format!("metadata: {{name: web}}\nspec: {{containers: [{{name: c, image: i}}], {more}}}\n");
             let error = parse(&text, Path::new("/m/x"), "n1").expect_err("refused");

@@ -6,7 +6,7 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
 use kube::api::{Api, DeleteParams, Patch, PatchParams, Preconditions};
 use kubelet_common::deps::HasApi;
-use podsync::conditions::PASSING;
+use podsync::conditions::RESIZE_CONDITIONS;
 use podsync::pod as spec;
 use serde_json::{Value, json};
 use tokio::sync::watch;
@@ -16,26 +16,26 @@ use crate::clock;
 use crate::entry::{Entry, OWN_CONDITIONS};
 
 const RETRY_FIRST: Duration = Duration::from_millis(200);
-const RETRY_MOST: Duration = Duration::from_secs(10);
+const RETRY_MAX: Duration = Duration::from_secs(10);
 /// How long after a spec change a loss of readiness is held back. A container that is replaced faster leaves its pod
 /// Ready, as clients of upstream's kubelet expect.
 const REPLACEMENT_TIME: Duration = Duration::from_secs(1);
 
 /// Returns the pod's API object: the pod itself, or its mirror pod if it has one.
-pub fn shown(entry: &Entry) -> Option<Arc<Pod>> {
+pub fn api_object(entry: &Entry) -> Option<Arc<Pod>> {
     let desired = entry.desired();
     if spec::is_static(&desired.pod) { desired.mirror } else { Some(desired.pod) }
 }
 
 /// Remembers when the spec of a Ready pod changed.
 #[derive(Default)]
-struct Replacement {
+struct ReadinessDelay {
     /// The generation that the previous status observed, if that status was Ready.
     ready_at: Option<i64>,
     deadline: Option<Instant>,
 }
 
-impl Replacement {
+impl ReadinessDelay {
     /// Returns the time until which this status waits for a newer one.
     fn delay(&mut self, status: &PodStatus, now: Instant) -> Option<Instant> {
         let is_ready = status.conditions.iter().flatten().any(|it| it.type_ == "Ready" && it.status == "True");
@@ -49,11 +49,11 @@ impl Replacement {
 
 /// Writes each new status, and retries until it is stored or replaced. Runs as long as the sender lives.
 pub async fn run(deps: Arc<dyn HasApi>, entry: Arc<Entry>, mut states: watch::Receiver<Option<PodStatus>>) {
-    let (mut pause, mut replacement) = (RETRY_FIRST, Replacement::default());
+    let (mut pause, mut readiness_delay) = (RETRY_FIRST, ReadinessDelay::default());
     while states.changed().await.is_ok() {
         loop {
             let Some(status) = states.borrow_and_update().clone() else { break };
-            let delay = replacement.delay(&status, Instant::now());
+            let delay = readiness_delay.delay(&status, Instant::now());
             if let Some(deadline) = delay.filter(|_| entry.desired().pod.metadata.deletion_timestamp.is_none())
                 && matches!(tokio::time::timeout_at(deadline, states.changed()).await, Ok(Ok(())))
             {
@@ -67,7 +67,7 @@ pub async fn run(deps: Arc<dyn HasApi>, entry: Arc<Entry>, mut states: watch::Re
                     if states.has_changed().is_err() {
                         return;
                     }
-                    pause = (pause * 2).min(RETRY_MOST);
+                    pause = (pause * 2).min(RETRY_MAX);
                 }
             }
         }
@@ -78,7 +78,7 @@ pub async fn run(deps: Arc<dyn HasApi>, entry: Arc<Entry>, mut states: watch::Re
 /// Writes the status, unless the pod was deleted or replaced by one with the same name.
 pub async fn write(api: Option<&kube::Client>, entry: &Entry, status: &PodStatus) -> kube::Result<()> {
     let _in_order = entry.status_write.lock().await;
-    let (Some(client), Some(pod)) = (api, shown(entry)) else { return Ok(()) };
+    let (Some(client), Some(pod)) = (api, api_object(entry)) else { return Ok(()) };
     // If a deleted pod exists again after a store restore, this status does not describe it.
     if entry.desired().removed && !spec::is_static(&pod) {
         return Ok(());
@@ -112,7 +112,7 @@ async fn send(api: &Api<Pod>, entry: &Entry, pod: &Pod, status: &PodStatus) -> k
             entry.sandbox.confirm(&taken);
             // If the server changed the status while storing it, it is not treated as overwritten, which would repeat
             // the write forever.
-            let kept = !says_otherwise(&taken, status);
+            let kept = !status_differs(&taken, status);
             *entry.written.lock() = kept.then(|| (status.clone(), version(&taken)));
             Ok(())
         }
@@ -144,16 +144,16 @@ pub(crate) fn follow_restore(entry: &Entry, old: &Pod, new: &Pod) {
 
 /// Returns whether another client has changed the status that the kubelet wrote.
 pub fn was_overwritten(entry: &Entry, status: &PodStatus) -> bool {
-    let Some(shown) = shown(entry) else { return false };
+    let Some(shown) = api_object(entry) else { return false };
     let written = entry.written.lock();
     // If the cached object is not newer than our write, the informer just has not seen that write yet.
     let known = written.as_ref().is_some_and(|(last, at)| last == status && version(&shown) > *at);
-    known && says_otherwise(&shown, status)
+    known && status_differs(&shown, status)
 }
 
 /// Returns whether the stored status differs in the fields that the kubelet owns. Other clients add their own
 /// conditions.
-fn says_otherwise(shown: &Pod, status: &PodStatus) -> bool {
+fn status_differs(shown: &Pod, status: &PodStatus) -> bool {
     let theirs = shown.status.clone().unwrap_or_default();
     let conditions = |status: &PodStatus| -> Vec<(String, String)> {
         let all = status.conditions.iter().flatten();
@@ -176,13 +176,13 @@ fn says_otherwise(shown: &Pod, status: &PodStatus) -> bool {
             init_container_statuses: status.init_container_statuses.clone(),
             ..PodStatus::default()
         };
-        settled(serde_json::to_value(told).unwrap_or_default())
+        normalized(serde_json::to_value(told).unwrap_or_default())
     };
     conditions(&theirs) != conditions(status) || rest(&theirs) != rest(status)
 }
 
 /// Normalizes a value as the API server does: empty fields are dropped, and times have whole seconds.
-fn settled(value: Value) -> Value {
+fn normalized(value: Value) -> Value {
     let empty = |v: &Value| match v {
         Value::Null => true,
         Value::String(text) => text.is_empty(),
@@ -193,7 +193,7 @@ fn settled(value: Value) -> Value {
     match value {
         Value::Object(map) => map
             .into_iter()
-            .map(|(k, v)| (k, settled(v)))
+            .map(|(k, v)| (k, normalized(v)))
             .filter(|(_, v)| !empty(v))
             .collect::<serde_json::Map<_, _>>()
             .into(),
@@ -227,7 +227,7 @@ fn patch(pod: &Pod, status: &PodStatus) -> Value {
         }
     }
     // They are deleted even if the cached pod lacks them, because the informer may not have seen the last write yet.
-    let over = PASSING.iter().filter(|passing| !has(status, passing));
+    let over = RESIZE_CONDITIONS.iter().filter(|passing| !has(status, passing));
     let over = over.map(|passing| json!({"$patch": "delete", "type": passing}));
     if let Some(conditions) = body["conditions"].as_array_mut() {
         conditions.extend(over);
@@ -263,7 +263,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_others_wrote_over_is_noticed() {
+    fn an_overwritten_status_is_detected() {
         let own: PodStatus = serde_json::from_value(json!({"phase": "Running", "podIP": "10.0.0.1",
             "conditions": [{"type": "Ready", "status": "True"}],
             "containerStatuses": [{"name": "c", "ready": true, "restartCount": 0, "image": "i", "imageID": "",
@@ -290,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn what_went_away_is_said() {
+    fn the_patch_clears_removed_fields() {
         let pod: Pod = serde_json::from_value(json!({"metadata": {"name": "p", "uid": "u"},
             "status": {"podIPs": [{"ip": "10.0.0.1"}]}}))
         .expect("a pod");
@@ -310,7 +310,7 @@ mod tests {
 
     #[test]
     fn only_readiness_lost_just_after_a_spec_change_is_held_back() {
-        let (start, mut replacement) = (Instant::now(), Replacement::default());
+        let (start, mut readiness_delay) = (Instant::now(), ReadinessDelay::default());
         let at = |millis| start + Duration::from_millis(millis);
         for (millis, generation, ready, expected) in [
             (0, 1, "False", None),
@@ -327,7 +327,7 @@ mod tests {
             let conditions = json!([{"type": "Ready", "status": ready}]);
             let status = json!({"phase": "Running", "observedGeneration": generation, "conditions": conditions});
             let status = serde_json::from_value(status).expect("a status");
-            assert_eq!(replacement.delay(&status, at(millis)), expected.map(at), "{millis}");
+            assert_eq!(readiness_delay.delay(&status, at(millis)), expected.map(at), "{millis}");
         }
     }
 }

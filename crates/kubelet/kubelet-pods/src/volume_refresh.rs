@@ -26,9 +26,9 @@ pub struct VolumeRefresher {
 
 impl VolumeRefresher {
     /// Starts the task if the pod may have such volumes. `is_urgent` triggers the next round immediately.
-    pub fn keep(&mut self, deps: Arc<dyn CsiDeps>, entry: &Arc<Entry>, is_urgent: bool) {
+    pub fn start(&mut self, deps: Arc<dyn CsiDeps>, entry: &Arc<Entry>, is_urgent: bool) {
         let may_have =
-            || volume::list(&entry.desired().pod).iter().any(|one| pvc::is_one(one) || volume::is_inline_csi(one));
+            || volume::list(&entry.desired().pod).iter().any(|one| pvc::is_pvc(one) || volume::is_inline_csi(one));
         if self.task.is_none() && may_have() {
             self.task = Some(tokio::spawn(run(deps, entry.clone(), self.asked.clone(), self.cancel.clone())));
         }
@@ -59,7 +59,7 @@ async fn run(deps: Arc<dyn CsiDeps>, entry: Arc<Entry>, asked: Arc<Notify>, canc
             }
             // Every published volume is set up again, because its driver may have gained expansion or
             // `requiresRepublish` since.
-            if csi::standing(volume, &dir).is_some()
+            if csi::published_path(volume, &dir).is_some()
                 && !desired.removed
                 && !cancel.is_cancelled()
                 && let Err(why) = Box::pin(volume_manager::setup_storage(&*deps, &desired.pod, volume, &dir)).await

@@ -17,7 +17,7 @@ pub struct RuntimeInfo {
 
 /// Queries the runtime's configuration. Errors are not replaced by defaults, because image garbage collection must know
 /// the pause image.
-pub async fn facts(cri: &cri::Client) -> cri::Result<RuntimeInfo> {
+pub async fn runtime_info(cri: &cri::Client) -> cri::Result<RuntimeInfo> {
     let info = cri.status(StatusRequest { verbose: true }).await?.info;
     Ok(read(&parsed(info.get("config"))))
 }
@@ -77,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_not_told_has_its_default() {
+    fn missing_settings_have_defaults() {
         let told = json!({"containerd": {"snapshotter": "native"}, "sandboxImage": "registry.k8s.io/pause:3.10"});
         let sandbox_image = Some("registry.k8s.io/pause:3.10".to_owned());
         assert_eq!(read(&told), RuntimeInfo { snapshotter: "native".into(), sandbox_image });
@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn the_default_runtime_says_who_keeps_cgroups() {
+    fn the_default_runtime_determines_the_cgroup_driver() {
         let runtimes = json!({"a": {"options": {"SystemdCgroup": true}}, "b": {"options": null}});
         let of = |name: &str| uses_systemd(&json!({"containerd": {"defaultRuntimeName": name, "runtimes": runtimes}}));
         assert_eq!(["a", "b", "c"].map(of), [Some(true), Some(false), None]);

@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_dropped_is_told() {
+    fn dropped_entries_cause_a_warning() {
         let host = "nameserver a\nnameserver b\nnameserver c\nnameserver d\noptions edns0\noptions rotate\n";
         let (dns, warnings) = config(&Pod::default(), &KubeletConfiguration::default(), host);
         assert_eq!(dns.options, ["edns0", "rotate"]);
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lack_of_servers_is_told() {
+    fn missing_cluster_dns_causes_a_warning() {
         let mut settings = KubeletConfiguration::default();
         assert!(missing(&Pod::default(), &settings).is_some());
         settings.cluster_dns.push("10.96.0.10".into());

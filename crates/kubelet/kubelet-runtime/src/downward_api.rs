@@ -37,7 +37,7 @@ fn escaped(c: char) -> String {
     }
 }
 
-pub fn field(pod: &Pod, path: &str, facts: &DownwardValues) -> Result<String, String> {
+pub fn field(pod: &Pod, path: &str, downward: &DownwardValues) -> Result<String, String> {
     let meta = &pod.metadata;
     let lookup =
         |map: Option<&BTreeMap<String, String>>, key: &str| map.and_then(|m| m.get(key)).cloned().unwrap_or_default();
@@ -54,12 +54,12 @@ pub fn field(pod: &Pod, path: &str, facts: &DownwardValues) -> Result<String, St
         "metadata.uid" => meta.uid.clone().unwrap_or_default(),
         "metadata.labels" => lines(meta.labels.as_ref()),
         "metadata.annotations" => lines(meta.annotations.as_ref()),
-        "spec.nodeName" | "spec.host" => facts.node_name.clone(),
+        "spec.nodeName" | "spec.host" => downward.node_name.clone(),
         "spec.serviceAccountName" => account.unwrap_or_default(),
-        "status.hostIP" => facts.host_ips.first().cloned().unwrap_or_default(),
-        "status.hostIPs" => facts.host_ips.join(","),
-        "status.podIP" => facts.pod_ips.first().cloned().unwrap_or_default(),
-        "status.podIPs" => facts.pod_ips.join(","),
+        "status.hostIP" => downward.host_ips.first().cloned().unwrap_or_default(),
+        "status.hostIPs" => downward.host_ips.join(","),
+        "status.podIP" => downward.pod_ips.first().cloned().unwrap_or_default(),
+        "status.podIPs" => downward.pod_ips.join(","),
         other => return Err(format!("unsupported fieldPath: {other}")),
     })
 }
@@ -69,12 +69,12 @@ pub fn resource(
     pod: &Pod,
     own: &str,
     selector: &ResourceFieldSelector,
-    facts: &DownwardValues,
+    downward: &DownwardValues,
 ) -> Result<String, String> {
     let name = selector.container_name.as_deref().filter(|n| !n.is_empty()).unwrap_or(own);
     let container = podsync::pod::container(pod, name).ok_or_else(|| format!("container {name} not found"))?;
     let value = match selector.resource.split_once('.') {
-        Some(("limits", name)) => resources::effective_limit(&container, name, &facts.allocatable),
+        Some(("limits", name)) => resources::effective_limit(&container, name, &downward.allocatable),
         Some(("requests", name)) => resources::effective_request(&container, name),
         _ => return Err(format!("unsupported container resource : {}", selector.resource)),
     };
@@ -94,9 +94,10 @@ mod tests {
             "metadata": {"name": "p", "namespace": "n", "labels": {"a": "1", "b": "x\"y"}},
             "spec": {"containers": [{"name": "c", "resources": {"limits": {"memory": "64Mi"}}}]}}))
         .expect("a pod");
-        let facts = DownwardValues { pod_ips: vec!["10.0.0.1".into(), "fd00::1".into()], ..DownwardValues::default() };
+        let downward =
+            DownwardValues { pod_ips: vec!["10.0.0.1".into(), "fd00::1".into()], ..DownwardValues::default() };
         let check = |path: &str, expected: Result<&str, ()>| {
-            assert_eq!(field(&pod, path, &facts).as_deref().map_err(|_| ()), expected, "{path}");
+            assert_eq!(field(&pod, path, &downward).as_deref().map_err(|_| ()), expected, "{path}");
         };
         check("metadata.name", Ok("p"));
         check("metadata.labels['a']", Ok("1"));
@@ -110,7 +111,7 @@ mod tests {
                 divisor: Some(Quantity(divisor.into())),
                 container_name: None,
             };
-            resource(&pod, "c", &selector, &facts).expect("a value")
+            resource(&pod, "c", &selector, &downward).expect("a value")
         };
         assert_eq!((limit("1Mi").as_str(), limit("0").as_str()), ("64", "67108864"));
     }

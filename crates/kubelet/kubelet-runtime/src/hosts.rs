@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
 use k8s_openapi::api::core::v1::Pod;
-use kubelet_common::fs::{at_once, open_at_once};
+use kubelet_common::fs::{nonblocking_options, open_nonblocking};
 
 const LOOPBACK: &str = "127.0.0.1\tlocalhost\n::1\tlocalhost ip6-localhost ip6-loopback\nfe00::0\tip6-localnet\nfe00::0\tip6-mcastprefix\nfe00::1\tip6-allnodes\nfe00::2\tip6-allrouters\n";
 
@@ -55,9 +55,9 @@ pub fn render(pod: &Pod, ips: &[String], cluster_domain: &str, host: &str) -> St
 pub fn write(path: &Path, text: &str) -> std::io::Result<()> {
     // The read is bounded, because a container may have made the file arbitrarily large.
     let mut found = Vec::new();
-    let _ = open_at_once(path).and_then(|file| file.take(text.len() as u64 + 1).read_to_end(&mut found));
+    let _ = open_nonblocking(path).and_then(|file| file.take(text.len() as u64 + 1).read_to_end(&mut found));
     if found != text.as_bytes() {
-        match at_once().write(true).create(true).truncate(true).open(path) {
+        match nonblocking_options().write(true).create(true).truncate(true).open(path) {
             // A container holds a lease on the file, so it keeps the old contents.
             Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => {}
             file => file?.write_all(text.as_bytes())?,
@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn the_file_is_everybodys_and_written_once() {
+    fn the_file_is_world_readable_and_written_once() {
         let file = tempfile::NamedTempFile::new().expect("a file");
         write(file.path(), "a").expect("writable");
         file.as_file().set_modified(std::time::UNIX_EPOCH).expect("ours");

@@ -55,7 +55,7 @@ pub fn has_strict_groups(pod: &Pod) -> bool {
 
 impl Isolation {
     /// Returns whether the pod uses any of these features.
-    pub fn is_asked(pod: &Pod) -> bool {
+    pub fn is_requested(pod: &Pod) -> bool {
         let debuggers = spec::ephemeral_containers(pod);
         let mut all = spec::init_containers(pod).iter().chain(spec::containers(pod)).chain(&debuggers);
         has_own_users(pod)
@@ -126,7 +126,7 @@ fn candidate_ranges(uid: &str, blocks: std::ops::Range<u32>) -> impl Iterator<It
 }
 
 async fn range(settings: &Settings, locks: &KeyedMutex, pod: &Pod) -> Result<IdMapping, String> {
-    let (dir, _turn) = (settings.pod_dir(spec::uid(pod)), locks.take(Range::FOLDER).await);
+    let (dir, _guard) = (settings.pod_dir(spec::uid(pod)), locks.take(Range::FOLDER).await);
     let first = match checkpoint::read(&dir, NAME) {
         Some(Range(first)) => first,
         None => {
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn read_only_below_is_had_or_refused_unless_it_is_only_wished() {
+    fn recursive_read_only_needs_runtime_support_unless_if_possible() {
         let confined = |mode: &str, can_read_only_below: bool| {
             let mounts = json!([{"name": "v", "mountPath": "/v", "recursiveReadOnly": mode}]);
             let container = serde_json::from_value(json!({"name": "c", "volumeMounts": mounts})).expect("a container");

@@ -263,7 +263,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn logs_tell_of_instances_that_nobody_remembers() {
+    fn log_files_give_the_number_of_instances() {
         let dir = tempfile::tempdir().expect("a directory");
         assert_eq!(instances(&dir.path().join("none")), 0);
         for name in ["9.log", "10.log.20261229-220000.gz", "notes"] {

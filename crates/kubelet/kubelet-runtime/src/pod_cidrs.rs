@@ -19,7 +19,7 @@ pub fn of_node(node: &NodeCache) -> String {
 }
 
 /// Returns whether an address is in a CIDR that the node `had`, and in none that it `has` now.
-pub fn are_given_up(ips: &[String], had: &str, has: &str) -> bool {
+pub fn is_from_former_cidr(ips: &[String], had: &str, has: &str) -> bool {
     let is_in =
         |ranges: &str, ip: &IpAddr| ranges.split(',').flat_map(str::parse).any(|range: IpNet| range.contains(ip));
     !has.is_empty() && ips.iter().flat_map(|ip| ip.parse()).any(|ip| is_in(had, &ip) && !is_in(has, &ip))
@@ -38,7 +38,7 @@ mod tests {
             ("10.0.1.5", "", two, false),
             ("192.168.0.5", one, two, false),
         ] {
-            assert_eq!(super::are_given_up(&[ip.to_owned()], had, has), expected, "{ip} {had} {has}");
+            assert_eq!(super::is_from_former_cidr(&[ip.to_owned()], had, has), expected, "{ip} {had} {has}");
         }
     }
 }

@@ -103,7 +103,7 @@ fn groups_policy(pod: &Pod) -> cri::v1::SupplementalGroupsPolicy {
     if isolation::has_strict_groups(pod) { Strict } else { Merge }
 }
 
-/// Where the host has no AppArmor, the runtime refuses a container that names a profile.
+/// Returns the container's AppArmor profile. On a host without AppArmor, the runtime refuses a container that has one.
 fn app_armor(container: &Container, all: &PodSecurityContext) -> Option<SecurityProfile> {
     let own = container.security_context.as_ref().and_then(|context| context.app_armor_profile.as_ref());
     let profile = own.or(all.app_armor_profile.as_ref())?;
@@ -222,7 +222,7 @@ mod tests {
     use serde_json::{Value, json};
 
     #[test]
-    fn a_target_is_joined_where_processes_are_apart() {
+    fn a_target_is_joined_unless_the_pid_namespace_is_shared() {
         let check = |spec: Value, target: Option<&str>, expected: (NamespaceMode, &str)| {
             let pod: Pod = serde_json::from_value(json!({"spec": spec})).expect("a pod");
             let made = container_namespaces(&pod, target);
@@ -281,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn the_heat_of_processors_is_masked() {
+    fn thermal_throttle_counters_are_masked() {
         let dir = tempfile::tempdir().expect("a directory");
         let [hot, other] = ["cpu0/thermal_throttle", "cpufreq"].map(|name| dir.path().join(name));
         std::fs::create_dir_all(&hot).and(std::fs::create_dir(other)).expect("writable");

@@ -18,7 +18,7 @@ use sha2::{Digest, Sha256};
 use crate::body::{Body, text};
 
 /// The maximum number of cached review results. A full cache is cleared.
-const REMEMBERED: usize = 1024;
+const MAX_CACHED: usize = 1024;
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Identity {
@@ -54,7 +54,7 @@ impl Identity {
 #[derive(Debug, Clone)]
 pub enum ClientCertificate {
     /// There is no certificate, or it has no user name.
-    Nobody,
+    Absent,
     User(Identity),
     /// The certificate is not trusted, or no longer is.
     Refused,
@@ -67,7 +67,7 @@ impl ClientCertificate {
         match named {
             Some((shown, identity)) if shown.is_trusted() => ClientCertificate::User(identity),
             Some(_) => ClientCertificate::Refused,
-            None => ClientCertificate::Nobody,
+            None => ClientCertificate::Absent,
         }
     }
 }
@@ -106,8 +106,8 @@ impl Attributes {
 }
 
 /// TokenReview results and their expiry, by the token's digest. `None` means that the token was rejected.
-type Reviewed = HashMap<[u8; 32], (Option<Identity>, Instant)>;
-type Question = (Identity, &'static str, &'static str);
+type TokenCache = HashMap<[u8; 32], (Option<Identity>, Instant)>;
+type AuthorizationKey = (Identity, &'static str, &'static str);
 
 pub struct Authenticator {
     api: Option<kube::Client>,
@@ -117,8 +117,8 @@ pub struct Authenticator {
     token_ttl: Duration,
     allowed_ttl: Duration,
     denied_ttl: Duration,
-    decisions: Mutex<HashMap<Question, (bool, Instant)>>,
-    tokens: Mutex<Reviewed>,
+    decisions: Mutex<HashMap<AuthorizationKey, (bool, Instant)>>,
+    tokens: Mutex<TokenCache>,
 }
 
 impl Authenticator {
@@ -151,7 +151,7 @@ impl Authenticator {
         let refused = match certified {
             ClientCertificate::User(identity) => return Ok(identity),
             ClientCertificate::Refused => true,
-            ClientCertificate::Nobody => false,
+            ClientCertificate::Absent => false,
         };
         let bearer = headers.get(header::AUTHORIZATION).and_then(|v| v.to_str().ok());
         if let Some(token) = bearer.and_then(|b| b.strip_prefix("Bearer ")) {
@@ -180,7 +180,7 @@ impl Authenticator {
             extra: user.extra.unwrap_or_default(),
         });
         let mut tokens = self.tokens.lock();
-        if tokens.len() >= REMEMBERED {
+        if tokens.len() >= MAX_CACHED {
             tokens.clear();
         }
         tokens.insert(key, (identity.clone(), Instant::now() + self.token_ttl));
@@ -213,7 +213,7 @@ impl Authenticator {
         ))
     }
 
-    async fn allowed(&self, question: Question) -> kube::Result<bool> {
+    async fn allowed(&self, question: AuthorizationKey) -> kube::Result<bool> {
         let Some(client) = self.api.clone() else { return Ok(false) };
         if let Some((allowed, until)) = self.decisions.lock().get(&question)
             && *until > Instant::now()
@@ -243,7 +243,7 @@ impl Authenticator {
         let allowed = answer.status.is_some_and(|s| s.allowed && s.denied != Some(true));
         let ttl = if allowed { self.allowed_ttl } else { self.denied_ttl };
         let mut decisions = self.decisions.lock();
-        if decisions.len() >= REMEMBERED {
+        if decisions.len() >= MAX_CACHED {
             decisions.clear();
         }
         decisions.insert(question, (allowed, Instant::now() + ttl));

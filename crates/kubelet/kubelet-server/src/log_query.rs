@@ -31,18 +31,18 @@ enum Selection {
     Services(Vec<String>, Vec<String>),
 }
 
-type Refusal = (StatusCode, String);
+type ErrorResponse = (StatusCode, String);
 
-fn value<T: std::str::FromStr>(query: &Query, name: &str) -> Result<Option<T>, Refusal> {
+fn value<T: std::str::FromStr>(query: &Query, name: &str) -> Result<Option<T>, ErrorResponse> {
     let invalid = |text| (StatusCode::BAD_REQUEST, format!("{name}: Invalid value: {text:?}"));
     query.get(name).map(|text| text.parse().map_err(|_| invalid(text))).transpose()
 }
 
-fn require(is_valid: bool, message: &str) -> Result<(), Refusal> {
+fn require(is_valid: bool, message: &str) -> Result<(), ErrorResponse> {
     if is_valid { Ok(()) } else { Err((StatusCode::NOT_ACCEPTABLE, message.to_owned())) }
 }
 
-fn options(query: &Query) -> Result<Vec<String>, Refusal> {
+fn options(query: &Query) -> Result<Vec<String>, ErrorResponse> {
     let (since, until) = (value::<Timestamp>(query, "sinceTime")?, value::<Timestamp>(query, "untilTime")?);
     let (boot, lines) = (value::<i64>(query, "boot")?, value::<i64>(query, "tailLines")?);
     require(until.is_none() || since <= until, "untilTime: must be after `sinceTime`")?;
@@ -58,7 +58,7 @@ fn options(query: &Query) -> Result<Vec<String>, Refusal> {
     Ok(options.into_iter().flatten().collect())
 }
 
-fn parse(query: &Query) -> Result<Selection, Refusal> {
+fn parse(query: &Query) -> Result<Selection, ErrorResponse> {
     let (mut names, options) = (query.all("query"), options(query)?);
     if names.is_empty() {
         return require(options.is_empty(), "query: cannot be empty with options").map(|()| Selection::Path);

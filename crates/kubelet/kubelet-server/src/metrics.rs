@@ -24,10 +24,10 @@ use crate::stats::kernel::{self, Interface, Throttling};
 use crate::stats::{self, Running, Sample, StatsDeps, summary, volumes};
 
 /// A metric's name, its help text, and the function that reads its value.
-type Figure<T> = (&'static str, &'static str, fn(&T) -> Option<f64>);
+type Metric<T> = (&'static str, &'static str, fn(&T) -> Option<f64>);
 
 /// cAdvisor's container metrics. The first three are also in `/metrics/resource`.
-const CONTAINERS: [Figure<Sample>; 7] = [
+const CONTAINERS: [Metric<Sample>; 7] = [
     ("container_cpu_usage_seconds_total", "Cumulative CPU time consumed by the container in seconds", cpu_seconds),
     ("container_memory_working_set_bytes", "Memory working set of the container in bytes", working_set),
     ("container_start_time_seconds", "Start time of the container in seconds since the Unix epoch", |it| {
@@ -47,14 +47,14 @@ const CONTAINERS: [Figure<Sample>; 7] = [
     }),
 ];
 
-const PODS: [Figure<Running>; 2] = [
+const PODS: [Metric<Running>; 2] = [
     ("pod_cpu_usage_seconds_total", "Cumulative CPU time consumed by the pod's running containers in seconds", |it| {
         it.containers.iter().filter_map(cpu_seconds).reduce(|sum, one| sum + one)
     }),
     ("pod_memory_working_set_bytes", "Memory working set of the pod in bytes", |it| Some(it.working_set? as f64)),
 ];
 
-const THROTTLING: [Figure<Throttling>; 3] = [
+const THROTTLING: [Metric<Throttling>; 3] = [
     ("container_cpu_cfs_periods_total", "Number of elapsed CPU limit enforcement periods", |it| Some(it.periods)),
     ("container_cpu_cfs_throttled_periods_total", "Number of periods in which the container was CPU throttled", |it| {
         Some(it.throttled_periods)
@@ -65,7 +65,7 @@ const THROTTLING: [Figure<Throttling>; 3] = [
 ];
 
 /// Metrics of the resources that were applied to a container.
-const LIMITS: [Figure<Limits>; 4] = [
+const LIMITS: [Metric<Limits>; 4] = [
     ("container_spec_cpu_shares", "CPU shares of the container", |it| Some(it.cpu_shares as f64)),
     ("container_spec_cpu_period", "CPU CFS period of the container in microseconds", |it| {
         Some(if it.cpu_period > 0 { it.cpu_period } else { CPU_PERIOD } as f64)
@@ -79,7 +79,7 @@ const LIMITS: [Figure<Limits>; 4] = [
 ];
 
 /// Metrics from a container's memory cgroup, whose counters have different names in v1 and v2.
-const MEMORY: [Figure<String>; 3] = [
+const MEMORY: [Metric<String>; 3] = [
     ("container_memory_mapped_file", "Memory-mapped files of the container in bytes", |it| {
         kernel::field(it, "total_mapped_file").or(kernel::field(it, "file_mapped"))
     }),
@@ -91,7 +91,7 @@ const MEMORY: [Figure<String>; 3] = [
     }),
 ];
 
-const TOTALS: [Figure<Totals>; 4] = [
+const TOTALS: [Metric<Totals>; 4] = [
     ("container_cpu_user_seconds_total", "Cumulative user CPU time of the container in seconds", |it| it.user_seconds),
     ("container_cpu_system_seconds_total", "Cumulative system CPU time of the container in seconds", |it| {
         it.system_seconds
@@ -100,19 +100,19 @@ const TOTALS: [Figure<Totals>; 4] = [
     ("container_threads", "Number of threads in the container", |it| it.threads),
 ];
 
-const SWAP: [Figure<Swap>; 2] = [
+const SWAP: [Metric<Swap>; 2] = [
     ("container_swap_usage_bytes", "Swap used by the container in bytes", |it| Some(it.usage as f64)),
     ("container_swap_limit_bytes", "Swap limit of the container in bytes", |it| Some(it.limit? as f64)),
 ];
 
-const DISK_IO: [Figure<DiskIo>; 4] = [
+const DISK_IO: [Metric<DiskIo>; 4] = [
     ("container_fs_reads_total", "Number of completed reads", |it| Some(it.reads as f64)),
     ("container_fs_writes_total", "Number of completed writes", |it| Some(it.writes as f64)),
     ("container_fs_reads_bytes_total", "Bytes read", |it| Some(it.read_bytes as f64)),
     ("container_fs_writes_bytes_total", "Bytes written", |it| Some(it.written_bytes as f64)),
 ];
 
-const NETWORKS: [Figure<Interface>; 8] = [
+const NETWORKS: [Metric<Interface>; 8] = [
     ("container_network_receive_bytes_total", "Bytes received", |it| Some(it.rx_bytes as f64)),
     ("container_network_receive_packets_total", "Packets received", |it| Some(it.rx_packets as f64)),
     ("container_network_receive_errors_total", "Errors while receiving", |it| Some(it.rx_errors as f64)),
@@ -127,7 +127,7 @@ const NETWORKS: [Figure<Interface>; 8] = [
     }),
 ];
 
-const CLAIMS: [Figure<Disk>; 6] = [
+const CLAIMS: [Metric<Disk>; 6] = [
     ("kubelet_volume_stats_capacity_bytes", "Capacity of the volume in bytes", |it| Some(it.capacity_bytes as f64)),
     ("kubelet_volume_stats_available_bytes", "Available bytes in the volume", |it| Some(it.available_bytes as f64)),
     ("kubelet_volume_stats_used_bytes", "Used bytes in the volume", |it| Some(it.used_bytes as f64)),
@@ -164,8 +164,8 @@ impl Page {
     }
 
     /// Adds one family per metric, with a sample for each labelled item.
-    fn table<T>(&mut self, figures: &[Figure<T>], of: &[(String, impl std::borrow::Borrow<T>)]) {
-        for (name, help, read) in figures {
+    fn table<T>(&mut self, metrics: &[Metric<T>], of: &[(String, impl std::borrow::Borrow<T>)]) {
+        for (name, help, read) in metrics {
             self.family(name, help, of.iter().filter_map(|(labels, it)| Some((labels.clone(), read(it.borrow())?))));
         }
     }
@@ -237,7 +237,7 @@ fn resource(deps: &dyn StatsDeps, running: &[Running], has_failed: bool) -> Page
     page.one(
         "node_cpu_usage_seconds_total",
         "Cumulative CPU time consumed by the node in seconds",
-        kernel::processors().0 as f64 / 1e9,
+        kernel::host_cpu_time().0 as f64 / 1e9,
     );
     page.one("node_memory_working_set_bytes", "Memory working set of the node in bytes", memory as f64);
     page
@@ -257,7 +257,7 @@ fn cadvisor(deps: &dyn StatsDeps, running: &[Running]) -> Page {
     let throttled = containers(running).filter_map(|(pod, it)| Some((labels(pod, it), pod.throttling(deps, it)?)));
     page.table(&THROTTLING, &Vec::from_iter(throttled));
     let limits = containers(running)
-        .filter_map(|(pod, it)| Some((labels(pod, it), podsync::resize::given(it.container.resources.as_ref()?))));
+        .filter_map(|(pod, it)| Some((labels(pod, it), podsync::resize::limits_of(it.container.resources.as_ref()?))));
     let limits = limits.map(|(labels, limits)| (labels, deps.cgroups().enforced(limits)));
     page.table(&LIMITS, &Vec::from_iter(limits));
     page.table(
@@ -377,8 +377,8 @@ pub(crate) async fn own(
     }
     own.family("kubelet_running_containers", "Number of containers by state", states);
     own.family("volume_manager_total_volumes", "Number of pod volumes by state", volume_counts(&**deps, &entries));
-    let volumes = Vec::from_iter(entries.iter().map(|entry| volumes::of(deps, entry, pvc::is_one)));
-    let volumes = stream::iter(volumes).buffer_unordered(stats::AT_A_TIME).concat().await;
+    let volumes = Vec::from_iter(entries.iter().map(|entry| volumes::of(deps, entry, pvc::is_pvc)));
+    let volumes = stream::iter(volumes).buffer_unordered(stats::CONCURRENT_PODS).concat().await;
     // Several pods can use one PVC, which is reported once.
     let claims = BTreeMap::from_iter(volumes.into_iter().filter_map(|volume| {
         let claim = volume.claim?;

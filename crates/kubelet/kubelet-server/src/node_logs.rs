@@ -116,7 +116,7 @@ mod tests {
     use std::os::unix::fs::symlink;
 
     #[tokio::test]
-    async fn what_is_below_and_nothing_else() {
+    async fn only_files_inside_the_directory_are_served() {
         let temp = tempfile::tempdir().expect("a temporary directory");
         let root = temp.path().join("log");
         std::fs::create_dir_all(root.join("pods/p")).expect("writable");

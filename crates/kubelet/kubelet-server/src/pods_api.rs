@@ -22,7 +22,7 @@ use tonic::Status;
 use crate::body::Body;
 use crate::grpc;
 
-/// Each watch keeps a copy of the node's pods.
+/// The number of watches is limited because each keeps a copy of the node's pods.
 const MAX_WATCHES: usize = 64;
 /// A watch reports the changes of this period together.
 const WATCH_INTERVAL: Duration = Duration::from_millis(100);

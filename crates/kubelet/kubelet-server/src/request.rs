@@ -11,7 +11,7 @@ use podsync::Container;
 use crate::body::{Body, text};
 
 /// How long a request waits until the pod's state has been read from the runtime for the first time.
-const FIRST_LOOK: std::time::Duration = std::time::Duration::from_secs(10);
+const FIRST_SYNC_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);
 
 /// Query parameters; repeated ones keep their order.
 #[derive(Debug, Default)]
@@ -55,7 +55,7 @@ pub async fn pod(
 ) -> Result<Arc<Entry>, Box<Response<Body>>> {
     let found = pods.find(namespace, name, uid);
     let entry = found.ok_or_else(|| Box::new(text(StatusCode::NOT_FOUND, format!("pod \"{name}\" not found"))))?;
-    let _ = tokio::time::timeout(FIRST_LOOK, entry.seen()).await;
+    let _ = tokio::time::timeout(FIRST_SYNC_TIMEOUT, entry.seen()).await;
     Ok(entry)
 }
 

@@ -32,7 +32,7 @@ use crate::{checkpoint, log_query, logs, metrics, node_logs, pods, streams, tls,
 
 /// The limit on connections without an authorized request. The others have no shared limit, because one tenant could
 /// exhaust it by following logs through the API server.
-const MAX_STRANGERS: usize = 512;
+const MAX_PREAUTH_CONNECTIONS: usize = 512;
 /// The maximum size of a request head. It has to hold a token and the URL, which includes the command of an `exec`.
 const MAX_HEAD: usize = 96 << 10;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -66,7 +66,7 @@ impl Server {
     pub async fn run(self, listener: TcpListener, tls: tls::Tls, token: CancellationToken) {
         let server = Arc::new(self);
         let acceptor = TlsAcceptor::from(tls.config);
-        let mut strangers = ConnectionLimiter::new(MAX_STRANGERS);
+        let mut preauth_connections = ConnectionLimiter::new(MAX_PREAUTH_CONNECTIONS);
         loop {
             let accepted =
                 tokio::select! { () = token.cancelled() => return, accepted = listener.accept() => accepted };
@@ -78,7 +78,7 @@ impl Server {
             let known = CancellationToken::new();
             let mut served =
                 Box::pin(server.clone().serve(stream, acceptor.clone(), tls.clients.clone(), known.clone()));
-            strangers.spawn(peer.ip(), async move {
+            preauth_connections.spawn(peer.ip(), async move {
                 if known.run_until_cancelled(&mut served).await.is_none() {
                     tokio::spawn(served);
                 }
@@ -229,7 +229,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_silent_peer_is_probed() {
+    fn tcp_keepalive_is_enabled() {
         let socket = tokio::net::TcpSocket::new_v4().expect("a socket");
         keep_alive(&socket).expect("set");
         assert!(socket.keepalive().expect("readable"));

@@ -11,7 +11,7 @@ use kubelet_pods::manager::Pods;
 
 use crate::body::{self, Body, text};
 use crate::request::{self, Query};
-use crate::streaming::bridge::{self, Form, Streams, V4};
+use crate::streaming::bridge::{self, Streams, Subprotocol, V4};
 use crate::streaming::stdin_guard::StdinGuard;
 use crate::streaming::tunnel;
 use crate::streaming::upgrade::{self, STREAM_PROTOCOL, UpgradeProtocol};
@@ -19,9 +19,9 @@ use crate::streaming::upgrade::{self, STREAM_PROTOCOL, UpgradeProtocol};
 const TUNNEL: &str = "SPDY/3.1+portforward.k8s.io";
 const PORT_FORWARD: &str = "portforward.k8s.io";
 
-type Refusal = Box<Response<Body>>;
+type ErrorResponse = Box<Response<Body>>;
 
-fn refuse(status: StatusCode, message: impl Into<String>) -> Refusal {
+fn refuse(status: StatusCode, message: impl Into<String>) -> ErrorResponse {
     Box::new(text(status, message))
 }
 
@@ -36,7 +36,7 @@ fn target<'a>(parts: &[&'a str]) -> Option<(&'a str, &'a str, Option<&'a str>, &
 
 /// Parses the requested streams. The API server renames `stdin`, `stdout` and `stderr` to `input`, `output` and
 /// `error`.
-fn streams(query: &Query) -> Result<Streams, Refusal> {
+fn streams(query: &Query) -> Result<Streams, ErrorResponse> {
     let either = |one: &str, other: &str| query.flag(one) || query.flag(other);
     let tty = query.flag("tty");
     let streams = Streams {
@@ -68,7 +68,7 @@ async fn try_exec_or_attach(
     pods: &Pods,
     request: Request<Incoming>,
     parts: &[&str],
-) -> Result<Response<Body>, Refusal> {
+) -> Result<Response<Body>, ErrorResponse> {
     let not_found = || refuse(StatusCode::NOT_FOUND, "404 page not found\n");
     let (namespace, pod, uid, container) = target(parts).ok_or_else(not_found)?;
     let query = Query::of(request.uri());
@@ -100,11 +100,15 @@ async fn try_exec_or_attach(
     }
 }
 
-fn bad_gateway(error: anyhow::Error) -> Refusal {
+fn bad_gateway(error: anyhow::Error) -> ErrorResponse {
     refuse(StatusCode::INTERNAL_SERVER_ERROR, format!("{error:#}"))
 }
 
-async fn websocket(mut request: Request<Incoming>, url: &str, streams: Streams) -> Result<Response<Body>, Refusal> {
+async fn websocket(
+    mut request: Request<Incoming>,
+    url: &str,
+    streams: Streams,
+) -> Result<Response<Body>, ErrorResponse> {
     let protocol = upgrade::negotiate(request.headers(), &bridge::PROTOCOLS);
     if protocol.is_none() && request.headers().contains_key(header::SEC_WEBSOCKET_PROTOCOL) {
         return Err(refuse(StatusCode::BAD_REQUEST, "no supported WebSocket subprotocol was offered"));
@@ -117,7 +121,7 @@ async fn websocket(mut request: Request<Incoming>, url: &str, streams: Streams) 
     tokio::spawn(async move {
         let Ok(upgraded) = upgraded.await else { return };
         let client = upgrade::open_websocket(TokioIo::new(upgraded)).await;
-        if let Err(error) = bridge::run(client, runtime.io, streams, Form::of(protocol)).await {
+        if let Err(error) = bridge::run(client, runtime.io, streams, Subprotocol::of(protocol)).await {
             tracing::debug!(error = format!("{error:#}"), "exec or attach stream closed with an error");
         }
     });
@@ -125,7 +129,7 @@ async fn websocket(mut request: Request<Incoming>, url: &str, streams: Streams) 
 }
 
 /// Relays a SPDY client to the runtime without parsing its frames.
-async fn spdy(request: Request<Incoming>, url: &str) -> Result<Response<Body>, Refusal> {
+async fn spdy(request: Request<Incoming>, url: &str) -> Result<Response<Body>, ErrorResponse> {
     let offered: Vec<String> = request
         .headers()
         .get_all(STREAM_PROTOCOL)
@@ -170,7 +174,7 @@ async fn try_port_forward(
     pods: &Pods,
     mut request: Request<Incoming>,
     parts: &[&str],
-) -> Result<Response<Body>, Refusal> {
+) -> Result<Response<Body>, ErrorResponse> {
     let (namespace, pod, uid) = match parts {
         [_, namespace, pod] => (*namespace, *pod, None),
         [_, namespace, pod, uid] => (*namespace, *pod, Some(*uid)),

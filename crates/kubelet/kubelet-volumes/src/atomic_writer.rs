@@ -16,7 +16,7 @@ use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt, c
 use std::path::{Path, PathBuf};
 
 use daemon::mount_table::{self, Mount};
-use kubelet_common::fs::open_at_once;
+use kubelet_common::fs::open_nonblocking;
 use parking_lot::{Mutex, MutexGuard};
 
 use crate::mounts::mounts_below;
@@ -37,7 +37,7 @@ pub struct File {
     pub uid: Option<u32>,
 }
 
-/// By relative path.
+/// The files of a volume, by relative path.
 pub type Files = BTreeMap<String, File>;
 
 /// Returns the directory that holds the current files of a volume.
@@ -78,8 +78,8 @@ fn publish(dir: &Path, files: &Files, gid: Option<u32>) -> io::Result<bool> {
         // Mode 0777 matches upstream, for programs that check it. The mount is read-only anyway.
         std::fs::set_permissions(dir, std::fs::Permissions::from_mode(dir.metadata()?.permissions().mode() | 0o777))?;
     }
-    give(dir, gid)?;
-    give(&dir.join(&fresh), gid)?;
+    set_group(dir, gid)?;
+    set_group(&dir.join(&fresh), gid)?;
     fill(&dir.join(&fresh), files, gid).inspect_err(|_| drop(std::fs::remove_dir_all(dir.join(&fresh))))?;
     let _ = std::fs::remove_file(dir.join(DATA_NEW));
     symlink(&fresh, dir.join(DATA_NEW))?;
@@ -153,7 +153,7 @@ fn keep_mount_point(dir: &Path, point: &Path, file: Option<&File>, gid: Option<u
 
 fn has_content(path: &Path, expected: &[u8]) -> bool {
     let mut data = Vec::new();
-    open_at_once(path).and_then(|mut found| found.read_to_end(&mut data)).is_ok() && data == expected
+    open_nonblocking(path).and_then(|mut found| found.read_to_end(&mut data)).is_ok() && data == expected
 }
 
 /// Whether a set of files was ever published here.
@@ -223,7 +223,7 @@ fn fill(dir: &Path, files: &Files, gid: Option<u32>) -> io::Result<()> {
         if let Some(parent) = path.parent() {
             std::fs::create_dir_all(parent)?;
             for below in parent.ancestors().take_while(|below| *below != dir) {
-                give(below, gid)?;
+                set_group(below, gid)?;
             }
         }
         std::fs::write(&path, &file.data)?;
@@ -242,7 +242,7 @@ fn set_access(path: &Path, file: &File, gid: Option<u32>) -> io::Result<()> {
 }
 
 /// Assigns a directory to the pod's group and sets setgid, so that files created later get that group too.
-fn give(dir: &Path, gid: Option<u32>) -> io::Result<()> {
+fn set_group(dir: &Path, gid: Option<u32>) -> io::Result<()> {
     if gid.is_none() {
         return Ok(());
     }

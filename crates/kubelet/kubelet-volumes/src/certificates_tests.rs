@@ -101,8 +101,8 @@ impl Fixture {
             volume: "v",
             published: &atomic_writer::current_set(self.dir.path()),
         };
-        let (objects, facts) = (ObjectCache::new(None), DownwardValues::default());
-        let payload = projection::payload(&objects, &self.tokens, &pod, "v", &volume, &facts, Some(&setup)).await?;
+        let (objects, downward) = (ObjectCache::new(None), DownwardValues::default());
+        let payload = projection::payload(&objects, &self.tokens, &pod, "v", &volume, &downward, Some(&setup)).await?;
         atomic_writer::write(self.dir.path(), &payload.files, None).expect("writable");
         Ok(payload.files.into_iter().map(|(path, file)| (path, String::from_utf8(file.data).expect("text"))).collect())
     }

@@ -13,11 +13,11 @@ use crate::mounts::{describe, is_mount};
 use crate::volume::Result;
 
 /// The timeout of an operation on a host path. The pod retries afterwards.
-const HOST_PATIENCE: std::time::Duration = std::time::Duration::from_secs(5);
+const HOST_PATH_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(5);
 
 /// Creates a directory, and returns whether it already existed. An existing one is not accessed, because it may be the
 /// mount point of a hung or dead file system.
-pub(crate) fn was_there(path: &Path) -> Result<bool> {
+pub(crate) fn create_or_exists(path: &Path) -> Result<bool> {
     match path.parent().map_or(Ok(()), std::fs::create_dir_all).and_then(|()| std::fs::create_dir(path)) {
         Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => Ok(true),
         made => made.map(|()| false).map_err(describe(path)),
@@ -26,7 +26,7 @@ pub(crate) fn was_there(path: &Path) -> Result<bool> {
 
 /// Creates a directory that other users of the host cannot enter. The files below it have the modes that containers
 /// need, and so include world-readable tokens, world-writable directories and any setuid files that pods create.
-pub fn seclude(path: &Path) -> std::io::Result<()> {
+pub fn create_private(path: &Path) -> std::io::Result<()> {
     std::fs::create_dir_all(path)?;
     std::fs::set_permissions(path, std::fs::Permissions::from_mode(path.metadata()?.permissions().mode() & !0o007))
 }
@@ -67,7 +67,7 @@ pub(crate) fn empty_dir(
     let ready = meta.join("ready");
     let medium = source.medium.as_deref().unwrap_or_default();
     // A memory-backed volume is lost when the node reboots.
-    let standing = || if medium.is_empty() { was_there(path) } else { is_mount(path) };
+    let standing = || if medium.is_empty() { create_or_exists(path) } else { is_mount(path) };
     if ready.exists() && standing()? {
         return Ok(());
     }
@@ -81,13 +81,13 @@ pub(crate) fn empty_dir(
     }
     match mode {
         Some(mode) => set_access(path, fresh.fs_group, mode)?,
-        None => give(path, fresh.fs_group)?,
+        None => make_writable(path, fresh.fs_group)?,
     }
     std::fs::create_dir_all(meta).and_then(|()| std::fs::write(&ready, "")).map_err(describe(meta))
 }
 
 /// Makes a directory world-writable. With `fs_group`, new files in it belong to that group.
-pub(crate) fn give(path: &Path, fs_group: Option<i64>) -> Result<()> {
+pub(crate) fn make_writable(path: &Path, fs_group: Option<i64>) -> Result<()> {
     let sticky = path.metadata().map_err(describe(path))?.permissions().mode() & 0o1000;
     set_access(path, fs_group, sticky | 0o777)
 }
@@ -102,22 +102,22 @@ fn set_access(path: &Path, fs_group: Option<i64>, mode: u32) -> Result<()> {
 
 /// Runs blocking work on a host path with a timeout, because the path may be on an unreachable file server. A lock per
 /// path makes retries hold at most one thread.
-pub(crate) async fn apart<T: Send + 'static>(
-    turns: &KeyedMutex,
+pub(crate) async fn run_with_timeout<T: Send + 'static>(
+    locks: &KeyedMutex,
     path: &Path,
     work: impl FnOnce() -> Result<T> + Send + 'static,
 ) -> Result<T> {
     let done = async {
-        let turn = turns.take(&path.to_string_lossy()).await;
+        let turn = locks.take(&path.to_string_lossy()).await;
         blocking::spawn(move || (work(), turn).0).await.map_err(|error| error.to_string())?
     };
-    let done = interruptible(tokio::time::timeout(HOST_PATIENCE, done)).await?;
+    let done = interruptible(tokio::time::timeout(HOST_PATH_TIMEOUT, done)).await?;
     done.map_err(|_| format!("timed out accessing the filesystem of {}", path.display()))?
 }
 
-pub async fn host_path(turns: &KeyedMutex, source: &HostPathVolumeSource) -> Result<PathBuf> {
+pub async fn host_path(locks: &KeyedMutex, source: &HostPathVolumeSource) -> Result<PathBuf> {
     let own = source.clone();
-    apart(turns, source.path.as_ref(), move || checked(&own)).await
+    run_with_timeout(locks, source.path.as_ref(), move || checked(&own)).await
 }
 
 pub(crate) fn checked(source: &HostPathVolumeSource) -> Result<PathBuf> {
@@ -165,13 +165,13 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_hangs_holds_one_thread() {
-        let (turns, (_leash, hang)) = (KeyedMutex::default(), std::sync::mpsc::channel::<()>());
-        let first = apart(&turns, "/share".as_ref(), move || Ok(hang.recv().is_ok()));
-        let second = apart(&turns, "/share".as_ref(), || Ok(true));
+    async fn a_hung_path_blocks_only_one_thread() {
+        let (locks, (_leash, hang)) = (KeyedMutex::default(), std::sync::mpsc::channel::<()>());
+        let first = run_with_timeout(&locks, "/share".as_ref(), move || Ok(hang.recv().is_ok()));
+        let second = run_with_timeout(&locks, "/share".as_ref(), || Ok(true));
         let (first, second) = tokio::join!(biased; first, second);
         assert!(first == Err("timed out accessing the filesystem of /share".into()) && second == first);
-        assert_eq!(apart(&turns, "/other".as_ref(), || Ok(1)).await, Ok(1));
+        assert_eq!(run_with_timeout(&locks, "/other".as_ref(), || Ok(1)).await, Ok(1));
     }
 
     #[test]

@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_hides_behind_a_long_path() {
+    fn files_beyond_the_path_limit_are_counted() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let (top, above) = (dir.path().join("top"), dir.path().join("above"));
         std::fs::write(&top, vec![1; 1 << 20]).expect("writable");

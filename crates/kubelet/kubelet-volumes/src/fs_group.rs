@@ -25,27 +25,28 @@ pub struct Group {
     pub id: u32,
     /// Set by `fsGroupChangePolicy: OnRootMismatch`: a volume whose top directory already has the group is left
     /// unchanged.
-    pub trusts_top: bool,
+    pub on_root_mismatch: bool,
 }
 
 impl Group {
     pub fn of(pod: &Pod) -> Option<Self> {
         let context = pod.spec.as_ref()?.security_context.as_ref()?;
-        let trusts_top = context.fs_group_change_policy.as_deref() == Some("OnRootMismatch");
-        Some(Self { id: u32::try_from(context.fs_group?).ok()?, trusts_top })
+        let on_root_mismatch = context.fs_group_change_policy.as_deref() == Some("OnRootMismatch");
+        Some(Self { id: u32::try_from(context.fs_group?).ok()?, on_root_mismatch })
     }
 }
 
-pub async fn hand_over(dir: &Path, group: Option<Group>) -> Result<()> {
+pub async fn apply_fs_group(dir: &Path, group: Option<Group>) -> Result<()> {
     let Some(group) = group else { return Ok(()) };
     let (top, token) = (dir.to_owned(), interrupt::token());
-    let done = blocking::spawn(move || give(&top.canonicalize()?, group, 0, &|| token.is_cancelled())).await;
+    let done =
+        blocking::spawn(move || apply_recursively(&top.canonicalize()?, group, 0, &|| token.is_cancelled())).await;
     done.map_err(io::Error::other).flatten().map_err(|error| format!("applyFSGroup failed: {}", describe(dir)(error)))
 }
 
 /// Applies the group recursively. A directory is changed after its contents, so a changed top directory means
 /// completion.
-fn give(path: &Path, group: Group, depth: usize, is_cancelled: &dyn Fn() -> bool) -> io::Result<()> {
+fn apply_recursively(path: &Path, group: Group, depth: usize, is_cancelled: &dyn Fn() -> bool) -> io::Result<()> {
     if is_cancelled() {
         return Err(io::Error::other(interrupt::CANCELED));
     }
@@ -53,12 +54,12 @@ fn give(path: &Path, group: Group, depth: usize, is_cancelled: &dyn Fn() -> bool
     let (found, open) = (file.metadata()?, PathBuf::from(format!("/proc/self/fd/{}", file.as_raw_fd())));
     let mode = found.mode() & 0o7777 | if found.is_dir() { 0o2770 } else { 0o660 };
     let is_done = found.gid() == group.id && found.mode() & 0o7777 == mode;
-    if found.is_symlink() || (is_done && depth == 0 && group.trusts_top) {
+    if found.is_symlink() || (is_done && depth == 0 && group.on_root_mismatch) {
         return Ok(());
     }
     if found.is_dir() && depth < MAX_DEPTH {
         for entry in std::fs::read_dir(&open)? {
-            match give(&entry?.path(), group, depth + 1, is_cancelled) {
+            match apply_recursively(&entry?.path(), group, depth + 1, is_cancelled) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 other => other?,
             }
@@ -81,7 +82,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn links_are_not_followed_and_a_trusted_top_ends_it() {
+    async fn symlinks_are_not_followed_and_a_matching_root_is_skipped() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let (volume, outside) = (dir.path().join("volume"), dir.path().join("outside"));
         let file = |path: &Path| File::options().create(true).append(true).mode(0o600).open(path).expect("a file");
@@ -90,11 +91,11 @@ mod tests {
         let id = file(&outside).metadata().expect("there").gid();
         file(&volume.join("below/first"));
         std::os::unix::fs::symlink(dir.path(), volume.join("out")).expect("a link");
-        hand_over(&volume, Some(Group { id, trusts_top: true })).await.expect("given");
+        apply_fs_group(&volume, Some(Group { id, on_root_mismatch: true })).await.expect("given");
         assert_eq!((mode(&volume.join("below/first")), mode(&volume) & 0o2070, mode(&outside)), (0o660, 0o2070, 0o600));
         file(&volume.join("second"));
-        for (trusts_top, expected) in [(true, 0o600), (false, 0o660)] {
-            hand_over(&volume, Some(Group { id, trusts_top })).await.expect("given");
+        for (on_root_mismatch, expected) in [(true, 0o600), (false, 0o660)] {
+            apply_fs_group(&volume, Some(Group { id, on_root_mismatch })).await.expect("given");
             assert_eq!(mode(&volume.join("second")), expected);
         }
     }

@@ -66,7 +66,7 @@ pub async fn setup(
     }
     let image = source.reference.clone().unwrap_or_default();
     let wanted = ImageRequest { pod, container: None, image: &image, policy: source.pull_policy.as_deref() };
-    let pulled = interruptible(deps.images().ensure_paced(&wanted, &sandbox::config(deps, pod, 0))).await?;
+    let pulled = interruptible(deps.images().ensure_with_backoff(&wanted, &sandbox::config(deps, pod, 0))).await?;
     let pulled = pulled
         .map_err(|why| SetupError { message: format!("{}: {}", why.reason, why.message), of_image: Some(why) })?;
     let runtime =
@@ -81,7 +81,7 @@ pub async fn setup(
 
 async fn mount_layers(cri: &cri::Client, image: &str, key: &str, path: &Path) -> Result<()> {
     let layers = containerd::layers(cri, image).await?;
-    let snapshotter = containerd::facts(cri).await.map_err(|error| error.to_string())?.snapshotter;
+    let snapshotter = containerd::runtime_info(cri).await.map_err(|error| error.to_string())?.snapshotter;
     let mounts = cri::snapshots::view(cri, &snapshotter, key, &layers).await;
     std::fs::create_dir_all(path).map_err(mounts::describe(path))?;
     let path = std::path::absolute(path).map_err(mounts::describe(path))?;
@@ -159,7 +159,7 @@ pub async fn forget(cri: &cri::Client, uid: &str, names: &[String]) {
     }
     for name in names {
         let removed = async {
-            let snapshotter = containerd::facts(cri).await?.snapshotter;
+            let snapshotter = containerd::runtime_info(cri).await?.snapshotter;
             cri::snapshots::remove(cri, &snapshotter, &key(uid, name)).await
         };
         if let Err(error) = removed.await {
@@ -173,7 +173,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn flags_and_what_file_systems_understand() {
+    fn options_are_split_into_flags_and_data() {
         let check = |all: &[&str], flags: MsFlags, data: &str| {
             let all: Vec<String> = all.iter().map(|option| (*option).to_owned()).collect();
             assert_eq!(options(&all), (flags, data.to_owned()));
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn layers_are_named_from_where_they_all_are() {
+    fn layer_paths_are_relative_to_their_common_parent() {
         let all = ["index=off", "lowerdir=/var/snapshots/12/fs:/var/snapshots/1/fs"].map(String::from);
         assert_eq!(relative(&all), ("/var/snapshots".into(), vec!["index=off".into(), "lowerdir=12/fs:1/fs".into()]));
         assert_eq!(relative(&["rbind".into()]), ("/".into(), vec!["rbind".into()]));

@@ -16,7 +16,7 @@ use crate::mounts::{describe, is_mount};
 use crate::volume::{Result, VolumePath, place};
 
 /// The timeout of `mount.nfs`. The pod retries afterwards.
-const PATIENCE: Duration = Duration::from_secs(60);
+const MOUNT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Whether a volume is mounted read-only. It is written before the mount.
 #[derive(Deserialize, Serialize)]
@@ -27,7 +27,7 @@ impl Checkpoint for ReadOnly {
 }
 
 /// Returns the volume's path if it is mounted for the pod.
-pub fn standing(volume: &Volume, pod_dir: &Path) -> Option<VolumePath> {
+pub fn mounted_path(volume: &Volume, pod_dir: &Path) -> Option<VolumePath> {
     let mounted = |plugin| {
         Some(place(pod_dir, plugin, volume))
             .filter(|path| path.parent().is_some_and(Path::exists) && is_mount(path) == Ok(true))
@@ -76,7 +76,7 @@ pub async fn setup(
         }
         child.wait().await
     };
-    let exit = interruptible(tokio::time::timeout(PATIENCE, exit)).await;
+    let exit = interruptible(tokio::time::timeout(MOUNT_TIMEOUT, exit)).await;
     if !matches!(exit, Ok(Ok(_))) {
         // Waits for the process, so that no mount can appear while the pod's directory is being removed.
         child.kill().await.map_err(failed)?;
@@ -122,10 +122,10 @@ mod tests {
         std::fs::write(share.join("data"), "").expect("writable");
         reserve(&new, &volume, true).expect("recorded");
         for (pod_dir, path) in [(new, "volumes/kubernetes.io~nfs/v"), (old, "volumes/kubernetes.io~nfs-ro/v")] {
-            assert_eq!(standing(&volume, &pod_dir), None);
+            assert_eq!(mounted_path(&volume, &pod_dir), None);
             let path = crate::sub_path::bind(&share, ".", pod_dir.join(path)).await.expect("the test runs as root");
             crate::sub_path::bind(&path, ".", pod_dir.join("volume-subpaths/v/c/0")).await.expect("mounted");
-            assert_eq!(standing(&volume, &pod_dir), Some((path, true)));
+            assert_eq!(mounted_path(&volume, &pod_dir), Some((path, true)));
             crate::mounts::remove_pod_dir(&pod_dir).expect("removed");
             assert!(share.join("data").exists());
         }

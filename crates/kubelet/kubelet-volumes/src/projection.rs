@@ -67,7 +67,7 @@ pub(crate) async fn payload(
     pod: &Pod,
     volume: &str,
     projection: &Projection,
-    facts: &DownwardValues,
+    downward: &DownwardValues,
     certificates: Option<&certificates::Setup<'_>>,
 ) -> Result<Payload> {
     let certificates = certificates.map(|setup| (setup, setup.start(&projection.sources)));
@@ -79,7 +79,7 @@ pub(crate) async fn payload(
         } else if let Some(source) = &source.secret {
             payload.files.extend(secret(objects, pod, source, mode, spent).await?);
         } else if let Some(source) = &source.downward_api {
-            payload.files.extend(downward_api(pod, source, mode, facts, spent)?);
+            payload.files.extend(downward_api(pod, source, mode, downward, spent)?);
         } else if let Some(source) = &source.service_account_token {
             let refresh_at = token(tokens, pod, volume, source, mode, &mut payload.files).await?;
             payload.refresh_at = [payload.refresh_at, Some(refresh_at)].into_iter().flatten().min();
@@ -187,14 +187,14 @@ fn downward_api(
     pod: &Pod,
     source: &DownwardAPIProjection,
     mode: i32,
-    facts: &DownwardValues,
+    downward: &DownwardValues,
     spent: &mut TotalSize,
 ) -> Result<Files> {
     let mut files = Files::new();
     for item in source.items.iter().flatten() {
         let text = match (&item.field_ref, &item.resource_field_ref) {
-            (Some(field), _) => downward_api::field(pod, &field.field_path, facts)?,
-            (None, Some(resource)) => downward_api::resource(pod, "", resource, facts)?,
+            (Some(field), _) => downward_api::field(pod, &field.field_path, downward)?,
+            (None, Some(resource)) => downward_api::resource(pod, "", resource, downward)?,
             (None, None) => continue,
         };
         files.insert(item.path.clone(), spent.file(text.as_bytes(), item.mode.unwrap_or(mode))?);

@@ -24,16 +24,16 @@ use podsync::pod as spec;
 use serde::{Deserialize, Serialize};
 
 use crate::csi::{self, CsiDeps};
-use crate::directory::{apart, checked};
-use crate::fs_group::{Group, hand_over};
+use crate::directory::{checked, run_with_timeout};
+use crate::fs_group::{Group, apply_fs_group};
 use crate::layout::{self, Placement};
 use crate::local_device::{self, Device, is_device};
 use crate::mounts::{describe, is_mount, unmount_below};
+use crate::provisioned::capacity::Limits;
 use crate::provisioned::image_file::{self, Mounted};
 use crate::provisioned::receivers::Receiver;
 use crate::provisioned::reclaim::Reclaimer;
 use crate::provisioned::records::{self, LOCKS, Records};
-use crate::provisioned::room::Limits;
 use crate::provisioned::{disk_guard, usage};
 use crate::volume::{Result, VolumePath, place};
 use crate::{nfs, selinux};
@@ -45,45 +45,40 @@ const GROUP: &str = "pv.beta.kubernetes.io/gid";
 
 /// A supplemental group that the pod's containers get, because the volume's files belong to it.
 #[derive(Deserialize, Serialize)]
-struct Membership(u32);
+struct SupplementalGroup(u32);
 
-impl Checkpoint for Membership {
+impl Checkpoint for SupplementalGroup {
     const FOLDER: &str = "groups";
 }
 
 /// The name of a `ReadWriteOncePod` PV that the pod holds.
 #[derive(Deserialize, PartialEq, Serialize)]
-struct Exclusive(String);
+struct ExclusiveClaim(String);
 
-impl Checkpoint for Exclusive {
+impl Checkpoint for ExclusiveClaim {
     const FOLDER: &str = "exclusive";
 }
 
 /// Enforces `ReadWriteOncePod` (KEP-2485). The scheduler does too, but it misses pods that set `nodeName`, and
 /// force-deleted pods that are still stopping.
-fn take_alone(pods_dir: &Path, pod_dir: &Path, volume: &str, wanted: &Exclusive) -> Result<()> {
+fn reserve_exclusive(pods_dir: &Path, pod_dir: &Path, volume: &str, wanted: &ExclusiveClaim) -> Result<()> {
     static TAKING: parking_lot::Mutex<()> = parking_lot::Mutex::new(());
-    let _turn = TAKING.lock();
-    if checkpoint::of_pod::<Exclusive>(pod_dir).iter().any(|(_, own)| own == wanted) {
+    let _guard = TAKING.lock();
+    if checkpoint::of_pod::<ExclusiveClaim>(pod_dir).iter().any(|(_, own)| own == wanted) {
         return Ok(());
     }
-    if checkpoint::of_node::<Exclusive>(pods_dir).contains(wanted) {
+    if checkpoint::of_node::<ExclusiveClaim>(pods_dir).contains(wanted) {
         return Err("volume uses the ReadWriteOncePod access mode and is already in use by another pod".to_owned());
     }
     checkpoint::write(pod_dir, volume, wanted)
 }
 
 pub fn groups(pod_dir: &Path) -> Vec<i64> {
-    checkpoint::of_pod(pod_dir).into_iter().map(|(_, Membership(id))| id.into()).collect()
+    checkpoint::of_pod(pod_dir).into_iter().map(|(_, SupplementalGroup(id))| id.into()).collect()
 }
 
-pub fn is_one(volume: &Volume) -> bool {
+pub fn is_pvc(volume: &Volume) -> bool {
     volume.persistent_volume_claim.is_some() || volume.ephemeral.is_some()
-}
-
-/// Returns the host path of a `local` or `hostPath` PV that the pod has set up.
-pub fn linked(volume: &Volume, pod_dir: &Path) -> Option<PathBuf> {
-    layout::linked(pod_dir, volume)
 }
 
 /// Returns the path for the pod's containers. If the pod has a mount point for the volume, it is bind-mounted first.
@@ -129,12 +124,12 @@ async fn unmount_if_deleted(settings: &Settings, path: &Path, target: PathBuf) -
         true => unmount_below(&target).map_err(describe(&target)),
         false => Ok(()),
     };
-    apart(&LOCKS, path, unmount).await
+    run_with_timeout(&LOCKS, path, unmount).await
 }
 
 /// Records the name of the volume's directory and its bind options, unless the pod has set it up already.
 fn assign_place(pod: &Pod, volume: &Volume, pod_dir: &Path, found: &PersistentVolume) -> Result<()> {
-    let is_set_up = linked(volume, pod_dir).is_some() || nfs::standing(volume, pod_dir).is_some();
+    let is_set_up = layout::linked(pod_dir, volume).is_some() || nfs::mounted_path(volume, pod_dir).is_some();
     let Some(spec) = found.spec.as_ref().filter(|_| !is_set_up) else { return Ok(()) };
     let pv_name = found.metadata.name.as_deref().unwrap_or_default();
     // A hostPath PV shows the mounts below it, and has no mount options.
@@ -153,19 +148,19 @@ fn assign_place(pod: &Pod, volume: &Volume, pod_dir: &Path, found: &PersistentVo
 
 /// Sets up or refreshes a PVC of the pod. A directory that is set up already needs no API server.
 pub async fn setup(deps: &dyn CsiDeps, pod: &Pod, volume: &Volume, pod_dir: &Path) -> Result<VolumePath> {
-    if let Some(path) = linked(volume, pod_dir) {
+    if let Some(path) = layout::linked(pod_dir, volume) {
         unmount_if_deleted(deps.settings(), &path, place(pod_dir, LOCAL, volume)).await?;
         let (is_bound, named) = (is_mount(&place(pod_dir, LOCAL, volume))?, path.clone());
         // After a reboot, a device or an image is mounted from its PV again.
         let target = place(pod_dir, LOCAL, volume);
         let is_usable = move || Ok(named.exists() && !((is_device(&named) || named.is_file()) && target.exists()));
-        if is_bound || apart(deps.locks(), &path, is_usable).await? {
+        if is_bound || run_with_timeout(deps.locks(), &path, is_usable).await? {
             return held(volume, pod_dir, path).await;
         }
     }
     let (claim, found) = interruptible(bound(deps.api(), pod, volume)).await??;
     let found = csi_translation::persistent(&found).map_err(|error| error.to_string())?.into_owned();
-    if claim.metadata.deletion_timestamp.is_some() && csi::standing(volume, pod_dir).is_none() {
+    if claim.metadata.deletion_timestamp.is_some() && csi::published_path(volume, pod_dir).is_none() {
         return Err("PVC is being deleted".to_owned());
     }
     if let Some(why) = moves::hold(&found).filter(|_| local_volumes::is_provisioned(&found)) {
@@ -178,23 +173,24 @@ pub async fn setup(deps: &dyn CsiDeps, pod: &Pod, volume: &Volume, pod_dir: &Pat
         .and_then(|all| all.get(GROUP)?.parse::<u32>().ok())
         .filter(|id| !groups(pod_dir).contains(&i64::from(*id)))
     {
-        checkpoint::write(pod_dir, &volume.name, &Membership(id))?;
+        checkpoint::write(pod_dir, &volume.name, &SupplementalGroup(id))?;
     }
     let said = found.spec.clone().unwrap_or_default();
     check_mode(pod, &volume.name, said.volume_mode.as_deref().unwrap_or("Filesystem"))?;
     if let Some(required) = said.node_affinity.as_ref().and_then(|affinity| affinity.required.as_ref())
-        && csi::standing(volume, pod_dir).is_none()
-        && !deps.node().get().is_some_and(|node| podsync::admit::reaches(&node, required))
+        && csi::published_path(volume, pod_dir).is_none()
+        && !deps.node().get().is_some_and(|node| podsync::admit::matches_node_affinity(&node, required))
     {
         return Err("NodeAffinity check failed: no matching NodeSelectorTerms".to_owned());
     }
     let is_exclusive = said.access_modes.iter().flatten().any(|mode| mode == "ReadWriteOncePod");
-    let exclusive = is_exclusive.then(|| Exclusive(volume_name(&claim).to_owned()));
-    let acquire = || exclusive.map_or(Ok(()), |it| take_alone(&deps.settings().pods_dir(), pod_dir, &volume.name, &it));
+    let exclusive = is_exclusive.then(|| ExclusiveClaim(volume_name(&claim).to_owned()));
+    let acquire =
+        || exclusive.map_or(Ok(()), |it| reserve_exclusive(&deps.settings().pods_dir(), pod_dir, &volume.name, &it));
     if let Some(of_driver) = said.csi {
         let source = Box::pin(csi::Source::persistent(deps, pod, volume, (claim, found), of_driver)).await?;
         if let Some((_, found)) = source.claim.as_deref().filter(|_| source.rules.se_linux_mount == Some(true))
-            && csi::standing(volume, pod_dir).is_none()
+            && csi::published_path(volume, pod_dir).is_none()
         {
             let is_mounted = || csi::is_mounted_without_context(deps.settings(), &source);
             selinux::reserve(deps.settings(), pod, &volume.name, found, is_mounted)?;
@@ -229,7 +225,7 @@ pub async fn setup(deps: &dyn CsiDeps, pod: &Pod, volume: &Volume, pod_dir: &Pat
 /// Only a file system that the kubelet mounted from a device or an image needs to grow. Failures become events and PVC conditions.
 pub async fn expand_local(deps: &dyn CsiDeps, pod: &Pod, volume: &Volume, pod_dir: &Path) {
     let is_written = volume.persistent_volume_claim.as_ref().is_none_or(|claim| claim.read_only != Some(true));
-    let Some(path) = linked(volume, pod_dir).filter(|_| is_written) else { return };
+    let Some(path) = layout::linked(pod_dir, volume).filter(|_| is_written) else { return };
     let (target, is_raw) = (place(pod_dir, LOCAL, volume), check_mode(pod, &volume.name, "Filesystem").is_err());
     let is_mounted = target.parent().is_some_and(Path::exists) && is_mount(&target) == Ok(true);
     if !is_raw && !is_mounted {
@@ -246,7 +242,7 @@ pub async fn expand_local(deps: &dyn CsiDeps, pod: &Pod, volume: &Volume, pod_di
             let limits = Limits::of(deps.settings());
             return local_device::blocking(move || image_file::grow(&limits, &source, capacity)).await;
         }
-        if is_raw || !apart(deps.locks(), &path, move || Ok(is_device(&source))).await? {
+        if is_raw || !run_with_timeout(deps.locks(), &path, move || Ok(is_device(&source))).await? {
             return Ok(());
         }
         local_device::grow(deps.locks(), &path, &target).await
@@ -271,12 +267,12 @@ async fn on_host(
     if local_volumes::directory(&found).is_some() {
         // An interrupted `volumes move` may have left a copy running.
         drop(interruptible(Receiver::replace(&pv_name)).await?);
-        let (was_linked, fs_group) = (linked(volume, pod_dir).is_some(), group.map(|group| group.id.into()));
+        let (was_linked, fs_group) = (layout::linked(pod_dir, volume).is_some(), group.map(|group| group.id.into()));
         records::prepare(settings, &found, was_linked, fs_group).await?;
         let target = place(pod_dir, LOCAL, volume);
         std::fs::create_dir_all(&target).map_err(describe(&target))?;
     } else {
-        apart(locks, &path, move || prepare(&found)).await?;
+        run_with_timeout(locks, &path, move || prepare(&found)).await?;
     }
     if said.volume_mode.as_deref() == Some("Block") {
         layout::link_device(pod_dir, LOCAL, &pv_name, &path)?;
@@ -285,7 +281,7 @@ async fn on_host(
     if let Some(local) = said.local.filter(|_| said.volume_mode.as_deref() != Some("Block")) {
         let target = place(pod_dir, LOCAL, volume);
         std::fs::create_dir_all(&target).map_err(describe(&target))?;
-        let on_device = apart(locks, &path, move || Ok(is_device(local.path.as_ref()))).await?;
+        let on_device = run_with_timeout(locks, &path, move || Ok(is_device(local.path.as_ref()))).await?;
         if on_device {
             let (fs_type, options) =
                 (local.fs_type.filter(|name| !name.is_empty()), said.mount_options.unwrap_or_default());
@@ -299,8 +295,11 @@ async fn on_host(
         }
         let files = if on_device || is_limited { &target } else { &path };
         // Files that another pod uses keep their group.
-        hand_over(files, group.filter(|_| is_written && !layout::paths_in_use(&settings.pods_dir()).contains(&path)))
-            .await?;
+        apply_fs_group(
+            files,
+            group.filter(|_| is_written && !layout::paths_in_use(&settings.pods_dir()).contains(&path)),
+        )
+        .await?;
     }
     layout::link(&pod_dir.join(CLAIM_LINKS[0]).join(&volume.name), &path)?;
     held(volume, pod_dir, path).await

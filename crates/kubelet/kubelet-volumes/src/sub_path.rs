@@ -10,7 +10,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};
 
 use kubelet_common::blocking;
-use kubelet_common::fs::open_at_once;
+use kubelet_common::fs::open_nonblocking;
 use nix::errno::Errno;
 use nix::fcntl::{OFlag, OpenHow, ResolveFlag, openat2};
 use nix::mount::MsFlags;
@@ -75,7 +75,7 @@ fn prepare(target: &Path, is_dir: bool) -> io::Result<()> {
 }
 
 /// Checks lexically that the path stays inside the volume. Symlinks are not resolved.
-pub fn inward(sub: &str) -> io::Result<&Path> {
+pub fn check_relative(sub: &str) -> io::Result<&Path> {
     let is_inward = Path::new(sub).components().all(|c| matches!(c, Component::Normal(_) | Component::CurDir));
     let outward = || io::Error::new(io::ErrorKind::InvalidInput, "subPath must stay inside the volume");
     is_inward.then_some(Path::new(sub)).ok_or_else(outward)
@@ -94,7 +94,7 @@ pub fn read(volume: &Path, sub: &str, limit: u64) -> io::Result<Vec<u8>> {
     if !std::fs::metadata(&path)?.is_file() {
         return Err(io::Error::other("not a regular file"));
     }
-    open_at_once(path.as_ref())?.take(limit).read_to_end(&mut read)?;
+    open_nonblocking(path.as_ref())?.take(limit).read_to_end(&mut read)?;
     Ok(read)
 }
 
@@ -104,7 +104,7 @@ const KEPT: u32 = 0o7777;
 /// Opens `sub` beneath the volume. Missing directories are created with the volume's mode, so that they are equally
 /// writable.
 fn open(volume: &Path, sub: &str) -> io::Result<OwnedFd> {
-    let relative = inward(sub)?;
+    let relative = check_relative(sub)?;
     let root = OwnedFd::from(File::open(volume)?);
     match beneath(&root, relative) {
         Err(Errno::ENOENT) => {}

@@ -34,7 +34,7 @@ pub struct Token {
     pub refresh_at: Timestamp,
 }
 
-/// By pod uid, then by volume and path.
+/// Tokens by pod UID, then by volume and path.
 type Cache = BTreeMap<String, BTreeMap<(String, String), Token>>;
 
 pub struct Tokens {

@@ -16,7 +16,7 @@ use crate::disk::Disk;
 /// Upstream's `volumeStatsAggPeriod`.
 const PERIOD: Duration = Duration::from_secs(60);
 /// How long callers wait for a measurement, counted from its start. After that they get the previous result.
-const PATIENCE: Duration = Duration::from_secs(1);
+const MAX_WAIT: Duration = Duration::from_secs(1);
 
 #[derive(Clone)]
 struct Measurement {
@@ -42,7 +42,7 @@ impl UsageCache {
         measure: impl Future<Output = Option<Disk>> + Send + 'static,
     ) -> Option<Disk> {
         let Measurement { begun, outcome, before } = self.current(what, measure);
-        tokio::time::timeout_at(begun + PATIENCE, outcome).await.unwrap_or(before)
+        tokio::time::timeout_at(begun + MAX_WAIT, outcome).await.unwrap_or(before)
     }
 
     fn current(&self, what: String, measure: impl Future<Output = Option<Disk>> + Send + 'static) -> Measurement {
@@ -59,13 +59,13 @@ impl UsageCache {
 
 /// Measures a directory. Only a few are measured at a time, however many volumes there are.
 pub async fn directory(path: PathBuf) -> Option<Disk> {
-    static TURNS: Semaphore = Semaphore::const_new(4);
-    let _turn = TURNS.acquire().await;
-    apart(move || Disk::of_directory(&path)).await
+    static SLOTS: Semaphore = Semaphore::const_new(4);
+    let _guard = SLOTS.acquire().await;
+    on_detached_thread(move || Disk::of_directory(&path)).await
 }
 
 /// Measures on a detached thread, which does not delay the kubelet's exit.
-pub async fn apart(measure: impl FnOnce() -> Option<Disk> + Send + 'static) -> Option<Disk> {
+pub async fn on_detached_thread(measure: impl FnOnce() -> Option<Disk> + Send + 'static) -> Option<Disk> {
     let (tell, told) = oneshot::channel();
     std::thread::Builder::new().spawn(move || tell.send(measure())).ok()?;
     told.await.ok().flatten()
@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn what_hangs_is_waited_for_once_and_not_asked_again() {
+    async fn a_hung_measurement_is_awaited_once_and_not_repeated() {
         let all = UsageCache::default();
         let found = |used_bytes| std::future::ready(Some(Disk { used_bytes, ..Disk::default() }));
         let used = |disk: Option<Disk>| disk.map(|disk| disk.used_bytes);

@@ -54,7 +54,7 @@ fn used(pod: &Pod) -> BTreeSet<String> {
 pub async fn setup(
     deps: &dyn VolumeDeps,
     pod: &Pod,
-    facts: &DownwardValues,
+    downward: &DownwardValues,
     earlier: Option<&Volumes>,
 ) -> Result<Volumes, SetupError> {
     let dir = deps.settings().pod_dir(spec::uid(pod));
@@ -68,11 +68,12 @@ pub async fn setup(
         let of_host = earlier.and_then(|known| known.paths.get(&volume.name).cloned());
         // The runtime would replace a vanished default-class directory with an empty one, so those are checked again.
         let is_plain_pv = |path: &Path| {
-            pvc::linked(volume, &dir).as_deref() == Some(path) && !Records(deps.settings().root_dir.clone()).knows(path)
+            layout::linked(&dir, volume).as_deref() == Some(path)
+                && !Records(deps.settings().root_dir.clone()).knows(path)
         };
         let of_host = of_host.filter(|(path, _)| volume.host_path.is_some() || is_plain_pv(path));
-        let published = || csi::standing(volume, &dir);
-        if let Some(place) = of_host.or_else(|| nfs::standing(volume, &dir)).or_else(published) {
+        let published = || csi::published_path(volume, &dir);
+        if let Some(place) = of_host.or_else(|| nfs::mounted_path(volume, &dir)).or_else(published) {
             volumes.paths.insert(volume.name.clone(), place);
             continue;
         }
@@ -83,13 +84,13 @@ pub async fn setup(
             continue;
         }
         let began = std::time::Instant::now();
-        let made = one(deps, pod, volume, &dir, facts).await;
+        let made = setup_volume(deps, pod, volume, &dir, downward).await;
         interrupt::check()?;
         if earlier.is_none_or(|known| known.path(&volume.name).is_none()) {
             metrics::volume_mount(plugin_name(volume, &dir), made.is_ok(), began.elapsed());
         }
         let made = made.map_err(|lack| SetupError { message: failure_message(volume, &lack.message), ..lack });
-        let (place, refresh_at) = match (made, standing(volume, &dir)) {
+        let (place, refresh_at) = match (made, previous_projection(volume, &dir)) {
             (Ok(made), _) => made,
             (Err(lack), Some(place)) => {
                 volumes.failures.push(lack.message);
@@ -121,8 +122,8 @@ fn plugin_name(volume: &Volume, pod_dir: &Path) -> &'static str {
         Volume { projected: Some(_), .. } => "kubernetes.io/projected",
         Volume { image: Some(_), .. } => "kubernetes.io/image",
         _ if is_inline_csi(volume) || csi::is_known(volume, pod_dir) => "kubernetes.io/csi",
-        _ if volume.nfs.is_some() || nfs::standing(volume, pod_dir).is_some() => "kubernetes.io/nfs",
-        _ if pvc::linked(volume, pod_dir).is_some() => "kubernetes.io/local-volume",
+        _ if volume.nfs.is_some() || nfs::mounted_path(volume, pod_dir).is_some() => "kubernetes.io/nfs",
+        _ if layout::linked(pod_dir, volume).is_some() => "kubernetes.io/local-volume",
         _ => "N/A",
     }
 }
@@ -138,7 +139,7 @@ pub fn plugins<'a>(pod: &'a Pod, pod_dir: &Path) -> Vec<(&'a str, &'static str)>
 /// Host paths outside the default StorageClass, NFS, images and read-only PVs keep their labels.
 pub fn needs_relabel(pod: &Pod, pod_dir: &Path, volumes: &Volumes, name: &str) -> bool {
     let Some(volume) = list(pod).iter().find(|volume| volume.name == name) else { return false };
-    if pvc::is_one(volume) || is_inline_csi(volume) {
+    if pvc::is_pvc(volume) || is_inline_csi(volume) {
         let is_local = volumes.path(name) == Some(&place(pod_dir, pvc::LOCAL, volume));
         return !volumes.is_read_only(name) && (is_local || csi::needs_relabel(volume, pod_dir));
     }
@@ -168,17 +169,17 @@ pub async fn setup_storage(deps: &dyn CsiDeps, pod: &Pod, volume: &Volume, dir: 
 
 /// Returns the path of a projected volume that was written before. Other volumes that fail may have lost their mount,
 /// and a container would then see an empty directory.
-fn standing(volume: &Volume, pod_dir: &Path) -> Option<VolumePath> {
+fn previous_projection(volume: &Volume, pod_dir: &Path) -> Option<VolumePath> {
     let path = place(pod_dir, projection::of(volume)?.plugin, volume);
     atomic_writer::is_published(&path).then_some((path, true))
 }
 
-async fn one(
+async fn setup_volume(
     deps: &dyn VolumeDeps,
     pod: &Pod,
     volume: &Volume,
     dir: &Path,
-    facts: &DownwardValues,
+    downward: &DownwardValues,
 ) -> Result<(VolumePath, Option<Timestamp>), SetupError> {
     let fs_group = pod.spec.as_ref().and_then(|s| s.security_context.as_ref()).and_then(|c| c.fs_group);
     if let Some(source) = &volume.empty_dir {
@@ -197,7 +198,7 @@ async fn one(
     if let Some(source) = &volume.host_path {
         return Ok(((directory::host_path(deps.locks(), source).await?, false), None));
     }
-    if pvc::is_one(volume) || is_inline_csi(volume) {
+    if pvc::is_pvc(volume) || is_inline_csi(volume) {
         return Ok((Box::pin(setup_storage(deps, pod, volume, dir)).await?, None));
     }
     if let Some(source) = &volume.nfs {
@@ -219,7 +220,7 @@ async fn one(
         published: &atomic_writer::current_set(&path),
     };
     let payload =
-        projection::payload(deps.objects(), deps.tokens(), pod, &volume.name, &projection, facts, Some(&setup));
+        projection::payload(deps.objects(), deps.tokens(), pod, &volume.name, &projection, downward, Some(&setup));
     let payload = interruptible(payload).await??;
     if projection.in_memory {
         directory::tmpfs(&path, memory_volume_bytes(pod, None, &deps.machine().allocatable))?;
@@ -269,11 +270,11 @@ pub fn references(pod: &Pod) -> Vec<Reference> {
 
 /// Returns whether a pod update requires a volume refresh. Downward API files follow labels and annotations, and users
 /// change an annotation to have a PVC checked immediately.
-pub fn follow(old: &Pod, new: &Pod) -> bool {
+pub fn needs_refresh(old: &Pod, new: &Pod) -> bool {
     let (was, is) = (&old.metadata, &new.metadata);
     let changed = was.labels != is.labels || was.annotations != is.annotations;
     let shows_pod = |of: projection::Projection| of.sources.iter().any(|source| source.downward_api.is_some());
-    changed && list(new).iter().any(|volume| pvc::is_one(volume) || projection::of(volume).is_some_and(shows_pod))
+    changed && list(new).iter().any(|volume| pvc::is_pvc(volume) || projection::of(volume).is_some_and(shows_pod))
 }
 
 /// Releases a pod's devices and CSI volumes, then removes its directory and its image volumes in the runtime.
@@ -319,16 +320,16 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn what_was_set_up_stands() {
+    fn an_earlier_projection_is_kept() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let volume = |source: serde_json::Value| -> Volume { serde_json::from_value(source).expect("a volume") };
         let files = volume(json!({"name": "files", "configMap": {"name": "c"}}));
-        assert_eq!(standing(&files, dir.path()), None, "never set up");
+        assert_eq!(previous_projection(&files, dir.path()), None, "never set up");
         let path = place(dir.path(), "configmap", &files);
         std::fs::create_dir_all(&path).expect("writable");
-        assert_eq!(standing(&files, dir.path()), None, "a directory, but nothing in it");
+        assert_eq!(previous_projection(&files, dir.path()), None, "a directory, but nothing in it");
         atomic_writer::write(&path, &atomic_writer::Files::new(), None, &[]).expect("written");
-        assert_eq!(standing(&files, dir.path()), Some((path, true)), "without a memory of it");
+        assert_eq!(previous_projection(&files, dir.path()), Some((path, true)), "without a memory of it");
     }
 
     /// Provides what local volumes need. There is no API server or container runtime.

@@ -63,7 +63,7 @@ fn start_tracing(settings: &Settings) -> anyhow::Result<Option<traces::Provider>
 /// Fails if the node's directories, sockets or credentials cannot be set up.
 pub async fn build(settings: Settings, token: &CancellationToken) -> anyhow::Result<App> {
     for dir in ["pods", "plugins", "plugins_registry", "image_manager"].map(|name| settings.root_dir.join(name)) {
-        directory::seclude(&dir).with_context(|| format!("failed to create directory {}", dir.display()))?;
+        directory::create_private(&dir).with_context(|| format!("failed to create directory {}", dir.display()))?;
     }
     if let Err(error) = propagation::share(&settings.root_dir) {
         tracing::warn!(%error, "failed to make --root-dir a shared mount; mountPropagation will not work");
@@ -104,11 +104,11 @@ pub async fn build(settings: Settings, token: &CancellationToken) -> anyhow::Res
         tokens: Tokens::new(api.clone()),
         node: Default::default(),
         plugins,
-        turns: Default::default(),
+        locks: Default::default(),
         is_shutting_down: Default::default(),
-        processors: cpu_manager::CpuManager::new(config)?,
+        cpu_manager: cpu_manager::CpuManager::new(config)?,
         pressure: Default::default(),
-        busy: Default::default(),
+        cpu_rate: Default::default(),
         images_used: Default::default(),
         settings,
         cri,
@@ -130,9 +130,9 @@ pub async fn build(settings: Settings, token: &CancellationToken) -> anyhow::Res
 
 /// The kubelet's background tasks. A panic in one exits the process, since the node would otherwise stay Ready but not
 /// work.
-struct Loops(TaskTracker);
+struct BackgroundTasks(TaskTracker);
 
-impl Loops {
+impl BackgroundTasks {
     fn spawn(&self, work: impl Future<Output: Send> + Send + 'static) {
         let ended = self.0.spawn(work);
         tokio::spawn(async move {
@@ -146,7 +146,7 @@ impl Loops {
 
 impl App {
     pub async fn run(self, token: CancellationToken) {
-        let tasks = Loops(TaskTracker::new());
+        let tasks = BackgroundTasks(TaskTracker::new());
         if let Some(listener) = self.health_listener {
             tasks.spawn(daemon::health::serve(listener, None, self.health.clone(), token.clone()));
         }
@@ -174,7 +174,7 @@ impl App {
         if let Some(listener) = self.pods_api {
             tasks.spawn(token.clone().run_until_cancelled_owned(pods_api::run(self.pods.clone(), listener)));
         }
-        let making_room = admission::make_room_for_static(self.ctx.clone(), self.pods.clone());
+        let making_room = admission::preempt_for_static_pods(self.ctx.clone(), self.pods.clone());
         tasks.spawn(token.clone().run_until_cancelled_owned(making_room));
         let updating = memory_qos::reconcile(self.ctx.clone(), self.pods.clone());
         tasks.spawn(token.clone().run_until_cancelled_owned(updating));
@@ -219,11 +219,11 @@ async fn start_plugins(
     ctx: &Arc<Context>,
     pods: &Arc<Pods>,
     (mut watcher, socket): (Watcher, UnixListener),
-    tasks: &Loops,
+    tasks: &BackgroundTasks,
     token: &CancellationToken,
 ) {
     let mut changes = ctx.plugins.changes();
-    watcher.settle().await;
+    watcher.register_existing().await;
     let (ctx, pods) = (ctx.clone(), pods.clone());
     let all = futures::future::join5(
         follow_device_health(ctx.clone(), pods.clone()),
@@ -261,7 +261,7 @@ fn node_changed(ctx: &Context, pods: &Pods, change: &client::Change<Node>) {
     let client::Change::Updated { old, new } = change else {
         match change {
             client::Change::Deleted(_) => ctx.node.forget(),
-            _ => ctx.node.learn(change.object().clone()),
+            _ => ctx.node.update(change.object().clone()),
         }
         // The pods' addresses may be from pod CIDRs that the node no longer has.
         pods.wake_all();
@@ -281,7 +281,12 @@ fn node_changed(ctx: &Context, pods: &Pods, change: &client::Change<Node>) {
 }
 
 /// Starts the tasks that need an API server, and returns the pod informer.
-fn start_api(ctx: &Arc<Context>, pods: &Arc<Pods>, tasks: &Loops, token: &CancellationToken) -> Option<Informer<Pod>> {
+fn start_api(
+    ctx: &Arc<Context>,
+    pods: &Arc<Pods>,
+    tasks: &BackgroundTasks,
+    token: &CancellationToken,
+) -> Option<Informer<Pod>> {
     let client = ctx.api.clone()?;
     let name = ctx.settings.node_name.clone();
     let registrar = register::Registrar::new(ctx.clone(), client.clone());

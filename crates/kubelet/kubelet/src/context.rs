@@ -41,15 +41,15 @@ pub struct Context {
     pub tokens: Tokens,
     pub services: Option<Informer<Service>>,
     pub machine: Machine,
-    pub pressure: Mutex<podsync::eviction::Watch>,
-    pub images_used: Mutex<podsync::image_gc::Ledger>,
+    pub pressure: Mutex<podsync::eviction::ThresholdState>,
+    pub images_used: Mutex<podsync::image_gc::ImageRecords>,
     /// The node's CPU usage.
-    pub busy: Rate,
+    pub cpu_rate: Rate,
     pub node: NodeCache,
     pub plugins: Plugins,
-    pub turns: KeyedMutex,
+    pub locks: KeyedMutex,
     pub is_shutting_down: AtomicBool,
-    pub processors: Option<CpuManager>,
+    pub cpu_manager: Option<CpuManager>,
 }
 
 impl Context {
@@ -76,16 +76,16 @@ provide! {
     HasObjects::objects -> &ObjectCache = &self.objects;
     HasMachine::machine -> &Machine = &self.machine;
     HasNode::node -> &NodeCache = &self.node;
-    HasLocks::locks -> &KeyedMutex = &self.turns;
+    HasLocks::locks -> &KeyedMutex = &self.locks;
     HasHostIps::host_ips -> Vec<String> = Context::host_ips(self);
-    HasPressure::pressure -> &Mutex<podsync::eviction::Watch> = &self.pressure;
+    HasPressure::pressure -> &Mutex<podsync::eviction::ThresholdState> = &self.pressure;
     HasShutdown::is_shutting_down -> &AtomicBool = &self.is_shutting_down;
     HasCgroups::cgroups -> &Cgroups = &self.cgroups;
     HasImages::images -> &Images = &self.images;
     HasPlugins::plugins -> &Plugins = &self.plugins;
-    HasCpuManager::cpu_manager -> Option<&CpuManager> = self.processors.as_ref();
+    HasCpuManager::cpu_manager -> Option<&CpuManager> = self.cpu_manager.as_ref();
     HasTokens::tokens -> &Tokens = &self.tokens;
     HasServices::services -> Option<&Informer<Service>> = self.services.as_ref();
-    HasImageUsage::images_used -> &Mutex<podsync::image_gc::Ledger> = &self.images_used;
-    HasCpuRate::cpu_rate -> &Rate = &self.busy;
+    HasImageUsage::images_used -> &Mutex<podsync::image_gc::ImageRecords> = &self.images_used;
+    HasCpuRate::cpu_rate -> &Rate = &self.cpu_rate;
 }

@@ -33,7 +33,7 @@ fn main() -> ExitCode {
 }
 
 fn run(settings: Settings) -> anyhow::Result<()> {
-    settings.idle.iter().for_each(|field| tracing::warn!(field, "ignoring unsupported KubeletConfiguration field"));
+    settings.ignored.iter().for_each(|field| tracing::warn!(field, "ignoring unsupported KubeletConfiguration field"));
     if let Err(error) = std::fs::write("/proc/self/oom_score_adj", settings.config.oom_score_adj.to_string()) {
         tracing::info!(%error, "failed to apply oomScoreAdj to the kubelet process");
     }

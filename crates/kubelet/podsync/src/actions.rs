@@ -45,26 +45,26 @@ pub enum Part {
 #[derive(Debug, Default, PartialEq)]
 pub struct Plan {
     pub kills: Vec<Kill>,
-    /// The IDs of the killed containers that will be restarted, for [`crate::Memory::restarting`].
+    /// The IDs of the killed containers that will be restarted, for [`crate::SyncState::restarting`].
     pub restarting: Vec<String>,
     /// Whether all containers are being stopped, within one grace period.
     pub tears_down: bool,
     /// The containers to resize in place.
     pub resizes: Vec<Resize>,
     /// Whether the pod's cgroup needs new limits.
-    pub regroup: bool,
+    pub resizes_pod_cgroup: bool,
     pub stop_sandboxes: Vec<String>,
     /// The ID of the newest sandbox, if it is unusable and will be replaced.
     pub lost_sandbox: Option<String>,
-    /// The containers that still run in lost sandboxes, for [`crate::Memory::displaced`].
+    /// The containers that still run in lost sandboxes, for [`crate::SyncState::displaced`].
     pub displaced: BTreeMap<String, Option<Timestamp>>,
     pub job: Option<Job>,
     pub remove_containers: Vec<String>,
     pub remove_sandboxes: Vec<String>,
-    /// The waiting reasons of containers, by name. They take precedence over [`crate::Memory::failures`].
+    /// The waiting reasons of containers, by name. They take precedence over [`crate::SyncState::failures`].
     pub waiting: BTreeMap<String, Reason>,
     /// The name and reason of each container whose start is delayed by a back-off. The worker reports them as events.
-    pub held_back: Vec<(String, Reason)>,
+    pub backed_off: Vec<(String, Reason)>,
     pub wake_at: Option<Timestamp>,
     /// Whether no container runs or will run again, so that the pod's volumes can be removed.
     pub finished: bool,

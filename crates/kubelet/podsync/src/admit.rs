@@ -13,7 +13,7 @@ use crate::eviction::Pressure;
 use crate::qos::Qos;
 use crate::reason::Reason;
 use crate::victim::{EVICTED, may_end};
-use crate::{newer_fields, pod as spec, qos, quantity, resources, sysctl, vanished};
+use crate::{lost_containers, newer_fields, pod as spec, qos, quantity, resources, sysctl};
 
 const COUNTED: [&str; 3] = ["cpu", "memory", "ephemeral-storage"];
 
@@ -33,7 +33,7 @@ pub fn admit<'a>(
     newer_fields::check_supported(pod, None)?;
     fits(pod, running.clone(), allocatable)?;
     if let Some(node) = node {
-        suits(pod, &PodInfo::new(pod), &NodeInfo::new(node))?;
+        check_placement(pod, &PodInfo::new(pod), &NodeInfo::new(node))?;
     }
     if shares_a_port(pod, running) {
         return Err(failed("NodePorts", "node(s) didn't have free ports for the requested pod ports"));
@@ -43,7 +43,7 @@ pub fn admit<'a>(
 
 /// Returns the pods whose resources count against `pod`: the admitted ones (`taken`), and those of the `waiting` ones
 /// that are older than `pod` and `fit`.
-pub fn ahead_of<'a>(
+pub fn counted_pods<'a>(
     pod: &Pod,
     mut taken: Vec<&'a Pod>,
     mut waiting: Vec<&'a Pod>,
@@ -59,7 +59,7 @@ pub fn ahead_of<'a>(
 }
 
 /// Returns whether the node satisfies a volume's node affinity.
-pub fn reaches(node: &Node, required: &NodeSelector) -> bool {
+pub fn matches_node_affinity(node: &Node, required: &NodeSelector) -> bool {
     let info = NodeInfo::new(node);
     required
         .node_selector_terms
@@ -82,11 +82,11 @@ pub fn victims<'a>(pod: &Pod, running: &[&'a Pod], allocatable: &BTreeMap<String
     if may_end(pod) || fits(pod, staying.iter().copied(), allocatable).is_err() {
         return Vec::new();
     }
-    fewest(pod, yielding, staying, allocatable)
+    minimal_victims(pod, yielding, staying, allocatable)
 }
 
 /// Reduces `victims` to those that must be preempted for `pod` to fit.
-fn fewest<'a>(
+fn minimal_victims<'a>(
     pod: &Pod,
     mut victims: Vec<&'a Pod>,
     mut staying: Vec<&'a Pod>,
@@ -106,7 +106,10 @@ fn fewest<'a>(
 
 /// Returns the pods to preempt for static pods that were admitted before the API server's pods were known. Static pods
 /// take precedence over all others for resources and host ports.
-pub fn crowded_out<'a>(pods: impl Iterator<Item = &'a Pod>, allocatable: &BTreeMap<String, Quantity>) -> Vec<&'a Pod> {
+pub fn victims_for_static_pods<'a>(
+    pods: impl Iterator<Item = &'a Pod>,
+    allocatable: &BTreeMap<String, Quantity>,
+) -> Vec<&'a Pod> {
     let (statics, others): (Vec<&Pod>, Vec<&Pod>) = pods.partition(|pod| spec::is_static(pod));
     let (mut ending, mut staying): (Vec<&Pod>, Vec<&Pod>) =
         others.into_iter().partition(|other| shares_a_port(other, statics.iter().copied()));
@@ -114,7 +117,7 @@ pub fn crowded_out<'a>(pods: impl Iterator<Item = &'a Pod>, allocatable: &BTreeM
         let beside = [&statics[..nth], &statics[nth + 1..]].concat();
         // If the static pods alone do not fit, preemption cannot help.
         if fits(pod, beside.iter().copied(), allocatable).is_ok() {
-            ending.extend(fewest(pod, staying.clone(), beside, allocatable));
+            ending.extend(minimal_victims(pod, staying.clone(), beside, allocatable));
             staying.retain(|other| ending.iter().all(|victim| spec::uid(victim) != spec::uid(other)));
         }
     }
@@ -153,7 +156,7 @@ pub(crate) fn fits<'a>(
 /// Checks a pod against the node's pressure conditions. Under pressure only critical pods are admitted. Under memory
 /// pressure alone, so are pods that are not BestEffort or that tolerate its taint. The scheduler does the same with
 /// taints, but not every pod goes through the scheduler.
-pub fn bears(pod: &Pod, pressures: &[Pressure]) -> Result<(), Reason> {
+pub fn check_pressure(pod: &Pod, pressures: &[Pressure]) -> Result<(), Reason> {
     let taint = taints::Taint {
         key: "node.kubernetes.io/memory-pressure".into(),
         value: "".into(),
@@ -173,7 +176,7 @@ pub fn bears(pod: &Pod, pressures: &[Pressure]) -> Result<(), Reason> {
 }
 
 /// Repeats the scheduler's filters, because the pod may have been bound directly, or the node may have changed since.
-fn suits(pod: &Pod, wants: &PodInfo, node: &NodeInfo) -> Result<(), Reason> {
+fn check_placement(pod: &Pod, wants: &PodInfo, node: &NodeInfo) -> Result<(), Reason> {
     let evicts = |t: &&taints::Taint| t.effect == Effect::NoExecute;
     let tolerated = |t: &taints::Taint| wants.tolerations.iter().any(|toleration| toleration.tolerates(t));
     if !spec::is_static(pod) && node.taints.iter().filter(evicts).any(|t| !tolerated(t)) {
@@ -213,8 +216,10 @@ pub fn rejected(pod: &Pod, why: &Reason, now: jiff::Timestamp) -> PodStatus {
     for said in all.into_iter().flatten().flatten() {
         let state = said.state.get_or_insert_default();
         if let Some(running) = state.running.take() {
-            state.terminated =
-                Some(ContainerStateTerminated { started_at: running.started_at, ..vanished::unseen_end() });
+            state.terminated = Some(ContainerStateTerminated {
+                started_at: running.started_at,
+                ..lost_containers::unknown_termination()
+            });
             (said.ready, said.started) = (false, Some(false));
         }
     }
@@ -244,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_rejected_is_not_ready() {
+    fn a_rejected_pod_is_not_ready() {
         let ran = json!({"name": "c", "image": "", "imageID": "", "ready": true, "restartCount": 0, "state": {"running": {}}});
         let status = json!({"conditions": [{"type": "Ready", "status": "True"}], "containerStatuses": [ran]});
         let status = serde_json::from_value(status).ok();
@@ -252,14 +257,17 @@ mod tests {
         assert_eq!(said.conditions.unwrap_or_default()[0].status, "False");
         let container = &said.container_statuses.unwrap_or_default()[0];
         let state = container.state.clone().unwrap_or_default();
-        assert_eq!((container.ready, state.running, state.terminated), (false, None, Some(vanished::unseen_end())));
+        assert_eq!(
+            (container.ready, state.running, state.terminated),
+            (false, None, Some(lost_containers::unknown_termination()))
+        );
     }
 
     #[test]
     fn a_node_under_pressure_takes_few() {
         let tolerant = pod_of(json!({"tolerations": [{"operator": "Exists"}]}));
         let pods = [pod_of(json!({})), pod("1"), tolerant, pod_of(json!({"priority": 2_000_000_000}))];
-        let taken = |pressures: &[Pressure]| pods.each_ref().map(|pod| bears(pod, pressures).is_ok());
+        let taken = |pressures: &[Pressure]| pods.each_ref().map(|pod| check_pressure(pod, pressures).is_ok());
         assert_eq!(taken(&[]), [true; 4]);
         assert_eq!(taken(&[Pressure::Memory]), [false, true, true, true]);
         assert_eq!(taken(&[Pressure::Memory, Pressure::Disk]), [false, false, false, true]);
@@ -332,7 +340,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_critical_pod_has_room_made() {
+    fn only_a_critical_pod_preempts() {
         let (allocatable, running) = ([("cpu".to_owned(), Quantity("3".into()))].into(), [pod("2"), pod("1")]);
         let check = |cpu: &str, priority: i32, expected: &[&Pod]| {
             let mut new = pod(cpu);
@@ -346,7 +354,7 @@ mod tests {
     }
 
     #[test]
-    fn static_pods_get_their_room_and_their_ports_afterwards() {
+    fn static_pods_preempt_for_resources_and_ports() {
         let all = [("small", "1", 81), ("big", "2", 82), ("static", "1", 83), ("static too", "0", 81)];
         let [small, big, first, second] = all.map(|(uid, cpu, port)| {
             let container =
@@ -359,7 +367,7 @@ mod tests {
         });
         let check = |cpu: &str, pods: &[&Pod], expected: &[&Pod]| {
             let allocatable = [("cpu".to_owned(), Quantity(cpu.into()))].into();
-            assert_eq!(crowded_out(pods.iter().copied(), &allocatable), expected);
+            assert_eq!(victims_for_static_pods(pods.iter().copied(), &allocatable), expected);
         };
         check("4", &[&big, &small, &first], &[]);
         check("3", &[&big, &small, &first], &[&small]);
@@ -384,7 +392,7 @@ mod tests {
     }
 
     #[test]
-    fn another_system_and_pages_that_the_node_lacks() {
+    fn another_os_and_missing_huge_pages_are_rejected() {
         let reason = |spec| {
             admit(&crate::testing::pod_of(spec), [].into_iter(), &BTreeMap::new(), None, &[])
                 .expect_err("refused")
@@ -398,7 +406,7 @@ mod tests {
     }
 
     #[test]
-    fn who_will_be_refused_takes_no_room_however_much_it_asks_for() {
+    fn a_pod_that_will_be_rejected_is_not_counted() {
         let room = BTreeMap::from([("memory".to_owned(), Quantity("3Mi".into()))]);
         let [a, b, c, d] = [("a", "1Mi"), ("b", "7Ei"), ("c", "1Mi"), ("d", "1Mi")].map(|(name, memory)| {
             let mut pod = crate::testing::pod_of(
@@ -408,7 +416,8 @@ mod tests {
             pod
         });
         assert_eq!(
-            ahead_of(&c, Vec::new(), vec![&d, &b, &a], |pod, beside| fits(pod, beside.iter().copied(), &room).is_ok()),
+            counted_pods(&c, Vec::new(), vec![&d, &b, &a], |pod, beside| fits(pod, beside.iter().copied(), &room)
+                .is_ok()),
             [&a]
         );
     }

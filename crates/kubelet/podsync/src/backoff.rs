@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
 
-const FORGOTTEN: Duration = Duration::from_secs(600);
+const RESET_AFTER: Duration = Duration::from_secs(600);
 
 #[derive(Debug, Clone, Copy)]
 struct Entry {
@@ -38,10 +38,10 @@ impl Backoff {
         Backoff { initial: usual.initial.min(ceiling), ceiling, ..usual }
     }
 
-    /// Returns the key's entry, unless its last failure was more than [`FORGOTTEN`] before `event`.
+    /// Returns the key's entry, unless its last failure was more than [`RESET_AFTER`] before `event`.
     fn entry(&self, key: &str, event: Timestamp) -> Option<&Entry> {
         let entry = self.entries.get(key)?;
-        (event <= add(entry.updated, FORGOTTEN)).then_some(entry)
+        (event <= add(entry.updated, RESET_AFTER)).then_some(entry)
     }
 
     /// Returns the time of the next retry, or `None` if it need not wait. `event` is the time of the failure.
@@ -69,7 +69,7 @@ impl Backoff {
 
     /// Removes expired entries, for callers that never reset their keys.
     pub fn forget_old(&mut self, now: Timestamp) {
-        self.entries.retain(|_, entry| now <= add(entry.updated, FORGOTTEN));
+        self.entries.retain(|_, entry| now <= add(entry.updated, RESET_AFTER));
     }
 
     pub fn reset(&mut self, key: &str) {

@@ -4,24 +4,24 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{ContainerStatus, Pod, PodCondition};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
-use crate::memory::Memory;
 use crate::phase::Phase;
 use crate::pod;
 use crate::reason::Reason;
+use crate::sync_state::SyncState;
 
-struct Verdict {
+struct ConditionState {
     status: bool,
     reason: &'static str,
     message: String,
 }
 
-impl Verdict {
-    fn yes() -> Verdict {
-        Verdict { status: true, reason: "", message: String::new() }
+impl ConditionState {
+    fn yes() -> ConditionState {
+        ConditionState { status: true, reason: "", message: String::new() }
     }
 
-    fn no(reason: &'static str, message: String) -> Verdict {
-        Verdict { status: false, reason, message }
+    fn no(reason: &'static str, message: String) -> ConditionState {
+        ConditionState { status: false, reason, message }
     }
 }
 
@@ -37,7 +37,7 @@ pub fn all(
     let old = pod.status.as_ref().and_then(|s| s.conditions.as_deref()).unwrap_or_default();
     let containers = containers_ready(pod, phase, init, main);
     let ready = ready(old, pod, phase, &containers);
-    let sandbox = if sandbox_ready { Verdict::yes() } else { Verdict::no("", String::new()) };
+    let sandbox = if sandbox_ready { ConditionState::yes() } else { ConditionState::no("", String::new()) };
     let generation = pod.metadata.generation;
     let mut conditions = vec![
         condition(old, "PodReadyToStartContainers", sandbox, generation, now),
@@ -49,41 +49,45 @@ pub fn all(
         .iter()
         .find(|c| c.type_ == "PodScheduled")
         .map(|c| PodCondition { observed_generation: generation, ..c.clone() });
-    conditions.push(scheduled.unwrap_or_else(|| condition(old, "PodScheduled", Verdict::yes(), generation, now)));
+    conditions
+        .push(scheduled.unwrap_or_else(|| condition(old, "PodScheduled", ConditionState::yes(), generation, now)));
     conditions
 }
 
 /// The conditions that are present only while they are true.
-pub const PASSING: [&str; 2] = ["PodResizePending", "PodResizeInProgress"];
+pub const RESIZE_CONDITIONS: [&str; 2] = ["PodResizePending", "PodResizeInProgress"];
 
-pub fn resizes(pod: &Pod, memory: &Memory, in_progress: bool, now: Timestamp) -> Vec<PodCondition> {
+pub fn resizes(pod: &Pod, sync_state: &SyncState, in_progress: bool, now: Timestamp) -> Vec<PodCondition> {
     let old = pod.status.as_ref().and_then(|s| s.conditions.as_deref()).unwrap_or_default();
-    let one = |type_: &str| condition(old, type_, Verdict::yes(), pod.metadata.generation, now);
+    let one = |type_: &str| condition(old, type_, ConditionState::yes(), pod.metadata.generation, now);
     let waits = |why: &Reason| PodCondition {
         reason: Some(why.reason.clone()),
         message: Some(why.message.clone()),
-        ..one(PASSING[0])
+        ..one(RESIZE_CONDITIONS[0])
     };
     let goes_on = || PodCondition {
-        reason: memory.resize_failure.as_ref().map(|_| "Error".to_owned()),
-        message: memory.resize_failure.clone(),
-        ..one(PASSING[1])
+        reason: sync_state.resize_failure.as_ref().map(|_| "Error".to_owned()),
+        message: sync_state.resize_failure.clone(),
+        ..one(RESIZE_CONDITIONS[1])
     };
-    memory.unresized.iter().map(waits).chain(in_progress.then(goes_on)).collect()
+    sync_state.pending_resize.iter().map(waits).chain(in_progress.then(goes_on)).collect()
 }
 
 /// Returns the `AllContainersRestarting` condition, which is true until the first container has restarted.
 pub fn restarting(pod: &Pod, status: bool, now: Timestamp) -> PodCondition {
     let old = pod.status.as_ref().and_then(|s| s.conditions.as_deref()).unwrap_or_default();
-    let verdict =
-        Verdict { status, reason: if status { "RestartAllContainersStarted" } else { "" }, message: String::new() };
+    let verdict = ConditionState {
+        status,
+        reason: if status { "RestartAllContainersStarted" } else { "" },
+        message: String::new(),
+    };
     condition(old, "AllContainersRestarting", verdict, pod.metadata.generation, now)
 }
 
 /// Returns the `DisruptionTarget` condition if `why` is a disruption by the node, such as an eviction or a preemption.
 pub fn disrupted(pod: &Pod, why: &Reason, now: Timestamp) -> Option<PodCondition> {
     let old = pod.status.as_ref().and_then(|s| s.conditions.as_deref()).unwrap_or_default();
-    let told = Verdict { status: true, reason: "TerminationByKubelet", message: why.message.clone() };
+    let told = ConditionState { status: true, reason: "TerminationByKubelet", message: why.message.clone() };
     let one = || condition(old, "DisruptionTarget", told, pod.metadata.generation, now);
     // An eviction for exceeding the pod's own limit is not a disruption.
     (why.message.starts_with(crate::victim::LOW)
@@ -96,7 +100,7 @@ pub fn disrupted(pod: &Pod, why: &Reason, now: Timestamp) -> Option<PodCondition
 fn condition(
     old: &[PodCondition],
     type_: &str,
-    verdict: Verdict,
+    verdict: ConditionState,
     generation: Option<i64>,
     now: Timestamp,
 ) -> PodCondition {
@@ -127,7 +131,7 @@ pub(crate) fn was_initialized(pod: &Pod) -> bool {
     pod::init_containers(pod).is_empty() || old.any(|c| c.type_ == "Initialized" && c.status == "True")
 }
 
-fn initialized(pod: &Pod, phase: Phase, init: &[ContainerStatus]) -> Verdict {
+fn initialized(pod: &Pod, phase: Phase, init: &[ContainerStatus]) -> ConditionState {
     let incomplete: Vec<&str> = pod::init_containers(pod)
         .iter()
         .filter(|spec| {
@@ -138,19 +142,19 @@ fn initialized(pod: &Pod, phase: Phase, init: &[ContainerStatus]) -> Verdict {
         .map(|spec| spec.name.as_str())
         .collect();
     if phase == Phase::Succeeded {
-        return Verdict { status: true, reason: "PodCompleted", message: String::new() };
+        return ConditionState { status: true, reason: "PodCompleted", message: String::new() };
     }
     // As upstream, the condition stays true while init containers run again.
     if incomplete.is_empty() || phase == Phase::Running || was_initialized(pod) {
-        return Verdict::yes();
+        return ConditionState::yes();
     }
-    Verdict::no("ContainersNotInitialized", format!("containers with incomplete status: {}", list(&incomplete)))
+    ConditionState::no("ContainersNotInitialized", format!("containers with incomplete status: {}", list(&incomplete)))
 }
 
-fn containers_ready(pod: &Pod, phase: Phase, init: &[ContainerStatus], main: &[ContainerStatus]) -> Verdict {
+fn containers_ready(pod: &Pod, phase: Phase, init: &[ContainerStatus], main: &[ContainerStatus]) -> ConditionState {
     match phase {
-        Phase::Succeeded => return Verdict::no("PodCompleted", String::new()),
-        Phase::Failed => return Verdict::no("PodFailed", String::new()),
+        Phase::Succeeded => return ConditionState::no("PodCompleted", String::new()),
+        Phase::Failed => return ConditionState::no("PodFailed", String::new()),
         _ => {}
     }
     let sidecars = pod::init_containers(pod).iter().filter(|c| pod::is_sidecar(c)).map(|c| (c, init));
@@ -168,12 +172,12 @@ fn containers_ready(pod: &Pod, phase: Phase, init: &[ContainerStatus], main: &[C
         .filter(|(_, names)| !names.is_empty())
         .map(|(kind, names)| format!("containers with {kind} status: {}", list(names)))
         .collect();
-    if parts.is_empty() { Verdict::yes() } else { Verdict::no("ContainersNotReady", parts.join(", ")) }
+    if parts.is_empty() { ConditionState::yes() } else { ConditionState::no("ContainersNotReady", parts.join(", ")) }
 }
 
-fn ready(old: &[PodCondition], pod: &Pod, phase: Phase, containers: &Verdict) -> Verdict {
+fn ready(old: &[PodCondition], pod: &Pod, phase: Phase, containers: &ConditionState) -> ConditionState {
     if !containers.status || phase.is_terminal() {
-        return Verdict { status: false, reason: containers.reason, message: containers.message.clone() };
+        return ConditionState { status: false, reason: containers.reason, message: containers.message.clone() };
     }
     let gates = pod.spec.as_ref().and_then(|s| s.readiness_gates.as_deref()).unwrap_or_default();
     let missing: Vec<String> = gates
@@ -189,5 +193,9 @@ fn ready(old: &[PodCondition], pod: &Pod, phase: Phase, containers: &Verdict) ->
             }
         })
         .collect();
-    if missing.is_empty() { Verdict::yes() } else { Verdict::no("ReadinessGatesNotReady", missing.join(", ")) }
+    if missing.is_empty() {
+        ConditionState::yes()
+    } else {
+        ConditionState::no("ReadinessGatesNotReady", missing.join(", "))
+    }
 }

@@ -12,7 +12,7 @@ use crate::{pod, quantity};
 pub type Set = BTreeSet<u32>;
 
 /// An upper bound on CPU numbers, above what any kernel supports.
-const MOST: u32 = 1 << 16;
+const MAX_CPUS: u32 = 1 << 16;
 
 /// The socket and core of each CPU.
 pub type Topology = BTreeMap<u32, (u32, u32)>;
@@ -23,7 +23,7 @@ pub fn parse(text: &str) -> Option<Set> {
     for part in text.trim().split(',').filter(|part| !part.is_empty()) {
         let (first, last) = part.split_once('-').unwrap_or((part, part));
         let (first, last): (u32, u32) = (first.trim().parse().ok()?, last.trim().parse().ok()?);
-        (first <= last && last < MOST).then(|| all.extend(first..=last))?;
+        (first <= last && last < MAX_CPUS).then(|| all.extend(first..=last))?;
     }
     Some(all)
 }
@@ -54,7 +54,7 @@ pub fn take(count: usize, free: &Set, topology: &Topology) -> Option<Set> {
 }
 
 /// Returns the CPU request of a container, if it is a positive whole number.
-pub fn whole(container: &Container) -> Option<usize> {
+pub fn integer_request(container: &Container) -> Option<usize> {
     let milli = quantity::milli(container.resources.as_ref()?.requests.as_ref()?.get("cpu")?);
     usize::try_from(milli / 1000).ok().filter(|count| *count > 0 && milli % 1000 == 0)
 }
@@ -62,7 +62,11 @@ pub fn whole(container: &Container) -> Option<usize> {
 /// Returns the number of exclusive CPUs of each container.
 pub(crate) fn counts(of: &Pod) -> Vec<Option<usize>> {
     let is_guaranteed = qos::class(of) == Qos::Guaranteed;
-    pod::init_containers(of).iter().chain(pod::containers(of)).map(|c| whole(c).filter(|_| is_guaranteed)).collect()
+    pod::init_containers(of)
+        .iter()
+        .chain(pod::containers(of))
+        .map(|c| integer_request(c).filter(|_| is_guaranteed))
+        .collect()
 }
 
 pub fn is_exclusive(of: &Pod) -> bool {

@@ -13,26 +13,26 @@ pub fn is_extended(name: &str) -> bool {
 
 /// One container's request for devices of one resource.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Need<'a> {
+pub struct DeviceRequest<'a> {
     pub container: &'a str,
     pub resource: &'a str,
     pub count: usize,
     /// Whether this is an init container that exits before the next container starts, which can then reuse its devices.
-    pub is_passing: bool,
+    pub is_init: bool,
 }
 
 /// Returns the device requests of a pod, in the order in which its containers start.
-pub fn needs(of: &Pod) -> Vec<Need<'_>> {
+pub fn needs(of: &Pod) -> Vec<DeviceRequest<'_>> {
     let init = pod::init_containers(of).iter().map(|init| (init, !pod::is_sidecar(init)));
     let all = init.chain(pod::containers(of).iter().map(|main| (main, false)));
-    all.flat_map(|(container, is_passing)| needs_of(container, is_passing)).collect()
+    all.flat_map(|(container, is_init)| needs_of(container, is_init)).collect()
 }
 
-fn needs_of(container: &Container, is_passing: bool) -> impl Iterator<Item = Need<'_>> {
+fn needs_of(container: &Container, is_init: bool) -> impl Iterator<Item = DeviceRequest<'_>> {
     let limits = container.resources.iter().flat_map(|resources| resources.limits.iter().flatten());
     limits.filter(|(name, _)| is_extended(name)).filter_map(move |(resource, amount)| {
         let count = usize::try_from(quantity::value(amount)).ok().filter(|count| *count > 0)?;
-        Some(Need { container: &container.name, resource, count, is_passing })
+        Some(DeviceRequest { container: &container.name, resource, count, is_init })
     })
 }
 
@@ -58,7 +58,7 @@ mod tests {
         let pod = pod_of(json!({
             "initContainers": [{"name": "i", "resources": asks}, {"name": "s", "restartPolicy": "Always", "resources": asks}],
             "containers": [{"name": "a", "resources": asks}]}));
-        let found: Vec<_> = needs(&pod).iter().map(|need| (need.container, need.count, need.is_passing)).collect();
+        let found: Vec<_> = needs(&pod).iter().map(|need| (need.container, need.count, need.is_init)).collect();
         assert_eq!(found, [("i", 2, true), ("s", 2, false), ("a", 2, false)]);
     }
 

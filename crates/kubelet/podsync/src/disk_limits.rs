@@ -76,7 +76,7 @@ mod tests {
     use crate::testing::pod_of;
 
     #[test]
-    fn who_writes_too_much() {
+    fn exceeded_limits_cause_an_eviction() {
         let limited = |name: &str| json!({"name": name, "image": "i", "resources": {"limits": {RESOURCE: "1Ki"}}});
         let pod = pod_of(json!({
             "containers": [limited("a"), limited("b")],

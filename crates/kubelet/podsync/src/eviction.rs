@@ -98,7 +98,7 @@ pub struct Crossed {
 
 /// The state of the thresholds between two observations.
 #[derive(Debug, Clone, Default)]
-pub struct Watch {
+pub struct ThresholdState {
     since: BTreeMap<(Signal, bool), Timestamp>,
     /// The thresholds that currently cause evictions. Only they apply their minimum reclaim.
     met: BTreeSet<(Signal, bool)>,
@@ -154,10 +154,10 @@ fn threshold(
     })
 }
 
-impl Watch {
+impl ThresholdState {
     /// Records an observation. Returns the pressure conditions that hold now or held within `transition`, and the
     /// thresholds that require evictions. Signals that are missing from `levels` are skipped.
-    pub fn look(
+    pub fn observe(
         &mut self,
         thresholds: &Thresholds,
         levels: &BTreeMap<Signal, Level>,
@@ -254,7 +254,7 @@ mod tests {
         let check = |config: &[(&str, &str)], signal: Signal, available: u64, expected: &[Pressure]| {
             let thresholds = hard(&map(config)).expect("valid");
             let levels = [(signal, Level { available, capacity: 1000 })].into();
-            let (pressures, due) = Watch::default().look(&thresholds, &levels, Duration::ZERO, at(0));
+            let (pressures, due) = ThresholdState::default().observe(&thresholds, &levels, Duration::ZERO, at(0));
             assert_eq!(pressures, expected, "{config:?} {signal:?} {available}");
             assert_eq!(due.is_empty(), expected.is_empty());
         };
@@ -280,10 +280,10 @@ mod tests {
         let soft_grace = BTreeMap::from([("memory.available".to_owned(), Duration::from_secs(30))]);
         let config = Config { soft: Some(&soft), soft_grace, minimum_reclaim: Some(&reclaim), hard: None };
         let thresholds = Thresholds::parse(&config).expect("valid");
-        let mut watch = Watch::default();
+        let mut watch = ThresholdState::default();
         let mut check = |second: i64, available: u64, pressed: bool, due: Option<u64>| {
             let levels = [(Signal::MemoryAvailable, Level { available, capacity: 1000 })].into();
-            let (pressures, crossed) = watch.look(&thresholds, &levels, Duration::from_secs(300), at(second));
+            let (pressures, crossed) = watch.observe(&thresholds, &levels, Duration::from_secs(300), at(second));
             assert_eq!((!pressures.is_empty(), crossed.first().map(|c| c.threshold)), (pressed, due), "{second}");
         };
         check(0, 100, false, None);
@@ -306,12 +306,13 @@ mod tests {
     fn a_lasting_shortage_does_not_hide_another() {
         let signals = [Signal::NodefsAvailable, Signal::NodefsInodesFree];
         let levels = signals.map(|signal| (signal, Level { available: 0, capacity: 1000 })).into();
-        let (_, due) = Watch::default().look(&hard(&defaults()).expect("valid"), &levels, Duration::ZERO, at(0));
+        let (_, due) =
+            ThresholdState::default().observe(&hard(&defaults()).expect("valid"), &levels, Duration::ZERO, at(0));
         assert_eq!(Vec::from_iter(due.iter().map(|crossed| crossed.signal)), signals);
     }
 
     #[test]
-    fn what_is_kept_from_pods() {
+    fn hard_thresholds_reduce_allocatable() {
         let thresholds = hard(&defaults()).expect("valid");
         assert_eq!(thresholds.kept(Signal::MemoryAvailable, 1 << 30), 100 << 20);
         assert_eq!(thresholds.kept(Signal::NodefsAvailable, 1000), 100);

@@ -22,7 +22,7 @@ pub struct Ages {
 
 /// When each image was first seen and last used. It is not persisted, so the times start again at a kubelet restart.
 #[derive(Debug, Clone, Default)]
-pub struct Ledger {
+pub struct ImageRecords {
     begun: Option<Timestamp>,
     images: BTreeMap<String, Times>,
 }
@@ -33,9 +33,9 @@ struct Times {
     used: Option<Timestamp>,
 }
 
-impl Ledger {
+impl ImageRecords {
     /// Records which images exist and which are in use.
-    pub fn note(&mut self, images: &[Image], in_use: &BTreeSet<String>, now: Timestamp) {
+    pub fn observe(&mut self, images: &[Image], in_use: &BTreeSet<String>, now: Timestamp) {
         self.begun.get_or_insert(now);
         self.images.retain(|id, _| images.iter().any(|image| image.id == *id));
         for image in images {
@@ -46,7 +46,7 @@ impl Ledger {
         }
     }
 
-    /// Returns the images to remove, in order, to free `wanted` bytes. Images in use at the last observation are kept.
+    /// Returns the images to remove, in order, to free `bytes_to_free` bytes. Images in use at the last observation are kept.
     pub fn choose<'a>(&self, images: &'a [Image], wanted: u64, ages: Ages, now: Timestamp) -> Vec<&'a Image> {
         let older = |since: Timestamp, age: Duration| {
             now.duration_since(since) >= SignedDuration::try_from(age).unwrap_or(SignedDuration::MAX)
@@ -71,7 +71,7 @@ impl Ledger {
 }
 
 /// Returns the bytes to free to get down to `low` percent usage, if usage is above `high` percent.
-pub fn wanted(capacity: u64, available: u64, high: u8, low: u8) -> u64 {
+pub fn bytes_to_free(capacity: u64, available: u64, high: u8, low: u8) -> u64 {
     let share = |percent: u8| capacity / 100 * u64::from(percent);
     let used = capacity.saturating_sub(available);
     if high >= 100 || used < share(high) { 0 } else { used.saturating_sub(share(low)) }
@@ -86,10 +86,10 @@ mod tests {
         let at = |minute: i64| Timestamp::from_second(minute * 60).expect("in range");
         let images = ["a", "b", "c", "young"].map(|id| Image { id: id.into(), bytes: 10 });
         let used = |ids: &[&str]| ids.iter().map(|id| (*id).to_owned()).collect::<BTreeSet<_>>();
-        let mut ledger = Ledger::default();
-        ledger.note(&images[..3], &used(&["a", "c"]), at(0));
-        ledger.note(&images[..3], &used(&["a"]), at(10));
-        ledger.note(&images, &used(&["a"]), at(20));
+        let mut ledger = ImageRecords::default();
+        ledger.observe(&images[..3], &used(&["a", "c"]), at(0));
+        ledger.observe(&images[..3], &used(&["a"]), at(10));
+        ledger.observe(&images, &used(&["a"]), at(20));
         let check = |wanted: u64, maximum: u64, expected: &[&str]| {
             let ages = Ages { minimum: Duration::from_secs(120), maximum: Duration::from_secs(maximum * 60) };
             let found: Vec<_> = ledger.choose(&images, wanted, ages, at(20)).iter().map(|i| i.id.as_str()).collect();
@@ -104,18 +104,18 @@ mod tests {
     }
 
     #[test]
-    fn what_is_found_at_the_start_may_go_at_once_if_room_is_wanted() {
+    fn images_found_at_startup_have_no_minimum_age() {
         let (images, mut ledger, now) =
-            ([Image { id: "a".into(), bytes: 1 }], Ledger::default(), Timestamp::UNIX_EPOCH);
-        ledger.note(&images, &BTreeSet::new(), now);
+            ([Image { id: "a".into(), bytes: 1 }], ImageRecords::default(), Timestamp::UNIX_EPOCH);
+        ledger.observe(&images, &BTreeSet::new(), now);
         let ages = Ages { minimum: Duration::from_secs(120), maximum: Duration::from_secs(600) };
         assert_eq!([0, 1].map(|wanted| ledger.choose(&images, wanted, ages, now).len()), [0, 1]);
     }
 
     #[test]
-    fn how_much_has_to_go() {
-        assert_eq!(wanted(1000, 160, 85, 80), 0);
-        assert_eq!(wanted(1000, 140, 85, 80), 60);
-        assert_eq!(wanted(1000, 0, 100, 80), 0, "turned off");
+    fn bytes_to_free_follow_the_thresholds() {
+        assert_eq!(bytes_to_free(1000, 160, 85, 80), 0);
+        assert_eq!(bytes_to_free(1000, 140, 85, 80), 60);
+        assert_eq!(bytes_to_free(1000, 0, 100, 80), 0, "turned off");
     }
 }

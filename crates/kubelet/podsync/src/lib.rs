@@ -1,6 +1,6 @@
 //! The kubelet's decisions about one pod, as pure functions.
 //!
-//! `(pod, runtime state, probe results, memory, now) -> plan and status`. Nothing here reads a clock, a file or a
+//! `(pod, runtime state, probe results, sync state, now) -> plan and status`. Nothing here reads a clock, a file or a
 //! socket. The kubelet's pod worker supplies the input and carries out the plan.
 
 mod actions;
@@ -16,7 +16,7 @@ pub mod expand;
 pub mod image_gc;
 pub mod image_name;
 pub mod labels;
-pub mod memory;
+mod lost_containers;
 pub mod memory_qos;
 pub mod newer_fields;
 pub mod phase;
@@ -34,21 +34,21 @@ pub mod runtime;
 pub mod shutdown;
 pub mod status;
 pub mod swap;
+pub mod sync_state;
 pub mod sysctl;
 pub mod transitions;
-mod vanished;
 pub mod victim;
 pub mod volume_pressure;
 
 pub use actions::{Job, Kill, Part, Plan, Start};
 pub use backoff::Backoff;
-pub use memory::Memory;
 pub use plan::{Input, Stage, plan};
-pub use probe::{Outcome, Probed};
+pub use probe::{Outcome, ProbeResults};
 pub use reason::Reason;
-pub use resize::{Group, Resize};
+pub use resize::{PodCgroup, Resize};
 pub use runtime::{Container, Exit, PodRuntime, Sandbox, State};
 pub use status::status;
+pub use sync_state::SyncState;
 
 #[cfg(test)]
 pub(crate) mod testing;

@@ -49,7 +49,7 @@ fn init(pod: &Pod, statuses: &[ContainerStatus]) -> (bool, bool) {
         let code = status.and_then(|s| exit_code(s.state.as_ref()).or_else(|| lost(s)));
         match code {
             Some(0) => {}
-            Some(code) if !restart::follows(pod, spec, code) => failed = true,
+            Some(code) if !restart::should_restart(pod, spec, code) => failed = true,
             _ => pending = true,
         }
     }
@@ -71,12 +71,12 @@ pub fn phase(pod: &Pod, init_statuses: &[ContainerStatus], statuses: &[Container
         } else if let Some(code) = exit_code(state) {
             stopped += 1;
             succeeded += i32::from(code == 0);
-            returning += i32::from(restart::follows(pod, spec, code));
+            returning += i32::from(restart::should_restart(pod, spec, code));
         } else if exit_code(status.last_state.as_ref()).is_some() {
             stopped += 1;
             let (code, policy) =
                 (exit_code(status.last_state.as_ref()).unwrap_or_default(), restart::policy(pod, spec));
-            returning += i32::from(restart::follows(pod, spec, code) || policy != pod::RestartPolicy::Never);
+            returning += i32::from(restart::should_restart(pod, spec, code) || policy != pod::RestartPolicy::Never);
         } else {
             waiting += 1;
         }

@@ -11,17 +11,17 @@ use k8s_openapi::api::core::v1::{Container as Spec, ContainerStatus, Pod};
 
 use crate::actions::{Job, Kill, Part, Plan, Start};
 use crate::duration;
-use crate::memory::Memory;
+use crate::lost_containers;
 use crate::pod::{self, RestartPolicy};
-use crate::probe::{Outcome, Probed};
+use crate::probe::{Outcome, ProbeResults};
 use crate::reason::Reason;
-use crate::resize::{self, Group};
-use crate::restart::{self, Cut};
+use crate::resize::{self, PodCgroup};
+use crate::restart::{self, RestartAll};
 use crate::runtime::{Container, PodRuntime, Sandbox, State};
-use crate::vanished;
+use crate::sync_state::SyncState;
 
 /// How often a deferred resize is retried.
-const DEFERRED: SignedDuration = SignedDuration::from_secs(10);
+const DEFERRED_RESIZE_RETRY: SignedDuration = SignedDuration::from_secs(10);
 
 /// Whether the pod should run or terminate.
 #[derive(Debug, Clone, PartialEq)]
@@ -38,15 +38,17 @@ pub struct Input<'a> {
     pub pod: &'a Pod,
     pub stage: &'a Stage,
     pub runtime: &'a PodRuntime,
-    pub memory: &'a Memory,
+    pub sync_state: &'a SyncState,
     /// The probe results by container ID.
-    pub probes: &'a BTreeMap<String, Probed>,
+    pub probes: &'a BTreeMap<String, ProbeResults>,
     pub now: Timestamp,
 }
 
 pub fn plan(input: &Input) -> Plan {
-    let input =
-        &Input { runtime: &vanished::restored(input.pod, input.runtime, &input.memory.seen, input.now), ..*input };
+    let input = &Input {
+        runtime: &lost_containers::with_lost_instances(input.pod, input.runtime, &input.sync_state.seen, input.now),
+        ..*input
+    };
     let mut plan = Plan::default();
     match input.stage {
         Stage::Terminate { grace_seconds, .. } => tear_down(input, &mut plan, *grace_seconds, ""),
@@ -55,7 +57,7 @@ pub fn plan(input: &Input) -> Plan {
     if awaiting_restart(input).any(Container::is_running) {
         // The pod's cgroup cannot shrink below a container that still has its old limits.
         plan.resizes.clear();
-        plan.regroup = false;
+        plan.resizes_pod_cgroup = false;
     }
     collect_garbage(input, &mut plan);
     plan
@@ -66,7 +68,7 @@ pub(crate) fn awaiting_restart<'a>(input: &'a Input) -> impl Iterator<Item = &'a
     let sidecars = pod::init_containers(input.pod).iter().filter(|spec| pod::is_sidecar(spec));
     sidecars.chain(pod::containers(input.pod)).filter(|spec| spec.resize_policy.is_some()).filter_map(|spec| {
         let latest = input.runtime.latest(&spec.name)?;
-        let will_run = latest.is_running() || input.memory.restarting.contains(&latest.id);
+        let will_run = latest.is_running() || input.sync_state.restarting.contains(&latest.id);
         (will_run && resize::needs_restart(spec, latest)).then_some(latest)
     })
 }
@@ -85,7 +87,9 @@ pub fn is_past_deadline(pod: &Pod, runtime: &PodRuntime, now: Timestamp) -> bool
     let Some(end) = deadline(pod).filter(|end| *end <= now) else { return false };
     let finished_in_time = |spec: &Spec| {
         let exit = runtime.latest(&spec.name).and_then(Container::exit);
-        exit.is_some_and(|exit| exit.finished_at.is_some_and(|at| at < end) && !restart::follows(pod, spec, exit.code))
+        exit.is_some_and(|exit| {
+            exit.finished_at.is_some_and(|at| at < end) && !restart::should_restart(pod, spec, exit.code)
+        })
     };
     runtime.any_running() || !pod::containers(pod).iter().all(finished_in_time)
 }
@@ -94,22 +98,22 @@ fn run(input: &Input, plan: &mut Plan) {
     if let Some(end) = deadline(input.pod).filter(|end| *end > input.now) {
         plan.wake(end);
     }
-    if input.memory.unresized.as_ref().is_some_and(|why| why.reason == "Deferred") {
-        plan.wake(input.now + DEFERRED);
+    if input.sync_state.pending_resize.as_ref().is_some_and(|why| why.reason == "Deferred") {
+        plan.wake(input.now + DEFERRED_RESIZE_RETRY);
     }
     match input.runtime.current_sandbox(pod::host_network(input.pod)) {
         Some(sandbox) => run_in(input, plan, sandbox),
-        None => renew_sandbox(input, plan),
+        None => replace_sandbox(input, plan),
     }
 }
 
 /// Plans for a pod without a usable sandbox: stops the old one and its containers, then creates a new one.
-fn renew_sandbox(input: &Input, plan: &mut Plan) {
+fn replace_sandbox(input: &Input, plan: &mut Plan) {
     let first = first_starts(input);
     let ended = first.is_empty();
     if !ended {
         // A sandbox that a job is still creating is not ready either.
-        plan.lost_sandbox = input.runtime.sandboxes.first().filter(|_| !input.memory.busy).map(|s| s.id.clone());
+        plan.lost_sandbox = input.runtime.sandboxes.first().filter(|_| !input.sync_state.busy).map(|s| s.id.clone());
         plan.displaced = displaced(input);
     }
     if ended || input.runtime.any_running() || unstopped(input).next().is_some() {
@@ -128,13 +132,13 @@ fn first_starts(input: &Input) -> Vec<Start> {
     }
     let is_new = input.runtime.sandboxes.is_empty()
         || input.runtime.containers.is_empty()
-        || is_beginning_again(input)
-        || goes_on_initializing(input);
+        || is_restarting_all(input)
+        || retries_init_container(input);
     let wanted = |spec: &&Spec| {
         let latest = input.runtime.latest(&spec.name);
         match latest.map(|c| (c, &c.state)) {
-            Some((c, _)) if is_void(input, c) || is_recalled(input, spec, c) => true,
-            Some((_, State::Exited(exit))) => restart::follows(input.pod, spec, exit.code),
+            Some((c, _)) if is_superseded(input, c) || must_restart(input, spec, c) => true,
+            Some((_, State::Exited(exit))) => restart::should_restart(input.pod, spec, exit.code),
             Some((c, State::Created)) if c.restart_count > 0 => true,
             _ => is_new || restart::policy(input.pod, spec) != RestartPolicy::Never,
         }
@@ -147,20 +151,20 @@ fn first_starts(input: &Input) -> Vec<Start> {
 }
 
 /// Returns whether the last container that was started is an init container that its policy or rules will restart.
-fn goes_on_initializing(input: &Input) -> bool {
+fn retries_init_container(input: &Input) -> bool {
     let all = pod::init_containers(input.pod).iter().chain(pod::containers(input.pod));
     let Some((spec, last)) = all.rev().find_map(|spec| Some((spec, input.runtime.latest(&spec.name)?))) else {
         return false;
     };
     let by_itself = || restart::policy(input.pod, spec) != RestartPolicy::Never;
-    let returns = last.exit().map_or_else(by_itself, |exit| restart::follows(input.pod, spec, exit.code));
-    restart::is_plain_init(input.pod, spec) && (returns || is_recalled(input, spec, last))
+    let returns = last.exit().map_or_else(by_itself, |exit| restart::should_restart(input.pod, spec, exit.code));
+    restart::is_plain_init(input.pod, spec) && (returns || must_restart(input, spec, last))
 }
 
 /// Returns the sandboxes that may still hold an IP address, netfilter rules or a process.
 fn unstopped<'a>(input: &Input<'a>) -> impl Iterator<Item = &'a Sandbox> + use<'a> {
-    let memory = input.memory;
-    input.runtime.sandboxes.iter().filter(|s| s.ready || !memory.stopped.contains(&s.id))
+    let sync_state = input.sync_state;
+    input.runtime.sandboxes.iter().filter(|s| s.ready || !sync_state.stopped.contains(&s.id))
 }
 
 /// Returns the containers that still run in a lost sandbox. The back-off of each counts from its previous crash, if
@@ -171,39 +175,40 @@ fn displaced(input: &Input) -> BTreeMap<String, Option<Timestamp>> {
 }
 
 /// Returns whether the instance predates the last `RestartAllContainers` action, and so has to be replaced.
-pub(crate) fn is_void(input: &Input, container: &Container) -> bool {
-    Cut::of(input.pod, input.runtime).is_some_and(|cut| cut.voids(container))
+pub(crate) fn is_superseded(input: &Input, container: &Container) -> bool {
+    RestartAll::of(input.pod, input.runtime).is_some_and(|trigger| trigger.supersedes(container))
 }
 
-pub(crate) fn is_beginning_again(input: &Input) -> bool {
-    Cut::of(input.pod, input.runtime).is_some_and(|cut| cut.is_open(input.pod, input.runtime))
+pub(crate) fn is_restarting_all(input: &Input) -> bool {
+    RestartAll::of(input.pod, input.runtime).is_some_and(|trigger| trigger.is_in_progress(input.pod, input.runtime))
 }
 
 /// Returns whether an init container has failed and will not be restarted.
 pub(crate) fn has_failed_to_initialize(input: &Input) -> bool {
     pod::init_containers(input.pod).iter().any(|spec| {
-        let latest = input.runtime.latest(&spec.name).filter(|c| !is_displaced(input, c) && !is_void(input, c));
+        let latest = input.runtime.latest(&spec.name).filter(|c| !is_displaced(input, c) && !is_superseded(input, c));
         latest
             .and_then(Container::exit)
-            .is_some_and(|exit| exit.code != 0 && !restart::follows(input.pod, spec, exit.code))
+            .is_some_and(|exit| exit.code != 0 && !restart::should_restart(input.pod, spec, exit.code))
     })
 }
 
 /// Returns whether the instance is restarted regardless of its exit code. That is so if it was stopped for a restart or
 /// displaced, or if the pod's status already reports it as waiting for one.
-pub(crate) fn is_recalled(input: &Input, spec: &Spec, container: &Container) -> bool {
+pub(crate) fn must_restart(input: &Input, spec: &Spec, container: &Container) -> bool {
     let waits = |said: &ContainerStatus| {
         let last = said.last_state.as_ref().and_then(|last| last.terminated.as_ref()?.container_id.as_ref());
-        let is_after_it = vanished::id(said) == container.id && last.is_some() && last == said.container_id.as_ref();
+        let is_after_it =
+            lost_containers::id(said) == container.id && last.is_some() && last == said.container_id.as_ref();
         is_after_it && said.state.as_ref().is_some_and(|state| state.waiting.is_some())
     };
-    input.memory.restarting.contains(&container.id)
-        || vanished::reports(input.pod).any(waits)
+    input.sync_state.restarting.contains(&container.id)
+        || lost_containers::container_statuses(input.pod).any(waits)
         || (is_displaced(input, container) && restart::policy(input.pod, spec) != RestartPolicy::Never)
 }
 
 fn is_displaced(input: &Input, container: &Container) -> bool {
-    input.memory.displaced.contains_key(&container.id)
+    input.sync_state.displaced.contains_key(&container.id)
 }
 
 /// Returns when the container's newest exited instance finished.
@@ -214,7 +219,7 @@ fn last_exit(input: &Input, name: &str) -> Option<Timestamp> {
 
 fn start(input: &Input, spec: &Spec) -> Start {
     let latest = input.runtime.latest(&spec.name);
-    let displaced = latest.and_then(|c| input.memory.displaced.get(&c.id).copied());
+    let displaced = latest.and_then(|c| input.sync_state.displaced.get(&c.id).copied());
     Start {
         name: spec.name.clone(),
         restart_count: latest.map_or(0, |c| c.restart_count + 1),
@@ -224,51 +229,53 @@ fn start(input: &Input, spec: &Spec) -> Start {
 }
 
 fn propose(input: &Input, plan: &mut Plan, mut job: Job) {
-    job.start.retain(|start| !is_held_back(input, plan, start));
-    if input.memory.busy || (job.create_sandbox.is_none() && job.start.is_empty()) {
+    job.start.retain(|start| !is_backed_off(input, plan, start));
+    if input.sync_state.busy || (job.create_sandbox.is_none() && job.start.is_empty()) {
         return;
     }
-    match input.memory.retry_at.filter(|at| *at > input.now) {
+    match input.sync_state.retry_at.filter(|at| *at > input.now) {
         Some(at) => plan.wake(at),
         None => plan.job = Some(job),
     }
 }
 
 /// Returns whether a crash or image pull back-off delays the start, and adds that to the plan.
-fn is_held_back(input: &Input, plan: &mut Plan, start: &Start) -> bool {
-    let (name, memory) = (&start.name, input.memory);
-    if memory.launching.contains(name) {
+fn is_backed_off(input: &Input, plan: &mut Plan, start: &Start) -> bool {
+    let (name, sync_state) = (&start.name, input.sync_state);
+    if sync_state.launching.contains(name) {
         return false;
     }
-    let crash =
-        start.crashed_at.filter(|_| !memory.lacks_image(name)).and_then(|at| memory.crashes.until(name, at, input.now));
+    let crash = start
+        .crashed_at
+        .filter(|_| !sync_state.lacks_image(name))
+        .and_then(|at| sync_state.crashes.until(name, at, input.now));
     if let Some(until) = crash {
-        let (delay, full) = (duration::go(memory.crashes.delay(name)), pod::full_name(input.pod));
+        let (delay, full) = (duration::go(sync_state.crashes.delay(name)), pod::full_name(input.pod));
         let message = format!("back-off {delay} restarting failed container={name} pod={full}");
         hold(plan, name, Reason::new("CrashLoopBackOff", message), until);
         return true;
     }
-    let Some(until) = memory.pulls.until_since_update(name, input.now) else { return false };
+    let Some(until) = sync_state.pulls.until_since_update(name, input.now) else { return false };
     let image = pod::container(input.pod, name).and_then(|c| c.image).unwrap_or_default();
-    let cause = memory.failures.get(name).map_or_else(String::new, |f| format!(": {}: {}", f.reason, f.message));
+    let cause = sync_state.failures.get(name).map_or_else(String::new, |f| format!(": {}: {}", f.reason, f.message));
     hold(plan, name, Reason::new("ImagePullBackOff", format!("Back-off pulling image {image:?}{cause}")), until);
     true
 }
 
 fn hold(plan: &mut Plan, name: &str, reason: Reason, until: Timestamp) {
-    plan.held_back.push((name.to_owned(), reason.clone()));
+    plan.backed_off.push((name.to_owned(), reason.clone()));
     plan.waiting.insert(name.to_owned(), reason);
     plan.wake(until);
 }
 
 fn run_in(input: &Input, plan: &mut Plan, sandbox: &Sandbox) {
     let is_debugger = |c: &Container| pod::ephemeral_containers(input.pod).iter().any(|spec| spec.name == c.name);
-    let void = input.runtime.containers.iter().filter(|c| c.may_run() && is_void(input, c) && !is_debugger(c));
+    let void = input.runtime.containers.iter().filter(|c| c.may_run() && is_superseded(input, c) && !is_debugger(c));
     let void: Vec<&Container> = void.collect();
     if !void.is_empty() {
         return void.into_iter().for_each(|c| kill(input, plan, c, 0, ""));
     }
-    let Initialized { starts, done, failed } = init_containers(input, plan, sandbox);
+    let InitPlan { starts, done, failed } = init_containers(input, plan, sandbox);
     if failed {
         return finish(input, plan);
     }
@@ -278,21 +285,21 @@ fn run_in(input: &Input, plan: &mut Plan, sandbox: &Sandbox) {
             job.start.push(start(input, &spec));
         }
     }
-    let regroup = input.memory.group.as_ref() != Some(&Group::of(input.pod));
+    let resizes_pod_cgroup = input.sync_state.pod_cgroup.as_ref() != Some(&PodCgroup::of(input.pod));
     if !done {
         // An init container that has not started yet may have been resized.
-        plan.regroup = regroup;
+        plan.resizes_pod_cgroup = resizes_pod_cgroup;
         return propose(input, plan, job);
     }
     let kept = main_containers(input, plan, sandbox, &mut job);
-    plan.regroup = kept > 0 && regroup;
+    plan.resizes_pod_cgroup = kept > 0 && resizes_pod_cgroup;
     if kept == 0 { finish(input, plan) } else { propose(input, plan, job) }
 }
 
 /// Plans for a pod that has completed: stops its sidecars, then its sandbox.
 fn finish(input: &Input, plan: &mut Plan) {
     plan.waiting.clear();
-    plan.held_back.clear();
+    plan.backed_off.clear();
     // A sidecar may fail its probe while it drains, which must not restart it.
     plan.kills.clear();
     plan.restarting.clear();
@@ -304,14 +311,15 @@ fn main_containers(input: &Input, plan: &mut Plan, sandbox: &Sandbox, job: &mut 
     let mut kept = 0;
     for spec in pod::containers(input.pod) {
         let ended = || input.runtime.latest(&spec.name).filter(|c| c.exit().is_some());
-        let instance = input.runtime.latest_in(&sandbox.id, &spec.name).or_else(ended).filter(|c| !is_void(input, c));
+        let instance =
+            input.runtime.latest_in(&sandbox.id, &spec.name).or_else(ended).filter(|c| !is_superseded(input, c));
         match instance.map(|c| (c, &c.state)) {
             Some((c, State::Running { .. })) => {
                 kept += 1;
-                kill_if_bad(input, plan, spec, c);
+                check_running_container(input, plan, spec, c);
             }
             Some((c, State::Exited(exit)))
-                if !restart::follows(input.pod, spec, exit.code) && !is_recalled(input, spec, c) => {}
+                if !restart::should_restart(input.pod, spec, exit.code) && !must_restart(input, spec, c) => {}
             Some((c, State::Unknown)) => {
                 kept += 1;
                 kill_unknown(input, plan, c);
@@ -325,7 +333,7 @@ fn main_containers(input: &Input, plan: &mut Plan, sandbox: &Sandbox, job: &mut 
     kept
 }
 
-struct Initialized {
+struct InitPlan {
     starts: Vec<Start>,
     /// The main containers may start.
     done: bool,
@@ -334,9 +342,9 @@ struct Initialized {
 }
 
 /// Plans the init containers in order, up to the first that has not completed or, for a sidecar, started.
-fn init_containers(input: &Input, plan: &mut Plan, sandbox: &Sandbox) -> Initialized {
+fn init_containers(input: &Input, plan: &mut Plan, sandbox: &Sandbox) -> InitPlan {
     let specs = pod::init_containers(input.pod);
-    let here = |name: &str| input.runtime.latest_in(&sandbox.id, name).filter(|c| !is_void(input, c));
+    let here = |name: &str| input.runtime.latest_in(&sandbox.id, name).filter(|c| !is_superseded(input, c));
     let main_began = pod::containers(input.pod).iter().any(|c| here(&c.name).is_some());
     // If an init container exists, all earlier ones have run, even if they were garbage collected.
     let reached = specs.iter().rposition(|c| here(&c.name).is_some()).unwrap_or(0);
@@ -349,20 +357,20 @@ fn init_containers(input: &Input, plan: &mut Plan, sandbox: &Sandbox) -> Initial
             if through {
                 continue;
             }
-            return Initialized { starts, done: false, failed: false };
+            return InitPlan { starts, done: false, failed: false };
         }
         if pod::is_sidecar(spec) {
             match instance.map(|c| (c, &c.state)) {
                 Some((c, State::Running { .. })) => {
-                    kill_if_bad(input, plan, spec, c);
+                    check_running_container(input, plan, spec, c);
                     if !through && !is_started(input, spec, c) {
-                        return Initialized { starts, done: false, failed: false };
+                        return InitPlan { starts, done: false, failed: false };
                     }
                 }
                 _ => {
                     starts.push(start(input, spec));
                     if !through {
-                        return Initialized { starts, done: false, failed: false };
+                        return InitPlan { starts, done: false, failed: false };
                     }
                 }
             }
@@ -372,34 +380,34 @@ fn init_containers(input: &Input, plan: &mut Plan, sandbox: &Sandbox) -> Initial
             continue;
         }
         match instance.map(|c| (c, &c.state)) {
-            Some((_, State::Exited(exit))) if restart::code(input.pod, spec, exit) == 0 => {}
+            Some((_, State::Exited(exit))) if restart::effective_exit_code(input.pod, spec, exit) == 0 => {}
             Some((_, State::Exited(exit)))
-                if !restart::follows(input.pod, spec, restart::code(input.pod, spec, exit)) =>
+                if !restart::should_restart(input.pod, spec, restart::effective_exit_code(input.pod, spec, exit)) =>
             {
-                return Initialized { starts, done: false, failed: true };
+                return InitPlan { starts, done: false, failed: true };
             }
             Some((c, State::Running { .. })) => {
-                plan.resizes.extend(resize::due(spec, c));
-                return Initialized { starts, done: false, failed: false };
+                plan.resizes.extend(resize::pending(spec, c));
+                return InitPlan { starts, done: false, failed: false };
             }
             _ => {
                 starts.push(start(input, spec));
-                return Initialized { starts, done: false, failed: false };
+                return InitPlan { starts, done: false, failed: false };
             }
         }
     }
-    Initialized { starts, done: true, failed: false }
+    InitPlan { starts, done: true, failed: false }
 }
 
-/// Running, past its postStart hook, and past its startup probe if it has one.
+/// Returns whether the container is running, past its postStart hook, and past its startup probe if it has one.
 pub(crate) fn is_started(input: &Input, spec: &Spec, container: &Container) -> bool {
     container.is_running()
-        && !input.memory.launching.contains(&spec.name)
+        && !input.sync_state.launching.contains(&spec.name)
         && (spec.startup_probe.is_none()
             || input.probes.get(&container.id).is_some_and(|p| p.startup == Some(Outcome::Success)))
 }
 
-fn kill_if_bad(input: &Input, plan: &mut Plan, spec: &Spec, container: &Container) {
+fn check_running_container(input: &Input, plan: &mut Plan, spec: &Spec, container: &Container) {
     let name = &spec.name;
     let probed = input.probes.get(&container.id).copied().unwrap_or_default();
     let is_changed = !pod::has_hash(spec, &container.hash);
@@ -414,7 +422,7 @@ fn kill_if_bad(input: &Input, plan: &mut Plan, spec: &Spec, container: &Containe
         let message = format!("Container {name} resize requires restart");
         return kill(input, plan, container, pod::grace_period(input.pod), &message);
     } else {
-        plan.resizes.extend(resize::due(spec, container));
+        plan.resizes.extend(resize::pending(spec, container));
         return;
     };
     let restarted = is_changed || restart::policy(input.pod, spec) != RestartPolicy::Never;
@@ -430,14 +438,14 @@ fn kill_unknown(input: &Input, plan: &mut Plan, container: &Container) {
 }
 
 fn kill(input: &Input, plan: &mut Plan, container: &Container, grace_seconds: i64, message: &str) {
-    plan.kills.extend(whole_kill(input, container, grace_seconds, message));
+    plan.kills.extend(new_kill(input, container, grace_seconds, message));
 }
 
 /// Returns a kill with hook and signal, or `None` if the container is already being stopped.
-fn whole_kill(input: &Input, container: &Container, grace_seconds: i64, message: &str) -> Option<Kill> {
+fn new_kill(input: &Input, container: &Container, grace_seconds: i64, message: &str) -> Option<Kill> {
     let (id, name) = (container.id.clone(), container.name.clone());
     let message = if message.is_empty() { format!("Stopping container {name}") } else { message.to_owned() };
-    (!input.memory.killing.contains(&id)).then_some(Kill { id, name, message, grace_seconds, part: Part::Whole })
+    (!input.sync_state.killing.contains(&id)).then_some(Kill { id, name, message, grace_seconds, part: Part::Whole })
 }
 
 /// Stops the regular containers, then the sidecars in reverse order with the remaining grace period, then the
@@ -451,14 +459,15 @@ fn tear_down(input: &Input, plan: &mut Plan, grace_seconds: i64, message: &str) 
         kill(input, plan, main, grace_seconds, message);
         others_run = true;
     }
-    let since = input.memory.stopping_since.unwrap_or(input.now);
+    let since = input.sync_state.stopping_since.unwrap_or(input.now);
     let left = grace_seconds.saturating_sub(input.now.duration_since(since).as_secs()).max(0);
     for spec in sidecars.iter().rev() {
         let has_hook = left > 0 && spec.lifecycle.as_ref().is_some_and(|lifecycle| lifecycle.pre_stop.is_some());
         for sidecar in running().filter(|c| c.name == spec.name) {
-            let part = if has_hook && !input.memory.hooked.contains(&sidecar.id) { Part::Hook } else { Part::Signal };
+            let part =
+                if has_hook && !input.sync_state.hooked.contains(&sidecar.id) { Part::Hook } else { Part::Signal };
             if part == Part::Hook || !others_run || left == 0 {
-                plan.kills.extend(whole_kill(input, sidecar, left, message).map(|kill| Kill { part, ..kill }));
+                plan.kills.extend(new_kill(input, sidecar, left, message).map(|kill| Kill { part, ..kill }));
             } else if let Ok(end) = since.checked_add(SignedDuration::from_secs(grace_seconds)) {
                 plan.wake(end);
             }
@@ -468,7 +477,7 @@ fn tear_down(input: &Input, plan: &mut Plan, grace_seconds: i64, message: &str) 
     if others_run {
         return;
     }
-    if input.memory.busy {
+    if input.sync_state.busy {
         return;
     }
     plan.stop_sandboxes = unstopped(input).map(|s| s.id.clone()).collect();
@@ -478,14 +487,14 @@ fn tear_down(input: &Input, plan: &mut Plan, grace_seconds: i64, message: &str) 
 /// Removes exited instances and unused sandboxes. Keeps the newest sandbox, and one exited instance per container for
 /// its logs and exit code.
 fn collect_garbage(input: &Input, plan: &mut Plan) {
-    if input.memory.busy {
+    if input.sync_state.busy {
         return;
     }
     let mut kept = BTreeSet::new();
     let mut used = BTreeSet::new();
     for container in &input.runtime.containers {
         let dead = !container.may_run();
-        if dead && !kept.insert(&container.name) && !input.memory.killing.contains(&container.id) {
+        if dead && !kept.insert(&container.name) && !input.sync_state.killing.contains(&container.id) {
             plan.remove_containers.push(container.id.clone());
         } else {
             used.insert(&container.sandbox_id);

@@ -31,13 +31,13 @@ pub enum Outcome {
 
 /// The probe results of one container instance. Each is `None` until a threshold is first reached.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub struct Probed {
+pub struct ProbeResults {
     pub startup: Option<Outcome>,
     pub readiness: Option<Outcome>,
     pub liveness: Option<Outcome>,
 }
 
-impl Probed {
+impl ProbeResults {
     pub fn set(&mut self, kind: Kind, outcome: Outcome) {
         match kind {
             Kind::Startup => self.startup = Some(outcome),
@@ -59,7 +59,7 @@ pub struct Timing {
 impl Timing {
     /// Returns the container age from which a failure may kill it: the first multiple of the period after the initial
     /// delay. Upstream's probe ticker starts just before the container, and users have tuned their thresholds to that.
-    pub fn first_beat(&self) -> Duration {
+    pub fn first_period_after_delay(&self) -> Duration {
         Duration::from_secs((self.initial_delay.as_secs() / self.period.as_secs() + 1) * self.period.as_secs())
     }
 
@@ -79,7 +79,7 @@ impl Timing {
 }
 
 #[derive(Debug)]
-pub struct Machine {
+pub struct ProbeState {
     kind: Kind,
     timing: Timing,
     last: Option<Outcome>,
@@ -89,9 +89,9 @@ pub struct Machine {
     on_hold: bool,
 }
 
-impl Machine {
-    pub fn new(kind: Kind, timing: Timing) -> Machine {
-        Machine { kind, timing, last: None, run: 0, verdict: None, on_hold: false }
+impl ProbeState {
+    pub fn new(kind: Kind, timing: Timing) -> ProbeState {
+        ProbeState { kind, timing, last: None, run: 0, verdict: None, on_hold: false }
     }
 
     /// Returns whether to probe an instance at `now`. `started` means that its startup probe, if any, has succeeded.
@@ -101,7 +101,7 @@ impl Machine {
         gate && !self.on_hold && age.unsigned_abs() >= self.timing.initial_delay && !age.is_negative()
     }
 
-    /// No further probe of this instance will ever be due.
+    /// Returns whether this instance will never be probed again.
     pub fn is_over(&self, started: bool) -> bool {
         self.on_hold || (self.kind == Kind::Startup && started)
     }
@@ -129,14 +129,14 @@ mod tests {
     use super::*;
     use crate::testing::at;
 
-    fn machine(kind: Kind, success: i32, failure: i32) -> Machine {
+    fn machine(kind: Kind, success: i32, failure: i32) -> ProbeState {
         let probe = Probe {
             success_threshold: Some(success),
             failure_threshold: Some(failure),
             initial_delay_seconds: Some(5),
             ..Probe::default()
         };
-        Machine::new(kind, Timing::of(&probe))
+        ProbeState::new(kind, Timing::of(&probe))
     }
 
     #[test]

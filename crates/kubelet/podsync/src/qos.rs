@@ -34,12 +34,12 @@ pub fn class(pod: &Pod) -> Qos {
         Some("Guaranteed") => Qos::Guaranteed,
         Some("Burstable") => Qos::Burstable,
         Some("BestEffort") => Qos::BestEffort,
-        _ => earned(pod),
+        _ => compute(pod),
     }
 }
 
 /// Computes the class. A pod is Guaranteed if it, or each container, has CPU and memory limits equal to its requests.
-fn earned(pod: &Pod) -> Qos {
+fn compute(pod: &Pod) -> Qos {
     let whole = pod.spec.as_ref().and_then(|spec| spec.resources.as_ref());
     let whole = whole.filter(|resources| resources.limits.is_some() || resources.requests.is_some());
     let containers = pod::containers(pod).iter().chain(pod::init_containers(pod)).filter(|_| whole.is_none());

@@ -30,16 +30,16 @@ pub struct Resize {
 
 /// The settings of a pod's cgroup.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Group {
+pub struct PodCgroup {
     /// The pod-level resources.
     pub resources: Option<ResourceRequirements>,
     pub limits: Limits,
 }
 
-impl Group {
-    pub fn of(pod: &Pod) -> Group {
+impl PodCgroup {
+    pub fn of(pod: &Pod) -> PodCgroup {
         let resources = pod.spec.as_ref().and_then(|s| s.resources.clone());
-        Group { resources, limits: pod_limits(pod) }
+        PodCgroup { resources, limits: pod_limits(pod) }
     }
 }
 
@@ -69,7 +69,7 @@ impl Allocation {
             // Upstream's kubelet also reports totals for pods without pod-level resources.
             whole: Allocation::of(pod)
                 .whole
-                .map(|asked| pod.status.as_ref().and_then(|said| said.resources.clone()).unwrap_or(asked)),
+                .map(|desired| pod.status.as_ref().and_then(|said| said.resources.clone()).unwrap_or(desired)),
             containers: pod::containers(pod).iter().chain(pod::init_containers(pod)).map(has).collect(),
         }
     }
@@ -86,10 +86,10 @@ impl Allocation {
     }
 }
 
-/// A pod with its desired resources (`asked`), and with its allocated resources (`kept`).
-pub struct Wish {
-    pub asked: Pod,
-    pub kept: Pod,
+/// A pod with its desired resources (`desired`), and with its allocated resources (`allocated`).
+pub struct ResizeRequest {
+    pub desired: Pod,
+    pub allocated: Pod,
 }
 
 /// Returns a container's resources, treating a missing field as empty.
@@ -97,17 +97,17 @@ fn of(spec: &Spec) -> ResourceRequirements {
     spec.resources.clone().unwrap_or_default()
 }
 
-pub fn given(resources: &ResourceRequirements) -> Limits {
+pub fn limits_of(resources: &ResourceRequirements) -> Limits {
     container_limits(&Spec { resources: Some(resources.clone()), ..Spec::default() })
 }
 
 /// Returns the update that a running container needs, if its resources differ from those in `spec`.
-pub fn due(spec: &Spec, container: &Container) -> Option<Resize> {
+pub fn pending(spec: &Spec, container: &Container) -> Option<Resize> {
     let (has, wants) = (container.resources.as_ref()?, of(spec));
     if *has == wants && !container.is_being_resized {
         return None;
     }
-    let (before, limits) = (given(has), given(&wants));
+    let (before, limits) = (limits_of(has), limits_of(&wants));
     let may_have_more =
         container.is_being_resized || before.memory_bytes == 0 || limits.memory_bytes < before.memory_bytes;
     let shrinks = limits.memory_bytes > 0 && may_have_more;
@@ -123,7 +123,7 @@ pub fn due(spec: &Spec, container: &Container) -> Option<Resize> {
 
 /// Returns whether the container's `resizePolicy` requires a restart for a resource that changes.
 pub fn needs_restart(spec: &Spec, container: &Container) -> bool {
-    let Some(resize) = due(spec, container) else { return false };
+    let Some(resize) = pending(spec, container) else { return false };
     let amounts = |of: &ResourceRequirements, name| {
         [&of.requests, &of.limits].map(|list| quantity::get(list.as_ref(), name).map(quantity::milli))
     };
@@ -152,22 +152,26 @@ pub fn hide_inherited_limits(declared: &Pod, status: &mut PodStatus) {
 
 /// Returns why a resize is deferred or infeasible, or `None` if it fits. Deferred resizes are ordered by priority, QoS
 /// class, then age.
-pub fn refused(wish: &Wish, others: &[Wish], allocatable: &BTreeMap<String, Quantity>) -> Option<Reason> {
-    let rank = |of: &Wish| {
-        let priority = of.asked.spec.as_ref().and_then(|s| s.priority).unwrap_or(0);
-        (Reverse(priority), qos::class(&of.asked) as u8, deferred_since(&of.asked).unwrap_or(Timestamp::MAX))
+pub fn refused(
+    resize_request: &ResizeRequest,
+    others: &[ResizeRequest],
+    allocatable: &BTreeMap<String, Quantity>,
+) -> Option<Reason> {
+    let rank = |of: &ResizeRequest| {
+        let priority = of.desired.spec.as_ref().and_then(|s| s.priority).unwrap_or(0);
+        (Reverse(priority), qos::class(&of.desired) as u8, deferred_since(&of.desired).unwrap_or(Timestamp::MAX))
     };
     let mut ahead: Vec<usize> = (0..others.len())
-        .filter(|at| rank(&others[*at]) < rank(wish) && deferred_since(&others[*at].asked).is_some())
+        .filter(|at| rank(&others[*at]) < rank(resize_request) && deferred_since(&others[*at].desired).is_some())
         .collect();
     ahead.sort_by_key(|at| rank(&others[*at]));
-    let mut counted: Vec<&Pod> = others.iter().map(|other| &other.kept).collect();
+    let mut counted: Vec<&Pod> = others.iter().map(|other| &other.allocated).collect();
     for at in ahead {
-        counted[at] = &wish.kept;
-        let fits = lack(&others[at], &counted, allocatable).is_none();
-        counted[at] = if fits { &others[at].asked } else { &others[at].kept };
+        counted[at] = &resize_request.allocated;
+        let fits = shortage(&others[at], &counted, allocatable).is_none();
+        counted[at] = if fits { &others[at].desired } else { &others[at].allocated };
     }
-    lack(wish, &counted, allocatable)
+    shortage(resize_request, &counted, allocatable)
 }
 
 fn deferred_since(pod: &Pod) -> Option<Timestamp> {
@@ -177,28 +181,35 @@ fn deferred_since(pod: &Pod) -> Option<Timestamp> {
     Some(pending.last_transition_time.as_ref().map_or(Timestamp::MAX, |time| time.0))
 }
 
-fn lack(Wish { asked, kept }: &Wish, others: &[&Pod], allocatable: &BTreeMap<String, Quantity>) -> Option<Reason> {
-    let grown = |name: &&str| pod_request_milli(asked, name) > pod_request_milli(kept, name);
+fn shortage(
+    ResizeRequest { desired, allocated }: &ResizeRequest,
+    others: &[&Pod],
+    allocatable: &BTreeMap<String, Quantity>,
+) -> Option<Reason> {
+    let grown = |name: &&str| pod_request_milli(desired, name) > pod_request_milli(allocated, name);
     let grown: Vec<&str> = ["cpu", "memory"].into_iter().filter(grown).collect();
     let reason = grown.iter().find_map(|name| {
         let capacity = allocatable.get(*name).map(quantity::milli)?;
-        let wanted = pod_request_milli(asked, name);
+        let wanted = pod_request_milli(desired, name);
         let unit = if *name == "cpu" { 1 } else { 1000 };
         let (wanted, capacity) = (wanted / unit, capacity / unit);
         let text = format!("Node didn't have enough capacity: {name}, requested: {wanted}, capacity: {capacity}");
         (wanted > capacity).then(|| Reason::new("Infeasible", text))
     });
     let deferred = || {
-        admit::fits(asked, others.iter().copied(), allocatable).err().map(|full| Reason::new("Deferred", full.message))
+        admit::fits(desired, others.iter().copied(), allocatable)
+            .err()
+            .map(|full| Reason::new("Deferred", full.message))
     };
     reason.or_else(|| if grown.is_empty() { None } else { deferred() })
 }
 
 /// Refuses a resize that changes the number of exclusive CPUs. The static policy assigns them only once, so the pod
 /// would keep CPUs that are no longer accounted to it.
-pub fn refused_for_processors(wish: &Wish) -> Option<Reason> {
+pub fn refused_for_exclusive_cpus(resize_request: &ResizeRequest) -> Option<Reason> {
     let text = r#"Resize is infeasible for Guaranteed Pods alongside CPU Manager policy "static""#;
-    (cpus::counts(&wish.asked) != cpus::counts(&wish.kept)).then(|| Reason::new("Infeasible", text.to_owned()))
+    (cpus::counts(&resize_request.desired) != cpus::counts(&resize_request.allocated))
+        .then(|| Reason::new("Infeasible", text.to_owned()))
 }
 
 #[cfg(test)]
@@ -223,12 +234,12 @@ mod tests {
     }
 
     #[test]
-    fn in_place_or_anew() {
+    fn the_policy_selects_an_update_or_a_restart() {
         let small = json!({"limits": {"cpu": "1", "memory": "64Mi"}});
         let check = |wants: Value, policy: &str, expected: Option<(i64, bool)>, restart: bool| {
             let (pod, runtime) = (pod(&wants, policy), runtime(&small));
             let (spec, container) = (&pod.spec.as_ref().expect("a spec").containers[0], &runtime.containers[0]);
-            let due = due(spec, container);
+            let due = pending(spec, container);
             assert_eq!(due.map(|r| (r.limits.memory_bytes >> 20, r.shrinks)), expected, "{wants}");
             assert_eq!(needs_restart(spec, container), restart, "{wants} {policy}");
         };
@@ -242,25 +253,25 @@ mod tests {
     fn a_change_that_was_broken_off_is_made_again() {
         let same = json!({"limits": {"memory": "64Mi"}});
         let unsure = Container { is_being_resized: true, ..runtime(&same).containers.remove(0) };
-        assert!(due(&pod::containers(&pod(&same, "NotRequired"))[0], &unsure).is_some_and(|resize| resize.shrinks));
+        assert!(pending(&pod::containers(&pod(&same, "NotRequired"))[0], &unsure).is_some_and(|resize| resize.shrinks));
     }
 
     fn cpu(cpu: &str) -> Value {
         json!({"requests": {"cpu": cpu}})
     }
 
-    fn wish(has: &Value, wants: &Value) -> Wish {
-        Wish { asked: pod(wants, "NotRequired"), kept: pod(has, "NotRequired") }
+    fn resize_request(has: &Value, wants: &Value) -> ResizeRequest {
+        ResizeRequest { desired: pod(wants, "NotRequired"), allocated: pod(has, "NotRequired") }
     }
 
-    fn verdict(wish: &Wish, others: &[Wish]) -> Option<String> {
-        refused(wish, others, &[("cpu".to_owned(), Quantity("2".into()))].into()).map(|why| why.reason)
+    fn verdict(resize_request: &ResizeRequest, others: &[ResizeRequest]) -> Option<String> {
+        refused(resize_request, others, &[("cpu".to_owned(), Quantity("2".into()))].into()).map(|why| why.reason)
     }
 
     #[test]
     fn a_node_without_room_keeps_things_as_they_are() {
         let check = |has: &str, wants: &str, other: &str, expected: Option<&str>| {
-            let found = verdict(&wish(&cpu(has), &cpu(wants)), &[wish(&cpu(other), &cpu("2"))]);
+            let found = verdict(&resize_request(&cpu(has), &cpu(wants)), &[resize_request(&cpu(other), &cpu("2"))]);
             assert_eq!(found.as_deref(), expected, "{has} {wants}");
         };
         check("1", "1500m", "500m", None);
@@ -268,25 +279,29 @@ mod tests {
         check("1", "3", "0", Some("Infeasible"));
         check("1", "500m", "2", None);
         // Pod-level requests are checked in the same way.
-        let mut whole = wish(&json!({}), &json!({}));
-        whole.asked.spec.get_or_insert_default().resources = serde_json::from_value(cpu("3")).expect("resources");
+        let mut whole = resize_request(&json!({}), &json!({}));
+        whole.desired.spec.get_or_insert_default().resources = serde_json::from_value(cpu("3")).expect("resources");
         assert_eq!(verdict(&whole, &[]).as_deref(), Some("Infeasible"));
     }
 
     #[test]
-    fn who_is_more_important_has_the_room_if_it_is_enough() {
+    fn a_higher_priority_resize_goes_first_if_it_fits() {
         for (priority, wants, expected) in [(1, "1200m", Some("Deferred")), (1, "2", None), (0, "1200m", None)] {
-            let mut other = wish(&cpu("10m"), &cpu(wants));
-            other.asked.spec.get_or_insert_default().priority = Some(priority);
+            let mut other = resize_request(&cpu("10m"), &cpu(wants));
+            other.desired.spec.get_or_insert_default().priority = Some(priority);
             let deferred =
                 json!({"conditions": [{"type": "PodResizePending", "status": "True", "reason": "Deferred"}]});
-            other.asked.status = serde_json::from_value(deferred).expect("a status");
-            assert_eq!(verdict(&wish(&cpu("10m"), &cpu("1200m")), &[other]).as_deref(), expected, "{priority} {wants}");
+            other.desired.status = serde_json::from_value(deferred).expect("a status");
+            assert_eq!(
+                verdict(&resize_request(&cpu("10m"), &cpu("1200m")), &[other]).as_deref(),
+                expected,
+                "{priority} {wants}"
+            );
         }
     }
 
     #[test]
-    fn a_pod_is_promised_what_was_reported_of_it() {
+    fn the_allocation_defaults_to_the_reported_resources() {
         let mut waiting = pod(&cpu("1900m"), "NotRequired");
         assert_eq!(Allocation::reported(&waiting), Allocation::of(&waiting), "a pod that has just come");
         let said = json!({"name": "c", "image": "", "imageID": "", "ready": false, "restartCount": 0, "resources": cpu("100m")});
@@ -295,14 +310,14 @@ mod tests {
     }
 
     #[test]
-    fn whole_processors_are_not_resized() {
+    fn exclusive_cpus_are_not_resized() {
         let both =
             |cpu: &str| json!({"requests": {"cpu": cpu, "memory": "1Gi"}, "limits": {"cpu": cpu, "memory": "1Gi"}});
         for (has, wants, is_refused) in
             [("1", "10m", true), ("500m", "1", true), ("1", "2", true), ("1", "1", false), ("500m", "600m", false)]
         {
             assert_eq!(
-                refused_for_processors(&wish(&both(has), &both(wants))).is_some(),
+                refused_for_exclusive_cpus(&resize_request(&both(has), &both(wants))).is_some(),
                 is_refused,
                 "{has} to {wants}"
             );
@@ -312,10 +327,10 @@ mod tests {
     #[test]
     fn the_oldest_deferred_resize_goes_first() {
         let deferred_at = |second| {
-            let mut deferred = wish(&cpu("10m"), &cpu("1200m"));
+            let mut deferred = resize_request(&cpu("10m"), &cpu("1200m"));
             let since = crate::testing::at(second);
             let condition = json!({"type": "PodResizePending", "reason": "Deferred", "lastTransitionTime": since});
-            deferred.asked.status = serde_json::from_value(json!({"conditions": [condition]})).expect("a status");
+            deferred.desired.status = serde_json::from_value(json!({"conditions": [condition]})).expect("a status");
             deferred
         };
         assert_eq!(verdict(&deferred_at(1), &[deferred_at(2)]), None);

@@ -39,7 +39,7 @@ pub fn cpu_weight(shares: i64) -> i64 {
     1 + (shares.clamp(MIN_SHARES, MAX_SHARES) - 2) * 9999 / 262_142
 }
 
-fn asked<'a>(container: &'a Container, name: &str) -> (Option<&'a Quantity>, Option<&'a Quantity>) {
+fn request_and_limit<'a>(container: &'a Container, name: &str) -> (Option<&'a Quantity>, Option<&'a Quantity>) {
     let resources = container.resources.as_ref();
     let limit = quantity::get(resources.and_then(|r| r.limits.as_ref()), name);
     // A limit without a request is a request of the same size.
@@ -48,12 +48,12 @@ fn asked<'a>(container: &'a Container, name: &str) -> (Option<&'a Quantity>, Opt
 }
 
 pub(crate) fn limit<'a>(container: &'a Container, name: &str) -> Option<&'a Quantity> {
-    asked(container, name).1
+    request_and_limit(container, name).1
 }
 
 pub fn container_limits(container: &Container) -> Limits {
-    let (cpu_request, cpu_limit) = asked(container, "cpu");
-    let (_, memory_limit) = asked(container, "memory");
+    let (cpu_request, cpu_limit) = request_and_limit(container, "cpu");
+    let (_, memory_limit) = request_and_limit(container, "memory");
     let cpu_limit = cpu_limit.map_or(0, quantity::milli);
     Limits {
         cpu_shares: cpu_shares(cpu_request.map_or(0, quantity::milli)),
@@ -64,7 +64,7 @@ pub fn container_limits(container: &Container) -> Limits {
 }
 
 /// Returns the pod-level request and limit of a resource (KEP-2837).
-fn whole<'a>(pod: &'a Pod, name: &str) -> (Option<&'a Quantity>, Option<&'a Quantity>) {
+fn pod_level<'a>(pod: &'a Pod, name: &str) -> (Option<&'a Quantity>, Option<&'a Quantity>) {
     let said = pod.spec.as_ref().and_then(|s| s.resources.as_ref());
     let said = said.filter(|_| matches!(name, "cpu" | "memory") || name.starts_with(HUGE_PAGES));
     let of = |list: Option<&'a BTreeMap<String, Quantity>>| quantity::get(list, name);
@@ -107,8 +107,8 @@ fn overhead(pod: &Pod, name: &str) -> i64 {
 
 /// Returns the pod's effective request, as the scheduler counts it, in thousandths of the resource's unit.
 pub fn pod_request_milli(pod: &Pod, name: &str) -> i64 {
-    let containers = || of_containers(pod, |c| asked(c, name).0.map_or(0, quantity::milli));
-    whole(pod, name).0.map_or_else(containers, quantity::milli).saturating_add(overhead(pod, name))
+    let containers = || of_containers(pod, |c| request_and_limit(c, name).0.map_or(0, quantity::milli));
+    pod_level(pod, name).0.map_or_else(containers, quantity::milli).saturating_add(overhead(pod, name))
 }
 
 /// Returns the sum of the pods' requests. It saturates, because a pod can request any amount.
@@ -118,12 +118,12 @@ pub fn requested_milli<'a>(pods: impl Iterator<Item = &'a Pod>, name: &str) -> i
 
 /// The pod's `status.allocatedResources`: its pod-level requests, or else those of its containers.
 pub fn allocated(pod: &Pod) -> Option<BTreeMap<String, Quantity>> {
-    let sum = |name: &str| of_containers(pod, |c| asked(c, name).0.map_or(0, quantity::milli));
+    let sum = |name: &str| of_containers(pod, |c| request_and_limit(c, name).0.map_or(0, quantity::milli));
     let summed = |name: &str| match name {
         "cpu" => quantity::from_milli(sum(name)),
         _ => Quantity(quantity::binary(sum(name) / 1000)),
     };
-    let of = |name: &str| whole(pod, name).0.cloned().or_else(|| (sum(name) > 0).then(|| summed(name)));
+    let of = |name: &str| pod_level(pod, name).0.cloned().or_else(|| (sum(name) > 0).then(|| summed(name)));
     let of_each = init_containers(pod).iter().chain(containers(pod)).flat_map(|c| &c.resources);
     let lists = of_each.chain(&pod.spec.as_ref()?.resources).flat_map(|r| r.requests.iter().chain(&r.limits));
     let names = BTreeSet::from_iter(lists.flat_map(BTreeMap::keys));
@@ -133,8 +133,8 @@ pub fn allocated(pod: &Pod) -> Option<BTreeMap<String, Quantity>> {
 
 /// Returns the pod-level limit, or else the total of the containers' limits if all of them have one.
 pub(crate) fn pod_limit_milli(pod: &Pod, name: &str) -> i64 {
-    let of = |c: &Container| asked(c, name).1.map_or(0, quantity::milli);
-    let own = whole(pod, name).1.map(quantity::milli).filter(|limit| *limit > 0);
+    let of = |c: &Container| request_and_limit(c, name).1.map_or(0, quantity::milli);
+    let own = pod_level(pod, name).1.map(quantity::milli).filter(|limit| *limit > 0);
     match own {
         Some(limit) => limit.saturating_add(overhead(pod, name)),
         None if containers(pod).iter().chain(init_containers(pod)).any(|c| of(c) == 0) => 0,
@@ -162,7 +162,7 @@ pub fn pod_limits(pod: &Pod) -> Limits {
 pub fn sandbox_limits(pod: &Pod) -> Limits {
     let total = |name: &str| {
         let sum = || of_containers(pod, |container| limit(container, name).map_or(0, quantity::milli));
-        whole(pod, name).1.map_or_else(sum, quantity::milli)
+        pod_level(pod, name).1.map_or_else(sum, quantity::milli)
     };
     limits_from_milli(pod_request_milli(pod, "cpu") - overhead(pod, "cpu"), total("cpu"), total("memory"))
 }
@@ -200,7 +200,7 @@ pub(crate) fn memory_request(container: &Container) -> i64 {
 
 /// Returns each container's equal share of the pod-level memory request that no container requests itself.
 fn unclaimed_memory(pod: &Pod) -> i64 {
-    let Some(all) = whole(pod, "memory").0.map(quantity::value) else { return 0 };
+    let Some(all) = pod_level(pod, "memory").0.map(quantity::value) else { return 0 };
     let count = containers(pod).len() + init_containers(pod).len();
     (all - of_containers(pod, memory_request)).max(0) / i64::try_from(count).unwrap_or(1).max(1)
 }
@@ -243,7 +243,7 @@ pub fn effective_request(container: &Container, name: &str) -> Quantity {
 /// Returns the container's limit in bytes for each huge page size of the node, by the size's name in cgroups.
 pub fn huge_page_limits(pod: &Pod, container: &Container, capacity: &BTreeMap<String, Quantity>) -> Vec<(String, u64)> {
     let of = |name: &String| {
-        let bytes = limit(container, name).or(whole(pod, name).1).map_or(0, quantity::value);
+        let bytes = limit(container, name).or(pod_level(pod, name).1).map_or(0, quantity::value);
         Some((name.strip_prefix(HUGE_PAGES)?.replace('i', "B"), bytes.unsigned_abs()))
     };
     capacity.keys().filter_map(of).collect()
@@ -311,7 +311,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_said_for_the_whole_pod() {
+    fn pod_level_resources() {
         let plain = json!({"name": "a", "image": "i"});
         let small = json!({"name": "b", "image": "i", "resources": {"requests": {"cpu": "50m", "memory": "32Mi"}, "limits": {"cpu": "100m"}}});
         let whole =

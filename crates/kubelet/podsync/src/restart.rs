@@ -21,8 +21,8 @@ fn rule(spec: &Spec, code: i32) -> Option<&ContainerRestartRule> {
     })
 }
 
-/// Returns whether a container that exited with `code` is restarted.
-pub fn follows(pod: &Pod, spec: &Spec, code: i32) -> bool {
+/// Returns whether a container that exited with `effective_exit_code` is restarted.
+pub fn should_restart(pod: &Pod, spec: &Spec, code: i32) -> bool {
     let is_through = || code == 0 && is_plain_init(pod, spec);
     match rule(spec, code) {
         Some(rule) if rule.action == RESTART_ALL => true,
@@ -32,7 +32,7 @@ pub fn follows(pod: &Pod, spec: &Spec, code: i32) -> bool {
 
 /// Returns the effective exit code. An init container that exited with 0 after an OOM kill of one of its processes
 /// counts as failed, unless its policy would not retry it.
-pub fn code(pod: &Pod, spec: &Spec, exit: &Exit) -> i32 {
+pub fn effective_exit_code(pod: &Pod, spec: &Spec, exit: &Exit) -> i32 {
     const KILLED: i32 = 137;
     let is_doubted = exit.code == 0 && exit.reason == "OOMKilled" && is_plain_init(pod, spec);
     if is_doubted && policy(pod, spec).restarts(KILLED) { KILLED } else { exit.code }
@@ -51,10 +51,10 @@ pub fn may_restart_all(pod: &Pod) -> bool {
     with_rules(pod).next().is_some()
 }
 
-/// Returns the restart round of a new instance: the time of the last [`Cut`], or the epoch before the first. `None` if
+/// Returns the restart round of a new instance: the time of the last [`RestartAll`], or the epoch before the first. `None` if
 /// the pod has no `RestartAllContainers` rule.
 pub fn round(pod: &Pod, runtime: &PodRuntime) -> Option<Timestamp> {
-    may_restart_all(pod).then(|| Cut::of(pod, runtime).map_or(Timestamp::UNIX_EPOCH, |cut| cut.at))
+    may_restart_all(pod).then(|| RestartAll::of(pod, runtime).map_or(Timestamp::UNIX_EPOCH, |restart| restart.at))
 }
 
 /// A container exit that triggered `RestartAllContainers`. All older instances are replaced, in the same sandbox.
@@ -62,19 +62,19 @@ pub fn round(pod: &Pod, runtime: &PodRuntime) -> Option<Timestamp> {
 /// It is derived from the runtime's state: first from the instance that exited, and later from the restart rounds of
 /// the new instances.
 #[derive(Clone, Copy, Debug)]
-pub struct Cut {
+pub struct RestartAll {
     pub at: Timestamp,
 }
 
-impl Cut {
+impl RestartAll {
     /// Returns the latest one.
     pub fn of(pod: &Pod, runtime: &PodRuntime) -> Option<Self> {
         let ends = with_rules(pod).flat_map(|spec| {
             runtime.containers.iter().filter(|instance| instance.name == spec.name).filter_map(|by| {
                 let exit =
                     by.exit().filter(|exit| rule(spec, exit.code).is_some_and(|rule| rule.action == RESTART_ALL))?;
-                let cut = Self { at: exit.finished_at.unwrap_or(by.created_at).max(by.created_at) };
-                (!pod::is_sidecar(spec) || !cut.comes_after_the_end(pod, runtime, by)).then_some(cut.at)
+                let restart = Self { at: exit.finished_at.unwrap_or(by.created_at).max(by.created_at) };
+                (!pod::is_sidecar(spec) || !restart.follows_pod_completion(pod, runtime, by)).then_some(restart.at)
             })
         });
         let rounds = runtime.containers.iter().filter_map(|instance| instance.round);
@@ -83,12 +83,14 @@ impl Cut {
 
     /// Returns whether the sidecar exited only because the pod had completed during its lifetime. Containers that were
     /// found dead together with it, as after a reboot, are ignored because their exit times are meaningless.
-    fn comes_after_the_end(self, pod: &Pod, runtime: &PodRuntime, sidecar: &Container) -> bool {
-        let was_found = |exit: &Exit| matches!(exit.reason.as_str(), "Unknown" | crate::vanished::REASON);
+    fn follows_pod_completion(self, pod: &Pod, runtime: &PodRuntime, sidecar: &Container) -> bool {
+        let was_found = |exit: &Exit| matches!(exit.reason.as_str(), "Unknown" | crate::lost_containers::REASON);
         let is_along = |exit: &Exit| was_found(exit) && sidecar.exit().is_some_and(was_found);
         let ended = |spec: &Spec| {
-            let exit =
-                runtime.latest(&spec.name)?.exit().filter(|exit| !follows(pod, spec, exit.code) && !is_along(exit))?;
+            let exit = runtime
+                .latest(&spec.name)?
+                .exit()
+                .filter(|exit| !should_restart(pod, spec, exit.code) && !is_along(exit))?;
             Some((exit.finished_at.filter(|at| *at <= self.at)?, exit.code))
         };
         let all: Option<Vec<_>> = pod::containers(pod).iter().map(ended).collect();
@@ -98,13 +100,13 @@ impl Cut {
 
     /// Returns whether the instance has to be replaced. It can be newer than the exit, because a job that was already
     /// running keeps creating instances of the previous round.
-    pub fn voids(self, instance: &Container) -> bool {
+    pub fn supersedes(self, instance: &Container) -> bool {
         instance.created_at <= self.at || instance.round.is_some_and(|round| round < self.at)
     }
 
     /// Returns whether any container has yet to be restarted.
-    pub fn is_open(self, pod: &Pod, runtime: &PodRuntime) -> bool {
+    pub fn is_in_progress(self, pod: &Pod, runtime: &PodRuntime) -> bool {
         let all = pod::init_containers(pod).iter().chain(pod::containers(pod));
-        all.filter_map(|spec| runtime.latest(&spec.name)).any(|instance| self.voids(instance))
+        all.filter_map(|spec| runtime.latest(&spec.name)).any(|instance| self.supersedes(instance))
     }
 }

@@ -26,7 +26,7 @@ pub struct Container {
     pub id: String,
     pub sandbox_id: String,
     pub name: String,
-    /// How often this container of the pod had been started before this instance.
+    /// The number of instances of this container before this one.
     pub restart_count: u32,
     /// The hash of the spec that it was created from; see [`crate::pod::container_hash`].
     pub hash: String,
@@ -65,7 +65,7 @@ pub struct Exit {
 
 impl Exit {
     /// Returns the message with variables in the program's name left unexpanded, so that it is safe to report or store.
-    pub fn told(&self, spec: &k8s_openapi::api::core::v1::Container) -> String {
+    pub fn redacted_message(&self, spec: &k8s_openapi::api::core::v1::Container) -> String {
         if self.reason == "StartError" { crate::expand::unexpanded(spec, &self.message) } else { self.message.clone() }
     }
 }

@@ -39,7 +39,7 @@ pub fn periods(whole: Duration, critical: Duration, by_priority: &[Period]) -> R
 }
 
 /// Returns the index of the period that the pod belongs to.
-pub fn turn(periods: &[Period], pod: &Pod) -> usize {
+pub fn period_index(periods: &[Period], pod: &Pod) -> usize {
     let priority = pod.spec.as_ref().and_then(|spec| spec.priority).unwrap_or(0);
     periods.partition_point(|period| period.priority <= priority).saturating_sub(1)
 }
@@ -65,7 +65,7 @@ mod tests {
         let two = periods(seconds(30), seconds(10), &[]).expect("valid");
         assert_eq!(two.iter().map(|period| period.shutdown_grace_period_seconds).collect::<Vec<_>>(), [20, 10]);
         let turns = [-5, CRITICAL - 1, CRITICAL]
-            .map(|priority| turn(&two, &pod_of(json!({"priority": priority, "containers": []}))));
+            .map(|priority| period_index(&two, &pod_of(json!({"priority": priority, "containers": []}))));
         assert_eq!(turns, [0, 0, 1]);
         assert_eq!(periods(Duration::ZERO, Duration::ZERO, &[two[1], two[0]]), Ok(two.clone()));
         assert!(periods(seconds(5), seconds(10), &[]).is_err() && periods(seconds(5), seconds(1), &two).is_err());

@@ -10,20 +10,21 @@ use crate::actions::Plan;
 use crate::conditions;
 use crate::phase::{Phase, phase};
 use crate::plan::{
-    Input, Stage, awaiting_restart, has_failed_to_initialize, is_beginning_again, is_recalled, is_started, is_void,
+    Input, Stage, awaiting_restart, has_failed_to_initialize, is_restarting_all, is_started, is_superseded,
+    must_restart,
 };
 use crate::pod;
 use crate::probe::Outcome;
 use crate::reason::Reason;
-use crate::restart::{self, Cut};
+use crate::restart::{self, RestartAll};
 use crate::runtime::{Container, Exit, State};
-use crate::{qos, resize, resources, shutdown, vanished};
+use crate::{lost_containers, qos, resize, resources, shutdown};
 
 /// The total size of a pod's termination messages, which is divided equally among its containers.
 const MESSAGE_BYTES: usize = 12 << 10;
 
 /// The message of a pod that fails because it would otherwise stay pending forever, and block its Job.
-const STRANDED: &str =
+const SANDBOX_LOST: &str =
     "Pod sandbox was lost before all containers had started, and the restart policy prevents recreating it.";
 
 /// The node's addresses, IPv4 or the preferred family first.
@@ -37,8 +38,11 @@ pub fn status(input: &Input, plan: &Plan, host_ips: HostIps, runtime_name: &str)
     if matches!(old.phase.as_deref(), Some("Failed" | "Succeeded")) && input.runtime.is_empty() {
         return PodStatus { observed_generation: pod.metadata.generation, ..old };
     }
-    let input = &Input { runtime: &vanished::restored(pod, input.runtime, &input.memory.seen, input.now), ..*input };
-    let view = View { input, plan, runtime_name };
+    let input = &Input {
+        runtime: &lost_containers::with_lost_instances(pod, input.runtime, &input.sync_state.seen, input.now),
+        ..*input
+    };
+    let view = StatusBuilder { input, plan, runtime_name };
     let init = view.statuses(pod::init_containers(pod), old.init_container_statuses.as_deref());
     let mut main = view.statuses(pod::containers(pod), old.container_statuses.as_deref());
     main.sort_by(|a, b| a.name.cmp(&b.name));
@@ -52,21 +56,21 @@ pub fn status(input: &Input, plan: &Plan, host_ips: HostIps, runtime_name: &str)
     let mut ephemeral = view.statuses(&pod::ephemeral_containers(pod), old.ephemeral_container_statuses.as_deref());
     ephemeral.iter_mut().for_each(|status| status.ready = false);
     // The exit codes of containers that `RestartAllContainers` restarts do not determine the pod's phase.
-    let by_containers = match matches!(input.stage, Stage::Run) && is_beginning_again(input) {
+    let by_containers = match matches!(input.stage, Stage::Run) && is_restarting_all(input) {
         true if has_failed_to_initialize(input) => Phase::Failed,
         true if old.phase.as_deref() == Some("Running") => Phase::Running,
         true => Phase::Pending,
-        false if matches!(input.stage, Stage::Run) && one_returns(input) => Phase::Running,
+        false if matches!(input.stage, Stage::Run) && has_forced_restart(input) => Phase::Running,
         false => match phase(pod, &init, &main) {
             Phase::Running if is_initializing(input) => Phase::Pending,
             phase => phase,
         },
     };
     // An instance that is created and about to start counts as alive, whatever the exit of its predecessor.
-    let is_to_start = |c: &Container| !plan.tears_down || input.memory.launching.contains(&c.name);
+    let is_to_start = |c: &Container| !plan.tears_down || input.sync_state.launching.contains(&c.name);
     let is_alive = |c: &Container| c.is_running() || (c.state == State::Created && is_to_start(c));
     let has_begun = || pod::containers(pod).iter().any(|main| input.runtime.latest(&main.name).is_some());
-    let may_start_sidecar = input.memory.busy && pod::init_containers(pod).iter().any(pod::is_sidecar);
+    let may_start_sidecar = input.sync_state.busy && pod::init_containers(pod).iter().any(pod::is_sidecar);
     let is_active = may_start_sidecar || input.runtime.containers.iter().any(is_alive);
     // A terminal phase frees the pod's host ports and resources for other pods, so it waits until the sidecars have
     // exited.
@@ -77,7 +81,7 @@ pub fn status(input: &Input, plan: &Plan, host_ips: HostIps, runtime_name: &str)
         true => Phase::Running,
         false => by_containers,
     };
-    let stranded = (plan.finished && !by_containers.is_terminal()).then(|| Reason::new("SandboxLost", STRANDED));
+    let stranded = (plan.finished && !by_containers.is_terminal()).then(|| Reason::new("SandboxLost", SANDBOX_LOST));
     let failed = match input.stage {
         Stage::Terminate { failed, .. } => failed.as_ref(),
         Stage::Run => stranded.as_ref(),
@@ -86,14 +90,14 @@ pub fn status(input: &Input, plan: &Plan, host_ips: HostIps, runtime_name: &str)
     let (ips, host_ips) = (one_per_family(&pod_ips(input, host_ips)), one_per_family(host_ips));
     let sandbox_ready = input.runtime.current_sandbox(pod::host_network(pod)).is_some();
     let mut conditions = conditions::all(pod, phase, sandbox_ready, &init, &main, input.now);
-    let group = input.memory.group.as_ref();
+    let pod_cgroup = input.sync_state.pod_cgroup.as_ref();
     let restarts = !plan.tears_down && awaiting_restart(input).next().is_some();
-    let resizes = restarts || !plan.resizes.is_empty() || (plan.regroup && group.is_some());
+    let resizes = restarts || !plan.resizes.is_empty() || (plan.resizes_pod_cgroup && pod_cgroup.is_some());
     conditions.extend(failed.and_then(|why| conditions::disrupted(pod, why, input.now)));
-    conditions.extend(conditions::resizes(pod, input.memory, resizes, input.now));
-    if let Some(cut) = Cut::of(pod, input.runtime) {
-        let is_anew =
-            matches!(input.stage, Stage::Run) && input.runtime.containers.iter().all(|instance| cut.voids(instance));
+    conditions.extend(conditions::resizes(pod, input.sync_state, resizes, input.now));
+    if let Some(cut) = RestartAll::of(pod, input.runtime) {
+        let is_anew = matches!(input.stage, Stage::Run)
+            && input.runtime.containers.iter().all(|instance| cut.supersedes(instance));
         conditions.push(conditions::restarting(pod, is_anew, input.now));
     }
     let init =
@@ -116,7 +120,7 @@ pub fn status(input: &Input, plan: &Plan, host_ips: HostIps, runtime_name: &str)
         qos_class: Some(qos::class(pod).name().into()),
         observed_generation: pod.metadata.generation,
         allocated_resources: resources::allocated(pod),
-        resources: group.map_or(old.resources, |group| group.resources.clone()),
+        resources: pod_cgroup.map_or(old.resources, |pod_cgroup| pod_cgroup.resources.clone()),
         init_container_statuses: Some(init).filter(|list| !list.is_empty()),
         container_statuses: Some(main),
         ephemeral_container_statuses: Some(ephemeral).filter(|list| !list.is_empty()),
@@ -130,17 +134,19 @@ fn is_initializing(input: &Input) -> bool {
     let here = |spec: &Spec| input.runtime.latest_in(&sandbox.id, &spec.name);
     let is_done = |spec: &Spec| match here(spec) {
         Some(instance) if pod::is_sidecar(spec) => is_started(input, spec, instance),
-        instance => instance.and_then(Container::exit).is_some_and(|exit| restart::code(input.pod, spec, exit) == 0),
+        instance => instance
+            .and_then(Container::exit)
+            .is_some_and(|exit| restart::effective_exit_code(input.pod, spec, exit) == 0),
     };
     pod::init_containers(input.pod).last().is_some_and(|last| !is_done(last))
         && pod::containers(input.pod).iter().all(|main| here(main).is_none())
 }
 
 /// Returns whether a container with policy `Never` is restarted anyway, as after a change of its image.
-fn one_returns(input: &Input) -> bool {
+fn has_forced_restart(input: &Input) -> bool {
     let never = |spec: &&_| restart::policy(input.pod, spec) == pod::RestartPolicy::Never;
     let mut specs = pod::containers(input.pod).iter().filter(never);
-    specs.any(|spec| input.runtime.latest(&spec.name).is_some_and(|latest| is_recalled(input, spec, latest)))
+    specs.any(|spec| input.runtime.latest(&spec.name).is_some_and(|latest| must_restart(input, spec, latest)))
 }
 
 /// Returns a status to write first if the API server, which has `stored`, would reject `status`.
@@ -169,12 +175,12 @@ fn final_init_status<'a>(pod: &Pod, now: &ContainerStatus, old: &'a PodStatus) -
 fn final_status<'a>(pod: &Pod, now: &ContainerStatus, old: &'a [ContainerStatus]) -> Option<&'a ContainerStatus> {
     let code = |of: &ContainerStatus| Some(of.state.as_ref()?.terminated.as_ref()?.exit_code);
     let spec = pod::init_containers(pod).iter().chain(pod::containers(pod)).find(|spec| spec.name == now.name);
-    let may_return = |code: i32| {
-        let by_itself = |spec| restart::policy(pod, spec).restarts(code) || restart::follows(pod, spec, code);
+    let may_restart = |code: i32| {
+        let by_itself = |spec| restart::policy(pod, spec).restarts(code) || restart::should_restart(pod, spec, code);
         pod::restart_policy(pod).restarts(code) || restart::may_restart_all(pod) || spec.is_some_and(by_itself)
     };
     let before = old.iter().find(|before| before.name == now.name);
-    let through = before.filter(|before| code(before).is_some_and(|code| !may_return(code)));
+    let through = before.filter(|before| code(before).is_some_and(|code| !may_restart(code)));
     through.filter(|_| code(now).is_none())
 }
 
@@ -224,13 +230,13 @@ fn pod_ips(input: &Input, host_ips: HostIps) -> Vec<String> {
     }
 }
 
-struct View<'a> {
+struct StatusBuilder<'a> {
     input: &'a Input<'a>,
     plan: &'a Plan,
     runtime_name: &'a str,
 }
 
-impl View<'_> {
+impl StatusBuilder<'_> {
     fn statuses(&self, specs: &[Spec], old: Option<&[ContainerStatus]>) -> Vec<ContainerStatus> {
         let old = old.unwrap_or_default();
         specs.iter().map(|spec| self.shortened(self.status(spec, old.iter().find(|s| s.name == spec.name)))).collect()
@@ -255,9 +261,9 @@ impl View<'_> {
                 Some(old) => old.clone(),
                 None => self.of_instance(spec, container, old),
             },
-            None => self.of_none(spec),
+            None => self.without_instance(spec),
         };
-        keep_last_words(&mut status, old);
+        keep_termination_messages(&mut status, old);
         let volume_mounts = spec.volume_mounts.as_ref().map(|all| all.iter().map(mounted).collect());
         ContainerStatus { volume_mounts, ..status }
     }
@@ -266,16 +272,16 @@ impl View<'_> {
     /// count to mean that the new instance has run. A postStart hook can take long, so its container is reported at once.
     fn is_being_replaced(&self, spec: &Spec, old: &ContainerStatus, new: &Container) -> bool {
         let has_hook = spec.lifecycle.as_ref().is_some_and(|hooks| hooks.post_start.is_some());
-        let is_starting = new.exit().is_none() && self.input.memory.launching.contains(&spec.name);
-        is_starting && !has_hook && self.may_return(spec) && vanished::reported_end(old).is_some()
+        let is_starting = new.exit().is_none() && self.input.sync_state.launching.contains(&spec.name);
+        is_starting && !has_hook && self.may_restart(spec) && lost_containers::reported_termination(old).is_some()
     }
 
     /// Returns the status of a container that was never created.
-    fn of_none(&self, spec: &Spec) -> ContainerStatus {
+    fn without_instance(&self, spec: &Spec) -> ContainerStatus {
         let ending = matches!(self.input.stage, Stage::Terminate { .. });
         let is_main = pod::containers(self.input.pod).iter().any(|main| main.name == spec.name);
         let state = if ending && self.plan.finished && is_main && conditions::was_initialized(self.input.pod) {
-            ContainerState { terminated: Some(vanished::unseen_end()), ..ContainerState::default() }
+            ContainerState { terminated: Some(lost_containers::unknown_termination()), ..ContainerState::default() }
         } else {
             self.waiting(spec)
         };
@@ -300,7 +306,7 @@ impl View<'_> {
             previous.filter_map(|c| Some(terminated(spec, c, c.exit()?))).next()
         };
         // If the previous instance was garbage collected, its state is taken from the last status.
-        let launching = self.input.memory.launching.contains(&spec.name);
+        let launching = self.input.sync_state.launching.contains(&spec.name);
         let is_earlier =
             |state: &&ContainerState| state.terminated.as_ref().is_some_and(|end| !is_same_id(&end.container_id, &id));
         let remembered = || old.and_then(|s| s.state.iter().chain(&s.last_state).find(is_earlier)).cloned();
@@ -308,7 +314,7 @@ impl View<'_> {
             State::Running { started_at } if !launching => {
                 (running(*started_at), before(&container.id).or_else(remembered))
             }
-            State::Exited(exit) if self.begins_again(spec, container) => {
+            State::Exited(exit) if self.restarts_with_all(spec, container) => {
                 let reason =
                     self.wait_reason(spec, false).unwrap_or_else(|| Reason::new("RestartingAllContainers", ""));
                 (waiting(reason), Some(terminated(spec, container, exit)))
@@ -316,9 +322,9 @@ impl View<'_> {
             // The API server rejects the restart of a container that was reported as finally terminated, so it is
             // reported as waiting.
             State::Exited(exit)
-                if self.may_return(spec)
-                    && (exit.code == 0 || !restart::follows(self.input.pod, spec, exit.code))
-                    && is_recalled(self.input, spec, container) =>
+                if self.may_restart(spec)
+                    && (exit.code == 0 || !restart::should_restart(self.input.pod, spec, exit.code))
+                    && must_restart(self.input, spec, container) =>
             {
                 (self.waiting(spec), Some(terminated(spec, container, exit)))
             }
@@ -353,18 +359,18 @@ impl View<'_> {
 
     /// Returns whether the container can be restarted at all. Ephemeral containers and those of a terminating pod
     /// cannot.
-    fn may_return(&self, spec: &Spec) -> bool {
+    fn may_restart(&self, spec: &Spec) -> bool {
         let mut regular = pod::init_containers(self.input.pod).iter().chain(pod::containers(self.input.pod));
         matches!(self.input.stage, Stage::Run) && !self.plan.finished && regular.any(|of| of.name == spec.name)
     }
 
-    fn begins_again(&self, spec: &Spec, container: &Container) -> bool {
-        self.may_return(spec) && is_void(self.input, container)
+    fn restarts_with_all(&self, spec: &Spec, container: &Container) -> bool {
+        self.may_restart(spec) && is_superseded(self.input, container)
     }
 
     fn will_restart(&self, spec: &Spec, exit: &Exit) -> bool {
         let pod = self.input.pod;
-        self.may_return(spec) && restart::follows(pod, spec, restart::code(pod, spec, exit))
+        self.may_restart(spec) && restart::should_restart(pod, spec, restart::effective_exit_code(pod, spec, exit))
     }
 
     fn started(&self, spec: &Spec, container: &Container, old: Option<&ContainerStatus>) -> bool {
@@ -377,8 +383,8 @@ impl View<'_> {
     fn ready(&self, spec: &Spec, container: &Container, old: Option<&ContainerStatus>) -> bool {
         let is_init = pod::init_containers(self.input.pod).iter().any(|c| c.name == spec.name);
         if is_init && !pod::is_sidecar(spec) {
-            return container.exit().is_some_and(|exit| restart::code(self.input.pod, spec, exit) == 0)
-                && !self.begins_again(spec, container);
+            return container.exit().is_some_and(|exit| restart::effective_exit_code(self.input.pod, spec, exit) == 0)
+                && !self.restarts_with_all(spec, container);
         }
         if !self.started(spec, container, old) {
             return false;
@@ -394,7 +400,7 @@ impl View<'_> {
     }
 
     fn wait_reason(&self, spec: &Spec, or_default: bool) -> Option<Reason> {
-        let known = self.plan.waiting.get(&spec.name).or_else(|| self.input.memory.failures.get(&spec.name));
+        let known = self.plan.waiting.get(&spec.name).or_else(|| self.input.sync_state.failures.get(&spec.name));
         known.cloned().or_else(|| or_default.then(|| self.default_reason(spec)))
     }
 
@@ -402,7 +408,7 @@ impl View<'_> {
         let initializes = !pod::init_containers(self.input.pod).is_empty();
         let usual = || Reason::new(if initializes { "PodInitializing" } else { "ContainerCreating" }, "");
         let is_next = pod::init_containers(self.input.pod).first().is_none_or(|first| first.name == spec.name);
-        self.input.memory.blocked.clone().filter(|_| is_next).unwrap_or_else(usual)
+        self.input.sync_state.blocked.clone().filter(|_| is_next).unwrap_or_else(usual)
     }
 
     fn waiting(&self, spec: &Spec) -> ContainerState {
@@ -423,7 +429,7 @@ fn id_of(runtime_name: &str, container: &Container) -> Option<String> {
 
 /// Copies termination messages from the old status. Their files are removed with the volumes of a terminated pod, so a
 /// restarted kubelet cannot read them again.
-fn keep_last_words(status: &mut ContainerStatus, old: Option<&ContainerStatus>) {
+fn keep_termination_messages(status: &mut ContainerStatus, old: Option<&ContainerStatus>) {
     let before = || old.into_iter().flat_map(|old| old.state.iter().chain(&old.last_state));
     for end in status.state.iter_mut().chain(&mut status.last_state).filter_map(|state| state.terminated.as_mut()) {
         let mut ends = before().filter_map(|state| state.terminated.as_ref());
@@ -465,7 +471,7 @@ fn waiting(reason: Reason) -> ContainerState {
 }
 
 fn terminated(runtime_name: &str, spec: &Spec, container: &Container, exit: &Exit) -> ContainerState {
-    let message = exit.told(spec);
+    let message = exit.redacted_message(spec);
     ContainerState {
         terminated: Some(ContainerStateTerminated {
             container_id: id_of(runtime_name, container),

@@ -4,7 +4,7 @@ use k8s_openapi::api::core::v1::{Container, Pod};
 
 use crate::qos::{self, Qos};
 use crate::reason::Reason;
-use crate::resize::Wish;
+use crate::resize::ResizeRequest;
 use crate::resources::{container_limits, memory_request};
 use crate::{pod, victim};
 
@@ -25,12 +25,12 @@ pub fn limit(pod: &Pod, container: &Container, node_memory_bytes: i64, node_swap
 }
 
 /// Refuses a resize that changes the memory request of a container with swap, unless the container restarts for it.
-pub fn refused_resize(Wish { asked, kept }: &Wish) -> Option<Reason> {
-    let [new, old] = [asked, kept].map(|of| pod::init_containers(of).iter().chain(pod::containers(of)));
+pub fn refused_resize(ResizeRequest { desired, allocated }: &ResizeRequest) -> Option<Reason> {
+    let [new, old] = [desired, allocated].map(|of| pod::init_containers(of).iter().chain(pod::containers(of)));
     let is_infeasible = new.zip(old).any(|(new, old)| {
         let mut policies = new.resize_policy.iter().flatten();
         let restarts = policies.any(|it| it.resource_name == "memory" && it.restart_policy == "RestartContainer");
-        memory_request(new) != memory_request(old) && !restarts && (may_swap(asked, new) || may_swap(kept, old))
+        memory_request(new) != memory_request(old) && !restarts && (may_swap(desired, new) || may_swap(allocated, old))
     });
     is_infeasible.then(|| Reason::new("Infeasible", "In-place resize of containers with swap is not supported."))
 }
@@ -67,8 +67,9 @@ mod tests {
         for (request, policy, is_refused) in
             [("2Gi", "NotRequired", true), ("2Gi", "RestartContainer", false), ("1Gi", "NotRequired", false)]
         {
-            let wish = Wish { asked: requesting(request, 0, policy), kept: requesting("1Gi", 0, policy) };
-            assert_eq!(refused_resize(&wish).is_some(), is_refused, "{request} {policy}");
+            let resize_request =
+                ResizeRequest { desired: requesting(request, 0, policy), allocated: requesting("1Gi", 0, policy) };
+            assert_eq!(refused_resize(&resize_request).is_some(), is_refused, "{request} {policy}");
         }
     }
 }

@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn who_ends_first() {
+    fn eviction_order() {
         let check = |pods: &[(Box<Pod>, Usage)], expected: Option<&str>| {
             let found = choose(&crossed(Signal::MemoryAvailable, 100, 50), pods);
             assert_eq!(found.map(|(pod, _)| pod::name(pod)), expected);
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn what_it_is_told() {
+    fn eviction_messages() {
         let crossed =
             Crossed { signal: Signal::MemoryAvailable, threshold: 100 << 20, available: 50 << 20, soft: false };
         assert_eq!(

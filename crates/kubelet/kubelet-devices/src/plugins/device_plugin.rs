@@ -32,10 +32,10 @@ dependencies! {
 const NAMES: &str = "resources";
 /// The directory that plugins have compiled in, whatever the kubelet's `--root-dir` is.
 const STANDARD_DIR: &str = "/var/lib/kubelet/device-plugins";
-const ASK: Duration = Duration::from_secs(10);
+const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// The number of connection attempts. A plugin may register shortly before it listens.
-const DIALS: u32 = 20;
-const DIAL_AGAIN: Duration = Duration::from_millis(500);
+const CONNECT_ATTEMPTS: u32 = 20;
+const CONNECT_RETRY: Duration = Duration::from_millis(500);
 
 pub struct Plugin {
     pub client: DevicePluginClient<Channel>,
@@ -47,22 +47,18 @@ pub struct Resource {
     pub plugin: Option<Arc<Plugin>>,
     /// Whether each device is healthy, by ID.
     pub devices: BTreeMap<String, bool>,
+    /// The NUMA nodes of each device, by ID.
+    pub(crate) locations: BTreeMap<String, Mask>,
 }
 
 #[derive(Default)]
 pub struct Resources {
     by_name: Mutex<BTreeMap<String, Resource>>,
-    locations: Mutex<BTreeMap<String, BTreeMap<String, Mask>>>,
 }
 
 impl Resources {
     pub fn get(&self, name: &str) -> Option<Resource> {
         self.by_name.lock().get(name).cloned()
-    }
-
-    /// The NUMA nodes of each device of a resource.
-    pub(crate) fn locations(&self, name: &str) -> BTreeMap<String, Mask> {
-        self.locations.lock().get(name).cloned().unwrap_or_default()
     }
 
     /// Returns the number of devices and of healthy devices, by resource name.
@@ -136,7 +132,7 @@ pub async fn run_at_standard_path(deps: Arc<dyn RegistrationDeps>) {
 async fn accept(deps: &Arc<dyn RegistrationDeps>, listener: UnixListener, dir: &Path) {
     loop {
         let Ok((socket, _)) = listener.accept().await else {
-            tokio::time::sleep(DIAL_AGAIN).await;
+            tokio::time::sleep(CONNECT_RETRY).await;
             continue;
         };
         let (deps, dir) = (deps.clone(), dir.to_owned());
@@ -161,13 +157,13 @@ fn register(deps: &Arc<dyn RegistrationDeps>, dir: &Path, asked: RegisterRequest
 
 async fn dial(socket: &Path) -> Result<Plugin, String> {
     let mut client = DevicePluginClient::new(cri::lazy_channel(socket));
-    for _ in 1..DIALS {
-        match call(ASK, client.get_device_plugin_options(Empty {})).await {
+    for _ in 1..CONNECT_ATTEMPTS {
+        match call(CALL_TIMEOUT, client.get_device_plugin_options(Empty {})).await {
             Ok(options) => return Ok(Plugin { client, options }),
-            Err(_) => tokio::time::sleep(DIAL_AGAIN).await,
+            Err(_) => tokio::time::sleep(CONNECT_RETRY).await,
         }
     }
-    call(ASK, client.get_device_plugin_options(Empty {})).await.map(|options| Plugin { client, options })
+    call(CALL_TIMEOUT, client.get_device_plugin_options(Empty {})).await.map(|options| Plugin { client, options })
 }
 
 /// Follows a plugin's `ListAndWatch` stream. When that ends, all its devices become unhealthy.
@@ -185,7 +181,7 @@ pub async fn follow(settings: &Settings, plugins: &Plugins, name: &str, socket: 
         let devices = list.devices.into_iter().map(|device| (device.id, device.health == "Healthy")).collect();
         following.change(|resource| {
             resource.devices = devices;
-            plugins.devices.locations.lock().insert(name.to_owned(), locations);
+            resource.locations = locations;
         });
     }
 }

@@ -58,7 +58,7 @@ pub use wire::csi::node_service_capability::rpc::Type as NodeCapability;
 pub struct CsiDriver {
     pub client: wire::csi::node_client::NodeClient<Channel>,
     pub info: wire::csi::NodeGetInfoResponse,
-    pub abilities: BTreeSet<NodeCapability>,
+    pub capabilities: BTreeSet<NodeCapability>,
 }
 
 pub type DraDriver = wire::dra::dra_plugin_client::DraPluginClient<Channel>;
@@ -136,7 +136,7 @@ impl Plugins {
         };
         if let Some((.., driver)) = self.csi.0.lock().iter_mut().find(|(.., driver)| Arc::ptr_eq(driver, &old)) {
             let info = wire::csi::NodeGetInfoResponse { max_volumes_per_node: limit, ..old.info.clone() };
-            *driver = Arc::new(CsiDriver { client, info, abilities: old.abilities.clone() });
+            *driver = Arc::new(CsiDriver { client, info, capabilities: old.capabilities.clone() });
         }
         self.changed();
     }

@@ -105,7 +105,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_client_hears_both_answers_on_one_connection() {
+    async fn two_requests_are_answered_on_one_connection() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let path = dir.path().join("kubelet.sock");
         let listener = tokio::net::UnixListener::bind(&path).expect("a socket");

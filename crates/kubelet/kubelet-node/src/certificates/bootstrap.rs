@@ -13,18 +13,18 @@ use serde_json::{Value, json};
 use super::{Role, renew, replace};
 
 const RETRY_FIRST: Duration = Duration::from_secs(1);
-const RETRY_MOST: Duration = Duration::from_secs(60);
+const RETRY_MAX: Duration = Duration::from_secs(60);
 
 /// Returns the API client, which reloads its credential files, or `None` in standalone mode.
 pub async fn connect(settings: &Settings) -> anyhow::Result<Option<kube::Client>> {
     let Some(given) = &settings.kubeconfig else { return Ok(None) };
     let (rotates, renewed) = (settings.config.rotate_certificates, Role::Client.file(settings));
     let known = Role::Client.facts(settings).filter(|facts| rotates && !facts.expired(Timestamp::now()));
-    let holds = Current::read(given).is_ok_and(|own| own.holds() || known.is_some());
+    let holds = Current::read(given).is_ok_and(|own| own.is_valid() || known.is_some());
     let bootstrap = settings.bootstrap_kubeconfig.as_ref().filter(|path| !holds && path.exists());
     if !rotates {
         if let Some(bootstrap) = bootstrap {
-            ask(settings, client::connect(bootstrap, "kubelet")?).await;
+            request_certificate(settings, client::connect(bootstrap, "kubelet")?).await;
             replace(given, &Current::read(bootstrap)?.with_certificate(&renewed))?;
         }
         return client::connect(given, "kubelet").map(Some);
@@ -51,22 +51,22 @@ fn derived(settings: &Settings) -> PathBuf {
 }
 
 /// Points the kubeconfig at the rotated certificate. Called after every renewal, since it may have been the first.
-pub fn adopt(settings: &Settings) -> anyhow::Result<()> {
+pub fn use_rotated_certificate(settings: &Settings) -> anyhow::Result<()> {
     let text = Current::read(&derived(settings))?.with_certificate(&Role::Client.file(settings));
     replace(&derived(settings), &text)?;
     let is_ours = |given: &&PathBuf| {
-        settings.bootstrap_kubeconfig.is_some() && !Current::read(given).is_ok_and(|own| own.holds())
+        settings.bootstrap_kubeconfig.is_some() && !Current::read(given).is_ok_and(|own| own.is_valid())
     };
     settings.kubeconfig.iter().filter(is_ours).try_for_each(|given| replace(given, &text))
 }
 
 /// Requests a client certificate, and retries forever, because the control plane may not be up yet.
-async fn ask(settings: &Settings, client: kube::Client) {
+async fn request_certificate(settings: &Settings, client: kube::Client) {
     let mut pause = RETRY_FIRST;
     while let Err(error) = Box::pin(renew(settings, client.clone(), Role::Client, [].into())).await {
         tracing::warn!(error = format!("{error:#}"), "TLS bootstrap failed to obtain a client certificate; retrying");
         tokio::time::sleep(pause).await;
-        pause = RETRY_MOST.min(pause * 2);
+        pause = RETRY_MAX.min(pause * 2);
     }
 }
 
@@ -116,7 +116,7 @@ impl Current {
         pki::inspect::facts(&self.pem).ok()
     }
 
-    fn holds(&self) -> bool {
+    fn is_valid(&self) -> bool {
         self.facts().is_none_or(|facts| !facts.expired(Timestamp::now()))
     }
 

@@ -31,9 +31,9 @@ dependencies! {
 }
 
 const RETRY_FIRST: Duration = Duration::from_secs(2);
-const RETRY_MOST: Duration = Duration::from_secs(15 * 60);
+const RETRY_MAX: Duration = Duration::from_secs(15 * 60);
 /// How often the expiry is checked, because the clock may jump or the machine may be suspended.
-const LOOK_AGAIN: Duration = Duration::from_secs(60);
+const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
@@ -113,13 +113,15 @@ pub async fn run(deps: Arc<dyn CertificateDeps>, client: kube::Client, role: Rol
         let names = if role == Role::Server { names(&*deps) } else { BTreeSet::new() };
         if !is_due(&pem, &user(deps.settings()), &names, Timestamp::now()) {
             retry = RETRY_FIRST;
-            tokio::time::sleep(LOOK_AGAIN).await;
+            tokio::time::sleep(CHECK_INTERVAL).await;
             continue;
         }
         let renewed = renew(deps.settings(), client.clone(), role, names).await;
         // The client certificate is retried often, because the node cannot authenticate without it.
-        retry = if role == Role::Client && renewed.is_err() { retry.min(LOOK_AGAIN) } else { retry };
-        match renewed.and_then(|()| if role == Role::Client { bootstrap::adopt(deps.settings()) } else { Ok(()) }) {
+        retry = if role == Role::Client && renewed.is_err() { retry.min(CHECK_INTERVAL) } else { retry };
+        match renewed.and_then(|()| {
+            if role == Role::Client { bootstrap::use_rotated_certificate(deps.settings()) } else { Ok(()) }
+        }) {
             Ok(()) => tracing::info!(?role, "kubelet certificate renewed"),
             Err(error) => {
                 kubelet_common::metrics::certificate_renewal_failed(role == Role::Server);
@@ -129,7 +131,7 @@ pub async fn run(deps: Arc<dyn CertificateDeps>, client: kube::Client, role: Rol
         // The pause also follows a success, because a signer whose CA is about to expire issues certificates that are
         // due at once.
         tokio::time::sleep(retry).await;
-        retry = (retry * 2).min(RETRY_MOST);
+        retry = (retry * 2).min(RETRY_MAX);
     }
 }
 

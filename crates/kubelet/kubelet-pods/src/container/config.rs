@@ -95,7 +95,7 @@ pub async fn build(deps: &dyn ContainerDeps, wanted: &ContainerRequest<'_>) -> R
         devices: block_devices(wanted)?,
         cdi_devices: Vec::new(),
     };
-    Box::pin(allocation::equip(deps, pod, container, &mut config)).await?;
+    Box::pin(allocation::configure_container(deps, pod, container, &mut config)).await?;
     Ok(config)
 }
 
@@ -129,11 +129,11 @@ async fn environment(deps: &dyn ContainerDeps, wanted: &ContainerRequest<'_>) ->
         }
         _ => Default::default(),
     };
-    let facts = facts(deps, wanted.pod_ips);
-    env::build(wanted.pod, wanted.container, services, deps.objects(), &facts, wanted.volumes).await
+    let downward = downward_values(deps, wanted.pod_ips);
+    env::build(wanted.pod, wanted.container, services, deps.objects(), &downward, wanted.volumes).await
 }
 
-pub fn facts(deps: &dyn ContainerDeps, pod_ips: &[String]) -> DownwardValues {
+pub fn downward_values(deps: &dyn ContainerDeps, pod_ips: &[String]) -> DownwardValues {
     DownwardValues {
         node_name: deps.settings().node_name.clone(),
         host_ips: deps.host_ips(),
@@ -195,7 +195,7 @@ async fn mounts(
                 mount.name, wanted.container.name
             )
         };
-        sub.as_deref().map(sub_path::inward).transpose().map_err(unprepared)?;
+        sub.as_deref().map(sub_path::check_relative).transpose().map_err(unprepared)?;
         if let image @ Some(_) = image::of_runtime(&pod_dir, &mount.name) {
             let (container_path, image_sub_path) = (absolute(&mount.mount_path), sub.unwrap_or_default());
             mounts.push(Mount { container_path, image, image_sub_path, readonly: true, ..Mount::default() });

@@ -69,7 +69,7 @@ pub async fn build(
     container: &Container,
     services: BTreeMap<String, String>,
     objects: &ObjectCache,
-    facts: &DownwardValues,
+    downward: &DownwardValues,
     volumes: &Volumes,
 ) -> Result<Environment, String> {
     let mut env = Environment::default();
@@ -81,7 +81,7 @@ pub async fn build(
     for var in container.env.iter().flatten() {
         let value = match var.value_from.as_ref().and_then(|source| source.file_key_ref.as_ref()) {
             Some(file) => env_file::value(file, volumes).await?,
-            None => value_of(pod, container, var, objects, facts, &known).await?,
+            None => value_of(pod, container, var, objects, downward, &known).await?,
         };
         if let Some(value) = value {
             known.set(&var.name, value.clone());
@@ -138,7 +138,7 @@ async fn value_of(
     container: &Container,
     var: &EnvVar,
     objects: &ObjectCache,
-    facts: &DownwardValues,
+    downward: &DownwardValues,
     known: &Environment,
 ) -> Result<Option<Vec<u8>>, String> {
     let Some(source) = &var.value_from else {
@@ -146,10 +146,10 @@ async fn value_of(
     };
     let namespace = podsync::pod::namespace(pod);
     if let Some(selector) = &source.field_ref {
-        return downward_api::field(pod, &selector.field_path, facts).map(|value| Some(value.into()));
+        return downward_api::field(pod, &selector.field_path, downward).map(|value| Some(value.into()));
     }
     if let Some(selector) = &source.resource_field_ref {
-        return downward_api::resource(pod, &container.name, selector, facts).map(|value| Some(value.into()));
+        return downward_api::resource(pod, &container.name, selector, downward).map(|value| Some(value.into()));
     }
     if let Some(selector) = &source.config_map_key_ref {
         let (name, key) = (&selector.name, &selector.key);
@@ -190,7 +190,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_value_that_no_process_can_have_is_not_told() {
+    fn a_value_with_a_nul_byte_is_refused_without_quoting_it() {
         let mut env = Environment::default();
         env.set("KEY", "sesame\0");
         assert_eq!(env.check(), Err("environment variable KEY: its value contains a NUL byte".into()));

@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_answer_is_told_by_its_name() {
+    fn a_serving_status_is_reported_by_name() {
         assert_eq!(unhealthy(2), r#"service unhealthy (responded with "NOT_SERVING")"#);
         let words = "error: health rpc probe failed: rpc error: code = NotFound desc = unknown service";
         assert_eq!(refused(tonic::Status::not_found("unknown service")), words);

@@ -14,7 +14,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container, Pod, Probe};
 use kubelet_common::dependencies;
 use kubelet_common::deps::{HasCri, HasEvents};
-use podsync::probe::{Kind, Machine, Timing};
+use podsync::probe::{Kind, ProbeState, Timing};
 use podsync::{Outcome, PodRuntime, State, pod as spec};
 use tokio::task::AbortHandle;
 
@@ -105,7 +105,7 @@ struct Task {
 impl Task {
     async fn run(self) {
         let timing = Timing::of(&self.probe);
-        let mut machine = Machine::new(self.kind, timing);
+        let mut machine = ProbeState::new(self.kind, timing);
         self.first_pause(timing).await;
         let mut ticks = tokio::time::interval(timing.period);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -130,7 +130,7 @@ impl Task {
     async fn first_pause(&self, timing: Timing) {
         let age = clock::now().duration_since(self.started_at);
         let age = Duration::try_from(age).unwrap_or_default();
-        let delay = if self.kind == Kind::Liveness { timing.first_beat() } else { timing.initial_delay };
+        let delay = if self.kind == Kind::Liveness { timing.first_period_after_delay() } else { timing.initial_delay };
         let pause = match delay.checked_sub(age) {
             Some(rest) => rest,
             None if age > timing.period => timing.period.mul_f64(clock::jitter()),
@@ -144,7 +144,7 @@ impl Task {
             || self.entry.probes.lock().get(&self.id).is_some_and(|p| p.startup == Some(Outcome::Success))
     }
 
-    async fn once(&self, machine: &mut Machine, timing: Timing) {
+    async fn once(&self, machine: &mut ProbeState, timing: Timing) {
         let (timeout, age) = (timing.timeout, clock::now().duration_since(self.started_at).unsigned_abs());
         let mut report = self.probe(timeout).await;
         for _ in 1..ATTEMPTS {
@@ -155,7 +155,7 @@ impl Task {
         }
         let (outcome, event) = judge(self.kind, report);
         // Early startup probes only let a fast container become ready sooner, so their failures do not count.
-        if self.kind == Kind::Startup && outcome != Some(Outcome::Success) && age < timing.first_beat() {
+        if self.kind == Kind::Startup && outcome != Some(Outcome::Success) && age < timing.first_period_after_delay() {
             return;
         }
         let result =

@@ -67,7 +67,7 @@ struct Deps {
     node: NodeCache,
     locks: KeyedMutex,
     plugins: Plugins,
-    pressure: Mutex<eviction::Watch>,
+    pressure: Mutex<eviction::ThresholdState>,
     is_shutting_down: AtomicBool,
 }
 
@@ -86,7 +86,7 @@ kubelet_common::provide! {
     HasNode::node -> &NodeCache = &self.node;
     HasLocks::locks -> &KeyedMutex = &self.locks;
     HasPlugins::plugins -> &Plugins = &self.plugins;
-    HasPressure::pressure -> &Mutex<eviction::Watch> = &self.pressure;
+    HasPressure::pressure -> &Mutex<eviction::ThresholdState> = &self.pressure;
     HasShutdown::is_shutting_down -> &AtomicBool = &self.is_shutting_down;
     HasHostIps::host_ips -> Vec<String> = vec!["192.0.2.1".into()];
     HasCpuManager::cpu_manager -> Option<&CpuManager> = None;

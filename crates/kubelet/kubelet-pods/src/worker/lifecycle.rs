@@ -68,7 +68,7 @@ impl Cause {
 
 /// The progress of the cleanup after the last container has stopped. The variants are passed in order.
 ///
-/// It is separate from [`Lifecycle`] because a pod that completes by itself is cleaned up while it is still `Admitted`.
+/// It is separate from [`Lifecycle`] because a pod that completes by itself can be cleaned up while `Admitted`.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Cleanup {
     /// The pod may still hold volumes and devices. A failed release is retried after `backoff`.

@@ -26,7 +26,7 @@ use kubelet_common::{dependencies, spans};
 use kubelet_devices::device_manager;
 use kubelet_volumes::volume;
 use kubelet_volumes::volume_manager::CleanupDeps;
-use podsync::{Group, Input, Job, Kill, Memory, Part, Plan, PodRuntime, Resize, Stage, pod as spec};
+use podsync::{Input, Job, Kill, Part, Plan, PodCgroup, PodRuntime, Resize, Stage, SyncState, pod as spec};
 use tokio::sync::{mpsc, watch};
 use tokio::task::{AbortHandle, JoinSet};
 
@@ -53,7 +53,7 @@ dependencies! {
 }
 
 /// The capacity of the channel for a job's progress reports.
-const NOTES: usize = 32;
+const PROGRESS_CAPACITY: usize = 32;
 /// The retry delay after a failed call to the runtime.
 const RUNTIME_RETRY: Duration = Duration::from_secs(1);
 /// The longest delay between attempts to refresh or release volumes.
@@ -70,9 +70,9 @@ enum Done {
     Stopped(Vec<String>),
     Refreshed(volume::Result<volume::Volumes>),
     /// The result of [`resizer::run`].
-    Resized(Vec<Resize>, Option<Group>, Option<String>),
+    Resized(Vec<Resize>, Option<PodCgroup>, Option<String>),
     /// The pause after a failed resize is over.
-    Rested,
+    ResizeBackoffOver,
 }
 
 struct RunningJob {
@@ -102,7 +102,7 @@ pub struct Worker {
     cleanup: Cleanup,
     /// The pods that were preempted for this one and still run. Nothing is started until they have stopped.
     preempted: Vec<Arc<Entry>>,
-    memory: Memory,
+    sync_state: SyncState,
     checkpoint: Arc<LifecycleStore>,
     observer: Observer,
     /// The ID of the sandbox whose kind of IPAM is known.
@@ -118,12 +118,16 @@ impl Worker {
     pub fn new(deps: Arc<dyn WorkerDeps>, pods: Arc<Pods>, entry: Arc<Entry>) -> Worker {
         let (states, receiver) = watch::channel(None);
         tokio::spawn(status_manager::run(deps.clone(), entry.clone(), receiver));
-        let (progress_sender, progress) = mpsc::channel(NOTES);
+        let (progress_sender, progress) = mpsc::channel(PROGRESS_CAPACITY);
         let crashes =
             podsync::backoff::Backoff::up_to(deps.settings().config.crash_loop_back_off.max_container_restart_period);
         Worker {
             probes: probes::Manager::new(deps.clone(), entry.clone()),
-            memory: Memory { crashes, seen: pod_state::instances(deps.settings(), &entry.uid), ..Memory::default() },
+            sync_state: SyncState {
+                crashes,
+                seen: pod_state::instances(deps.settings(), &entry.uid),
+                ..SyncState::default()
+            },
             checkpoint: Arc::new(LifecycleStore::open(deps.settings().pod_dir(&entry.uid), entry.checkpoints.clone())),
             deps,
             pods,
@@ -182,30 +186,30 @@ impl Worker {
             () = self.entry.updated() => return,
             () = self.entry.woken() => {}
             () = timer => {}
-            Some(note) = self.tasks.progress.recv() => return self.take_note(note),
+            Some(update) = self.tasks.progress.recv() => return self.apply_progress(update),
             Some(done) = self.tasks.running.join_next(), if !self.tasks.running.is_empty() => match done {
                 Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
-                done => self.take_done(done.ok()),
+                done => self.apply_result(done.ok()),
             },
         }
         self.observer.forget();
     }
 
-    fn take_note(&mut self, note: Progress) {
+    fn apply_progress(&mut self, update: Progress) {
         let now = clock::now();
-        if !matches!(note, Progress::Launching(_)) {
+        if !matches!(update, Progress::Launching(_)) {
             self.observer.forget();
         }
-        match note {
-            Progress::Volumes(volumes) => self.take_volumes(volumes),
+        match update {
+            Progress::Volumes(volumes) => self.apply_volumes(volumes),
             Progress::Launching(start) => {
                 self.reported.back_offs.remove(&start.name);
-                self.memory.record_start(&start, now);
+                self.sync_state.record_start(&start, now);
             }
             // The wake-up makes the container visible to clients now, as its postStart hook may take long.
             Progress::Running => {}
-            Progress::Started(name) => self.memory.record_started(&name),
-            Progress::Failed(name, reason) => self.memory.record_failure(&name, reason, now),
+            Progress::Started(name) => self.sync_state.record_started(&name),
+            Progress::Failed(name, reason) => self.sync_state.record_failure(&name, reason, now),
             // While a force-deleted pod is stopping, the job is retried instead, because that pod may release the
             // missing resources.
             Progress::Blocked(Some(why))
@@ -213,53 +217,53 @@ impl Worker {
             {
                 self.lifecycle.reject(why)
             }
-            Progress::Blocked(shown) => self.memory.record_job_failure(shown, now),
+            Progress::Blocked(shown) => self.sync_state.record_job_failure(shown, now),
         }
     }
 
-    fn take_done(&mut self, done: Option<Done>) {
+    fn apply_result(&mut self, done: Option<Done>) {
         match done {
             Some(Done::Killed(Kill { id, part, .. })) => {
-                self.memory.hooked.extend((part == Part::Hook).then(|| id.clone()));
-                self.memory.killing.remove(&id);
+                self.sync_state.hooked.extend((part == Part::Hook).then(|| id.clone()));
+                self.sync_state.killing.remove(&id);
                 self.termination.kills.remove(&id);
             }
             Some(Done::Stopped(ids)) => {
                 self.tasks.is_stopping_sandboxes = false;
-                self.memory.stopped.extend(ids);
+                self.sync_state.stopped.extend(ids);
             }
             Some(Done::Refreshed(result)) => {
                 self.volumes.is_refreshing = false;
                 match result {
-                    Ok(volumes) => self.take_volumes(volumes),
+                    Ok(volumes) => self.apply_volumes(volumes),
                     Err(_) if self.termination.finished.is_cancelled() => {}
                     Err(message) => self.retry_volumes(&[message]),
                 }
             }
-            Some(Done::Resized(resizes, group, failure)) => {
+            Some(Done::Resized(resizes, pod_cgroup, failure)) => {
                 self.tasks.is_resizing = failure.is_some();
                 if self.tasks.is_resizing {
                     let pause =
                         tokio::time::timeout(resizer::RETRY, self.termination.finished.clone().cancelled_owned());
-                    self.tasks.running.spawn(pause.map(|_| Done::Rested));
+                    self.tasks.running.spawn(pause.map(|_| Done::ResizeBackoffOver));
                 }
-                self.memory.resize_failure = failure;
+                self.sync_state.resize_failure = failure;
                 // Downward API files may contain the container's resources.
                 if !resizes.is_empty() {
                     self.pods.mark(&self.entry);
                 }
-                self.memory.group = group.or(self.memory.group.take());
+                self.sync_state.pod_cgroup = pod_cgroup.or(self.sync_state.pod_cgroup.take());
             }
-            Some(Done::Rested) => self.tasks.is_resizing = false,
+            Some(Done::ResizeBackoffOver) => self.tasks.is_resizing = false,
             Some(Done::Job) | None => {}
         }
         if self.tasks.job.as_ref().is_some_and(|job| job.task.is_finished()) {
-            while let Ok(note) = self.tasks.progress.try_recv() {
-                self.take_note(note);
+            while let Ok(update) = self.tasks.progress.try_recv() {
+                self.apply_progress(update);
             }
             self.tasks.job = None;
-            self.memory.busy = false;
-            self.memory.launching.clear();
+            self.sync_state.busy = false;
+            self.sync_state.launching.clear();
         }
     }
 
@@ -274,36 +278,36 @@ impl Worker {
         self.admit(&runtime).await;
         let now = clock::now();
         let pod = Arc::new(self.pod());
-        let news = self.memory.record_instances(&pod, &runtime, now);
-        pod_state::keep_instances(
-            self.deps.settings(),
-            &self.entry,
-            if self.cleanup.is_released() { Vec::new() } else { news },
-        );
+        let changed = self.sync_state.record_instances(&pod, &runtime, now);
+        if !self.cleanup.is_released() {
+            pod_state::save_instances(self.deps.settings(), &self.entry, changed);
+        }
         // A job or refresh in progress may have read the old objects, so the stale mark stays until it has finished.
-        let marked = !self.volumes.is_refreshing && !self.memory.busy && self.pods.take_stale(&self.entry.uid);
+        let marked = !self.volumes.is_refreshing && !self.sync_state.busy && self.pods.take_stale(&self.entry.uid);
         if marked {
             // The object that the last job was missing may exist now.
-            self.memory.retry_at = None;
+            self.sync_state.retry_at = None;
         }
         let stage = self.stage(&pod, &runtime, now);
-        let pod = admission::granted(&*self.deps, &self.pods, &self.entry, pod, &mut self.memory.unresized);
-        self.memory.record_specs(&pod);
+        let pod =
+            admission::apply_resize(&*self.deps, &self.pods, &self.entry, pod, &mut self.sync_state.pending_resize);
+        self.sync_state.record_specs(&pod);
         self.hold_unstarted(&runtime);
         let verdicts = self.entry.probes.lock().clone();
-        let input = Input { pod: &pod, stage: &stage, runtime: &runtime, memory: &self.memory, probes: &verdicts, now };
+        let input =
+            Input { pod: &pod, stage: &stage, runtime: &runtime, sync_state: &self.sync_state, probes: &verdicts, now };
         let mut plan = podsync::plan(&input);
         let mut status = match self.lifecycle.rejection() {
             Some(why) => podsync::admit::rejected(&pod, why, now),
             None => podsync::status(&input, &plan, &self.deps.host_ips(), self.observer.runtime_name()),
         };
-        device_manager::tell_health(self.deps.settings(), self.deps.plugins(), &pod, &mut status);
+        device_manager::add_health(self.deps.settings(), self.deps.plugins(), &pod, &mut status);
         podsync::resize::hide_inherited_limits(&self.entry.desired().pod, &mut status);
         self.observer.resolve_recursive_mounts(&mut status);
         self.report_transitions(&pod, &runtime, &status, &plan);
         self.entry.set_view(View { runtime: runtime.clone(), status: Some(status.clone()) });
-        self.publish(&self.shown(&status));
-        self.probes.sync(&pod, &runtime, &self.memory.launching, !plan.tears_down);
+        self.publish(&self.status_to_publish(&status));
+        self.probes.sync(&pod, &runtime, &self.sync_state.launching, !plan.tears_down);
         self.act(&pod, &stage, &runtime, &mut plan).await;
         if plan.finished && self.tasks.running.is_empty() {
             return self.finish(&pod, &runtime, &status).await;
@@ -313,19 +317,19 @@ impl Worker {
         if !matches!(stage, Stage::Run) && (!runtime.any_running() || self.entry.desired().removed) {
             return Next::At(plan.wake_at);
         }
-        self.volumes.refresher.keep(self.deps.clone(), &self.entry, marked);
+        self.volumes.refresher.start(self.deps.clone(), &self.entry, marked);
         self.refresh_volumes(&pod, &runtime, marked, now);
         Next::At([plan.wake_at, self.refresh_at()].into_iter().flatten().min())
     }
 
     async fn admit(&mut self, runtime: &PodRuntime) {
         if matches!(self.lifecycle, Lifecycle::New) {
-            match admission::take(&*self.deps, &self.pods, &self.entry.sized(), runtime).await {
+            match admission::admit_pod(&*self.deps, &self.pods, &self.entry.allocated_pod(), runtime).await {
                 Ok(preempted) => (self.lifecycle, self.preempted) = (Lifecycle::Admitted, preempted),
                 Err(why) => self.lifecycle.reject(why),
             }
         }
-        self.preempted.retain(|other| other.holds_up(&self.entry));
+        self.preempted.retain(|other| other.blocks(&self.entry));
     }
 
     async fn act(&mut self, pod: &Arc<Pod>, stage: &Stage, runtime: &PodRuntime, plan: &mut Plan) {
@@ -334,28 +338,28 @@ impl Worker {
             Stage::Run => self.termination.grace_seconds = plan.tears_down.then(|| spec::grace_period(pod)),
         }
         self.cancel_obsolete_work(pod, runtime, plan);
-        for (name, reason) in plan.held_back.drain(..) {
-            self.tell_back_off(pod, &name, &reason);
+        for (name, reason) in plan.backed_off.drain(..) {
+            self.report_back_off(pod, &name, &reason);
         }
-        self.memory.record_kills(plan, runtime, clock::now());
-        self.memory.record_displaced(std::mem::take(&mut plan.displaced), runtime);
+        self.sync_state.record_kills(plan, runtime, clock::now());
+        self.sync_state.record_displaced(std::mem::take(&mut plan.displaced), runtime);
         self.save(pod, runtime, plan);
         if let Some(id) = plan.lost_sandbox.take() {
-            self.tell_lost(pod, id);
+            self.report_lost_sandbox(pod, id);
         }
         let ip = pod.status.as_ref().and_then(|s| s.pod_ip.clone());
         for kill in self.unfinished_kills(runtime).into_iter().chain(plan.kills.drain(..)) {
             self.kill(pod, kill, ip.clone());
         }
-        if !plan.regroup && plan.resizes.is_empty() {
-            self.memory.resize_failure = None;
+        if !plan.resizes_pod_cgroup && plan.resizes.is_empty() {
+            self.sync_state.resize_failure = None;
         } else if !self.tasks.is_resizing {
             self.tasks.is_resizing = true;
-            self.weigh_class(pod);
+            self.update_qos_cgroups(pod);
             let (deps, pod, resizes) = (self.deps.clone(), pod.clone(), std::mem::take(&mut plan.resizes));
             self.tasks.running.spawn(async move {
-                let (resizes, group, failure) = resizer::run(&*deps, &pod, resizes).await;
-                Done::Resized(resizes, group, failure)
+                let (resizes, pod_cgroup, failure) = resizer::run(&*deps, &pod, resizes).await;
+                Done::Resized(resizes, pod_cgroup, failure)
             });
         }
         if !plan.stop_sandboxes.is_empty() && !self.tasks.is_stopping_sandboxes {
@@ -365,10 +369,10 @@ impl Worker {
             self.observer.forget();
             collect(self.deps.settings(), self.deps.cri(), pod, runtime, plan).await;
         }
-        if !plan.tears_down && !self.memory.busy {
+        if !plan.tears_down && !self.sync_state.busy {
             self.resume_post_start(pod, runtime);
         }
-        if let Some(job) = plan.job.take().filter(|_| self.preempted.is_empty() && !self.memory.busy) {
+        if let Some(job) = plan.job.take().filter(|_| self.preempted.is_empty() && !self.sync_state.busy) {
             self.start(pod, runtime, job);
         }
     }
@@ -381,18 +385,18 @@ impl Worker {
         for container in &runtime.containers {
             instances.entry(container.name.clone()).or_insert_with(|| container.id.clone());
         }
-        let (deps, notes) = (self.deps.clone(), self.tasks.progress_sender.clone());
+        let (deps, progress) = (self.deps.clone(), self.tasks.progress_sender.clone());
         let (volumes, cancel) = (self.entry.volumes.lock().clone(), self.termination.started.clone());
-        Starter { deps, pod: pod.clone(), job, sandbox, volumes, instances, notes, cancel }
+        Starter { deps, pod: pod.clone(), job, sandbox, volumes, instances, progress, cancel }
     }
 
     fn start(&mut self, pod: &Arc<Pod>, runtime: &PodRuntime, job: Job) {
         if job.create_sandbox.is_some() {
-            self.memory.group = Some(Group::of(pod));
-            self.weigh_class(pod);
+            self.sync_state.pod_cgroup = Some(PodCgroup::of(pod));
+            self.update_qos_cgroups(pod);
         }
         let (deps, starter) = (self.deps.clone(), self.starter(pod, runtime, job));
-        self.memory.busy = true;
+        self.sync_state.busy = true;
         let obsolete = self.termination.started.child_token();
         let work = Box::pin(starter.run(obsolete.clone(), self.checkpoint.clone(), self.pods.clone()));
         let traced = pod.clone();
@@ -403,9 +407,9 @@ impl Worker {
         self.tasks.job = Some(RunningJob { task, pod: pod.clone(), obsolete });
     }
 
-    fn weigh_class(&self, pod: &Pod) {
+    fn update_qos_cgroups(&self, pod: &Pod) {
         if podsync::qos::class(pod) == podsync::qos::Qos::Burstable || self.deps.cgroups().memory_qos().is_some() {
-            self.deps.cgroups().weigh(&self.pods.active_except(""));
+            self.deps.cgroups().set_burstable_shares(&self.pods.active_except(""));
         }
     }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Pod;
-use podsync::{Container, Job, Kill, Outcome, Part, Plan, PodRuntime, Probed, pod as spec};
+use podsync::{Container, Job, Kill, Outcome, Part, Plan, PodRuntime, ProbeResults, pod as spec};
 
 use super::{Done, RunningJob, Worker};
 
@@ -15,11 +15,11 @@ impl Worker {
         let saved = self.checkpoint.get();
         for (id, results) in saved.probes {
             let known = probes.entry(id).or_default();
-            *known = Probed { startup: known.startup.or(results.startup), ..results };
+            *known = ProbeResults { startup: known.startup.or(results.startup), ..results };
         }
         drop(probes);
-        (self.memory.restarting, self.memory.displaced) = (saved.restarting, saved.displaced);
-        (self.memory.stopping_since, self.termination.grace_seconds) = saved.grace_period.unzip();
+        (self.sync_state.restarting, self.sync_state.displaced) = (saved.restarting, saved.displaced);
+        (self.sync_state.stopping_since, self.termination.grace_seconds) = saved.grace_period.unzip();
         self
     }
 
@@ -32,21 +32,21 @@ impl Worker {
         let probes = runtime.containers.iter().filter(|instance| instance.is_running()).filter_map(|instance| {
             let known = verdicts.get(&instance.id)?;
             let has_startup = || spec::container(pod, &instance.name).is_some_and(|it| it.startup_probe.is_some());
-            let results = Probed {
+            let results = ProbeResults {
                 startup: known.startup.filter(|_| has_startup()),
                 liveness: known.liveness.filter(|outcome| *outcome == Outcome::Failure),
                 ..*known
             };
-            (results != Probed::default()).then(|| (instance.id.clone(), results))
+            (results != ProbeResults::default()).then(|| (instance.id.clone(), results))
         });
         self.checkpoint.update(|saved| {
             saved.probes = probes.collect();
-            saved.restarting.clone_from(&self.memory.restarting);
-            saved.displaced.clone_from(&self.memory.displaced);
+            saved.restarting.clone_from(&self.sync_state.restarting);
+            saved.displaced.clone_from(&self.sync_state.displaced);
             saved.grace_period =
-                self.memory.stopping_since.zip(self.termination.grace_seconds).filter(|_| runtime.any_running());
+                self.sync_state.stopping_since.zip(self.termination.grace_seconds).filter(|_| runtime.any_running());
             // A job can be stopping a container that `runtime` does not list yet.
-            if !self.memory.busy {
+            if !self.sync_state.busy {
                 saved.stops.retain(|id, stop| runtime.has(id) && (plan.tears_down || !stop.is_deferred));
             }
         });
@@ -55,18 +55,18 @@ impl Worker {
     /// Keeps containers from being probed or reported as started until their postStart hook has succeeded.
     pub(super) fn hold_unstarted(&mut self, runtime: &PodRuntime) {
         if self.tasks.job.is_none() {
-            self.memory.launching.clear();
+            self.sync_state.launching.clear();
         }
         let saved = self.checkpoint.get();
         let unstarted = runtime.containers.iter().filter(|it| it.is_running() && saved.awaits_post_start(&it.id));
-        self.memory.launching.extend(unstarted.map(|instance| instance.name.clone()));
+        self.sync_state.launching.extend(unstarted.map(|instance| instance.name.clone()));
     }
 
     /// Returns the stops that have begun. They are completed even if their cause has gone.
     pub(super) fn unfinished_kills(&self, runtime: &PodRuntime) -> Vec<Kill> {
         let saved = self.checkpoint.get();
         let is_unfinished = |instance: &&Container| {
-            let belongs_to_job = self.memory.busy && saved.awaits_post_start(&instance.id);
+            let belongs_to_job = self.sync_state.busy && saved.awaits_post_start(&instance.id);
             instance.may_run() && !belongs_to_job && saved.stops.get(&instance.id).is_some_and(|stop| !stop.is_deferred)
         };
         let kill = |instance: &Container| Kill {
@@ -91,7 +91,7 @@ impl Worker {
             Box::pin(starter.resume_post_start(&instance, &lifecycle)).await;
             Done::Job
         });
-        self.memory.busy = true;
+        self.sync_state.busy = true;
         self.tasks.job = Some(RunningJob { task, pod: pod.clone(), obsolete: self.termination.started.child_token() });
     }
 }

@@ -51,7 +51,7 @@ impl Worker {
 
     /// Returns the status to publish. A terminal phase frees the pod's ResourceClaims for other pods, so it is withheld
     /// until the DRA drivers have unprepared the devices.
-    pub(super) fn shown(&self, status: &PodStatus) -> PodStatus {
+    pub(super) fn status_to_publish(&self, status: &PodStatus) -> PodStatus {
         let has_ended = matches!(status.phase.as_deref(), Some("Succeeded" | "Failed"));
         let is_held = has_ended && dra::are_held(self.deps.settings(), &self.entry.uid);
         let said = is_held.then(|| self.entry.desired().pod.status.as_ref().and_then(|said| said.phase.clone()));
@@ -59,11 +59,11 @@ impl Worker {
     }
 
     pub(super) fn publish(&mut self, status: &PodStatus) {
-        let target = status_manager::shown(&self.entry).and_then(|pod| pod.metadata.uid.clone());
+        let target = status_manager::api_object(&self.entry).and_then(|pod| pod.metadata.uid.clone());
         let known = self.reported.status.borrow().as_ref() == Some(status) && self.reported.target_uid == target;
         if !known || status_manager::was_overwritten(&self.entry, status) {
             if !self.lifecycle.is_terminating() {
-                pod_state::keep_progress(self.deps.settings(), &self.entry, status);
+                pod_state::save_progress(self.deps.settings(), &self.entry, status);
             }
             self.reported.target_uid = target;
             self.reported.status.send_replace(Some(status.clone()));
@@ -71,7 +71,7 @@ impl Worker {
     }
 
     /// Records the events of a back-off, once per back-off.
-    pub(super) fn tell_back_off(&mut self, pod: &Pod, name: &str, reason: &Reason) {
+    pub(super) fn report_back_off(&mut self, pod: &Pod, name: &str, reason: &Reason) {
         if self.reported.back_offs.insert(name.to_owned(), reason.clone()).as_ref() == Some(reason) {
             return;
         }
@@ -87,7 +87,7 @@ impl Worker {
     }
 
     /// Records a `SandboxChanged` event, once per sandbox.
-    pub(super) fn tell_lost(&mut self, pod: &Pod, id: String) {
+    pub(super) fn report_lost_sandbox(&mut self, pod: &Pod, id: String) {
         if self.reported.lost_sandbox.as_ref() != Some(&id) {
             let text = "Pod sandbox changed, it will be killed and re-created.";
             self.deps.events().pod(pod, Type::Normal, "SandboxChanged", text);

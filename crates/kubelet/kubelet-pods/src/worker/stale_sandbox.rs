@@ -45,7 +45,7 @@ impl Worker {
             pod.spec.get_or_insert_default().termination_grace_period_seconds = Some(restore::MAX_GRACE_SECONDS);
             pod.metadata.deletion_grace_period_seconds =
                 pod.metadata.deletion_grace_period_seconds.map(|seconds| seconds.min(restore::MAX_GRACE_SECONDS));
-            self.hurry(restore::MAX_GRACE_SECONDS);
+            self.shorten_grace_period(restore::MAX_GRACE_SECONDS);
         }
         pod
     }

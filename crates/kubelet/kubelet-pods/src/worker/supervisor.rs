@@ -15,7 +15,7 @@ use crate::entry::{Entry, notify_change};
 use crate::manager::{Pods, is_same, key};
 use crate::{admission, mirror, pod_state, status_manager};
 
-const AFTER_PANIC: Duration = Duration::from_secs(10);
+const PANIC_RESTART_DELAY: Duration = Duration::from_secs(10);
 
 impl Pods {
     /// Applies a change from the pod informer.
@@ -38,7 +38,7 @@ impl Pods {
                     desired.pod = pod.clone();
                     desired.removed |= deleted;
                 });
-                if volume_manager::follow(&old, pod) {
+                if volume_manager::needs_refresh(&old, pod) {
                     self.mark(&entry);
                 }
             }
@@ -54,7 +54,7 @@ impl Pods {
         for entry in self.all() {
             let desired = entry.desired();
             if spec::is_static(&desired.pod) && !desired.removed && !pods.iter().any(|pod| is_same(pod, &desired.pod)) {
-                pod_state::keep_removal(deps.settings(), &entry);
+                pod_state::save_removal(deps.settings(), &entry);
                 entry.update(|desired| desired.removed = true);
             }
         }
@@ -90,14 +90,14 @@ impl Pods {
 
     /// Records that a removed pod has no running containers, and starts its successor. The successor does not wait for
     /// the remaining cleanup, which needs the API server.
-    pub fn make_way(self: &Arc<Self>, deps: &Arc<dyn WorkerDeps>, entry: &Entry) {
+    pub fn start_successor(self: &Arc<Self>, deps: &Arc<dyn WorkerDeps>, entry: &Entry) {
         self.table.lock().ended.insert(entry.uid.clone());
         self.start_static(deps);
     }
 
     fn start(self: &Arc<Self>, deps: &Arc<dyn WorkerDeps>, pod: Arc<Pod>) {
         let entry = Arc::new(Entry::new(pod.clone()));
-        if let Some(allocation) = admission::recalled(deps.settings(), &entry.uid) {
+        if let Some(allocation) = admission::read_allocation(deps.settings(), &entry.uid) {
             *entry.allocation.lock() = allocation;
         }
         pod_state::resume(deps.settings(), &entry);
@@ -121,7 +121,7 @@ impl Pods {
         let work = || AssertUnwindSafe(Worker::new(deps.clone(), self.clone(), entry.clone()).run()).catch_unwind();
         while work().await.is_err() {
             tracing::error!(pod = entry.uid, "pod worker panicked; restarting it");
-            tokio::time::sleep(AFTER_PANIC).await;
+            tokio::time::sleep(PANIC_RESTART_DELAY).await;
         }
     }
 

@@ -19,7 +19,7 @@ impl Worker {
         self.observer.forget();
         let desired = self.entry.desired();
         if desired.removed {
-            self.pods.make_way(&self.deps, &self.entry);
+            self.pods.start_successor(&self.deps, &self.entry);
         }
         // An evicted pod's containers and logs may be what fills the disk, so they are removed without waiting for
         // drivers.
@@ -31,7 +31,7 @@ impl Worker {
         if !self.cleanup.is_released() {
             self.release(pod, status).await;
         }
-        self.publish(&self.shown(status));
+        self.publish(&self.status_to_publish(status));
         if let Cleanup::Pending { backoff } = self.cleanup {
             self.cleanup = Cleanup::Pending { backoff: (backoff * 2).min(MAX_BACKOFF) };
             return Next::At(Some(clock::now() + backoff));
@@ -44,7 +44,7 @@ impl Worker {
         // If a successor waits for this entry, it may be the API server itself. The successor then takes over the
         // mirror pod.
         if self.cleanup == Cleanup::Released && !self.pods.is_awaited(&self.entry) {
-            if let Err(error) = self.hand_back(&desired, status).await {
+            if let Err(error) = self.delete_from_api(&desired, status).await {
                 tracing::warn!(%error, pod = self.entry.uid, "failed to complete pod deletion in the API server");
                 return again;
             }
@@ -68,14 +68,14 @@ impl Worker {
             Ok(()) => self.cleanup = Cleanup::Released,
             Err(error) => tracing::warn!(%error, pod = self.entry.uid, "failed to remove pod volumes; retrying"),
         }
-        pod_state::keep_outcome(self.deps.settings(), &self.entry, status);
+        pod_state::save_outcome(self.deps.settings(), &self.entry, status);
         self.deps.tokens().forget(&self.entry.uid);
         self.deps.cgroups().remove_pod(&self.entry.uid).await;
-        cpu_manager::confine(&*self.deps).await;
+        cpu_manager::reconcile(&*self.deps).await;
         *self.entry.volumes.lock() = None;
     }
 
-    async fn hand_back(&mut self, desired: &Desired, status: &PodStatus) -> kube::Result<()> {
+    async fn delete_from_api(&mut self, desired: &Desired, status: &PodStatus) -> kube::Result<()> {
         let shown = if spec::is_static(&desired.pod) { desired.mirror.clone() } else { Some(desired.pod.clone()) };
         let Some(object) = shown.filter(|_| !desired.removed || spec::is_static(&desired.pod)) else {
             return Ok(());

@@ -59,14 +59,14 @@ impl Worker {
         let is_gone = desired.removed && !spec::is_static(pod) && pod.metadata.deletion_timestamp.is_some();
         let left = if is_gone { 0 } else { pod.metadata.deletion_grace_period_seconds.unwrap_or(given) };
         let grace_seconds = given.min(left).max(1);
-        self.hurry(grace_seconds);
+        self.shorten_grace_period(grace_seconds);
         Stage::Terminate { grace_seconds, failed }
     }
 
     /// Returns and records the reason why the kubelet has to fail a running pod: an eviction or its deadline.
     fn find_failure(&self, pod: &Pod, runtime: &PodRuntime, now: Timestamp) -> Option<Reason> {
         let failure = if let Some((reason, seconds)) = self.entry.eviction() {
-            pod_state::keep_eviction(self.deps.settings(), &self.entry, &reason, seconds);
+            pod_state::save_eviction(self.deps.settings(), &self.entry, &reason, seconds);
             reason
         } else if is_past_deadline(pod, runtime, now) {
             let message = "Pod was active on the node longer than the specified deadline";
@@ -82,7 +82,7 @@ impl Worker {
     }
 
     /// Applies a shorter grace period to the termination under way. No deadline moves later.
-    pub(super) fn hurry(&mut self, grace_seconds: i64) {
+    pub(super) fn shorten_grace_period(&mut self, grace_seconds: i64) {
         if self.termination.grace_seconds.is_some_and(|given| given <= grace_seconds) {
             return;
         }
@@ -93,15 +93,15 @@ impl Worker {
             .grace_seconds
             .replace(grace_seconds)
             .map(|given| SignedDuration::from_secs(given - grace_seconds));
-        let since = self.memory.stopping_since.zip(cut).and_then(|(since, cut)| since.checked_add(cut).ok());
-        self.memory.stopping_since = since.filter(|since| *since < clock::now());
+        let since = self.sync_state.stopping_since.zip(cut).and_then(|(since, cut)| since.checked_add(cut).ok());
+        self.sync_state.stopping_since = since.filter(|since| *since < clock::now());
     }
 
     pub(super) fn kill(&mut self, pod: &Arc<Pod>, kill: Kill, ip: Option<String>) {
-        if !self.memory.killing.insert(kill.id.clone()) {
+        if !self.sync_state.killing.insert(kill.id.clone()) {
             return;
         }
-        if self.memory.restarting.contains(&kill.id) && !kill.message.is_empty() {
+        if self.sync_state.restarting.contains(&kill.id) && !kill.message.is_empty() {
             self.deps.events().log_failure(pod, &kill.name, "Killing", &kill.message);
         }
         let (deps, pod, lifecycle) = (self.deps.clone(), pod.clone(), self.checkpoint.clone());
@@ -126,7 +126,7 @@ impl Worker {
         // A plan also tears down while the job's own sandbox is not ready yet.
         let has_completed = plan.tears_down && runtime.current_sandbox(spec::host_network(pod)).is_some();
         let image = |of: &Pod, name: &str| spec::container(of, name).and_then(|container| container.image);
-        if has_completed || self.memory.launching.iter().any(|name| image(pod, name) != image(&job.pod, name)) {
+        if has_completed || self.sync_state.launching.iter().any(|name| image(pod, name) != image(&job.pod, name)) {
             job.obsolete.cancel();
         }
     }

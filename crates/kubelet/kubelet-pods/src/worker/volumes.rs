@@ -33,7 +33,7 @@ impl VolumeSync {
 }
 
 impl Worker {
-    pub(super) fn take_volumes(&mut self, volumes: volume::Volumes) {
+    pub(super) fn apply_volumes(&mut self, volumes: volume::Volumes) {
         self.volumes.retry_at = None;
         if volumes.failures.is_empty() {
             self.volumes.backoff = REFRESH_RETRY;
@@ -56,7 +56,7 @@ impl Worker {
     /// Starts a refresh if a referenced object changed, one is due, or the volumes are unknown after a kubelet restart.
     pub(super) fn refresh_volumes(&mut self, pod: &Arc<Pod>, runtime: &PodRuntime, marked: bool, now: Timestamp) {
         // A job that has just started sets up the volumes itself.
-        if self.volumes.is_refreshing || self.memory.busy {
+        if self.volumes.is_refreshing || self.sync_state.busy {
             return;
         }
         let due = self.refresh_at().is_some_and(|at| at <= now);
@@ -73,9 +73,9 @@ impl Worker {
         let ips = pod.status.as_ref().and_then(|s| s.pod_ips.clone()).unwrap_or_default();
         let ips: Vec<String> = ips.into_iter().map(|ip| ip.ip).collect();
         self.tasks.running.spawn(interrupt::scope(self.termination.finished.clone(), async move {
-            let facts = config::facts(&*deps, &ips);
+            let downward = config::downward_values(&*deps, &ips);
             Done::Refreshed(
-                volume_manager::setup(&*deps, &pod, &facts, earlier.as_ref()).await.map_err(|lack| lack.message),
+                volume_manager::setup(&*deps, &pod, &downward, earlier.as_ref()).await.map_err(|lack| lack.message),
             )
         }));
     }
@@ -83,6 +83,6 @@ impl Worker {
     /// Returns when the next refresh is due. `None` during a job or refresh, whose end wakes the worker anyway.
     pub(super) fn refresh_at(&self) -> Option<Timestamp> {
         let next = self.volumes.retry_at.or_else(|| self.entry.volumes.lock().as_ref().and_then(|v| v.refresh_at));
-        next.filter(|_| !self.volumes.is_refreshing && !self.memory.busy)
+        next.filter(|_| !self.volumes.is_refreshing && !self.sync_state.busy)
     }
 }

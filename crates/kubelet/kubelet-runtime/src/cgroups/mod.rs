@@ -68,8 +68,8 @@ pub struct Cgroups {
     has_quotas: bool,
     /// In microseconds.
     cpu_period: i64,
-    gives_processors: bool,
-    kills_singly: bool,
+    has_static_cpu_policy: bool,
+    single_process_oom_kill: bool,
     allows_swap: bool,
     memory_qos: Option<MemoryQos>,
     pod_pids: Option<i64>,
@@ -79,11 +79,11 @@ pub struct Cgroups {
     allocatable: Limits,
     /// The configured driver, until the runtime has reported its own.
     driver: Mutex<Driver>,
-    trouble: Mutex<Option<String>>,
+    setup_error: Mutex<Option<String>>,
     burstable_shares: AtomicI64,
     /// The CPU shares that the Burstable cgroup currently has. `None` until the driver is known and the QoS cgroups
     /// exist.
-    weighed: tokio::sync::Mutex<Option<i64>>,
+    applied_burstable_shares: tokio::sync::Mutex<Option<i64>>,
 }
 
 impl Cgroups {
@@ -95,16 +95,16 @@ impl Cgroups {
             per_qos: config.cgroups_per_qos,
             has_quotas: config.cpu_cfs_quota,
             cpu_period: config.cpu_cfs_quota_period.as_micros() as i64,
-            gives_processors: config.cpu_manager_policy == "static",
-            kills_singly: config.single_process_oom_kill,
+            has_static_cpu_policy: config.cpu_manager_policy == "static",
+            single_process_oom_kill: config.single_process_oom_kill,
             allows_swap: allows_swap(config),
             memory_qos: None,
             pod_pids: Some(config.pod_pids_limit).filter(|most| *most > 0),
             allocatable_pids: max_tasks().and_then(|capacity| allocatable_pids(config, capacity)),
             allocatable: Limits { cpu_shares: resources::cpu_shares(milli_cpu), memory_bytes, ..Limits::default() },
             driver: Mutex::new(config.cgroup_driver),
-            trouble: Mutex::default(),
-            weighed: None.into(),
+            setup_error: Mutex::default(),
+            applied_burstable_shares: None.into(),
             burstable_shares: resources::MIN_SHARES.into(),
         }
     }
@@ -140,7 +140,7 @@ impl Cgroups {
     pub fn for_runtime(&self, limits: Limits) -> cri::v1::LinuxContainerResources {
         let Limits { cpu_shares, cpu_quota, cpu_period, memory_bytes } = self.enforced(limits);
         let (is_unified, counts_swap) = (matches!(self.hierarchy, Hierarchy::Unified), self.hierarchy.counts_swap());
-        let unified = [("memory.oom.group", "1", !self.kills_singly), ("memory.swap.max", "0", counts_swap)];
+        let unified = [("memory.oom.group", "1", !self.single_process_oom_kill), ("memory.swap.max", "0", counts_swap)];
         let unified = unified.into_iter().filter(|(.., is_due)| is_unified && *is_due);
         cri::v1::LinuxContainerResources {
             cpu_shares,
@@ -176,7 +176,7 @@ impl Cgroups {
     /// Returns the `resources` of a pod's sandbox configuration.
     pub(crate) fn for_sandbox(&self, pod: &Pod) -> cri::v1::LinuxContainerResources {
         let mut limits = resources::sandbox_limits(pod);
-        if pod_limits(pod, self.gives_processors).cpu_quota == NO_QUOTA {
+        if pod_limits(pod, self.has_static_cpu_policy).cpu_quota == NO_QUOTA {
             limits.cpu_quota = NO_QUOTA;
         }
         self.without_swap(limits)
@@ -201,12 +201,12 @@ impl Cgroups {
 
     /// Makes the next sync query the driver again, because a restarted runtime may have another.
     pub async fn forget_driver(&self) {
-        *self.weighed.lock().await = None;
+        *self.applied_burstable_shares.lock().await = None;
     }
 
     /// Sets the Burstable cgroup's CPU shares to the sum of its pods' requests. With fewer, Guaranteed pods would
-    /// starve them on a busy node. Takes effect at the next [`Cgroups::settle`].
-    pub fn weigh(&self, pods: &[Arc<Pod>]) {
+    /// starve them on a busy node. Takes effect at the next [`Cgroups::sync_qos_cgroups`].
+    pub fn set_burstable_shares(&self, pods: &[Arc<Pod>]) {
         let burstable = pods.iter().filter(|pod| qos::class(pod) == Qos::Burstable);
         let shares = resources::cpu_shares(resources::requested_milli(burstable.map(AsRef::as_ref), "cpu"));
         self.burstable_shares.store(shares, Ordering::Relaxed);
@@ -214,26 +214,31 @@ impl Cgroups {
     }
 
     /// Creates or updates `kubepods` and the QoS cgroups.
-    pub async fn settle(&self) -> anyhow::Result<()> {
-        let settled = self.try_to_settle().await;
+    pub async fn sync_qos_cgroups(&self) -> anyhow::Result<()> {
+        let settled = self.try_sync_qos_cgroups().await;
         // An unreachable runtime is reported separately.
         let failure = settled.as_ref().err().filter(|error| !error.is::<cri::Error>());
-        *self.trouble.lock() = failure.map(|error| format!("failed to set up pod cgroups: {error:#}"));
+        *self.setup_error.lock() = failure.map(|error| format!("failed to set up pod cgroups: {error:#}"));
         settled
     }
 
     /// Returns the error that prevents all pods from starting, after retrying the setup.
-    pub async fn trouble(&self) -> Option<String> {
-        if self.weighed.try_lock().is_ok_and(|weighed| weighed.is_none()) || self.trouble.lock().is_some() {
-            let _ = self.settle().await;
+    pub async fn setup_error(&self) -> Option<String> {
+        if self
+            .applied_burstable_shares
+            .try_lock()
+            .is_ok_and(|applied_burstable_shares| applied_burstable_shares.is_none())
+            || self.setup_error.lock().is_some()
+        {
+            let _ = self.sync_qos_cgroups().await;
         }
-        self.trouble.lock().clone()
+        self.setup_error.lock().clone()
     }
 
-    async fn try_to_settle(&self) -> anyhow::Result<()> {
-        let mut weighed = self.weighed.lock().await;
+    async fn try_sync_qos_cgroups(&self) -> anyhow::Result<()> {
+        let mut applied_burstable_shares = self.applied_burstable_shares.lock().await;
         let weighing = |cpu_shares| Limits { cpu_shares, ..Limits::default() };
-        let are_new = weighed.is_none();
+        let are_new = applied_burstable_shares.is_none();
         if are_new {
             let told = containerd::cgroup_driver(&self.cri)
                 .await
@@ -244,17 +249,17 @@ impl Cgroups {
             tracing::info!(driver = ?*self.driver.lock(), "pod cgroups initialized");
         }
         let shares = self.burstable_shares.load(Ordering::Relaxed);
-        if *weighed != Some(shares) {
+        if *applied_burstable_shares != Some(shares) {
             self.create(&self.class(BURSTABLE), weighing(shares), None).await?;
-            *weighed = Some(shares);
+            *applied_burstable_shares = Some(shares);
         }
         self.protect_ancestors(are_new).await
     }
 
     /// Creates a pod's cgroup, or updates its limits.
     pub async fn create_pod(&self, pod: &Pod) -> anyhow::Result<()> {
-        self.settle().await?;
-        let (group, limits) = (self.of(pod), self.enforced(pod_limits(pod, self.gives_processors)));
+        self.sync_qos_cgroups().await?;
+        let (group, limits) = (self.of(pod), self.enforced(pod_limits(pod, self.has_static_cpu_policy)));
         // systemd does not report it when the kernel refuses a limit.
         if limits.memory_bytes > 0 && *self.driver.lock() == Driver::Systemd {
             self.hierarchy.leaves_room(&slices::path(&group), limits.memory_bytes)?;
@@ -340,10 +345,10 @@ impl Cgroups {
 
 /// Returns the limits of a pod's cgroup. A pod with exclusive CPUs gets no CPU quota, which would throttle them, unless
 /// it has a pod-level limit. Its other containers have their own quotas.
-fn pod_limits(pod: &Pod, gives_processors: bool) -> Limits {
+fn pod_limits(pod: &Pod, has_static_cpu_policy: bool) -> Limits {
     let limits = resources::pod_limits(pod);
     let is_whole = pod.spec.as_ref().and_then(|spec| spec.resources.as_ref()?.limits.as_ref()?.get("cpu")).is_some();
-    let is_free = gives_processors && !is_whole && podsync::cpus::is_exclusive(pod);
+    let is_free = has_static_cpu_policy && !is_whole && podsync::cpus::is_exclusive(pod);
     if is_free { Limits { cpu_quota: NO_QUOTA, ..limits } } else { limits }
 }
 
@@ -368,12 +373,12 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_with_its_own_processors_has_no_quota() {
-        let quota = |cpu: &str, gives_processors: bool| {
+    fn a_pod_with_exclusive_cpus_has_no_quota() {
+        let quota = |cpu: &str, has_static_cpu_policy: bool| {
             let amounts = serde_json::json!({"cpu": cpu, "memory": "1Gi"});
             let container = serde_json::json!({"name": "c", "resources": {"requests": amounts, "limits": amounts}});
             let pod = serde_json::json!({"metadata": {}, "spec": {"containers": [container]}});
-            pod_limits(&serde_json::from_value::<Pod>(pod).expect("a pod"), gives_processors).cpu_quota
+            pod_limits(&serde_json::from_value::<Pod>(pod).expect("a pod"), has_static_cpu_policy).cpu_quota
         };
         assert_eq!([quota("1", true), quota("1", false), quota("500m", true)], [NO_QUOTA, 100_000, 50_000]);
     }

@@ -21,7 +21,7 @@ use podsync::duration::go;
 use podsync::{Reason, image_name};
 use tokio::sync::Semaphore;
 
-use self::pull_records::{ANYBODY, PullRecords};
+use self::pull_records::{ANY_POD, PullRecords};
 
 pub struct Images {
     api: Option<kube::Client>,
@@ -96,7 +96,7 @@ impl Images {
             cri,
             events,
             objects,
-            slots: Semaphore::new(settings.config.pulls_at_once()),
+            slots: Semaphore::new(settings.config.max_parallel_pulls()),
             root_dir,
             providers,
         }
@@ -106,8 +106,8 @@ impl Images {
         let image = wanted.image;
         // As upstream, one event gives the cause, and a second one the waiting reason.
         let fail = |event: &str, text: &str, reason: Reason| {
-            self.tell(wanted, Type::Warning, event, text);
-            self.tell(wanted, Type::Warning, "Failed", &format!("Error: {}", reason.reason));
+            self.record_event(wanted, Type::Warning, event, text);
+            self.record_event(wanted, Type::Warning, "Failed", &format!("Error: {}", reason.reason));
             reason
         };
         if let Err(why) = image_name::check(image) {
@@ -128,7 +128,7 @@ impl Images {
             ("Never" | "IfNotPresent", Some(present)) => {
                 let message =
                     format!("Container image {image:?} already present on machine and can be accessed by the pod");
-                self.tell(wanted, Type::Normal, "Pulled", &message);
+                self.record_event(wanted, Type::Normal, "Pulled", &message);
                 Ok(present.into())
             }
             _ => Box::pin(self.pull(wanted, sandbox)).await.map_err(|reason| {
@@ -138,7 +138,7 @@ impl Images {
     }
 
     /// Like [`Images::ensure`], with a back-off after failed pulls. Used for image volumes.
-    pub async fn ensure_paced(
+    pub async fn ensure_with_backoff(
         &self,
         wanted: &ImageRequest<'_>,
         sandbox: &PodSandboxConfig,
@@ -164,13 +164,13 @@ impl Images {
     /// Returns the local image if it exists and the pod may use it without proving access to its registry.
     async fn accessible(&self, wanted: &ImageRequest<'_>) -> cri::Result<Option<Image>> {
         let Some(found) = self.status(wanted.image).await? else { return Ok(None) };
-        let Some(demanded) = self.pulls.demanded(wanted.image, &found) else { return Ok(Some(found)) };
+        let Some(demanded) = self.pulls.required_proofs(wanted.image, &found) else { return Ok(Some(found)) };
         let own = Box::pin(self.of_secrets(wanted.pod, wanted.image)).await;
         let has_secret = own.iter().flat_map(|(_, proofs)| proofs).any(|proof| demanded.contains(proof));
         Ok((has_secret || Box::pin(self.service_account_has_pulled(wanted.pod, &demanded)).await).then_some(found))
     }
 
-    fn tell(&self, wanted: &ImageRequest<'_>, kind: Type, reason: &str, message: &str) {
+    fn record_event(&self, wanted: &ImageRequest<'_>, kind: Type, reason: &str, message: &str) {
         match wanted.container {
             Some(name) => self.events.container(wanted.pod, name, kind, reason, message),
             None => self.events.pod(wanted.pod, kind, reason, message),
@@ -180,7 +180,7 @@ impl Images {
     async fn pull(&self, wanted: &ImageRequest<'_>, sandbox: &PodSandboxConfig) -> Result<LocalImage, Reason> {
         let image = wanted.image;
         let error = |message: String| Reason::new("ErrImagePull", message);
-        self.tell(wanted, Type::Normal, "Pulling", &format!("Pulling image {image:?}"));
+        self.record_event(wanted, Type::Normal, "Pulling", &format!("Pulling image {image:?}"));
         let waiting = Instant::now();
         let _slot = self.slots.acquire().await.map_err(|e| error(e.to_string()))?;
         let pulling = Instant::now();
@@ -194,7 +194,7 @@ impl Images {
             rounded(pulling),
             rounded(waiting)
         );
-        self.tell(wanted, Type::Normal, "Pulled", &message);
+        self.record_event(wanted, Type::Normal, "Pulled", &message);
         Ok(present.into())
     }
 
@@ -207,8 +207,9 @@ impl Images {
         let proofs = self.pull_with_any(pod, own, image, sandbox).await;
         let found = self.status(image).await.map_err(|e| e.to_string())?;
         // A preloaded image stays available to all pods, because they may have no registry to pull from.
-        let was_free =
-            |found: &Image| before.iter().any(|one| one.id == found.id) && self.pulls.demanded(image, found).is_none();
+        let was_free = |found: &Image| {
+            before.iter().any(|one| one.id == found.id) && self.pulls.required_proofs(image, found).is_none()
+        };
         // The call can fail after the image has been downloaded.
         if let Some(found) = found.as_ref().filter(|found| !was_free(found) && (proofs.is_ok() || pull.is_some())) {
             self.pulls.grant(image, &found.id, proofs.as_deref().unwrap_or_default())?;
@@ -227,8 +228,8 @@ impl Images {
         image: &str,
         sandbox: &PodSandboxConfig,
     ) -> Result<Vec<String>, String> {
-        attempts.extend(self.of_node(pod, image).await.into_iter().map(|auth| (Some(auth), vec![ANYBODY.into()])));
-        attempts.push((None, vec![ANYBODY.into()]));
+        attempts.extend(self.of_node(pod, image).await.into_iter().map(|auth| (Some(auth), vec![ANY_POD.into()])));
+        attempts.push((None, vec![ANY_POD.into()]));
         let mut last = String::new();
         for (auth, proofs) in attempts {
             let spec =

@@ -20,7 +20,7 @@ use sha2::{Digest, Sha256};
 const MAX_PROOFS: usize = 200;
 const LONGEST_PULL_SECONDS: i64 = 2 * 3600;
 /// The proof of a pull without credentials, or with the node's.
-pub const ANYBODY: &str = "";
+pub const ANY_POD: &str = "";
 
 /// The pull record of an image, stored under the hash of its ID.
 #[derive(Default, Deserialize, Serialize)]
@@ -43,7 +43,7 @@ struct PullIntent {
 }
 
 impl PullIntent {
-    fn may_have_brought(&self, image: &Image) -> bool {
+    fn may_have_pulled(&self, image: &Image) -> bool {
         let mut names = image.repo_tags.iter().chain(&image.repo_digests);
         !self.before.contains(&image.id) && names.any(|name| repository(name) == self.repository)
     }
@@ -73,18 +73,18 @@ pub fn proofs(secret_uid: &str, auth: &AuthConfig) -> Vec<String> {
 
 impl PullRecords {
     /// Returns the proofs of which a pod needs one to use a local image, or `None` if it needs none.
-    pub fn demanded(&self, image: &str, found: &Image) -> Option<Vec<String>> {
+    pub fn required_proofs(&self, image: &str, found: &Image) -> Option<Vec<String>> {
         if self.policy == Verification::NeverVerify {
             return None;
         }
         let (asked, _still) = (repository(image), self.writing.lock());
         let Some(pulled) = checkpoint::read::<Pulled>(&self.dir, &hash(&found.id)) else {
             let is_suspect =
-                checkpoint::of_pod::<PullIntent>(&self.dir).iter().any(|(_, pull)| pull.may_have_brought(found));
+                checkpoint::of_pod::<PullIntent>(&self.dir).iter().any(|(_, pull)| pull.may_have_pulled(found));
             return (!self.trusts_preloaded(&asked) || is_suspect).then(Vec::new);
         };
         let proofs = Vec::from_iter(pulled.proofs.into_iter().filter(|(at, _)| *at == asked).map(|(_, proof)| proof));
-        proofs.iter().all(|proof| proof != ANYBODY).then_some(proofs)
+        proofs.iter().all(|proof| proof != ANY_POD).then_some(proofs)
     }
 
     fn trusts_preloaded(&self, repository: &str) -> bool {
@@ -111,7 +111,7 @@ impl PullRecords {
         for (name, pull) in checkpoint::of_pod::<PullIntent>(&self.dir) {
             if pull.at_second + LONGEST_PULL_SECONDS < now.as_second() {
                 all.iter()
-                    .filter(|one| pull.may_have_brought(one))
+                    .filter(|one| pull.may_have_pulled(one))
                     .try_for_each(|one| self.grant(&pull.repository, &one.id, &[]))?;
                 self.end(&name)?;
             }
@@ -164,16 +164,16 @@ mod tests {
     }
 
     #[test]
-    fn an_image_is_for_those_who_could_pull_it() {
+    fn an_image_needs_credentials_that_have_pulled_it() {
         let dir = tempfile::tempdir().expect("a directory");
         let pulls = pulls(&dir, Verification::NeverVerifyPreloadedImages);
-        let demanded = |image, id| pulls.demanded(image, &found(id));
+        let demanded = |image, id| pulls.required_proofs(image, &found(id));
         let pull = pulls.begin(IMAGE, &[found("preloaded")], Timestamp::UNIX_EPOCH).expect("noted");
         assert_eq!((demanded(IMAGE, "preloaded"), demanded("sha256:new", "new")), (None, Some(vec![])));
         pulls.grant(IMAGE, "new", &["mine".into()]).and_then(|()| pulls.end(&pull)).expect("noted");
         assert_eq!(demanded("example.com/team/app@sha256:1", "new"), Some(vec!["mine".into()]));
         assert_eq!((demanded("sha256:new", "new"), demanded(IMAGE, "loaded later")), (Some(vec![]), None));
-        pulls.grant(IMAGE, "new", &[ANYBODY.into()]).expect("noted");
+        pulls.grant(IMAGE, "new", &[ANY_POD.into()]).expect("noted");
         assert_eq!(demanded(IMAGE, "new"), None);
     }
 
@@ -181,7 +181,8 @@ mod tests {
     fn preloaded_images_go_by_the_policy() {
         let dir = tempfile::tempdir().expect("a directory");
         let is_free = |policy| {
-            [IMAGE, "example.com/teams/app"].map(|image| pulls(&dir, policy).demanded(image, &found("a")).is_none())
+            [IMAGE, "example.com/teams/app"]
+                .map(|image| pulls(&dir, policy).required_proofs(image, &found("a")).is_none())
         };
         assert_eq!(is_free(Verification::NeverVerifyAllowlistedImages), [true, false]);
         assert_eq!(is_free(Verification::AlwaysVerify), [false, false]);

@@ -92,7 +92,7 @@ pub fn field(lines: &str, name: &str) -> Option<f64> {
 }
 
 /// Returns the host's total busy CPU time in nanoseconds, and its boot time.
-pub fn processors() -> (u64, Option<Timestamp>) {
+pub fn host_cpu_time() -> (u64, Option<Timestamp>) {
     let stat = std::fs::read_to_string("/proc/stat").unwrap_or_default();
     let ticks = stat.lines().next().unwrap_or_default().split_whitespace().filter_map(|word| word.parse::<u64>().ok());
     // user nice system idle iowait irq softirq steal, in hundredths of a second

@@ -32,7 +32,7 @@ dependencies! {
 }
 
 /// The number of pods whose disk usage is measured concurrently.
-pub const AT_A_TIME: usize = 8;
+pub const CONCURRENT_PODS: usize = 8;
 
 /// A running pod, with the statistics of its containers.
 pub struct Running {

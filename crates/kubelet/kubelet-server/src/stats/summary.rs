@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 
 use super::cgroup::{Pressure, Swap};
 use super::kernel::{self, Network};
-use super::{AT_A_TIME, Rate, Running, Sample, StatsDeps, system_containers, volumes};
+use super::{CONCURRENT_PODS, Rate, Running, Sample, StatsDeps, system_containers, volumes};
 
 /// The node's file systems.
 struct Disks {
@@ -33,7 +33,7 @@ pub async fn summary(deps: &Arc<dyn StatsDeps>, running: &[Running], whole: bool
     let disks = if whole { disks(deps.settings(), deps.cri()).await } else { None };
     let node_swap = Swap::of_node();
     let pods = Vec::from_iter(running.iter().map(|running| pod(deps, running, disks.as_ref(), node_swap)));
-    let pods: Vec<Value> = stream::iter(pods).buffered(AT_A_TIME).collect().await;
+    let pods: Vec<Value> = stream::iter(pods).buffered(CONCURRENT_PODS).collect().await;
     let node = node(deps.settings(), deps.cpu_rate(), running, disks.as_ref()).await;
     let mut summary = json!({"node": node, "pods": pods});
     summary["node"]["swap"] = swap(node_swap);
@@ -91,7 +91,7 @@ fn node_memory(now: Timestamp) -> Value {
 }
 
 async fn node(settings: &Settings, cpu_rate: &Rate, running: &[Running], disks: Option<&Disks>) -> Value {
-    let (now, (busy, booted)) = (Timestamp::now(), kernel::processors());
+    let (now, (busy, booted)) = (Timestamp::now(), kernel::host_cpu_time());
     let mut system = system_containers::collect(&settings.config.container_runtime_endpoint, booted).await;
     let mut pods = total(&Vec::from_iter(running.iter().flat_map(|pod| &pod.containers)));
     (pods["name"], pods["startTime"]) = ("pods".into(), json!(booted));

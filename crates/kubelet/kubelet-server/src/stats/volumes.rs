@@ -5,7 +5,7 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::{Pod, Volume};
 use kubelet_pods::entry::Entry;
 use kubelet_volumes::disk::Disk;
-use kubelet_volumes::usage_cache::{apart, directory};
+use kubelet_volumes::usage_cache::{directory, on_detached_thread};
 use kubelet_volumes::{csi, projection, volume};
 use podsync::pod as spec;
 use serde::Serialize;
@@ -42,13 +42,13 @@ pub async fn of(deps: &Arc<dyn StatsDeps>, entry: &Entry, wanted: fn(&Volume) ->
 async fn one(deps: &Arc<dyn StatsDeps>, entry: &Entry, pod: &Pod, volume: &Volume) -> Option<VolumeStats> {
     let path = entry.volumes.lock().as_ref()?.path(&volume.name)?.to_owned();
     let is_directory = volume.empty_dir.is_some() || projection::of(volume).is_some();
-    let has_driver = !is_directory && csi::standing(volume, &deps.settings().pod_dir(&entry.uid)).is_some();
+    let has_driver = !is_directory && csi::published_path(volume, &deps.settings().pod_dir(&entry.uid)).is_some();
     let (deps, uid, name) = (deps.clone(), entry.uid.clone(), volume.name.clone());
     let measure = async move {
         if has_driver {
             return Disk::of_driver(&csi::usage(deps.settings(), deps.plugins(), &uid, &name).await?);
         }
-        if is_directory { directory(path).await } else { apart(move || Disk::at(&path)).await }
+        if is_directory { directory(path).await } else { on_detached_thread(move || Disk::at(&path)).await }
     };
     let namespace = spec::namespace(pod).to_owned();
     let on_disk = volume.empty_dir.as_ref().is_some_and(|dir| dir.medium.as_deref().unwrap_or_default().is_empty());

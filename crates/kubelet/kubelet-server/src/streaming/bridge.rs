@@ -31,21 +31,21 @@ pub const PROTOCOLS: [&str; 5] =
 
 /// The message encoding of a WebSocket subprotocol. A client that names none gets the oldest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Form {
-    tells_success: bool,
+pub struct Subprotocol {
+    reports_success: bool,
     encoded: bool,
 }
 
-impl Form {
+impl Subprotocol {
     pub fn of(protocol: Option<&str>) -> Self {
         let protocol = protocol.unwrap_or_default();
-        Self { tells_success: protocol.starts_with('v'), encoded: protocol.contains("base64") }
+        Self { reports_success: protocol.starts_with('v'), encoded: protocol.contains("base64") }
     }
 
     /// Encodes a message to the client. Returns `None` for a success that the subprotocol does not report.
     fn write(self, channel: u8, data: &[u8]) -> Option<Message> {
         let old;
-        let data = if channel == ERROR && !self.tells_success {
+        let data = if channel == ERROR && !self.reports_success {
             old = failure(data)?;
             old.as_bytes()
         } else {
@@ -126,7 +126,12 @@ enum OutputEnd {
 }
 
 /// Runs until the process has ended and its status is sent, or until the client has left and its input is delivered.
-pub async fn run<A, B>(client: WebSocketStream<A>, runtime: B, streams: Streams, form: Form) -> anyhow::Result<()>
+pub async fn run<A, B>(
+    client: WebSocketStream<A>,
+    runtime: B,
+    streams: Streams,
+    form: Subprotocol,
+) -> anyhow::Result<()>
 where
     A: AsyncRead + AsyncWrite + Unpin,
     B: AsyncRead + AsyncWrite + Unpin,
@@ -184,7 +189,7 @@ async fn inbound<A, B>(
     writer: &mut WriteHalf<B>,
     ids: &BTreeMap<u8, u32>,
     mut pings: mpsc::Receiver<u32>,
-    form: Form,
+    form: Subprotocol,
 ) -> bool
 where
     A: AsyncRead + AsyncWrite + Unpin,
@@ -232,7 +237,7 @@ async fn outbound<A, B>(
     sink: &mut SplitSink<WebSocketStream<A>, Message>,
     ids: &BTreeMap<u8, u32>,
     pings: mpsc::Sender<u32>,
-    form: Form,
+    form: Subprotocol,
 ) -> anyhow::Result<OutputEnd>
 where
     A: AsyncRead + AsyncWrite + Unpin,
@@ -297,27 +302,27 @@ mod tests {
     fn forms_of_messages() {
         let failed = br#"{"status":"Failure","message":"exit 3"}"#;
         let check = |protocol: Option<&str>, channel: u8, data: &[u8], expected: Option<Message>| {
-            assert_eq!(Form::of(protocol).write(channel, data), expected, "{protocol:?}");
+            assert_eq!(Subprotocol::of(protocol).write(channel, data), expected, "{protocol:?}");
         };
         check(Some("channel.k8s.io"), STDOUT, b"a", Some(Message::binary(vec![STDOUT, b'a'])));
         check(Some("base64.channel.k8s.io"), STDOUT, b"a", Some(Message::text("1YQ==")));
         check(None, ERROR, br#"{"status":"Success"}"#, None);
         check(Some("channel.k8s.io"), ERROR, failed, Some(Message::binary(b"\x03exit 3".to_vec())));
         check(Some(V4), ERROR, failed, Some(Message::binary([b"\x03", &failed[..]].concat())));
-        let form = Form::of(Some("v4.base64.channel.k8s.io"));
+        let form = Subprotocol::of(Some("v4.base64.channel.k8s.io"));
         assert_eq!(form.read(Message::text("0YQ==")).as_deref(), Some(&[STDIN, b'a'][..]));
         assert_eq!((form.read(Message::text("")), form.read(Message::text("x"))), (None, None));
     }
 
     /// A runtime that accepts the opening of streams but reads no input, and writes output once input has arrived.
-    struct Deaf {
+    struct StalledRuntime {
         opened: usize,
         says: Vec<u8>,
         refused: bool,
         waiting: Option<std::task::Waker>,
     }
 
-    impl AsyncRead for Deaf {
+    impl AsyncRead for StalledRuntime {
         fn poll_read(
             mut self: Pin<&mut Self>,
             context: &mut Context<'_>,
@@ -333,7 +338,7 @@ mod tests {
         }
     }
 
-    impl AsyncWrite for Deaf {
+    impl AsyncWrite for StalledRuntime {
         fn poll_write(mut self: Pin<&mut Self>, _: &mut Context<'_>, bytes: &[u8]) -> Poll<Result<usize>> {
             if self.opened > 0 {
                 self.opened -= 1;
@@ -355,13 +360,13 @@ mod tests {
 
     /// `yes | kubectl exec -i POD -- head -n 1`
     #[tokio::test(start_paused = true)]
-    async fn a_process_that_leaves_its_input_is_heard_to_the_end() {
+    async fn output_is_delivered_although_input_stays_unread() {
         let (client, server) = tokio::io::duplex(64 << 10);
         let server = WebSocketStream::from_raw_socket(server, Role::Server, None).await;
         let client = WebSocketStream::from_raw_socket(client, Role::Client, None).await;
         let (stdout, error) = (5, 1);
         let says = [spdy::data(stdout, b"out", true), spdy::data(error, b"status", true)].concat();
-        let runtime = Deaf { opened: ALL.channels().len(), says, refused: false, waiting: None };
+        let runtime = StalledRuntime { opened: ALL.channels().len(), says, refused: false, waiting: None };
         let (mut sink, source) = client.split();
         let client = async {
             for _ in 0..3 {
@@ -369,7 +374,7 @@ mod tests {
             }
             source.map(|message| message.expect("no broken connection")).collect::<Vec<_>>().await
         };
-        let (served, heard) = tokio::join!(run(server, runtime, ALL, Form::of(Some(V4))), client);
+        let (served, heard) = tokio::join!(run(server, runtime, ALL, Subprotocol::of(Some(V4))), client);
         served.expect("an orderly end");
         let normal = CloseFrame { code: CloseCode::Normal, reason: Utf8Bytes::default() };
         let output = |channel: u8, text: &str| Message::binary([&[channel], text.as_bytes()].concat());
@@ -410,7 +415,7 @@ mod tests {
                 client.close(None).await.expect("sent");
             }
             drop(client);
-            let served = run(upgrade::open_websocket(server).await, runtime, ALL, Form::of(Some(V4)));
+            let served = run(upgrade::open_websocket(server).await, runtime, ALL, Subprotocol::of(Some(V4)));
             let (served, input) = tokio::join!(served, slow_process(process));
             served.expect("an orderly end");
             assert_eq!(input.len(), 100_000, "{runtime_buffer} {sends_close}");
@@ -429,7 +434,7 @@ mod tests {
                 assert!(matches!(client.next().await, Some(Ok(Message::Close(_)))));
                 assert_eq!(started.elapsed(), Duration::ZERO, "the client does not wait for the process");
             };
-            let served = run(upgrade::open_websocket(server).await, runtime, ALL, Form::of(Some(V4)));
+            let served = run(upgrade::open_websocket(server).await, runtime, ALL, Subprotocol::of(Some(V4)));
             tokio::join!(served, client).0.expect("an orderly end");
             assert_eq!(started.elapsed(), expected);
         }
@@ -437,6 +442,6 @@ mod tests {
 
     #[test]
     fn input_may_come_as_text() {
-        assert_eq!(Form::of(Some(V4)).read(Message::text("\0a")).as_deref(), Some(&[STDIN, b'a'][..]));
+        assert_eq!(Subprotocol::of(Some(V4)).read(Message::text("\0a")).as_deref(), Some(&[STDIN, b'a'][..]));
     }
 }

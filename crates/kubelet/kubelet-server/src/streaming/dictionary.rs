@@ -51,7 +51,7 @@ mod tests {
 
     /// The checksum every SPDY/3 peer sends in its first header block.
     #[test]
-    fn is_the_protocols() {
+    fn the_checksum_matches_the_protocol() {
         let (mut low, mut high) = (1u32, 0u32);
         for byte in dictionary() {
             low = (low + u32::from(byte)) % 65_521;

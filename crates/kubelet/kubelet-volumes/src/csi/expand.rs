@@ -18,7 +18,7 @@ use podsync::{pod as spec, quantity};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::{ASK, CsiDeps, Result, Source, VolumeState, is_final_error, source, text};
+use super::{CALL_TIMEOUT, CsiDeps, Result, Source, VolumeState, is_final_error, source, text};
 
 /// The condition of a PVC that waits for node expansion.
 const PENDING: &str = "FileSystemResizePending";
@@ -96,7 +96,7 @@ pub(super) async fn if_due(deps: &dyn CsiDeps, pod: &Pod, source: &Source, drive
     if source.read_only || !is_due(source, &pod_dir) {
         return;
     }
-    if !driver.abilities.contains(&NodeCapability::ExpandVolume) {
+    if !driver.capabilities.contains(&NodeCapability::ExpandVolume) {
         return shared_capacity(source).into_iter().for_each(|bytes| NodeSize(bytes).record(source, &pod_dir));
     }
     let grow = |required_bytes| -> BoxFuture<'_, Result<()>> {
@@ -109,7 +109,7 @@ pub(super) async fn if_due(deps: &dyn CsiDeps, pod: &Pod, source: &Source, drive
                 volume_capability: Some(source.capability(pod, driver, held)),
                 secrets: source::secret(api, source.expand_secret.as_ref()).await?,
             };
-            call(ASK, driver.client.clone().node_expand_volume(asked)).await.map(drop)
+            call(CALL_TIMEOUT, driver.client.clone().node_expand_volume(asked)).await.map(drop)
         })
     };
     expand(api, deps.events(), pod, source, &pod_dir, grow).await;

@@ -16,7 +16,7 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::{Node, Pod, Volume};
 use k8s_openapi::api::storage::v1::VolumeAttachment;
 use kube::Api;
-use kubelet_common::checkpoint::{self, BOOT, Checkpoint};
+use kubelet_common::checkpoint::{self, BOOT_ID, Checkpoint};
 use kubelet_common::dependencies;
 use kubelet_common::deps::{HasApi, HasEvents, HasLocks, HasNode, HasSettings};
 use kubelet_common::interrupt::interruptible;
@@ -30,7 +30,7 @@ use kubelet_devices::plugins::{CsiDriver, HasPlugins, NodeCapability, Plugins, c
 use podsync::pod as spec;
 use serde::{Deserialize, Serialize};
 
-use crate::directory::was_there;
+use crate::directory::create_or_exists;
 use crate::mounts::{describe, file_system, is_mount};
 use crate::token::HasTokens;
 use crate::volume::{Result, VolumePath};
@@ -49,7 +49,7 @@ pub const ATTACHMENT_LIMIT: &str = "Node has reached its volume attachment limit
 /// The gRPC code with which a driver reports that limit.
 const RESOURCE_EXHAUSTED: i32 = 8;
 
-const ASK: Duration = Duration::from_secs(120);
+const CALL_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long one attempt waits for a volume to be attached. The pod is woken when it is.
 const ATTACH: Duration = Duration::from_secs(10);
 
@@ -86,7 +86,7 @@ impl VolumeState {
     /// The mount is checked too, because mounts can vanish without a new boot ID: in a soft reboot, or if the node is a
     /// container.
     fn is_published(&self) -> bool {
-        self.published.as_ref() == Some(&BOOT) && (!self.is_mount || is_mount(&self.target) == Ok(true))
+        self.published.as_ref() == Some(&BOOT_ID) && (!self.is_mount || is_mount(&self.target) == Ok(true))
     }
 }
 
@@ -107,7 +107,7 @@ pub(crate) fn is_known(volume: &Volume, pod_dir: &Path) -> bool {
 }
 
 /// Returns the volume's path if it is published.
-pub fn standing(volume: &Volume, pod_dir: &Path) -> Option<VolumePath> {
+pub fn published_path(volume: &Volume, pod_dir: &Path) -> Option<VolumePath> {
     let held = checkpoint::read::<VolumeState>(pod_dir, &volume.name).filter(VolumeState::is_published)?;
     Some((held.target, held.read_only))
 }
@@ -131,13 +131,14 @@ pub(crate) fn is_mounted_without_context(settings: &Settings, source: &Source) -
 /// Returns the usage of a published volume, if its driver reports that.
 pub async fn usage(settings: &Settings, plugins: &Plugins, uid: &str, volume: &str) -> Option<Vec<VolumeUsage>> {
     let held = checkpoint::read::<VolumeState>(&settings.pod_dir(uid), volume).filter(VolumeState::is_published)?;
-    let driver = plugins.csi.get(&held.driver).filter(|it| it.abilities.contains(&NodeCapability::GetVolumeStats))?;
+    let driver =
+        plugins.csi.get(&held.driver).filter(|it| it.capabilities.contains(&NodeCapability::GetVolumeStats))?;
     let asked = NodeGetVolumeStatsRequest {
         volume_id: held.handle,
         volume_path: text(Some(&held.target)),
         staging_target_path: text(held.staging.as_ref()),
     };
-    let answer = call(ASK, driver.client.clone().node_get_volume_stats(asked)).await;
+    let answer = call(CALL_TIMEOUT, driver.client.clone().node_get_volume_stats(asked)).await;
     answer
         .inspect_err(|why| tracing::debug!(why, volume, "failed to get volume stats from CSI driver"))
         .ok()
@@ -182,7 +183,7 @@ pub async fn setup(deps: &dyn CsiDeps, pod: &Pod, volume: &Volume, source: &Sour
             return Err(if is_full { ATTACHMENT_LIMIT.to_owned() } else { why });
         }
     }
-    let _turn = interruptible(deps.locks().take(&held.unique_name())).await?;
+    let _guard = interruptible(deps.locks().take(&held.unique_name())).await?;
     if is_new || source.rules.requires_republish == Some(true) {
         let publish_context = attachment(deps.settings(), deps.api(), &held).await?;
         let request = interruptible(source.publication(deps, pod, &driver, &held, publish_context)).await??;
@@ -208,8 +209,8 @@ pub async fn setup(deps: &dyn CsiDeps, pod: &Pod, volume: &Volume, source: &Sour
         publish(&driver, &held, request).await?;
     }
     if is_new {
-        fs_group::hand_over(&held.target, source.group(pod, &driver)).await?;
-        (held.published, held.is_mount) = (Some(BOOT.clone()), is_mount(&held.target)?);
+        fs_group::apply_fs_group(&held.target, source.group(pod, &driver)).await?;
+        (held.published, held.is_mount) = (Some(BOOT_ID.clone()), is_mount(&held.target)?);
         checkpoint::write(&dir, &volume.name, &held)?;
     }
     expand::if_due(deps, pod, source, &driver, &held).await;
@@ -226,7 +227,7 @@ fn new(settings: &Settings, pod: &Pod, volume: &Volume, source: &Source, driver:
         let own = settings.pod_dir(uid).join("volumes/kubernetes.io~csi").join(name);
         (all.join(&source.driver).join(source::hash(&source.handle)).join("globalmount"), own.join("mount"))
     };
-    let can = |ability| source.is_persistent() && driver.abilities.contains(&ability);
+    let can = |ability| source.is_persistent() && driver.capabilities.contains(&ability);
     VolumeState {
         driver: source.driver.clone(),
         handle: source.handle.clone(),
@@ -298,7 +299,7 @@ async fn stage(
     of: &NodePublishVolumeRequest,
 ) -> Result<()> {
     let Some(staging) = &held.staging else { return Ok(()) };
-    was_there(staging)?;
+    create_or_exists(staging)?;
     let asked = NodeStageVolumeRequest {
         volume_id: held.handle.clone(),
         publish_context: of.publish_context.clone(),
@@ -307,7 +308,7 @@ async fn stage(
         secrets: source::secret(api, source.stage_secret.as_ref()).await?,
         volume_context: source.attributes.clone(),
     };
-    call(ASK, driver.client.clone().node_stage_volume(asked))
+    call(CALL_TIMEOUT, driver.client.clone().node_stage_volume(asked))
         .await
         .map(drop)
         .map_err(|why| format!("NodeStageVolume: {why}"))
@@ -316,14 +317,14 @@ async fn stage(
 /// Calls `NodePublishVolume`. Creates only the target's parent, since the driver creates the target.
 async fn publish(driver: &CsiDriver, held: &VolumeState, request: NodePublishVolumeRequest) -> Result<()> {
     held.target.parent().map_or(Ok(()), std::fs::create_dir_all).map_err(describe(&held.target))?;
-    call(ASK, driver.client.clone().node_publish_volume(request)).await.map(drop)
+    call(CALL_TIMEOUT, driver.client.clone().node_publish_volume(request)).await.map(drop)
 }
 
 /// Unpublishes and unstages the volumes of a stopped pod. A failure of one does not hold back the others.
 pub async fn release(deps: &dyn CsiDeps, uid: &str) -> Result<()> {
     let (dir, mut outcome) = (deps.settings().pod_dir(uid), Ok(()));
     for (name, held) in checkpoint::of_pod::<VolumeState>(&dir) {
-        let _turn = deps.locks().take(&held.unique_name()).await;
+        let _guard = deps.locks().take(&held.unique_name()).await;
         let undone = if held.is_asked { undo(deps.settings(), deps.plugins(), &held).await } else { Ok(()) };
         let undone = undone.and_then(|()| checkpoint::remove::<VolumeState>(&dir, &name));
         outcome = outcome.and(undone.map_err(|why| format!("UnmountVolume failed for volume {name:?} : {why}")));
@@ -341,18 +342,18 @@ async fn undo(settings: &Settings, plugins: &Plugins, held: &VolumeState) -> Res
     if users(&|other| other.target == held.target) <= 1 {
         let asked =
             NodeUnpublishVolumeRequest { volume_id: held.handle.clone(), target_path: text(Some(&held.target)) };
-        undone(call(ASK, client.node_unpublish_volume(asked)).await)?;
+        ignore_not_found(call(CALL_TIMEOUT, client.node_unpublish_volume(asked)).await)?;
         clear(&held.target)?;
         vol_data::remove_for_block(&held.target);
     }
     if users(&|other| other.staging == held.staging) <= 1 {
-        unstage::now_or_later(settings, plugins, held).await?;
+        unstage::unstage_or_defer(settings, plugins, held).await?;
     }
     Ok(())
 }
 
 /// Treats `NotFound` as success, because the driver has nothing to undo for an unknown volume.
-fn undone<T>(answer: Result<T>) -> Result<()> {
+fn ignore_not_found<T>(answer: Result<T>) -> Result<()> {
     answer.map(drop).or_else(|why| if why.starts_with("rpc error: code = NotFound ") { Ok(()) } else { Err(why) })
 }
 

@@ -142,13 +142,13 @@ impl Source {
 
     pub(super) fn capability(&self, pod: &Pod, driver: &CsiDriver, held: &VolumeState) -> VolumeCapability {
         let context = held.selinux_context.as_ref().map(|label| format!("context=\"{label}\""));
-        let group = Group::of(pod).filter(|_| driver.abilities.contains(&NodeCapability::VolumeMountGroup));
+        let group = Group::of(pod).filter(|_| driver.capabilities.contains(&NodeCapability::VolumeMountGroup));
         let mount = MountVolume {
             fs_type: self.fs_type.clone(),
             mount_flags: self.mount_options.iter().cloned().chain(context).collect(),
             volume_mount_group: group.map(|group| group.id.to_string()).unwrap_or_default(),
         };
-        let counts_writers = driver.abilities.contains(&NodeCapability::SingleNodeMultiWriter);
+        let counts_writers = driver.capabilities.contains(&NodeCapability::SingleNodeMultiWriter);
         let mode = match self.access_modes.first().map(String::as_str) {
             Some("ReadOnlyMany") => Mode::MultiNodeReaderOnly,
             Some("ReadWriteMany") => Mode::MultiNodeMultiWriter,
@@ -172,7 +172,7 @@ impl Source {
             _ => is_own && !self.fs_type.is_empty(),
         };
         let is_ours =
-            !self.read_only && !self.is_block && !driver.abilities.contains(&NodeCapability::VolumeMountGroup);
+            !self.read_only && !self.is_block && !driver.capabilities.contains(&NodeCapability::VolumeMountGroup);
         Group::of(pod).filter(|_| is_wanted && is_ours)
     }
 

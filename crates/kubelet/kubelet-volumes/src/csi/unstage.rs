@@ -7,7 +7,7 @@ use kubelet_config::settings::Settings;
 use kubelet_devices::plugins::wire::csi::NodeUnstageVolumeRequest;
 use kubelet_devices::plugins::{Plugins, call};
 
-use super::{ASK, CsiDeps, Result, VolumeState, clear, driver, source, text, undone};
+use super::{CALL_TIMEOUT, CsiDeps, Result, VolumeState, clear, driver, source, text, undone};
 use crate::mounts::{describe, mounts_below};
 
 fn dir(settings: &Settings) -> PathBuf {
@@ -20,7 +20,7 @@ pub(super) fn pending(settings: &Settings) -> Vec<VolumeState> {
 }
 
 /// Unstages a volume that no other pod uses, or schedules a retry. The caller holds the volume's lock.
-pub(super) async fn now_or_later(settings: &Settings, plugins: &Plugins, held: &VolumeState) -> Result<()> {
+pub(super) async fn unstage_or_defer(settings: &Settings, plugins: &Plugins, held: &VolumeState) -> Result<()> {
     let Some(staging) = &held.staging else { return Ok(()) };
     let name = source::hash(&text(Some(staging)));
     let attempt = async {
@@ -30,7 +30,7 @@ pub(super) async fn now_or_later(settings: &Settings, plugins: &Plugins, held: &
         let request =
             NodeUnstageVolumeRequest { volume_id: held.handle.clone(), staging_target_path: text(Some(staging)) };
         let mut client = driver(plugins, &held.driver)?.client.clone();
-        undone(call(ASK, client.node_unstage_volume(request)).await)?;
+        undone(call(CALL_TIMEOUT, client.node_unstage_volume(request)).await)?;
         clear(staging)
     };
     match attempt.await {
@@ -57,7 +57,7 @@ pub(super) async fn if_context_differs(settings: &Settings, plugins: &Plugins, n
     let differs = |old: &VolumeState| old.staging == new.staging && old.selinux_context != new.selinux_context;
     let Some(old) = pending(settings).into_iter().find(differs) else { return Ok(()) };
     if !is_used(settings, &old) {
-        now_or_later(settings, plugins, &old).await?;
+        unstage_or_defer(settings, plugins, &old).await?;
     }
     if pending(settings).iter().any(differs) {
         return Err("volume is still staged with a different SELinux context".to_owned());
@@ -78,7 +78,7 @@ pub async fn retry_unstaging(deps: &dyn CsiDeps) {
         if is_used(settings, &held) || !pending(settings).iter().any(|other| other.staging == held.staging) {
             continue;
         }
-        if let Err(error) = now_or_later(settings, deps.plugins(), &held).await {
+        if let Err(error) = unstage_or_defer(settings, deps.plugins(), &held).await {
             tracing::warn!(error, volume = held.unique_name(), "failed to checkpoint volume");
         }
         deps.node().report();

@@ -16,7 +16,7 @@ use nix::fcntl::{FallocateFlags, fallocate};
 use podsync::eviction::{Level, Thresholds};
 use podsync::volume_pressure::{Amounts, Filesystem, is_stoppable_writer};
 
-use crate::directory::apart;
+use crate::directory::run_with_timeout;
 use crate::disk::{self, Disk};
 use crate::usage_cache;
 use crate::volume::Result;
@@ -33,7 +33,7 @@ pub async fn filesystem(settings: &Settings, locks: &KeyedMutex, dir: &Path) -> 
     let (path, root) = (dir.to_owned(), settings.root_dir.clone());
     let device = |path: &Path| path.metadata().ok().map(|found| found.dev());
     let look = move || Ok(device(&path).zip(Disk::at(&path)).zip(device(&root)));
-    let ((device, disk), nodefs) = apart(locks, dir, look).await.ok()??;
+    let ((device, disk), nodefs) = run_with_timeout(locks, dir, look).await.ok()??;
     // A disk of its own causes no evictions, so volumes may use nearly all of it.
     let thresholds = if device == nodefs { &settings.eviction } else { &Thresholds::default() };
     let bytes = Level { available: disk.available_bytes, capacity: disk.capacity_bytes };
@@ -44,7 +44,7 @@ pub async fn filesystem(settings: &Settings, locks: &KeyedMutex, dir: &Path) -> 
 /// Measures a volume, which can take minutes.
 pub async fn walk(dir: &Path) -> Option<Amounts> {
     let dir = dir.to_owned();
-    let disk = usage_cache::apart(move || Some(Disk::default().with(disk::walk(&dir)))).await?;
+    let disk = usage_cache::on_detached_thread(move || Some(Disk::default().with(disk::walk(&dir)))).await?;
     Some([disk.used_bytes, disk.inodes_used])
 }
 

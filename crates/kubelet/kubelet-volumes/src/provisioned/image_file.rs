@@ -13,9 +13,9 @@ use local_volumes::limited::image_bytes;
 use nix::fcntl::{FallocateFlags, fallocate};
 use nix::mount::MsFlags;
 
-use super::room::Limits;
+use super::capacity::Limits;
 use super::work_dir::WorkDir;
-use crate::directory::give;
+use crate::directory::make_writable;
 use crate::local_device::{check, run};
 use crate::mounts::describe;
 use crate::volume::Result;
@@ -39,7 +39,7 @@ pub fn create(limits: &Limits, path: &Path, draft: &Path, capacity: u64, fs_grou
         file.lock().map_err(describe(draft))?;
         allocate(limits, &file, draft, bytes)?;
         let content = WorkDir::new(&limits.root)?;
-        give(&content.subdirectory(DATA)?, fs_group)?;
+        make_writable(&content.subdirectory(DATA)?, fs_group)?;
         let mut mkfs = Command::new("mkfs.ext4");
         run(mkfs.args(FORMAT_OPTIONS).args(["-E", EXTENDED_OPTIONS, "-d"]).args([content.path(), draft]), 0)?;
         fill_holes(&file, draft)?;

@@ -1,11 +1,11 @@
 //! Volumes of the built-in StorageClasses: creation, usage, deletion and orphans. See `local_volumes` for the protocol.
 
+pub(crate) mod capacity;
 pub(crate) mod disk_guard;
 pub(crate) mod image_file;
 pub(crate) mod receivers;
 pub(crate) mod reclaim;
 pub(crate) mod records;
-pub(crate) mod room;
 #[cfg(test)]
 mod tests;
 pub(crate) mod usage;

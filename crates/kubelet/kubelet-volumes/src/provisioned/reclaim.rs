@@ -22,11 +22,11 @@ use serde_json::json;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::capacity::{self, Limits};
 use super::receivers::Receiver;
 use super::records::{LOCKS, RECORDS_CHANGED, Records, restrict};
-use super::room::{self, Limits};
 use super::{image_file, work_dir};
-use crate::directory::apart;
+use crate::directory::run_with_timeout;
 use crate::layout;
 use crate::volume::Result;
 
@@ -99,7 +99,7 @@ impl Reclaimer<'_> {
                 image_file::remove_drafts(&dir);
                 records.recover(&dir, &node)
             };
-            apart(&LOCKS, parent, repair).await?;
+            run_with_timeout(&LOCKS, parent, repair).await?;
         }
         Ok(())
     }
@@ -133,10 +133,10 @@ impl Reclaimer<'_> {
                 }
                 Ok(limits.room(&own))
             };
-            let room = apart(&LOCKS, &dir, measure).await.unwrap_or_else(Room::Problem);
+            let room = run_with_timeout(&LOCKS, &dir, measure).await.unwrap_or_else(Room::Problem);
             report.directories.insert(dir.to_string_lossy().into_owned(), room);
         }
-        report.problem = room::problem();
+        report.problem = capacity::problem();
         report
     }
 
@@ -165,7 +165,7 @@ impl Reclaimer<'_> {
                 () = sleep(ROOM_INTERVAL) => continue,
             }
             match self.publish(&list, &room).await {
-                Ok(node) => cache.learn(node.into()),
+                Ok(node) => cache.update(node.into()),
                 Err(error) => tracing::warn!(error, "failed to list local volumes on the Node"),
             }
             // The write failed, or a webhook undid it.
@@ -224,7 +224,7 @@ impl Reclaimer<'_> {
             return Ok((record, volume));
         };
         let (records, saved) = (self.records(), completed.clone());
-        apart(&LOCKS, &record.path, move || records.save(&saved)).await?;
+        run_with_timeout(&LOCKS, &record.path, move || records.save(&saved)).await?;
         RECORDS_CHANGED.notify_one();
         Ok((completed, volume))
     }
@@ -238,7 +238,7 @@ impl Reclaimer<'_> {
             return Ok(false);
         }
         // This also keeps a deletion from starting on a file system that hangs.
-        let exists = apart(&LOCKS, &record.path, move || Ok(path.exists())).await?;
+        let exists = run_with_timeout(&LOCKS, &record.path, move || Ok(path.exists())).await?;
         let Some(about) = volume.as_ref().filter(|_| decision != Decision::Orphaned).map(reference) else {
             return Ok(exists);
         };

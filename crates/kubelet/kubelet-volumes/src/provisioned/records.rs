@@ -13,9 +13,9 @@ use kubelet_config::settings::Settings;
 use local_volumes::{CREATED, LEGACY_RECORDS, RECORD_COPIES, RECORDS, Record};
 use tokio::sync::Notify;
 
+use super::capacity::Limits;
 use super::image_file;
-use super::room::Limits;
-use crate::directory::{apart, give, seclude};
+use crate::directory::{create_private, make_writable, run_with_timeout};
 use crate::mounts::{describe, mounts_below, remove_tree};
 use crate::volume::Result;
 
@@ -172,7 +172,7 @@ pub async fn prepare(
         stale if stale.moved_to.is_some() => records.save(&stale),
         record => records.prepare(&record, has_existed, fs_group, &limits),
     };
-    let prepared = apart(&LOCKS, &path, prepare).await;
+    let prepared = run_with_timeout(&LOCKS, &path, prepare).await;
     RECORDS_CHANGED.notify_one();
     prepared
 }
@@ -186,7 +186,7 @@ pub fn restrict(parent: &Path) {
     };
     // Closing a shared directory such as /tmp or /srv would break other programs.
     let is_dedicated = parent.ends_with("coxswain-volumes") || (mode & 0o1000 == 0 && entries(parent).all(is_ours));
-    if !is_dedicated || seclude(parent).is_err() {
+    if !is_dedicated || create_private(parent).is_err() {
         tracing::warn!(
             path = %parent.display(),
             "other users of this host can reach volumes; give the StorageClass a directory of its own, or run chmod o-rwx"
@@ -199,7 +199,7 @@ fn create(record: &Record, fs_group: Option<i64>, limits: &Limits) -> Result<()>
     let path = &record.path;
     let (parent, draft) = (path.parent().unwrap_or(path), draft_of(path));
     if !parent.exists() {
-        seclude(parent).map_err(describe(parent))?;
+        create_private(parent).map_err(describe(parent))?;
     }
     if record.is_limited {
         let capacity = local_volumes::bytes(&record.capacity).ok_or("the PersistentVolume has no capacity")?;
@@ -207,7 +207,7 @@ fn create(record: &Record, fs_group: Option<i64>, limits: &Limits) -> Result<()>
     }
     let _ = std::fs::remove_dir(&draft);
     std::fs::create_dir(&draft).map_err(describe(path))?;
-    give(&draft, fs_group)?;
+    make_writable(&draft, fs_group)?;
     std::fs::rename(&draft, path).and_then(|()| File::open(parent)?.sync_all()).map_err(describe(path))
 }
 

@@ -3,8 +3,8 @@ use std::os::unix::fs::PermissionsExt as _;
 
 use local_volumes::Record;
 
+use super::capacity::Limits;
 use super::records::Records;
-use super::room::Limits;
 
 fn limits() -> Limits {
     Limits { root: "/".into(), eviction: Default::default() }

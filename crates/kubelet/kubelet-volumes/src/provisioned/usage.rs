@@ -24,7 +24,7 @@ use tokio::time::{Instant, timeout};
 
 use super::disk_guard::{self, Reserve};
 use super::records::Records;
-use crate::directory::apart;
+use crate::directory::run_with_timeout;
 use crate::{layout, volume};
 
 const TICK: Duration = Duration::from_secs(5);
@@ -111,7 +111,7 @@ impl<'a> Monitor<'a> {
             let unused =
                 Vec::from_iter(disks.extract_if(.., |_, disk| !records.iter().any(|it| disk.paths.contains(&it.path))));
             for reserve in unused.into_iter().filter_map(|(_, disk)| disk.reserve) {
-                let _ = apart(&self.locks, &reserve.0.clone(), move || Ok(reserve.remove().is_ok())).await;
+                let _ = run_with_timeout(&self.locks, &reserve.0.clone(), move || Ok(reserve.remove().is_ok())).await;
             }
             let mut found = BTreeMap::<u64, (Filesystem, Vec<Record>)>::new();
             for record in records {
@@ -161,7 +161,7 @@ impl<'a> Monitor<'a> {
 
     async fn find_reserve(&self, volume: &Path, device: u64) -> Option<Reserve> {
         let (root, node, path) = (self.settings.root_dir.clone(), self.settings.node_name.clone(), volume.to_owned());
-        apart(&self.locks, volume, move || Ok(Reserve::of_volume(&root, &node, &path, device))).await.ok()?
+        run_with_timeout(&self.locks, volume, move || Ok(Reserve::of_volume(&root, &node, &path, device))).await.ok()?
     }
 
     /// Measures the volumes of one disk that are due, and stops at most one.
@@ -206,7 +206,7 @@ impl<'a> Monitor<'a> {
         let Some(reserve) = disk.reserve.clone() else { return 0 };
         let path = reserve.0.clone();
         let resize = move || reserve.resize(|held| state.reserve(held, has_stopped)).map_err(|error| error.to_string());
-        let resized = apart(&self.locks, &path, resize).await;
+        let resized = run_with_timeout(&self.locks, &path, resize).await;
         if !std::mem::replace(&mut disk.has_failed, resized.is_err())
             && let Err(error) = &resized
         {

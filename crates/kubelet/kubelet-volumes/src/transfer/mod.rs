@@ -20,10 +20,10 @@ use crate::disk::{self, Disk};
 use crate::layout;
 use crate::local_device::blocking;
 use crate::mounts::{describe, mounts_below};
+use crate::provisioned::capacity::{self, Limits};
 use crate::provisioned::image_file::Mounted;
 use crate::provisioned::receivers::Receiver;
 use crate::provisioned::records;
-use crate::provisioned::room::{self, Limits};
 use crate::provisioned::work_dir::{self, WorkDir};
 use crate::volume::Result;
 
@@ -38,9 +38,9 @@ pub struct Volume<'a> {
 }
 
 /// A volume that is bind-mounted at `data` in a private directory. Symlinks and devices in it cannot be opened.
-struct View(WorkDir);
+struct PrivateMount(WorkDir);
 
-impl View {
+impl PrivateMount {
     fn new(root: &Path, record: &Record, is_writable: bool) -> Result<Self> {
         let (dir, path) = (WorkDir::new(root)?, &record.path);
         if let Some(mount) =
@@ -97,10 +97,10 @@ impl<'a> Volume<'a> {
     async fn with_view<T: Send + 'static>(
         &self,
         is_writable: bool,
-        work: impl FnOnce(View) -> Result<T> + Send + 'static,
+        work: impl FnOnce(PrivateMount) -> Result<T> + Send + 'static,
     ) -> Result<T> {
         let (root, record) = (self.settings.root_dir.clone(), self.record.clone());
-        blocking(move || work(View::new(&root, &record, is_writable)?)).await
+        blocking(move || work(PrivateMount::new(&root, &record, is_writable)?)).await
     }
 
     /// Creates the volume if it is new, and records its PV and PVC, and whether its data has been moved.
@@ -110,12 +110,12 @@ impl<'a> Volume<'a> {
 
     /// Like [`Self::record`], and also checks that the node can copy, and measures the volume.
     pub async fn prepare(&self) -> Result<Space> {
-        if !room::is_installed("rsync") {
+        if !capacity::is_installed("rsync") {
             return Err("rsync is missing; install the package rsync".to_owned());
         }
         self.record().await?;
         let (limits, record) = (Limits::of(self.settings), self.record.clone());
-        let measure = move |view: View| {
+        let measure = move |view: PrivateMount| {
             let (mut space, used, disk) = (Space::default(), disk::walk(&view.data()), Disk::at(&view.data()));
             (space.used_bytes, space.files) = (used.bytes, used.inodes);
             space.max_files =
@@ -154,7 +154,7 @@ impl<'a> Volume<'a> {
     /// Returns a digest of which files are hard links to each other. A target is also written to disk.
     pub async fn finish(&self) -> Result<u64> {
         let is_target = moves::is_incoming(&self.object);
-        let finish = move |view: View| {
+        let finish = move |view: PrivateMount| {
             is_target.then(|| view.sync()).transpose()?;
             inventory::link_digest(&view.data()).map_err(describe(&view.data()))
         };
@@ -177,7 +177,7 @@ impl<'a> Volume<'a> {
         {
             return Err(format!("{name} is not the target of a move"));
         }
-        let start = move |view: View| {
+        let start = move |view: PrivateMount| {
             if pass == Pass::Relink {
                 inventory::remove_linked(&view.data()).map_err(describe(&view.data()))?;
             }

@@ -16,7 +16,7 @@ use tokio::io::{self, AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as
 use tokio::process::{Child, Command};
 use tokio::time::{interval, timeout};
 
-use super::View;
+use super::PrivateMount;
 use super::progress::{CHANGED, Parser};
 use crate::provisioned::receivers::Receiver;
 use crate::volume::Result;
@@ -33,7 +33,7 @@ const LIST_FILE: &str = "changed-files";
 const BUFFER_BYTES: usize = 64 << 10;
 const HEARTBEAT: Duration = Duration::from_secs(1);
 /// How long the last frame may take to send.
-const FAREWELL: Duration = Duration::from_secs(10);
+const LAST_FRAME_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How the target compares its files with the source's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -74,18 +74,18 @@ impl Pass {
 
 /// One side of a copy that is ready to run.
 pub struct Copy {
-    view: View,
+    view: PrivateMount,
     /// Set for the target.
     receiving: Option<(Pass, Receiver)>,
 }
 
 impl Copy {
-    pub(super) fn sender(view: View) -> Result<Self> {
+    pub(super) fn sender(view: PrivateMount) -> Result<Self> {
         std::fs::write(view.0.path().join("rsyncd.conf"), DAEMON_CONFIG).map_err(|error| error.to_string())?;
         Ok(Self { view, receiving: None })
     }
 
-    pub(super) fn receiver(view: View, pass: Pass, receiver: Receiver) -> Self {
+    pub(super) fn receiver(view: PrivateMount, pass: Pass, receiver: Receiver) -> Self {
         Self { view, receiving: Some((pass, receiver)) }
     }
 
@@ -102,7 +102,7 @@ impl Copy {
         // Unmounting may write much to disk. The client sees the end only after the volume is free again.
         let (mut release, mut last) = (Box::pin(blocking::spawn(move || drop(self))), parser.progress);
         while timeout(HEARTBEAT, &mut release).await.is_err() {
-            let _ = timeout(FAREWELL, send_progress(&mut output, &last)).await;
+            let _ = timeout(LAST_FRAME_TIMEOUT, send_progress(&mut output, &last)).await;
         }
         last.messages.extend(code.as_ref().err().map(|error| format!("failed to run rsync: {error}")));
         last.exit_code = Some(code.unwrap_or(-1));
@@ -112,7 +112,7 @@ impl Copy {
             // Closing with unread input would reset the connection, and could discard the last frame.
             io::copy(&mut input, &mut io::sink()).await
         };
-        let _ = timeout(FAREWELL, farewell).await;
+        let _ = timeout(LAST_FRAME_TIMEOUT, farewell).await;
     }
 
     async fn spawn(&self, input: &mut (impl AsyncRead + Unpin)) -> io::Result<Child> {

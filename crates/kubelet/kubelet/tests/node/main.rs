@@ -6,17 +6,17 @@ mod client;
 mod env;
 mod firewall;
 mod image;
-mod story;
+mod scenario;
 
 #[test]
 fn the_life_of_pods_on_a_node() {
     // It needs its own thread, so that the unshared namespace does not leak into the test harness.
-    let story = std::thread::spawn(|| {
+    let scenario = std::thread::spawn(|| {
         env::enter_own_network();
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
-        runtime.block_on(story::run());
+        runtime.block_on(scenario::run());
     });
-    if let Err(panic) = story.join() {
+    if let Err(panic) = scenario.join() {
         std::panic::resume_unwind(panic);
     }
 }

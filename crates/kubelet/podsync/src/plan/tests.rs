@@ -6,8 +6,8 @@ use crate::testing::{at, container, exited, pod_of, running, sandbox};
 struct Case {
     pod: Pod,
     runtime: PodRuntime,
-    memory: Memory,
-    probes: BTreeMap<String, Probed>,
+    sync_state: SyncState,
+    probes: BTreeMap<String, ProbeResults>,
     stage: Stage,
     second: i64,
 }
@@ -16,7 +16,7 @@ fn case(spec: Value) -> Case {
     Case {
         pod: pod_of(spec),
         runtime: PodRuntime { sandboxes: vec![sandbox("sb", true)], containers: Vec::new() },
-        memory: Memory::default(),
+        sync_state: SyncState::default(),
         probes: BTreeMap::new(),
         stage: Stage::Run,
         second: 100,
@@ -34,7 +34,7 @@ impl Case {
             pod: &self.pod,
             stage: &self.stage,
             runtime: &self.runtime,
-            memory: &self.memory,
+            sync_state: &self.sync_state,
             probes: &self.probes,
             now: at(self.second),
         })
@@ -88,7 +88,7 @@ fn a_new_pod_gets_a_sandbox_and_its_containers() {
     check(init, "sandbox#0, start i1#0");
     check(case(two()).with(vec![running("a", 0), running("b", 0)]), "");
     let mut busy = case(two());
-    busy.memory.busy = true;
+    busy.sync_state.busy = true;
     check(busy, "");
 }
 
@@ -101,7 +101,7 @@ fn restart_policies() {
     check(one("Never", 1), "stop sb");
     let mut gone = one("Never", 1);
     gone.runtime.sandboxes[0].ready = false;
-    gone.memory.stopped.insert("sb".into());
+    gone.sync_state.stopped.insert("sb".into());
     check(gone, "finished");
     let created = container("a", 0, State::Created);
     check(case(with_policy("Never")).with(vec![created]), "start a#1");
@@ -110,7 +110,7 @@ fn restart_policies() {
 #[test]
 fn crash_loops_wait() {
     let mut looping = case(with_policy("Always")).with(vec![exited("a", 1, 1, 95)]);
-    looping.memory.crashes.next("a", at(80), at(90));
+    looping.sync_state.crashes.next("a", at(80), at(90));
     let plan = looping.plan();
     let message = "back-off 10s restarting failed container=a pod=p_ns(u)";
     assert_eq!(plan.waiting["a"], Reason::new("CrashLoopBackOff", message));
@@ -122,13 +122,13 @@ fn crash_loops_wait() {
 #[test]
 fn a_resize_ends_the_wait_of_a_crash_loop() {
     let mut looping = case(with_policy("Always")).with(vec![exited("a", 1, 137, 95)]);
-    looping.memory.record_specs(&looping.pod);
-    looping.memory.crashes.next("a", at(80), at(90));
-    looping.memory.record_specs(&looping.pod);
+    looping.sync_state.record_specs(&looping.pod);
+    looping.sync_state.crashes.next("a", at(80), at(90));
+    looping.sync_state.record_specs(&looping.pod);
     assert_eq!(looping.words(), "a: CrashLoopBackOff");
     looping.pod.spec.get_or_insert_default().containers[0].resources =
         serde_json::from_value(json!({"limits": {"memory": "1Gi"}})).expect("resources");
-    looping.memory.record_specs(&looping.pod);
+    looping.sync_state.record_specs(&looping.pod);
     check(looping, "start a#2");
 }
 
@@ -148,18 +148,18 @@ fn an_init_container_that_ran_out_of_memory_is_run_again_if_it_may() {
 fn a_restart_under_way_is_no_crash_loop() {
     let mut restarting = case(with_policy("Always")).with(vec![exited("a", 0, 1, 95)]);
     let job = restarting.plan().job.expect("the first crash restarts at once");
-    restarting.memory.record_start(&job.start[0], at(100));
-    restarting.memory.busy = true;
+    restarting.sync_state.record_start(&job.start[0], at(100));
+    restarting.sync_state.busy = true;
     assert_eq!(restarting.words(), "");
-    restarting.memory.record_started("a");
-    restarting.memory.busy = false;
+    restarting.sync_state.record_started("a");
+    restarting.sync_state.busy = false;
     check(restarting.with(vec![exited("a", 1, 1, 101)]), "a: CrashLoopBackOff");
 }
 
 #[test]
 fn pulls_wait() {
     let mut pulling = case(two()).with(vec![running("b", 0)]);
-    pulling.memory.record_failure("a", Reason::new("ErrImagePull", "no such host"), at(95));
+    pulling.sync_state.record_failure("a", Reason::new("ErrImagePull", "no such host"), at(95));
     let plan = pulling.plan();
     let message = "Back-off pulling image \"i\": ErrImagePull: no such host";
     assert_eq!(plan.waiting["a"], Reason::new("ImagePullBackOff", message));
@@ -172,9 +172,9 @@ fn pulls_wait() {
 fn an_image_that_is_never_pulled_is_looked_for_again() {
     let mut missing = case(two()).with(vec![running("b", 0)]);
     let why = Reason::new("ErrImageNeverPull", "not present");
-    missing.memory.record_failure("a", why.clone(), at(95));
+    missing.sync_state.record_failure("a", why.clone(), at(95));
     assert_eq!(missing.plan().waiting.get("a"), None);
-    assert_eq!(missing.memory.failures["a"], why);
+    assert_eq!(missing.sync_state.failures["a"], why);
     missing.second = 101;
     check(missing, "start a#0");
 }
@@ -199,9 +199,9 @@ fn an_init_container_is_resized_while_it_runs() {
     spec["initContainers"][0]["resources"] = json!({"requests": {"cpu": "2"}});
     let planned = |instance: Container| {
         let mut case = case(spec.clone()).with(vec![Container { resources: Some(Default::default()), ..instance }]);
-        case.memory.group = Some(Group::of(&pod_of(with_init())));
+        case.sync_state.pod_cgroup = Some(PodCgroup::of(&pod_of(with_init())));
         let plan = case.plan();
-        (plan.resizes.len(), plan.regroup, plan.kills.len())
+        (plan.resizes.len(), plan.resizes_pod_cgroup, plan.kills.len())
     };
     assert_eq!(planned(running("i1", 0)), (1, true, 0));
     assert_eq!(planned(exited("i1", 0, 0, 5)), (0, true, 0));
@@ -213,24 +213,28 @@ fn a_sidecar_holds_the_next_until_its_startup_probe_passes() {
     spec["initContainers"][1]["startupProbe"] = json!({"exec": {"command": ["true"]}});
     let mut waiting = case(spec).with(vec![running("s", 0), exited("i1", 0, 0, 5)]);
     assert_eq!(waiting.words(), "");
-    waiting.probes.insert("s-0".into(), Probed { startup: Some(Outcome::Success), ..Probed::default() });
+    waiting.probes.insert("s-0".into(), ProbeResults { startup: Some(Outcome::Success), ..ProbeResults::default() });
     check(waiting, "start i2#0");
 }
 
 #[test]
 fn probes_kill() {
-    let check = |probed: Probed, policy: &str, expected: Option<&str>| {
+    let check = |probed: ProbeResults, policy: &str, expected: Option<&str>| {
         let mut case = case(with_policy(policy)).with(vec![running("a", 0)]);
         case.probes.insert("a-0".into(), probed);
         assert_eq!(case.plan().kills.first().map(|k| k.message.as_str()), expected);
     };
     let failed = Some(Outcome::Failure);
     let will = "Container a failed liveness probe, will be restarted";
-    check(Probed { liveness: failed, ..Probed::default() }, "Always", Some(will));
-    check(Probed { liveness: failed, ..Probed::default() }, "Never", Some("Container a failed liveness probe"));
+    check(ProbeResults { liveness: failed, ..ProbeResults::default() }, "Always", Some(will));
+    check(
+        ProbeResults { liveness: failed, ..ProbeResults::default() },
+        "Never",
+        Some("Container a failed liveness probe"),
+    );
     let startup = "Container a failed startup probe, will be restarted";
-    check(Probed { startup: failed, ..Probed::default() }, "Always", Some(startup));
-    check(Probed { readiness: failed, ..Probed::default() }, "Always", None);
+    check(ProbeResults { startup: failed, ..ProbeResults::default() }, "Always", Some(startup));
+    check(ProbeResults { readiness: failed, ..ProbeResults::default() }, "Always", None);
 }
 
 #[test]
@@ -251,11 +255,11 @@ impl Case {
     /// Carries out a plan for a lost sandbox as the worker would. Every killed container exits with `code`.
     fn carry_out(&mut self, code: i32) {
         let plan = self.plan();
-        self.memory.record_displaced(plan.displaced, &self.runtime);
+        self.sync_state.record_displaced(plan.displaced, &self.runtime);
         for container in self.runtime.containers.iter_mut().filter(|c| c.may_run()) {
             *container = exited(&container.name, container.restart_count, code, self.second);
         }
-        self.memory.stopped.insert("sb".into());
+        self.sync_state.stopped.insert("sb".into());
     }
 }
 
@@ -264,19 +268,19 @@ fn a_lost_sandbox_is_replaced_once_its_containers_are_gone() {
     let mut lost = lost(two(), vec![running("a", 0), exited("b", 0, 137, 50)]);
     assert_eq!(lost.words(), "kill a-0");
     assert_eq!(lost.plan().lost_sandbox.as_deref(), Some("sb"));
-    lost.memory.killing.insert("a-0".into());
+    lost.sync_state.killing.insert("a-0".into());
     assert_eq!(lost.words(), "", "a kill under way is not repeated");
-    lost.memory.killing.clear();
+    lost.sync_state.killing.clear();
     lost.runtime.containers[0] = exited("a", 0, 137, 60);
     assert_eq!(lost.words(), "stop sb", "its network goes before the next one's comes");
-    lost.memory.stopped.insert("sb".into());
+    lost.sync_state.stopped.insert("sb".into());
     check(lost, "sandbox#1, start a#1, start b#1");
 }
 
 #[test]
 fn a_sandbox_that_is_being_created_is_not_reported_as_lost() {
     let mut starting = lost(two(), Vec::new());
-    starting.memory.busy = true;
+    starting.sync_state.busy = true;
     assert_eq!(starting.plan().lost_sandbox, None);
 }
 
@@ -284,7 +288,7 @@ fn a_sandbox_that_is_being_created_is_not_reported_as_lost() {
 fn a_pod_that_is_done_gets_no_other_sandbox() {
     let check = |policy: &str, container: Container, expected: &str| {
         let mut lost = lost(with_policy(policy), vec![container]);
-        lost.memory.stopped.insert("sb".into());
+        lost.sync_state.stopped.insert("sb".into());
         let plan = lost.plan();
         assert_eq!((lost.words().as_str(), plan.lost_sandbox), (expected, None));
     };
@@ -294,19 +298,19 @@ fn a_pod_that_is_done_gets_no_other_sandbox() {
 }
 
 #[test]
-fn what_a_lost_sandbox_takes_along_has_not_crashed() {
+fn a_displaced_container_has_not_crashed() {
     let mut displaced = lost(with_policy("Always"), vec![running("a", 1), exited("a", 0, 1, 80)]);
-    displaced.memory.crashes.next("a", at(80), at(82));
+    displaced.sync_state.crashes.next("a", at(80), at(82));
     displaced.carry_out(143);
     check(displaced, "sandbox#1, start a#2, remove a-0");
     let mut crashed = lost(with_policy("Always"), vec![exited("a", 1, 1, 95)]);
-    crashed.memory.crashes.next("a", at(80), at(82));
+    crashed.sync_state.crashes.next("a", at(80), at(82));
     crashed.carry_out(143);
     check(crashed, "sandbox#1, a: CrashLoopBackOff");
 }
 
 #[test]
-fn what_a_lost_sandbox_takes_along_has_not_succeeded() {
+fn a_displaced_container_has_not_succeeded() {
     let mut tidy = lost(with_policy("OnFailure"), vec![running("a", 0)]);
     tidy.carry_out(0);
     check(tidy, "sandbox#1, start a#1");
@@ -334,7 +338,7 @@ fn termination_stops_sidecars_last() {
     assert_eq!(ending.words(), "stop sb");
     ending.runtime.sandboxes[0].ready = false;
     assert_eq!(ending.words(), "stop sb", "it may have lost its process and nothing else");
-    ending.memory.stopped.insert("sb".into());
+    ending.sync_state.stopped.insert("sb".into());
     check(ending, "finished");
 }
 
@@ -371,12 +375,12 @@ fn a_container_has_rules_and_a_policy_of_its_own() {
     let init = json!({"restartPolicy": "Always", "initContainers": [ruled("Restart")], "containers": [{"name": "b", "image": "i"}]});
     let mut failed = case(init).with(vec![exited("a", 0, 1, 50)]);
     failed.runtime.sandboxes[0].ready = false;
-    failed.memory.stopped.insert("sb".into());
+    failed.sync_state.stopped.insert("sb".into());
     check(failed, "finished");
 }
 
 #[test]
-fn one_container_makes_all_begin_again() {
+fn one_container_restarts_all() {
     let plain = |name: &str| json!({"name": name, "image": "i"});
     let pod = || {
         case(
@@ -417,15 +421,15 @@ fn what_is_never_restarted_does_not_follow_into_a_new_sandbox() {
     let once = json!({"name": "b", "image": "i", "restartPolicy": "Never"});
     let lost = Container { sandbox_id: "lost".into(), ..exited("b", 0, 137, 50) };
     let mut moved = case(json!({"containers": [{"name": "a", "image": "i"}, once]})).with(vec![running("a", 1), lost]);
-    moved.memory.displaced.insert("b-0".into(), None);
+    moved.sync_state.displaced.insert("b-0".into(), None);
     check(moved, "");
 }
 
 #[test]
-fn who_is_killed_by_its_probe_has_not_succeeded() {
+fn a_container_killed_by_its_probe_has_not_succeeded() {
     let mut hung = case(with_policy("OnFailure")).with(vec![running("a", 0)]);
-    hung.probes.insert("a-0".into(), Probed { liveness: Some(Outcome::Failure), ..Probed::default() });
-    hung.memory.record_kills(&hung.plan(), &hung.runtime, at(100));
+    hung.probes.insert("a-0".into(), ProbeResults { liveness: Some(Outcome::Failure), ..ProbeResults::default() });
+    hung.sync_state.record_kills(&hung.plan(), &hung.runtime, at(100));
     check(hung.with(vec![exited("a", 0, 0, 100)]), "start a#1");
 }
 
@@ -437,8 +441,8 @@ fn a_sidecar_has_its_hook_at_once_and_what_is_left_of_the_time() {
     ending.stage = Stage::Terminate { grace_seconds: 8, failed: None };
     let kills = |case: &Case| Vec::from_iter(case.plan().kills.iter().map(|kill| (kill.part, kill.grace_seconds)));
     assert_eq!(kills(&ending), [(Part::Whole, 8), (Part::Hook, 8)]);
-    ending.memory.record_kills(&ending.plan(), &ending.runtime, at(100));
-    (ending.memory.hooked, ending.second) = (["s-0".to_owned()].into(), 105);
+    ending.sync_state.record_kills(&ending.plan(), &ending.runtime, at(100));
+    (ending.sync_state.hooked, ending.second) = (["s-0".to_owned()].into(), 105);
     assert_eq!(kills(&ending), [(Part::Whole, 8)]);
     assert_eq!(kills(&ending.with(vec![running("s", 0)])), [(Part::Signal, 3)]);
 }
@@ -446,12 +450,12 @@ fn a_sidecar_has_its_hook_at_once_and_what_is_left_of_the_time() {
 #[test]
 fn another_image_is_pulled_at_once() {
     let mut wrong = case(with_policy("Always"));
-    wrong.memory.record_specs(&wrong.pod);
-    wrong.memory.record_failure("a", Reason::new("ErrImagePull", ""), at(100));
-    wrong.memory.record_specs(&wrong.pod);
+    wrong.sync_state.record_specs(&wrong.pod);
+    wrong.sync_state.record_failure("a", Reason::new("ErrImagePull", ""), at(100));
+    wrong.sync_state.record_specs(&wrong.pod);
     assert_eq!(wrong.words(), "a: ImagePullBackOff");
     wrong.pod.spec.get_or_insert_default().containers[0].image = Some("right".into());
-    wrong.memory.record_specs(&wrong.pod);
+    wrong.sync_state.record_specs(&wrong.pod);
     check(wrong, "start a#0");
 }
 
@@ -461,9 +465,9 @@ fn sidecars_stop_in_turn_whatever_their_probes_say_until_the_time_is_up() {
     let spec =
         json!({"restartPolicy": "Never", "initContainers": sidecars, "containers": [{"name": "a", "image": "i"}]});
     let mut done = case(spec).with(vec![exited("a", 0, 0, 100), running("s", 0), running("t", 0)]);
-    done.probes.insert("s-0".into(), Probed { liveness: Some(Outcome::Failure), ..Probed::default() });
+    done.probes.insert("s-0".into(), ProbeResults { liveness: Some(Outcome::Failure), ..ProbeResults::default() });
     assert_eq!((done.words().as_str(), done.plan().wake_at), ("kill t-0", Some(at(130))));
-    (done.memory.stopping_since, done.second) = (Some(at(100)), 130);
+    (done.sync_state.stopping_since, done.second) = (Some(at(100)), 130);
     assert_eq!((done.words().as_str(), done.plan().wake_at), ("kill t-0, kill s-0", None));
 }
 
@@ -472,7 +476,7 @@ fn another_image_is_started_whatever_the_policy() {
     let old = Container { hash: "of another image".into(), ..running("a", 0) };
     let restarting = case(with_policy("Never")).with(vec![old]).plan().restarting;
     let mut killed = case(with_policy("Never")).with(vec![exited("a", 0, 143, 95)]);
-    killed.memory.restarting.extend(restarting);
+    killed.sync_state.restarting.extend(restarting);
     check(killed, "start a#1");
 }
 
@@ -484,20 +488,20 @@ fn a_count_outlives_its_container_and_a_failed_pull_is_no_crash() {
     check(pruned, "start a#3");
     let mut changed = case(with_policy("Always")).with(vec![exited("a", 0, 0, 99)]);
     changed
-        .memory
+        .sync_state
         .record_start(&Start { name: "a".into(), restart_count: 1, crashed_at: Some(at(99)), round: None }, at(99));
-    changed.memory.record_failure("a", Reason::new("ErrImagePull", ""), at(99));
+    changed.sync_state.record_failure("a", Reason::new("ErrImagePull", ""), at(99));
     check(changed, "a: ImagePullBackOff");
 }
 
 #[test]
-fn an_init_container_that_may_still_run_gets_no_twin() {
+fn an_init_container_that_may_still_run_is_not_started_twice() {
     check(case(with_init()).with(vec![container("i1", 0, State::Unknown)]), "kill i1-0");
     check(case(with_init()).with(vec![running("a", 0), container("s", 0, State::Unknown)]), "kill s-0");
 }
 
 #[test]
-fn what_has_had_its_run_has_no_second_when_it_is_pruned() {
+fn a_completed_container_does_not_rerun_after_it_is_pruned() {
     let pruned = |policy: &str, state: Value| {
         let mut pruned = case(with_policy(policy));
         let said = json!({"containerStatuses": [{"name": "a", "containerID": "x", "state": state}]});

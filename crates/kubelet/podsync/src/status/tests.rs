@@ -3,21 +3,21 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::memory::Memory;
 use crate::plan::plan;
 use crate::runtime::PodRuntime;
+use crate::sync_state::SyncState;
 use crate::testing::{at, exited, pod_of, running, sandbox};
 
 struct Case {
     spec: Value,
     containers: Vec<Container>,
-    memory: Memory,
+    sync_state: SyncState,
     stage: Stage,
     sandbox_ready: bool,
 }
 
 fn case(spec: Value, containers: Vec<Container>) -> Case {
-    Case { spec, containers, memory: Memory::default(), stage: Stage::Run, sandbox_ready: true }
+    Case { spec, containers, sync_state: SyncState::default(), stage: Stage::Run, sandbox_ready: true }
 }
 
 impl Case {
@@ -38,7 +38,7 @@ impl Case {
             pod: &pod,
             stage: &self.stage,
             runtime: &runtime,
-            memory: &self.memory,
+            sync_state: &self.sync_state,
             probes: &probes,
             now: at(100),
         };
@@ -79,13 +79,13 @@ fn phases_states_and_conditions() {
     check(case(one("Never"), vec![exited("a", 0, 2, 50)]), "Failed; a=exit 2; Ready ContainersReady");
     check(case(one("OnFailure"), vec![exited("a", 0, 2, 50)]), "Running; a=exit 2; Ready ContainersReady");
     let mut crashing = case(one("Always"), vec![exited("a", 1, 1, 95), exited("a", 0, 1, 40)]);
-    crashing.memory.crashes.next("a", at(80), at(90));
+    crashing.sync_state.crashes.next("a", at(80), at(90));
     check(crashing, "Running; a=CrashLoopBackOff<1; Ready ContainersReady");
     let mut hooked = case(one("Always"), vec![running("a", 1), exited("a", 0, 3, 50)]);
-    hooked.memory.launching.insert("a".into());
+    hooked.sync_state.launching.insert("a".into());
     check(hooked, "Running; a=ContainerCreating<3; Ready ContainersReady");
     let mut unpullable = case(one("Always"), vec![]);
-    unpullable.memory.failures.insert("a".into(), Reason::new("ErrImagePull", "x"));
+    unpullable.sync_state.failures.insert("a".into(), Reason::new("ErrImagePull", "x"));
     check(unpullable, "Pending; a=ErrImagePull; Ready ContainersReady");
 }
 
@@ -157,7 +157,7 @@ fn a_pod_past_its_deadline_has_failed_once_it_is_down() {
     let status = late.status();
     assert_eq!((status.phase.as_deref(), status.reason.as_deref()), (Some("Running"), None));
     late.sandbox_ready = false;
-    late.memory.stopped.insert("sb".into());
+    late.sync_state.stopped.insert("sb".into());
     let status = late.status();
     assert_eq!((status.phase.as_deref(), status.reason.as_deref()), (Some("Failed"), Some("DeadlineExceeded")));
 }
@@ -170,7 +170,7 @@ fn the_exit_code_decides_the_phase_at_node_shutdown_but_not_at_eviction() {
         {
             let mut stopped = case(one(policy), vec![exited("a", 0, code, 99)]);
             stopped.stage = Stage::Terminate { grace_seconds: 1, failed: Some(Reason::new(reason, "")) };
-            (stopped.sandbox_ready, stopped.memory.stopped) = (false, ["sb".into()].into());
+            (stopped.sandbox_ready, stopped.sync_state.stopped) = (false, ["sb".into()].into());
             let status = stopped.status();
             assert_eq!(status.phase.as_deref(), Some(phase), "{policy} {reason} {code}");
             assert_eq!(status.reason.as_deref(), (phase == "Failed").then_some(reason));
@@ -190,7 +190,7 @@ fn addresses_and_ids() {
 
 /// A container of another kubelet is not resized, so its status must not report the spec's resources.
 #[test]
-fn resources_are_said_when_they_are_known() {
+fn resources_are_reported_only_when_known() {
     let resources = |container: Container| {
         let statuses = case(one("Always"), vec![container]).status().container_statuses;
         statuses.expect("one status").remove(0).resources
@@ -228,16 +228,16 @@ fn a_pod_has_not_ended_while_anything_runs_or_is_to_return() {
     assert_eq!(phase(&done), "Running");
     done.containers[1] = exited("s", 0, 0, 60);
     assert_eq!(phase(&done), "Succeeded");
-    done.memory.restarting.insert("a-0".into());
+    done.sync_state.restarting.insert("a-0".into());
     assert_eq!(phase(&done), "Running");
 }
 
 #[test]
-fn the_next_kubelet_knows_who_is_to_return() {
+fn a_pending_restart_survives_a_kubelet_restart() {
     let mut killed = case(one("OnFailure"), vec![exited("a", 0, 0, 50)]);
-    killed.memory.restarting.insert("a-0".into());
+    killed.sync_state.restarting.insert("a-0".into());
     let said = killed.status();
-    killed.memory = Memory::default();
+    killed.sync_state = SyncState::default();
     let phases = [Some(said), None].map(|old| killed.status_after(old).phase.unwrap_or_default());
     assert_eq!(phases, ["Running", "Succeeded"]);
 }
@@ -248,9 +248,9 @@ fn ruled(name: &str, policy: &str, action: &str) -> Value {
 }
 
 #[test]
-fn who_waits_for_its_restart_does_so_without_its_remains() {
+fn a_pending_restart_survives_the_removal_of_the_instance() {
     let mut crashing = case(json!({"containers": [ruled("a", "Never", "Restart")]}), vec![exited("a", 1, 42, 95)]);
-    crashing.memory.crashes.next("a", at(80), at(90));
+    crashing.sync_state.crashes.next("a", at(80), at(90));
     let said = crashing.status();
     crashing.containers.clear();
     assert_eq!(crashing.status_after(Some(said.clone())), said);
@@ -265,7 +265,7 @@ fn whole_seconds_do_not_put_a_removed_container_before_its_round() {
     let anew = |one| Container { created_at: within(600), round: Some(within(300)), ..one };
     let mut second = case(spec, vec![anew(running("a", 1)), anew(exited("i", 1, 0, 2))]);
     let said = second.status();
-    second.memory.record_instances(
+    second.sync_state.record_instances(
         &Pod::default(),
         &PodRuntime { containers: second.containers.clone(), sandboxes: vec![] },
         at(99),
@@ -275,25 +275,25 @@ fn whole_seconds_do_not_put_a_removed_container_before_its_round() {
 }
 
 #[test]
-fn an_end_that_could_not_be_written_down_is_known_from_the_status() {
+fn an_exit_without_a_checkpoint_is_known_from_the_status() {
     let mut done = case(one("OnFailure"), vec![exited("a", 0, 0, 50)]);
     let pod = Pod { status: Some(done.status()), ..Pod::default() };
-    done.memory.seen.insert("a".into(), running("a", 0));
-    let news = done.memory.record_instances(&pod, &PodRuntime::default(), at(99));
+    done.sync_state.seen.insert("a".into(), running("a", 0));
+    let news = done.sync_state.record_instances(&pod, &PodRuntime::default(), at(99));
     assert_eq!(news, done.containers);
 }
 
 #[test]
-fn a_program_that_is_made_of_variables_is_not_written_down() {
+fn an_expanded_program_name_is_not_checkpointed() {
     let pod = pod_of(json!({"containers": [{"name": "a", "image": "i", "command": ["$(KEY)"]}]}));
     let mut failed = exited("a", 0, 128, 50);
     let State::Exited(exit) = &mut failed.state else { unreachable!() };
     (exit.reason, exit.message) = ("StartError".into(), r#"exec: "sesame": permission denied"#.into());
     let runtime = PodRuntime { containers: vec![failed], sandboxes: vec![] };
-    let mut memory = Memory::default();
-    let news = memory.record_instances(&pod, &runtime, at(99));
+    let mut sync_state = SyncState::default();
+    let news = sync_state.record_instances(&pod, &runtime, at(99));
     assert_eq!(news[0].exit().map(|exit| exit.message.as_str()), Some(r#"exec: "$(KEY)": permission denied"#));
-    assert_eq!(memory.record_instances(&pod, &runtime, at(100)), [], "once is enough");
+    assert_eq!(sync_state.record_instances(&pod, &runtime, at(100)), [], "once is enough");
 }
 
 #[test]
@@ -317,13 +317,13 @@ fn an_init_container_has_its_own_policy_after_a_reboot() {
         let mut spec = one("Never");
         spec["initContainers"] = json!([{"name": "i", "image": "i", "restartPolicy": policy}]);
         let mut rebooted = Case { sandbox_ready: false, ..case(spec, vec![exited("i", 0, 255, 50)]) };
-        rebooted.memory.stopped.insert("sb".into());
+        rebooted.sync_state.stopped.insert("sb".into());
         assert_eq!(rebooted.status().phase.as_deref(), Some(phase));
     }
 }
 
 #[test]
-fn containers_share_the_room_for_last_words() {
+fn containers_share_the_termination_message_limit() {
     let mut talker = exited("a", 0, 1, 50);
     let State::Exited(exit) = &mut talker.state else { panic!("it has exited") };
     exit.message = "ä".repeat(2048);
@@ -337,22 +337,22 @@ fn containers_share_the_room_for_last_words() {
 fn a_container_that_is_given_another_image_returns_though_it_is_never_restarted() {
     let mut replaced = case(one("Never"), vec![exited("a", 0, 143, 50)]);
     assert_eq!(replaced.status().phase.as_deref(), Some("Failed"));
-    replaced.memory.restarting.insert(replaced.containers[0].id.clone());
+    replaced.sync_state.restarting.insert(replaced.containers[0].id.clone());
     let status = serde_json::to_value(replaced.status()).expect("plain data");
     assert_eq!(status["phase"], "Running");
     assert!(status["containerStatuses"][0]["state"]["waiting"].is_object(), "{status}");
 }
 
 #[test]
-fn containers_are_told_by_name_and_none_waits_in_a_pod_that_has_ended() {
+fn statuses_are_sorted_and_none_waits_in_a_terminated_pod() {
     let mut late = case(json!({"containers": [{"name": "z"}, {"name": "a"}]}), vec![]);
     late.stage = Stage::Terminate { grace_seconds: 1, failed: Some(Reason::new("DeadlineExceeded", "")) };
-    (late.sandbox_ready, late.memory.stopped) = (false, ["sb".into()].into());
+    (late.sandbox_ready, late.sync_state.stopped) = (false, ["sb".into()].into());
     assert!(words(&late.status()).starts_with("Failed; a=exit 137 z=exit 137;"), "{}", words(&late.status()));
 }
 
 #[test]
-fn last_words_outlive_their_file() {
+fn a_termination_message_outlives_its_file() {
     let mut talker = exited("a", 0, 0, 50);
     let State::Exited(exit) = &mut talker.state else { panic!("it has exited") };
     exit.message = "bye".into();
@@ -369,8 +369,8 @@ fn a_pod_does_not_fail_between_the_making_and_the_start_of_a_container() {
 
 #[test]
 fn a_resize_that_fails_says_why() {
-    let memory = Memory { resize_failure: Some("in use".into()), ..Memory::default() };
-    let said = conditions::resizes(&Pod::default(), &memory, true, at(0)).remove(0);
+    let sync_state = SyncState { resize_failure: Some("in use".into()), ..SyncState::default() };
+    let said = conditions::resizes(&Pod::default(), &sync_state, true, at(0)).remove(0);
     assert_eq!((said.reason.as_deref(), said.message.as_deref()), (Some("Error"), Some("in use")));
 }
 
@@ -389,7 +389,7 @@ fn a_pod_that_can_never_start_the_rest_of_its_containers_has_failed() {
         let after = json!({"restartPolicy": policy, "initContainers": [a], "containers": [b]});
         for spec in [beside, after] {
             let mut lost = Case { sandbox_ready: false, ..case(spec, vec![exited("a", 0, 0, 50)]) };
-            lost.memory.stopped.insert("sb".into());
+            lost.sync_state.stopped.insert("sb".into());
             let status = lost.status();
             assert_eq!((status.phase.as_deref(), status.reason.as_deref()), (Some(phase), reason));
         }
@@ -406,7 +406,7 @@ fn a_resize_is_in_progress_until_the_container_has_restarted() {
     {
         let mut case =
             case(spec.clone(), vec![Container { resources: serde_json::from_value(cpu(has)).ok(), ..instance }]);
-        case.memory.restarting.insert("c-0".into());
+        case.sync_state.restarting.insert("c-0".into());
         let in_progress = case.status().conditions.iter().flatten().any(|it| it.type_ == "PodResizeInProgress");
         assert_eq!(in_progress, expected, "{:?}", case.containers);
     }
@@ -417,7 +417,7 @@ fn a_restart_is_reported_only_once_the_new_instance_has_started() {
     let old = case(one("Always"), vec![exited("a", 0, 3, 50)]).status();
     for new in [crate::testing::container("a", 1, State::Created), running("a", 1)] {
         let mut restarting = case(one("Always"), vec![new, exited("a", 0, 3, 50)]);
-        restarting.memory.launching.insert("a".into());
+        restarting.sync_state.launching.insert("a".into());
         assert_eq!(restarting.status_after(Some(old.clone())).container_statuses, old.container_statuses);
     }
     let started = case(one("Always"), vec![running("a", 1), exited("a", 0, 3, 50)]).status_after(Some(old));

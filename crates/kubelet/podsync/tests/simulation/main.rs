@@ -6,8 +6,8 @@
 //! many to run.
 
 mod faults;
+mod invariants;
 mod node;
-mod rules;
 
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
@@ -35,10 +35,10 @@ fn life(node: &mut Node, rng: &mut StdRng) -> Result<(), String> {
     }
     (node.is_cut_off, node.obstacle) = (false, None);
     settle(node, rng)?;
-    rules::at_rest(node)?;
+    invariants::at_rest(node)?;
     node.delete();
     settle(node, rng)?;
-    rules::at_the_end(node)
+    invariants::at_the_end(node)
 }
 
 /// Runs until no operation is in progress and no timer is pending.
@@ -59,7 +59,7 @@ fn settle(node: &mut Node, rng: &mut StdRng) -> Result<(), String> {
 }
 
 #[test]
-fn a_pod_lives_by_the_rules() {
+fn invariants_hold_under_faults() {
     let number = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().expect("a number"));
     let seeds = number("COXSWAIN_SEED").map_or(0..number("COXSWAIN_SEEDS").unwrap_or(SEEDS), |seed| seed..seed + 1);
     let mut failures = Vec::new();

@@ -7,13 +7,13 @@ use k8s_openapi::api::core::v1::{Pod, PodStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use podsync::Part;
 use podsync::{
-    Container, Exit, Group, Input, Job, Kill, Memory, Plan, PodRuntime, Probed, Reason, Sandbox, Stage, Start, State,
-    pod as spec,
+    Container, Exit, Input, Job, Kill, Plan, PodCgroup, PodRuntime, ProbeResults, Reason, Sandbox, Stage, Start, State,
+    SyncState, pod as spec,
 };
 use rand::RngExt as _;
 use rand::rngs::StdRng;
 
-use crate::rules;
+use crate::invariants;
 
 /// A step of a job.
 enum Step {
@@ -33,7 +33,7 @@ pub struct Node {
     /// The reason with which the creation of the next container fails.
     pub obstacle: Option<&'static str>,
     pub runtime: PodRuntime,
-    pub probes: BTreeMap<String, Probed>,
+    pub probes: BTreeMap<String, ProbeResults>,
     pub now: Timestamp,
     /// Every instance that was ever started, in its last known state.
     pub started: Vec<Container>,
@@ -41,7 +41,7 @@ pub struct Node {
     pub has_forgotten: bool,
     pub is_finished: bool,
     pub story: Vec<String>,
-    memory: Memory,
+    sync_state: SyncState,
     /// The instances that the kubelet has checkpointed.
     pub kept: BTreeMap<String, Container>,
     ending: Option<Option<Reason>>,
@@ -67,7 +67,7 @@ impl Node {
             started: Vec::new(),
             has_forgotten: false,
             is_finished: false,
-            memory: Memory::default(),
+            sync_state: SyncState::default(),
             kept: BTreeMap::new(),
             ending: None,
             job: VecDeque::new(),
@@ -123,22 +123,22 @@ impl Node {
         // The kubelet knows no pod until the API server is back.
         self.published = serde_json::from_value(serde_json::json!(self.published)).expect("a status");
         (self.pod.status, self.is_cut_off) = (self.published.clone(), false);
-        self.memory = Memory { seen: self.kept.clone(), ..Memory::default() };
+        self.sync_state = SyncState { seen: self.kept.clone(), ..SyncState::default() };
         self.ending = self.pod.metadata.deletion_timestamp.as_ref().map(|_| None);
         (self.job, self.kills, self.stops, self.probes) = Default::default();
     }
 
     /// Runs one sync of the worker, and returns when the next is due.
     pub fn sync(&mut self) -> Result<Option<Timestamp>, String> {
-        if rules::has_ended(&self.pod.status.clone().unwrap_or_default()) {
+        if invariants::has_ended(&self.pod.status.clone().unwrap_or_default()) {
             self.ending.get_or_insert(None);
         }
         let stage = self.ending.clone().map_or(Stage::Run, |failed| Stage::Terminate { grace_seconds: 30, failed });
-        let news = self.memory.record_instances(&self.pod, &self.runtime, self.now);
+        let news = self.sync_state.record_instances(&self.pod, &self.runtime, self.now);
         self.kept.extend(news.into_iter().map(|one| (one.name.clone(), one)));
-        self.memory.record_specs(&self.pod);
-        let Node { pod, runtime, memory, probes, now, .. } = &*self;
-        let input = Input { pod, stage: &stage, runtime, memory, probes, now: *now };
+        self.sync_state.record_specs(&self.pod);
+        let Node { pod, runtime, sync_state, probes, now, .. } = &*self;
+        let input = Input { pod, stage: &stage, runtime, sync_state, probes, now: *now };
         let plan = podsync::plan(&input);
         let status = podsync::status(&input, &plan, &["192.168.0.1".to_owned()], "containerd");
         self.is_finished = plan.finished;
@@ -149,17 +149,17 @@ impl Node {
     }
 
     fn report(&mut self, status: PodStatus) -> Result<(), String> {
-        let words = rules::words(&status);
-        if self.pod.status.as_ref().map(rules::words).as_ref() != Some(&words) {
+        let words = invariants::words(&status);
+        if self.pod.status.as_ref().map(invariants::words).as_ref() != Some(&words) {
             self.tell(format!("    {words}"));
         }
-        rules::of_a_report(self, &status)?;
+        invariants::of_a_report(self, &status)?;
         // The watch event of this status write triggers the worker's next sync.
-        if rules::has_ended(&status) {
+        if invariants::has_ended(&status) {
             self.ending.get_or_insert(None);
         }
         if !self.is_cut_off {
-            match rules::of_a_write(self, &status) {
+            match invariants::of_a_write(self, &status) {
                 Ok(()) => self.published = Some(status.clone()),
                 // After missed status writes, the API server may reject updates until a rerun init container has
                 // exited.
@@ -172,10 +172,10 @@ impl Node {
     }
 
     fn act(&mut self, plan: Plan) {
-        self.memory.record_kills(&plan, &self.runtime, self.now);
-        self.memory.record_displaced(plan.displaced, &self.runtime);
-        self.kills.extend(plan.kills.into_iter().filter(|kill| self.memory.killing.insert(kill.id.clone())));
-        self.memory.group = Some(Group::of(&self.pod));
+        self.sync_state.record_kills(&plan, &self.runtime, self.now);
+        self.sync_state.record_displaced(plan.displaced, &self.runtime);
+        self.kills.extend(plan.kills.into_iter().filter(|kill| self.sync_state.killing.insert(kill.id.clone())));
+        self.sync_state.pod_cgroup = Some(PodCgroup::of(&self.pod));
         if self.stops.is_empty() {
             self.stops = plan.stop_sandboxes;
         }
@@ -184,7 +184,7 @@ impl Node {
         if let Some(Job { create_sandbox, start }) = plan.job {
             let steps = create_sandbox.map(Step::Sandbox).into_iter().chain(start.into_iter().map(Step::Create));
             self.job = steps.chain([Step::Done]).collect();
-            (self.memory.busy, self.wanted) = (true, self.pod.clone());
+            (self.sync_state.busy, self.wanted) = (true, self.pod.clone());
         }
     }
 
@@ -192,16 +192,16 @@ impl Node {
     pub fn progress(&mut self, rng: &mut StdRng) -> Result<(), String> {
         if !self.kills.is_empty() && rng.random_bool(0.7) {
             let Kill { id, part, .. } = self.kills.swap_remove(rng.random_range(0..self.kills.len()));
-            self.memory.killing.remove(&id);
+            self.sync_state.killing.remove(&id);
             if part == Part::Hook {
-                self.memory.hooked.insert(id);
+                self.sync_state.hooked.insert(id);
             } else {
                 self.tell(format!("{id} is killed"));
                 self.exit(&id, if rng.random() { 0 } else { 137 });
             }
         } else if let Some(id) = self.stops.pop() {
             self.runtime.sandboxes.iter_mut().filter(|one| one.id == id).for_each(|one| one.ready = false);
-            self.memory.stopped.insert(id);
+            self.sync_state.stopped.insert(id);
         } else if let Some(step) = self.job.pop_front() {
             return self.take(step);
         }
@@ -218,18 +218,18 @@ impl Node {
             }
             Step::Create(start) => self.create(&start),
             Step::Start(name) => return self.start(name),
-            Step::Started(name) => self.memory.record_started(&name),
-            Step::Done => (self.memory.busy, self.memory.launching) = Default::default(),
+            Step::Started(name) => self.sync_state.record_started(&name),
+            Step::Done => (self.sync_state.busy, self.sync_state.launching) = Default::default(),
         }
         Ok(())
     }
 
     fn create(&mut self, start: &Start) {
-        self.memory.record_start(start, self.now);
+        self.sync_state.record_start(start, self.now);
         let obstacle = self.obstacle.take();
         let Some(sandbox) = self.runtime.current_sandbox(false).filter(|_| obstacle.is_none()) else {
             let why = Reason::new(obstacle.unwrap_or("CreateContainerError"), "");
-            return self.memory.record_failure(&start.name, why, self.now);
+            return self.sync_state.record_failure(&start.name, why, self.now);
         };
         let wanted = spec::container(&self.wanted, &start.name).expect("one of the pod's");
         let made = Container {
@@ -256,13 +256,13 @@ impl Node {
         let has_sandbox = self.runtime.current_sandbox(false).is_some();
         let is_meant = |one: &&mut Container| has_sandbox && one.name == name && one.state == State::Created;
         let Some(made) = self.runtime.containers.iter_mut().find(is_meant) else {
-            self.memory.record_failure(&name, Reason::new("RunContainerError", ""), self.now);
+            self.sync_state.record_failure(&name, Reason::new("RunContainerError", ""), self.now);
             return Ok(());
         };
         made.state = State::Running { started_at: self.now };
         let made = made.clone();
         self.tell(format!("{} starts", made.id));
-        rules::of_a_start(self, &made)?;
+        invariants::of_a_start(self, &made)?;
         self.started.push(made);
         self.job.push_front(Step::Started(name));
         Ok(())

@@ -9,9 +9,9 @@ use k8s_openapi::api::core::v1::{Container as Spec, Pod, ResourceRequirements};
 use crate::actions::{Plan, Start};
 use crate::backoff::Backoff;
 use crate::reason::Reason;
-use crate::resize::Group;
+use crate::resize::PodCgroup;
 use crate::runtime::{Container, PodRuntime, State};
-use crate::{pod, vanished};
+use crate::{lost_containers, pod};
 
 /// The retry delay for failures that have no back-off of their own. A change of a referenced object wakes the worker
 /// sooner.
@@ -19,7 +19,7 @@ const RETRY: Duration = Duration::from_secs(5);
 
 /// A worker's state between plans. It checkpoints the parts that must survive a kubelet restart. Back-offs do not.
 #[derive(Debug, Clone, Default)]
-pub struct Memory {
+pub struct SyncState {
     /// The newest instance of each container, by name, also when the runtime has lost it.
     pub seen: BTreeMap<String, Container>,
     pub crashes: Backoff,
@@ -55,23 +55,25 @@ pub struct Memory {
     /// have lost its process, and then still needs a stop.
     pub stopped: BTreeSet<String>,
     /// Why a requested resize is deferred or infeasible.
-    pub unresized: Option<Reason>,
+    pub pending_resize: Option<Reason>,
     /// The error of the last attempt to apply an admitted resize.
     pub resize_failure: Option<String>,
     /// The current limits of the pod's cgroup. `None` after a kubelet restart.
-    pub group: Option<Group>,
+    pub pod_cgroup: Option<PodCgroup>,
 }
 
-impl Memory {
-    /// Updates [`Memory::seen`]. Call it before each plan.
+impl SyncState {
+    /// Updates [`SyncState::seen`]. Call it before each plan.
     ///
     /// Returns the changed instances that have exited or have a restart round. They must be checkpointed in case the
     /// runtime loses them. For all others the pod's status is enough.
     pub fn record_instances(&mut self, of: &Pod, runtime: &PodRuntime, now: Timestamp) -> Vec<Container> {
-        let is_missing = |seen: &Container| vanished::is_missing(runtime, &seen.name, &seen.id, seen.restart_count);
+        let is_missing =
+            |seen: &Container| lost_containers::is_missing(runtime, &seen.name, &seen.id, seen.restart_count);
         let lost = self.seen.values().filter(|seen| seen.exit().is_none() && is_missing(seen));
-        let mut news =
-            Vec::from_iter(lost.map(|seen| Container { state: vanished::end_of(of, seen, now), ..seen.clone() }));
+        let mut news = Vec::from_iter(
+            lost.map(|seen| Container { state: lost_containers::exited_state(of, seen, now), ..seen.clone() }),
+        );
         let newest =
             runtime.containers.iter().filter(|one| runtime.latest(&one.name).is_some_and(|it| it.id == one.id));
         news.extend(
@@ -81,7 +83,7 @@ impl Memory {
         news.retain(|one| one.exit().is_some() || one.round.is_some());
         for one in &mut news {
             if let (State::Exited(exit), Some(spec)) = (&mut one.state, pod::container(of, &one.name)) {
-                exit.message = exit.told(&spec);
+                exit.message = exit.redacted_message(&spec);
             }
         }
         news
@@ -98,7 +100,7 @@ impl Memory {
 
     /// Returns whether the container's last start failed on pulling its image.
     pub fn lacks_image(&self, name: &str) -> bool {
-        !self.pulls.delay(name).is_zero() && self.failures.get(name).is_some_and(is_of_pull)
+        !self.pulls.delay(name).is_zero() && self.failures.get(name).is_some_and(is_pull_failure)
     }
 
     pub fn record_started(&mut self, name: &str) {
@@ -110,7 +112,7 @@ impl Memory {
     /// A failed pull is tried again after a back-off, any other failure after a short pause.
     pub fn record_failure(&mut self, name: &str, reason: Reason, now: Timestamp) {
         self.launching.remove(name);
-        if is_of_pull(&reason) {
+        if is_pull_failure(&reason) {
             self.pulls.next(name, now, now);
         } else {
             self.retry_at = Some(now + RETRY);
@@ -156,6 +158,6 @@ impl Memory {
     }
 }
 
-fn is_of_pull(failure: &Reason) -> bool {
+fn is_pull_failure(failure: &Reason) -> bool {
     matches!(failure.reason.as_str(), "ErrImagePull" | "RegistryUnavailable")
 }

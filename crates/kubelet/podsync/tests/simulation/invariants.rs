@@ -119,7 +119,7 @@ pub fn at_rest(node: &Node) -> Result<(), String> {
     require!(phase(&status) == "Running", "a pod stays {}", phase(&status));
     for one in containers(&status).filter(|one| !node.is_plain_init(&one.name)) {
         let own = spec::container(pod, &one.name).expect("one of the pod's");
-        let is_through = exit_code(one).is_some_and(|code| !restart::follows(pod, &own, code));
+        let is_through = exit_code(one).is_some_and(|code| !restart::should_restart(pod, &own, code));
         require!(is_through || one.ready, "a container neither runs nor is through");
     }
     let has_work = spec::containers(pod).iter().any(|main| runs(node, &main.name).any(Container::is_running));

@@ -15,7 +15,7 @@ use crate::runtime::{Container, Exit, PodRuntime, Sandbox, State};
 pub(crate) const REASON: &str = "ContainerStatusUnknown";
 
 /// Returns the terminated state of a container whose exit was never observed.
-pub(crate) fn unseen_end() -> ContainerStateTerminated {
+pub(crate) fn unknown_termination() -> ContainerStateTerminated {
     ContainerStateTerminated {
         exit_code: 137,
         reason: Some(REASON.into()),
@@ -25,7 +25,7 @@ pub(crate) fn unseen_end() -> ContainerStateTerminated {
 }
 
 /// Returns all container statuses of the pod.
-pub(crate) fn reports(pod: &Pod) -> impl Iterator<Item = &ContainerStatus> {
+pub(crate) fn container_statuses(pod: &Pod) -> impl Iterator<Item = &ContainerStatus> {
     let lists = pod.status.iter().flat_map(|status| {
         [&status.init_container_statuses, &status.container_statuses, &status.ephemeral_container_statuses]
     });
@@ -47,7 +47,7 @@ pub(crate) fn is_missing(runtime: &PodRuntime, name: &str, id: &str, restart_cou
 }
 
 /// Returns the runtime's state, plus the newest instance of each container if the runtime has lost it.
-pub(crate) fn restored<'r>(
+pub(crate) fn with_lost_instances<'r>(
     pod: &Pod,
     runtime: &'r PodRuntime,
     last_seen: &BTreeMap<String, Container>,
@@ -59,8 +59,8 @@ pub(crate) fn restored<'r>(
             all.to_mut().containers.insert(0, seen.clone());
         }
     }
-    for said in reports(pod) {
-        let has_been = said.container_id.is_some() || reported_end(said).is_some();
+    for said in container_statuses(pod) {
+        let has_been = said.container_id.is_some() || reported_termination(said).is_some();
         if has_been && is_missing(&all, &said.name, id(said), said.restart_count.unsigned_abs()) {
             all.to_mut().containers.insert(0, instance(said, runtime, now));
         }
@@ -70,14 +70,18 @@ pub(crate) fn restored<'r>(
 
 /// Returns the exited state of an instance that vanished while it ran. Uses the exit in the pod's status if there is
 /// one.
-pub(crate) fn end_of(pod: &Pod, instance: &Container, now: Timestamp) -> State {
-    let said = reports(pod).find(|said| id(said) == instance.id).and_then(reported_end).cloned();
+pub(crate) fn exited_state(pod: &Pod, instance: &Container, now: Timestamp) -> State {
+    let said = container_statuses(pod).find(|said| id(said) == instance.id).and_then(reported_termination).cloned();
     let (started_at, finished_at) = (instance.started_at().map(Time), Some(Time(now)));
-    State::Exited(exit(said.unwrap_or_else(|| ContainerStateTerminated { started_at, finished_at, ..unseen_end() })))
+    State::Exited(exit(said.unwrap_or_else(|| ContainerStateTerminated {
+        started_at,
+        finished_at,
+        ..unknown_termination()
+    })))
 }
 
 /// Returns the terminated state of the status's current instance, never that of its predecessor.
-pub(crate) fn reported_end(said: &ContainerStatus) -> Option<&ContainerStateTerminated> {
+pub(crate) fn reported_termination(said: &ContainerStatus) -> Option<&ContainerStateTerminated> {
     let is_own =
         |last: &&ContainerStateTerminated| said.container_id.is_none() || last.container_id == said.container_id;
     end(said.state.as_ref()).or_else(|| end(said.last_state.as_ref()).filter(is_own))
@@ -94,10 +98,10 @@ fn exit(ended: ContainerStateTerminated) -> Exit {
 }
 
 fn instance(said: &ContainerStatus, runtime: &PodRuntime, now: Timestamp) -> Container {
-    let ended = exit(reported_end(said).cloned().unwrap_or_else(|| ContainerStateTerminated {
+    let ended = exit(reported_termination(said).cloned().unwrap_or_else(|| ContainerStateTerminated {
         started_at: said.state.as_ref().and_then(|state| state.running.as_ref()?.started_at.clone()),
         finished_at: Some(Time(now)),
-        ..unseen_end()
+        ..unknown_termination()
     }));
     // The API server keeps whole seconds.
     let is_older =
