@@ -230,7 +230,7 @@ async fn changes(api: &dyn AdmissionContext, a: &Attributes<'_>, object: &mut Va
     let before = edited.object.clone();
     mutating_plugins(api, a, &mut edited).await?;
     let differs = before != *edited.object;
-    Box::pin(asking.mutate_again(edited.object, differs)).await.map(|()| Changed::Anything)
+    Box::pin(asking.reinvoke(edited.object, differs)).await.map(|()| Changed::Anything)
 }
 
 /// Runs the mutating phase of a plugin, unless the plugin is disabled.

@@ -19,7 +19,7 @@ pub struct AuthMetrics {
     /// Impersonation attempts.
     pub impersonations: Attempts,
     /// The authorization checks made for those attempts.
-    pub impersonation_questions: Attempts,
+    pub impersonation_checks: Attempts,
 }
 
 impl AuthMetrics {
@@ -32,7 +32,7 @@ impl AuthMetrics {
             certificates,
             authorized: plain(r, "authorization_attempts", "Number of authorization decisions, by result", ["result"]),
             impersonations: Attempts::register(r, "attempts", "Impersonation attempts, by mode and decision"),
-            impersonation_questions: Attempts::register(
+            impersonation_checks: Attempts::register(
                 r,
                 "authorization_attempts",
                 "Authorization checks for impersonation, by mode and decision",

@@ -27,7 +27,7 @@ pub fn has_controller(body: &[u8]) -> bool {
 
 /// Returns whether objects of this kind have a history.
 pub fn is_tracked(kind: &Kind) -> bool {
-    !kind.kept_as().is("", "events") && !kind.is("coordination.k8s.io", "leases")
+    !kind.storage_kind().is("", "events") && !kind.is("coordination.k8s.io", "leases")
 }
 
 /// Returns whether `status` is left out. Without a status subresource it is an ordinary field.

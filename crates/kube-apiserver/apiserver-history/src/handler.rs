@@ -58,7 +58,7 @@ pub fn handle<'a>(
         }
         let Some(kind) = catalog.find(&info.group, &info.version, &info.resource).filter(|kind| has_route(kind, info))
         else {
-            listers.check_customs()?;
+            listers.check_crds_loaded()?;
             return Err(ApiError::no_such_path());
         };
         if info.verb != "get" {
@@ -166,7 +166,7 @@ async fn read(
     let mut body = envelope.to_string().into_bytes();
     body.pop();
     body.extend_from_slice(br#","versions":["#);
-    blocking::apart(|| timeline::write(&mut body, kind, &records, current.map(|current| current.value())));
+    blocking::run_blocking(|| timeline::write(&mut body, kind, &records, current.map(|current| current.value())));
     body.extend_from_slice(b"]}\n");
     Ok(body)
 }

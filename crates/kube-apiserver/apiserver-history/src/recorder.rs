@@ -166,7 +166,7 @@ impl Recorder {
         if !is_urgent && self.time_until_due(delay) != Some(Duration::ZERO) {
             return Ok(delay);
         }
-        let after = if listers.knows_customs() { listers.caches().last_loaded().min(through) } else { through };
+        let after = if listers.has_loaded_crds() { listers.caches().last_loaded().min(through) } else { through };
         let is_included = |change: &&Change| change.event.revision <= through;
         let changes = Vec::from_iter(self.buffer.lock().changes().iter().take_while(is_included).cloned());
         let Some(oldest) = changes.first().map(|change| change.queued) else { return Ok(delay) };

@@ -70,7 +70,7 @@ impl Timeline<'_> {
     fn add(&mut self, operation: &str, object: Value, time: Value, manager: Value) {
         let (uid, revision) = (meta::uid(&object).to_owned(), meta::resource_version(&object).to_owned());
         let mut object = self.kind.served(object);
-        content::strip(&mut object, content::omits_status(self.kind.kept_as()));
+        content::strip(&mut object, content::omits_status(self.kind.storage_kind()));
         if let Some(previous) = self.previous(&uid) {
             if redaction::applies_to(self.kind) {
                 redaction::inherit_placeholders(&mut object, previous);

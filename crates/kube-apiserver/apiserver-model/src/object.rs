@@ -42,12 +42,12 @@ fn kept_metadata(object: &Map<String, Value>) -> impl Iterator<Item = (&String, 
 }
 
 /// Returns a copy without `managedFields`, which make up about a third of an object.
-pub fn unowned(object: &Value) -> Value {
-    unowned_parts(object, |_| true)
+pub fn without_managed_fields(object: &Value) -> Value {
+    copy_fields(object, |_| true)
 }
 
-/// Like [`unowned`], with only the top-level fields that `is_wanted` accepts.
-pub fn unowned_parts(object: &Value, is_wanted: fn(&str) -> bool) -> Value {
+/// Like [`without_managed_fields`], with only the top-level fields that `is_wanted` accepts.
+pub fn copy_fields(object: &Value, is_wanted: fn(&str) -> bool) -> Value {
     let copy = |(name, value): (&String, &Value)| match value {
         Value::Object(metadata) if name == "metadata" => {
             let others = metadata.iter().filter(|(name, _)| *name != "managedFields");

@@ -44,7 +44,7 @@ pub fn read(mut list: Value) -> Result<Patch, serde_json::Error> {
     serde_json::from_value(list).map(Option::unwrap_or_default)
 }
 
-pub fn carry_out(object: &mut Value, operations: &[PatchOperation]) -> Result<(), Refused> {
+pub fn apply_patch(object: &mut Value, operations: &[PatchOperation]) -> Result<(), Refused> {
     let (mut copied, mut shifted) = (0, 0);
     for operation in operations {
         let Some(operation) = strict(object, operation.clone()) else { continue };
@@ -172,7 +172,7 @@ mod tests {
 
     fn patched(operations: impl IntoIterator<Item = Value>) -> Result<Value, Refused> {
         let mut object = json!({"data": {"a": "b"}, "list": [1, 2]});
-        carry_out(&mut object, &read(operations.into_iter().collect()).expect("a patch")).map(|()| object)
+        apply_patch(&mut object, &read(operations.into_iter().collect()).expect("a patch")).map(|()| object)
     }
 
     #[test]

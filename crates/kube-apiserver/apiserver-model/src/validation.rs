@@ -36,7 +36,7 @@ pub fn settle_namespace(kind: &Kind, object: &mut Value, namespace: &str) -> Res
 }
 
 /// Returns the error for a value that cannot be decoded as its kind.
-pub fn misfit(row: &Resource, error: &impl Display) -> ApiError {
+pub fn decode_error(row: &Resource, error: &impl Display) -> ApiError {
     let (kind, version) = (&row.kind, &row.version);
     ApiError::bad_request(format!("{kind} in version {version:?} cannot be handled as a {kind}: {error}"))
 }

@@ -12,9 +12,9 @@ use daemon::CancellationToken;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
 /// The time allowed between connecting and the first request.
-const SILENCE: Duration = Duration::from_secs(90);
+const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(90);
 /// The time allowed for a displaced connection to close.
-const HAND_OVER: Duration = Duration::from_millis(100);
+const DISPLACE_TIMEOUT: Duration = Duration::from_millis(100);
 
 thread_local! {
     static IS_IDLE_WATCH: Cell<bool> = const { Cell::new(false) };
@@ -35,7 +35,7 @@ pub struct Callers {
     room: usize,
     places: Arc<Semaphore>,
     /// Unauthenticated connections, oldest first. Some may have closed or authenticated since.
-    strangers: VecDeque<Weak<Caller>>,
+    unauthenticated_callers: VecDeque<Weak<Caller>>,
 }
 
 /// One connection.
@@ -49,21 +49,24 @@ pub struct Caller {
 
 impl Callers {
     pub fn new(room: usize) -> Self {
-        Self { room, places: Arc::new(Semaphore::new(room)), strangers: VecDeque::new() }
+        Self { room, places: Arc::new(Semaphore::new(room)), unauthenticated_callers: VecDeque::new() }
     }
 
     /// Admits a connection. Drop the permit when the caller is [dismissed](Caller::dismissed). Returns `None` if the
     /// limit is reached and all connections have authenticated.
     pub async fn admit(&mut self, address: IpAddr) -> Option<(Arc<Caller>, OwnedSemaphorePermit)> {
-        let stranger = |of: &Weak<Caller>| of.upgrade().filter(|caller| !caller.is_known());
-        if self.strangers.len() > 2 * self.room {
-            self.strangers.retain(|caller| stranger(caller).is_some());
+        let if_unauthenticated = |of: &Weak<Caller>| of.upgrade().filter(|caller| !caller.is_known());
+        if self.unauthenticated_callers.len() > 2 * self.room {
+            self.unauthenticated_callers.retain(|caller| if_unauthenticated(caller).is_some());
         }
         if self.places.available_permits() == 0 {
-            std::iter::from_fn(|| self.strangers.pop_front()).find_map(|of| stranger(&of))?.displaced.notify_one();
+            std::iter::from_fn(|| self.unauthenticated_callers.pop_front())
+                .find_map(|of| if_unauthenticated(&of))?
+                .displaced
+                .notify_one();
         }
         // The displaced connection may have closed already, and another may have taken its permit.
-        let place = tokio::time::timeout(HAND_OVER, self.places.clone().acquire_owned()).await.ok()?.ok()?;
+        let place = tokio::time::timeout(DISPLACE_TIMEOUT, self.places.clone().acquire_owned()).await.ok()?.ok()?;
         let caller = Arc::new(Caller {
             address,
             has_asked: false.into(),
@@ -71,7 +74,7 @@ impl Callers {
             displaced: Notify::new(),
             stop: OnceLock::new(),
         });
-        self.strangers.push_back(Arc::downgrade(&caller));
+        self.unauthenticated_callers.push_back(Arc::downgrade(&caller));
         Some((caller, place))
     }
 }
@@ -102,7 +105,7 @@ impl Caller {
 
     /// Waits until the connection must be closed.
     pub async fn dismissed(&self) {
-        let is_displaced = tokio::time::timeout(SILENCE, self.displaced.notified()).await.is_ok();
+        let is_displaced = tokio::time::timeout(FIRST_REQUEST_TIMEOUT, self.displaced.notified()).await.is_ok();
         if !is_displaced && self.has_asked() {
             self.displaced.notified().await;
         }
@@ -127,9 +130,9 @@ mod tests {
         let (mut callers, user) = (Callers::new(2), [Caller::note_request, Caller::note_authenticated]);
         let first = connect(&mut callers, &user).await.expect("room");
         connect(&mut callers, &[]).await.expect("room").await.expect("it is silent");
-        let stranger = connect(&mut callers, &[Caller::note_request]).await.expect("room");
+        let if_unauthenticated = connect(&mut callers, &[Caller::note_request]).await.expect("room");
         connect(&mut callers, &user).await.expect("the stranger's place");
         assert!(connect(&mut callers, &user).await.is_none());
-        assert_eq!((first.is_finished(), stranger.is_finished()), (false, true));
+        assert_eq!((first.is_finished(), if_unauthenticated.is_finished()), (false, true));
     }
 }

@@ -70,7 +70,7 @@ impl<'a> Call<'a> {
 }
 
 /// Returns the 404 for an unknown resource. Under a built-in group, it is a Status.
-pub fn nowhere(api: &dyn Listers, request: &Request) -> Result<Reply, ApiError> {
+pub fn no_route(api: &dyn Listers, request: &Request) -> Result<Reply, ApiError> {
     let (group, catalog) = (&request.info.group, api.catalog());
     let is_built_in = group.is_empty() || catalog.table.rows().iter().any(|r| r.custom.is_none() && r.group == *group);
     if is_built_in { Err(ApiError::no_such_path()) } else { Ok(Reply::not_found()) }

@@ -3,10 +3,10 @@
 use api::table::Resource;
 use api::{ApiError, ErrorList, Path, field, meta};
 use apiserver_model::catalog::Kind;
-use apiserver_model::form::Form;
 use apiserver_model::http::body::{self, Encoding, as_text};
 use apiserver_model::http::yaml;
-use apiserver_model::validation::misfit;
+use apiserver_model::object_schema::ObjectSchema;
+use apiserver_model::validation::decode_error;
 use apiserver_request::request::Request;
 use bytes::Bytes;
 use schema::{DecodeError, FieldValidation, Gvk, Schemas};
@@ -14,27 +14,27 @@ use serde_json::Value;
 use skim::Skim;
 
 /// Reads, decodes and checks the kind; `apiVersion` and `kind` are filled in when absent.
-pub async fn object(request: &Request, form: Form<'_>, validation: FieldValidation) -> Result<Value, ApiError> {
+pub async fn object(request: &Request, form: ObjectSchema<'_>, validation: FieldValidation) -> Result<Value, ApiError> {
     audited(request, form, &read(request).await?, validation)
 }
 
 /// Like [`object`], for a kind that has defaults.
 pub(crate) async fn of_kind(request: &Request, kind: &Kind, validation: FieldValidation) -> Result<Value, ApiError> {
-    let object = self::object(request, kind.form(), validation).await?;
+    let object = self::object(request, kind.object_schema(), validation).await?;
     audit_defaults(request, kind, &object);
     Ok(object)
 }
 
 /// Records the object with its defaults, as upstream does, if the audit level includes request bodies.
 pub(crate) fn audit_defaults(request: &Request, kind: &Kind, object: &Value) {
-    request.audit(|trail| {
-        if !trail.shows_requests() {
+    request.audit(|audit_context| {
+        if !audit_context.shows_requests() {
             return;
         }
         let mut object = object.clone();
         if kind.strategy.default(&mut object).is_ok() {
             kind.row.set_type(&mut object);
-            trail.decoded(&object);
+            audit_context.decoded(&object);
         }
     });
 }
@@ -47,22 +47,22 @@ pub(crate) async fn read(request: &Request) -> Result<(Encoding, Bytes), ApiErro
 /// Decodes the body and records it in the audit event.
 pub(crate) fn audited(
     request: &Request,
-    form: Form<'_>,
+    form: ObjectSchema<'_>,
     sent: &(Encoding, Bytes),
     validation: FieldValidation,
 ) -> Result<Value, ApiError> {
     let decoded = from_body(request, form, sent, validation);
     // Record the decoded object, because parsing the body again could yield a different one.
-    request.audit(|trail| match &decoded {
-        Ok(object) => trail.decoded(object),
-        Err(_) => trail.received(body::media_type(&request.headers), &sent.1),
+    request.audit(|audit_context| match &decoded {
+        Ok(object) => audit_context.decoded(object),
+        Err(_) => audit_context.received(body::media_type(&request.headers), &sent.1),
     });
     decoded
 }
 
 pub(crate) fn from_body(
     request: &Request,
-    form: Form<'_>,
+    form: ObjectSchema<'_>,
     (encoding, bytes): &(Encoding, Bytes),
     validation: FieldValidation,
 ) -> Result<Value, ApiError> {
@@ -74,7 +74,7 @@ pub(crate) fn from_body(
 }
 
 /// Decodes protobuf. Unknown tags are fields newer than this server, and are skipped without field validation.
-fn from_protobuf(form: Form<'_>, bytes: &[u8]) -> Result<Value, ApiError> {
+fn from_protobuf(form: ObjectSchema<'_>, bytes: &[u8]) -> Result<Value, ApiError> {
     let row = form.row;
     let undecodable = |error: protobuf::Error| unrecognized(row, bytes, &error.to_string());
     let unknown = protobuf::envelope(bytes).map_err(undecodable)?;
@@ -112,12 +112,17 @@ fn yaml_to_json(bytes: &[u8]) -> Result<(String, Option<String>), ApiError> {
     Ok((value.to_string(), repeated))
 }
 
-fn from_yaml(request: &Request, form: Form<'_>, bytes: &[u8], validation: FieldValidation) -> Result<Value, ApiError> {
+fn from_yaml(
+    request: &Request,
+    form: ObjectSchema<'_>,
+    bytes: &[u8],
+    validation: FieldValidation,
+) -> Result<Value, ApiError> {
     let (json, repeated) = yaml_to_json(bytes)?;
     match (repeated, validation) {
         (Some(why), FieldValidation::Strict) => {
             let (_, unknown) = form.decode_json(json.as_bytes(), FieldValidation::Warn)?;
-            return Err(misfit(
+            return Err(decode_error(
                 form.row,
                 &format!("strict decoding error: {}", [vec![why], unknown].concat().join(", ")),
             ));
@@ -128,7 +133,12 @@ fn from_yaml(request: &Request, form: Form<'_>, bytes: &[u8], validation: FieldV
     from_json(request, form, json.as_bytes(), validation)
 }
 
-fn from_json(request: &Request, form: Form<'_>, bytes: &[u8], validation: FieldValidation) -> Result<Value, ApiError> {
+fn from_json(
+    request: &Request,
+    form: ObjectSchema<'_>,
+    bytes: &[u8],
+    validation: FieldValidation,
+) -> Result<Value, ApiError> {
     let (mut object, warnings) =
         form.decode_json(bytes, validation).map_err(|error| refusal(form.row, bytes, error))?;
     warnings.into_iter().for_each(|w| request.warn(w));

@@ -8,7 +8,7 @@ use apiserver_request::request::Request;
 use futures::future::BoxFuture;
 use http::Method;
 
-use crate::call::{Call, RestContext, nowhere};
+use crate::call::{Call, RestContext, no_route};
 use crate::review::{self, access};
 use crate::subresource::{self, binding};
 use crate::verbs::{component_status, mutating, patch, read, watch};
@@ -23,11 +23,11 @@ pub fn handle<'a>(api: &'a dyn RestContext, request: &'a Request) -> BoxFuture<'
 async fn route(api: &dyn RestContext, request: &Request) -> Result<Reply, ApiError> {
     let info = &request.info;
     let Some(kind) = api.catalog().find(&info.group, &info.version, &info.resource).cloned() else {
-        api.check_customs()?;
-        return nowhere(api, request);
+        api.check_crds_loaded()?;
+        return no_route(api, request);
     };
     if !path_fits(&kind, request) {
-        return nowhere(api, request);
+        return no_route(api, request);
     }
     let changed = api.cache(&kind).filter(|_| request.method != Method::GET && !info.name.is_empty());
     if let Some(entry) = changed.and_then(|cache| cache.get(&kind.key(&info.namespace, &info.name))) {
@@ -36,26 +36,26 @@ async fn route(api: &dyn RestContext, request: &Request) -> Result<Reply, ApiErr
     let call = Call { api, kind: &kind, request };
     if let Some(warning) = &kind.row.deprecated {
         request.warn(&**warning);
-        request.audit(|trail| {
-            trail.annotate("k8s.io/deprecated".to_owned(), "true".to_owned());
+        request.audit(|audit_context| {
+            audit_context.annotate("k8s.io/deprecated".to_owned(), "true".to_owned());
             if let Some((_, release)) = warning.split_once("unavailable in v").filter(|_| kind.custom.is_none()) {
-                trail.annotate("k8s.io/removed-release".to_owned(), release.split('+').take(1).collect());
+                audit_context.annotate("k8s.io/removed-release".to_owned(), release.split('+').take(1).collect());
             }
         });
     }
     if !info.subresource.is_empty() {
         // Below `/watch/` any method is authorized as a watch.
-        return if info.verb == "watch" { nowhere(api, request) } else { Box::pin(subresource::handle(&call)).await };
+        return if info.verb == "watch" { no_route(api, request) } else { Box::pin(subresource::handle(&call)).await };
     }
     if kind.row.verbs == Verbs::Create {
         return match info.verb.as_str() {
-            _ if !info.name.is_empty() && !is_collection(request) => nowhere(api, request),
+            _ if !info.name.is_empty() && !is_collection(request) => no_route(api, request),
             "create" => Box::pin(review(&call)).await,
             _ => Err(ApiError::method_not_allowed()),
         };
     }
     if kind.row.namespaced() && info.namespace.is_empty() && !matches!(info.verb.as_str(), "list" | "watch") {
-        return if info.name.is_empty() { Err(ApiError::method_not_allowed()) } else { nowhere(api, request) };
+        return if info.name.is_empty() { Err(ApiError::method_not_allowed()) } else { no_route(api, request) };
     }
     if request.method == Method::HEAD || !kind.row.verb_names().contains(&info.verb.as_str()) {
         return Err(ApiError::method_not_allowed());

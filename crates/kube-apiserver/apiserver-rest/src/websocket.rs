@@ -26,7 +26,7 @@ use tokio_tungstenite::tungstenite::{Message, Utf8Bytes};
 /// How long a client may take to switch protocols.
 const UPGRADE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The size limit of a message from a client, in bytes.
-const MAX_SAID: usize = 4096;
+const MAX_CLIENT_MESSAGE_BYTES: usize = 4096;
 /// The prefix of a subprotocol that carries a bearer token. Browsers cannot set other headers on a WebSocket.
 const TOKEN: &str = "base64url.bearer.authorization.k8s.io.";
 const BINARY: &str = "binary.k8s.io";
@@ -148,9 +148,9 @@ async fn send(upgrade: OnUpgrade, mut chunks: Body, framing: Framing) {
         return;
     };
     let bounds = WebSocketConfig::default()
-        .read_buffer_size(MAX_SAID)
-        .max_frame_size(Some(MAX_SAID))
-        .max_message_size(Some(MAX_SAID));
+        .read_buffer_size(MAX_CLIENT_MESSAGE_BYTES)
+        .max_frame_size(Some(MAX_CLIENT_MESSAGE_BYTES))
+        .max_message_size(Some(MAX_CLIENT_MESSAGE_BYTES));
     let connection = FrameAligned::new(TokioIo::new(upgraded));
     let mut client = WebSocketStream::from_raw_socket(connection, Role::Server, Some(bounds)).await;
     let mut next = framing.greeting();

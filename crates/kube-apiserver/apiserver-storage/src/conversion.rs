@@ -36,18 +36,23 @@ pub async fn all_served(
 }
 
 /// Converts an object to its storage version.
-pub async fn to_kept(api: &dyn WebhookTransport, kind: &Kind, object: Value) -> Result<Value, ApiError> {
+pub async fn to_storage(api: &dyn WebhookTransport, kind: &Kind, object: Value) -> Result<Value, ApiError> {
     match &kind.converter {
-        Some(_) => served(api, kind.kept_as(), object).await,
-        None => Ok(kind.to_kept(object)),
+        Some(_) => served(api, kind.storage_kind(), object).await,
+        None => Ok(kind.to_storage(object)),
     }
 }
 
 /// Converts an object from one served version to another.
-pub async fn turned(api: &dyn WebhookTransport, from: &Kind, to: &Kind, object: Value) -> Result<Value, ApiError> {
+pub async fn between_versions(
+    api: &dyn WebhookTransport,
+    from: &Kind,
+    to: &Kind,
+    object: Value,
+) -> Result<Value, ApiError> {
     match &to.converter {
         Some(_) => served(api, to, object).await,
-        None => Ok(to.served(from.to_kept(object))),
+        None => Ok(to.served(from.to_storage(object))),
     }
 }
 
@@ -67,14 +72,14 @@ pub async fn entries(
     mut entries: Vec<Arc<Entry>>,
 ) -> Result<Vec<Arc<Entry>>, ApiError> {
     if kind.converter.is_none() {
-        if kind.turns() {
+        if kind.converts_locally() {
             entries.iter_mut().for_each(|entry| *entry = entry.served_as(kind));
         }
         return Ok(entries);
     }
     for entry in &mut entries {
-        if let Some(turned) = entry.turned(&kind.row) {
-            *entry = turned;
+        if let Some(converted) = entry.converted(&kind.row) {
+            *entry = converted;
         }
     }
     let as_wanted = object::type_meta(&kind.row);
@@ -82,7 +87,7 @@ pub async fn entries(
         entries.iter_mut().filter(|entry| !entry.body.starts_with(as_wanted.as_bytes())).collect();
     let values = others.iter().map(|entry| entry.value()).collect();
     for (entry, value) in others.into_iter().zip(all_served(api, kind, values).await?) {
-        *entry = entry.turn(&kind.row, &value);
+        *entry = entry.cache_converted(&kind.row, &value);
     }
     Ok(entries)
 }
@@ -98,15 +103,15 @@ pub async fn events(
     }
     let states = batch.iter().flat_map(|event| [Some(&event.entry), event.previous.as_ref()]).flatten();
     let mut states = entries(api, kind, states.cloned().collect()).await?.into_iter();
-    let mut turned = Vec::with_capacity(batch.len());
+    let mut converted = Vec::with_capacity(batch.len());
     for event in batch {
         let Some(entry) = states.next() else { break };
         let previous = event.previous.as_ref().and_then(|_| states.next());
         let same = Arc::ptr_eq(&entry, &event.entry);
         let frame = if same { event.frame.clone() } else { object::reframe(event.event_type, &entry.body) };
-        turned.push(Arc::new(Event::new(event.event_type, entry, previous, event.revision, frame)));
+        converted.push(Arc::new(Event::new(event.event_type, entry, previous, event.revision, frame)));
     }
-    Ok(turned)
+    Ok(converted)
 }
 
 /// Sends the objects that are in another version to the webhook, then applies the schema to the results.

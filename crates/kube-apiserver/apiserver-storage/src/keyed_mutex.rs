@@ -15,7 +15,7 @@ pub struct KeyedMutex(parking_lot::Mutex<BTreeMap<String, Weak<Mutex<()>>>>);
 
 /// One writer's handle on the lock of an object. It may or may not hold the lock.
 pub struct KeyGuard<'a> {
-    turns: &'a KeyedMutex,
+    locks: &'a KeyedMutex,
     key: &'a str,
     held: Option<OwnedMutexGuard<()>>,
 }
@@ -23,34 +23,34 @@ pub struct KeyGuard<'a> {
 impl KeyedMutex {
     /// Returns at once if the key is uncontended. Otherwise waits for the lock.
     pub async fn begin<'a>(&'a self, key: &'a str) -> KeyGuard<'a> {
-        let line = self.0.lock().get(key).and_then(Weak::upgrade);
-        let held = match line {
-            Some(line) => Some(line.lock_owned().await),
+        let mutex = self.0.lock().get(key).and_then(Weak::upgrade);
+        let held = match mutex {
+            Some(mutex) => Some(mutex.lock_owned().await),
             None => None,
         };
-        KeyGuard { turns: self, key, held }
+        KeyGuard { locks: self, key, held }
     }
 
     /// Returns the key's lock. When it has to create one, it also removes the unused ones.
-    fn line(&self, key: &str) -> Arc<Mutex<()>> {
-        let mut lines = self.0.lock();
-        if let Some(line) = lines.get(key).and_then(Weak::upgrade) {
-            return line;
+    fn mutex(&self, key: &str) -> Arc<Mutex<()>> {
+        let mut mutexes = self.0.lock();
+        if let Some(mutex) = mutexes.get(key).and_then(Weak::upgrade) {
+            return mutex;
         }
-        let line = Arc::new(Mutex::new(()));
-        lines.retain(|_, line| line.strong_count() > 0);
-        lines.insert(key.to_owned(), Arc::downgrade(&line));
-        line
+        let mutex = Arc::new(Mutex::new(()));
+        mutexes.retain(|_, mutex| mutex.strong_count() > 0);
+        mutexes.insert(key.to_owned(), Arc::downgrade(&mutex));
+        mutex
     }
 }
 
 impl KeyGuard<'_> {
     /// Takes the lock after a conflict. Returns true if it had to wait, in which case the object must be read again.
-    pub async fn lost(&mut self) -> bool {
+    pub async fn lock_after_conflict(&mut self) -> bool {
         if self.held.is_some() {
             return false;
         }
-        self.held = Some(self.turns.line(self.key).lock_owned().await);
+        self.held = Some(self.locks.mutex(self.key).lock_owned().await);
         true
     }
 }
@@ -63,24 +63,24 @@ mod tests {
 
     #[tokio::test]
     async fn nobody_waits_for_another_object() {
-        let turns = KeyedMutex::default();
-        let mut turn = turns.begin("k").await;
-        assert!(turn.lost().await);
+        let locks = KeyedMutex::default();
+        let mut turn = locks.begin("k").await;
+        assert!(turn.lock_after_conflict().await);
         for key in (0..10_000).map(|n| n.to_string()) {
-            assert!(turns.begin(&key).now_or_never().is_some(), "{key}");
+            assert!(locks.begin(&key).now_or_never().is_some(), "{key}");
         }
     }
 
     #[tokio::test]
     async fn who_loses_waits_and_then_stays_ahead() {
-        let turns = KeyedMutex::default();
-        let (mut a, mut b) = (turns.begin("k").await, turns.begin("k").await);
-        assert!(a.lost().await);
-        assert!(!a.lost().await);
-        let newcomer = turns.begin("k");
+        let locks = KeyedMutex::default();
+        let (mut a, mut b) = (locks.begin("k").await, locks.begin("k").await);
+        assert!(a.lock_after_conflict().await);
+        assert!(!a.lock_after_conflict().await);
+        let newcomer = locks.begin("k");
         let mut newcomer = std::pin::pin!(newcomer);
         assert!(futures::poll!(newcomer.as_mut()).is_pending());
-        let mut waiting = std::pin::pin!(b.lost());
+        let mut waiting = std::pin::pin!(b.lock_after_conflict());
         assert!(futures::poll!(waiting.as_mut()).is_pending());
         drop(a);
         // Waiters get the lock in arrival order.

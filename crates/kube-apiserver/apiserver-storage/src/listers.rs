@@ -22,13 +22,13 @@ pub trait Listers: Send + Sync {
     fn catalog(&self) -> Arc<Catalog>;
 
     /// Returns whether CRDs have been loaded into the catalog.
-    fn knows_customs(&self) -> bool {
+    fn has_loaded_crds(&self) -> bool {
         !Arc::ptr_eq(&self.catalog(), self.builtin())
     }
 
     /// Returns 503 until CRDs are loaded, so that clients do not mistake a custom resource for deleted.
-    fn check_customs(&self) -> Result<(), ApiError> {
-        if self.knows_customs() {
+    fn check_crds_loaded(&self) -> Result<(), ApiError> {
+        if self.has_loaded_crds() {
             return Ok(());
         }
         Err(ApiError::service_unavailable("the server is starting: custom resources are not served yet")

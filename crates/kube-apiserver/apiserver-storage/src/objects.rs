@@ -60,7 +60,7 @@ pub struct Current {
     /// Whether it was read from the store rather than the cache.
     pub live: bool,
     /// Whether writing it back would change what is stored, because its CRD or the encryption key has changed.
-    pub renewed: bool,
+    pub is_outdated: bool,
 }
 
 impl Current {
@@ -72,22 +72,22 @@ impl Current {
         let Some(stored) = stored else { return Ok(None) };
         let value: Value = serde_json::from_slice(&stored.value)
             .map_err(|e| ApiError::internal(format!("failed to decode {}: {e}", stored.key)))?;
-        let refreshed = kind.kept_as().refreshed(&value);
-        let renewed = refreshed.is_some() || stored.is_stale;
+        let refreshed = kind.storage_kind().refreshed(&value);
+        let is_outdated = refreshed.is_some() || stored.is_stale;
         let mut value = refreshed.unwrap_or(value);
         meta::set_resource_version(&mut value, stored.revision);
-        Self { value, revision: stored.revision, live: true, renewed }.brought_up(api, kind).await.map(Some)
+        Self { value, revision: stored.revision, live: true, is_outdated }.in_version_of(api, kind).await.map(Some)
     }
 
     async fn cached(api: &dyn WebhookTransport, kind: &Kind, entry: &Entry) -> Result<Self, ApiError> {
-        let Entry { revision, renewed, .. } = *entry;
-        Self { value: entry.value(), revision, live: false, renewed }.brought_up(api, kind).await
+        let Entry { revision, is_outdated, .. } = *entry;
+        Self { value: entry.value(), revision, live: false, is_outdated }.in_version_of(api, kind).await
     }
 
     /// Converts a custom resource to the version of `kind`, calling the conversion webhook if necessary.
-    async fn brought_up(mut self, api: &dyn WebhookTransport, kind: &Kind) -> Result<Self, ApiError> {
+    async fn in_version_of(mut self, api: &dyn WebhookTransport, kind: &Kind) -> Result<Self, ApiError> {
         if kind.custom.is_some() {
-            self.renewed |= self.value["apiVersion"] != *kind.kept_as().row.api_version();
+            self.is_outdated |= self.value["apiVersion"] != *kind.storage_kind().row.api_version();
             self.value = conversion::served(api, kind, self.value).await?;
         }
         Ok(self)
@@ -98,7 +98,7 @@ impl Current {
 pub enum Swapped {
     Done(Bytes),
     /// A conflict, with the current object, or `None` if it was deleted.
-    Clash(Option<Current>),
+    Conflict(Option<Current>),
 }
 
 /// The decoded objects of one resource. Each method takes the `kind` of the version that the caller works in.
@@ -180,16 +180,16 @@ impl<'a> Objects<'a> {
     }
 
     /// Returns the object to retry with after a conflict. A writer that had to wait for the lock reads it again.
-    pub async fn after_clash(
+    pub async fn after_conflict(
         &self,
         kind: &Kind,
         namespace: &str,
         name: &str,
-        turn: Option<&mut KeyGuard<'_>>,
+        lock: Option<&mut KeyGuard<'_>>,
         newer: Option<Current>,
     ) -> Result<Option<Current>, ApiError> {
-        let waited = match turn {
-            Some(turn) => turn.lost().await,
+        let waited = match lock {
+            Some(lock) => lock.lock_after_conflict().await,
             None => false,
         };
         if waited { self.live(kind, namespace, name).await } else { Ok(newer) }
@@ -197,7 +197,7 @@ impl<'a> Objects<'a> {
 
     /// Returns a custom resource as it would be read back in its storage version, or `None` if it needs no conversion.
     pub async fn in_stored_version(&self, kind: &Kind, object: &Value) -> Result<Option<Value>, ApiError> {
-        Ok(self.to_store(kind, object).await?.map(|kept| kind.kept_as().refreshed(&kept).unwrap_or(kept)))
+        Ok(self.to_store(kind, object).await?.map(|kept| kind.storage_kind().refreshed(&kept).unwrap_or(kept)))
     }
 
     /// Converts and prunes a custom resource. The defaults of the storage version are not stored, but added on read.
@@ -205,8 +205,8 @@ impl<'a> Objects<'a> {
         if kind.custom.is_none() || kind.kept.is_none() {
             return Ok(None);
         }
-        let mut kept = conversion::to_kept(self.converters, kind, object.clone()).await?;
-        kind.kept_as().custom.iter().for_each(|custom| custom.prune(&mut kept));
+        let mut kept = conversion::to_storage(self.converters, kind, object.clone()).await?;
+        kind.storage_kind().custom.iter().for_each(|custom| custom.prune(&mut kept));
         Ok(Some(kept))
     }
 
@@ -233,7 +233,7 @@ impl<'a> Objects<'a> {
         &self,
         kind: &Kind,
         encoded: &Encoded,
-        over: Precondition<'_>,
+        precondition: Precondition<'_>,
         dry_run: bool,
     ) -> Result<Swapped, ApiError> {
         let Encoded { key, bytes, .. } = encoded;
@@ -241,13 +241,13 @@ impl<'a> Objects<'a> {
         let served = defaulted.as_deref().unwrap_or(bytes);
         if dry_run {
             // A new object has no resourceVersion.
-            return Ok(Swapped::Done(if over.at == 0 {
+            return Ok(Swapped::Done(if precondition.at == 0 {
                 served.to_vec().into()
             } else {
-                object::with_revision(served, over.at)
+                object::with_revision(served, precondition.at)
             }));
         }
-        self.outcome(kind, served, self.put(kind, key, bytes, over).await?).await
+        self.outcome(kind, served, self.put(kind, key, bytes, precondition).await?).await
     }
 
     /// Writes encoded bytes under a key if the precondition holds.
@@ -256,30 +256,36 @@ impl<'a> Objects<'a> {
         kind: &Kind,
         key: &str,
         encoded: &[u8],
-        over: Precondition<'_>,
+        precondition: Precondition<'_>,
     ) -> Result<Written, ApiError> {
         let is_event = kind.custom.is_none() && kind.row.plural == "events";
         let ttl = self.server.filter(|_| is_event).map(|server| server.event_ttl());
         let begun = Instant::now();
-        let written = self.resource.put(key, over, encoded, ttl).await;
-        self.record(if over.at == 0 { "create" } else { "update" }, kind, begun, &written);
+        let written = self.resource.put(key, precondition, encoded, ttl).await;
+        self.record(if precondition.at == 0 { "create" } else { "update" }, kind, begun, &written);
         written
     }
 
     /// Finishes a write that changes nothing, after checking that a cached `old` is still current.
-    pub async fn leave(&self, kind: &Kind, old: &Current) -> Result<Swapped, ApiError> {
+    pub async fn finish_noop(&self, kind: &Kind, old: &Current) -> Result<Swapped, ApiError> {
         if !old.live {
             let live = self.live(kind, meta::namespace(&old.value), meta::name(&old.value)).await?;
             // The cache does not record which key an object is encrypted with.
-            if live.as_ref().is_none_or(|live| live.revision != old.revision || live.renewed && !old.renewed) {
-                return Ok(Swapped::Clash(live));
+            if live.as_ref().is_none_or(|live| live.revision != old.revision || live.is_outdated && !old.is_outdated) {
+                return Ok(Swapped::Conflict(live));
             }
         }
         Ok(Swapped::Done(object::served(&old.value)))
     }
 
     /// Deletes an object if it is still at revision `at`, and returns `object` as its last state.
-    pub async fn swap_away(&self, kind: &Kind, object: &Value, at: u64, dry_run: bool) -> Result<Swapped, ApiError> {
+    pub async fn delete_if_unchanged(
+        &self,
+        kind: &Kind,
+        object: &Value,
+        at: u64,
+        dry_run: bool,
+    ) -> Result<Swapped, ApiError> {
         let last = object::encode(object);
         if dry_run {
             return Ok(Swapped::Done(object::with_revision(&last, at)));
@@ -287,7 +293,7 @@ impl<'a> Objects<'a> {
         self.remove(kind, &self.key(meta::namespace(object), meta::name(object)), &last, at).await
     }
 
-    /// Like [`Self::swap_away`], for a last state that is already encoded.
+    /// Like [`Self::delete_if_unchanged`], for a last state that is already encoded.
     pub async fn remove(&self, kind: &Kind, key: &str, last: &[u8], at: u64) -> Result<Swapped, ApiError> {
         let begun = Instant::now();
         let written = self.resource.delete(key, at).await;
@@ -332,15 +338,15 @@ impl<'a> Objects<'a> {
         self.record("delete", kind, begun, &written);
         match written? {
             Written::At(_) => Ok(()),
-            Written::Clash(None) => Err(ApiError::not_found(resource, name)),
-            Written::Clash(Some(_)) => Err(ApiError::stale(resource, name)),
+            Written::Conflict(None) => Err(ApiError::not_found(resource, name)),
+            Written::Conflict(Some(_)) => Err(ApiError::stale(resource, name)),
         }
     }
 
     async fn outcome(&self, kind: &Kind, bytes: &[u8], written: Written) -> Result<Swapped, ApiError> {
         Ok(match written {
             Written::At(revision) => Swapped::Done(object::with_revision(bytes, revision)),
-            Written::Clash(stored) => Swapped::Clash(Current::from_stored(self.converters, kind, stored).await?),
+            Written::Conflict(stored) => Swapped::Conflict(Current::from_stored(self.converters, kind, stored).await?),
         })
     }
 
@@ -416,11 +422,11 @@ pub async fn swap(
     api: &dyn Storage,
     kind: &Kind,
     object: &Value,
-    over: Precondition<'_>,
+    precondition: Precondition<'_>,
     dry_run: bool,
 ) -> Result<Swapped, ApiError> {
     let objects = Objects::of(api, kind);
-    objects.write(kind, &objects.encode(kind, object).await?, over, dry_run).await
+    objects.write(kind, &objects.encode(kind, object).await?, precondition, dry_run).await
 }
 
 /// See [`Objects::current`].
@@ -439,7 +445,7 @@ pub async fn put(
     kind: &Kind,
     key: &str,
     encoded: &[u8],
-    over: Precondition<'_>,
+    precondition: Precondition<'_>,
 ) -> Result<Written, ApiError> {
-    Objects::of(api, kind).put(kind, key, encoded, over).await
+    Objects::of(api, kind).put(kind, key, encoded, precondition).await
 }

@@ -29,22 +29,22 @@ const QUEUES: usize = 64;
 /// The bytes that a connection may send before its first request. Each further read is rate-limited like a rejection.
 const FREE_BYTES: usize = 32 << 10;
 /// How long a pre-auth thread runs before it yields the CPU.
-const STINT: Duration = Duration::from_micros(150);
+const TIME_SLICE: Duration = Duration::from_micros(150);
 /// If a yield takes this long, the other thread is doing more than one request, so the machine counts as busy.
 const BUSY: Duration = Duration::from_millis(2);
 
 thread_local! {
-    static GOES_ON_UNTIL: Cell<Option<Instant>> = const { Cell::new(None) };
+    static RUNS_UNTIL: Cell<Option<Instant>> = const { Cell::new(None) };
     static IS_PREAUTH: Cell<bool> = const { Cell::new(false) };
 }
 
 pub struct PreAuth {
     /// The main runtime, which serves requests.
-    pub inside: Handle,
+    pub main_runtime: Handle,
     /// The pre-auth runtime. It is `None` only during drop.
     threads: Option<Runtime>,
-    turns: [Arc<Mutex<()>>; QUEUES],
-    chance: RandomState,
+    queues: [Arc<Mutex<()>>; QUEUES],
+    hasher: RandomState,
 }
 
 impl PreAuth {
@@ -53,10 +53,10 @@ impl PreAuth {
         let mut threads = Builder::new_multi_thread();
         let threads = threads.worker_threads(half).thread_name("porch").on_thread_start(|| IS_PREAUTH.set(true));
         Ok(Self {
-            inside: Handle::current(),
+            main_runtime: Handle::current(),
             threads: Some(threads.enable_all().build()?),
-            turns: std::array::from_fn(|_| Arc::default()),
-            chance: RandomState::new(),
+            queues: std::array::from_fn(|_| Arc::default()),
+            hasher: RandomState::new(),
         })
     }
 
@@ -74,24 +74,24 @@ impl PreAuth {
             Poll::Pending => Poll::Pending,
         });
         if goes_on.await {
-            self.inside.spawn(connection);
+            self.main_runtime.spawn(connection);
         }
     }
 
     pub async fn before_refusing(&self, address: IpAddr) {
-        take_turn(self.queue(address)).await;
+        rate_limit(self.queue(address)).await;
     }
 
     pub fn socket(&self, stream: TcpStream, address: IpAddr) -> Socket {
-        Socket { stream: Some(stream), is_inside: false, read: 0, queue: self.queue(address), turn: None }
+        Socket { stream: Some(stream), is_on_main_runtime: false, read: 0, queue: self.queue(address), turn: None }
     }
 
     fn queue(&self, address: IpAddr) -> Arc<Mutex<()>> {
-        self.turns[self.chance.hash_one(address) as usize % QUEUES].clone()
+        self.queues[self.hasher.hash_one(address) as usize % QUEUES].clone()
     }
 }
 
-async fn take_turn(queue: Arc<Mutex<()>>) {
+async fn rate_limit(queue: Arc<Mutex<()>>) {
     if let Ok(_turn) = tokio::time::timeout(LONGEST, queue.lock()).await {
         tokio::time::sleep(PACE).await;
     }
@@ -99,12 +99,12 @@ async fn take_turn(queue: Arc<Mutex<()>>) {
 
 /// Yields the CPU. Otherwise a thread that waits for it may run only at the kernel's next tick, milliseconds later. On
 /// a busy machine the pre-auth thread then runs for as long as it has waited, or users could not connect.
-pub fn give_way() {
+pub fn yield_cpu() {
     let offered = Instant::now();
-    if GOES_ON_UNTIL.get().is_none_or(|until| until <= offered) {
+    if RUNS_UNTIL.get().is_none_or(|until| until <= offered) {
         std::thread::yield_now();
         let waited = offered.elapsed();
-        GOES_ON_UNTIL.set(Some(offered + waited + if waited < BUSY { STINT } else { waited }));
+        RUNS_UNTIL.set(Some(offered + waited + if waited < BUSY { TIME_SLICE } else { waited }));
     }
 }
 
@@ -115,7 +115,7 @@ impl Drop for PreAuth {
 }
 
 /// Holds a request until [`PreAuth::receive`] has moved its connection to the main runtime, which polls it again.
-pub async fn let_in() {
+pub async fn wait_for_main_runtime() {
     std::future::poll_fn(|_| if IS_PREAUTH.get() { Poll::Pending } else { Poll::Ready(()) }).await;
 }
 
@@ -124,7 +124,7 @@ pub async fn let_in() {
 pub struct Socket {
     /// `None` if moving it failed.
     stream: Option<TcpStream>,
-    is_inside: bool,
+    is_on_main_runtime: bool,
     /// The bytes read on pre-auth threads.
     read: usize,
     queue: Arc<Mutex<()>>,
@@ -135,9 +135,9 @@ pub struct Socket {
 impl Socket {
     fn stream(&mut self) -> io::Result<Pin<&mut TcpStream>> {
         if IS_PREAUTH.get() {
-            give_way();
-        } else if !self.is_inside {
-            (self.is_inside, self.turn) = (true, None);
+            yield_cpu();
+        } else if !self.is_on_main_runtime {
+            (self.is_on_main_runtime, self.turn) = (true, None);
             self.stream = self.stream.take().map(|stream| TcpStream::from_std(stream.into_std()?)).transpose()?;
         }
         self.stream.as_mut().map(Pin::new).ok_or_else(|| io::ErrorKind::NotConnected.into())
@@ -157,7 +157,7 @@ impl AsyncRead for Socket {
         ready!(self.stream()?.poll_read(cx, into))?;
         self.read += into.filled().len() - before;
         if self.read > FREE_BYTES {
-            self.turn = Some(Box::pin(take_turn(self.queue.clone())));
+            self.turn = Some(Box::pin(rate_limit(self.queue.clone())));
         }
         Poll::Ready(Ok(()))
     }
@@ -200,29 +200,29 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn refusals_take_turns_but_not_for_ever() {
-        let porch = PreAuth::new().expect("a thread");
+        let preauth = PreAuth::new().expect("a thread");
         for (count, takes) in [(100, 100 * PACE), (20_000, LONGEST)] {
             let begun = Instant::now();
-            futures::future::join_all((0..count).map(|_| porch.before_refusing([10, 0, 0, 1].into()))).await;
+            futures::future::join_all((0..count).map(|_| preauth.before_refusing([10, 0, 0, 1].into()))).await;
             assert!((takes..=2 * takes).contains(&begun.elapsed()), "{:?}", begun.elapsed());
         }
     }
 
     #[tokio::test]
     async fn who_has_asked_is_served_while_the_porch_stands_still() {
-        let porch = Arc::new(PreAuth::new().expect("a thread"));
+        let preauth = Arc::new(PreAuth::new().expect("a thread"));
         let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
         let mut client = TcpStream::connect(listener.local_addr().expect("bound")).await.expect("connected");
         let (accepted, peer) = listener.accept().expect("a client");
         accepted.set_nonblocking(true).expect("a socket");
-        let (host, asked) = (porch.clone(), Arc::new(OnceLock::new()));
-        let received = porch.run(async move {
+        let (host, asked) = (preauth.clone(), Arc::new(OnceLock::new()));
+        let received = preauth.run(async move {
             let (mut socket, asks) =
                 (host.socket(TcpStream::from_std(accepted).expect("a socket"), peer.ip()), asked.clone());
             let echo = async move {
                 while let Ok(byte) = socket.read_u8().await {
                     asks.get_or_init(|| ());
-                    let_in().await;
+                    wait_for_main_runtime().await;
                     socket.write_u8(byte).await.expect("written");
                 }
             };
@@ -233,7 +233,7 @@ mod tests {
             tokio::time::timeout(LONGEST, client.read_u8()).await.expect("in time").expect("an answer")
         };
         assert_eq!(tokio::join!(echoed(1), received), (1, Some(())));
-        let threads = porch.threads.as_ref().expect("running");
+        let threads = preauth.threads.as_ref().expect("running");
         let stand_still = |_| {
             let ((stands, standing), (go, gone)) = (mpsc::channel(), mpsc::channel::<()>());
             threads.spawn(async move { stands.send(()).map(|()| gone.recv()) });
@@ -245,12 +245,12 @@ mod tests {
 
     #[tokio::test]
     async fn a_long_head_is_read_in_turns() {
-        let porch = Arc::new(PreAuth::new().expect("a thread"));
+        let preauth = Arc::new(PreAuth::new().expect("a thread"));
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let mut client = TcpStream::connect(listener.local_addr().expect("bound")).await.expect("connected");
         let (accepted, peer) = listener.accept().await.expect("a client");
-        let (mut socket, queue) = (porch.socket(accepted, peer.ip()), porch.queue(peer.ip()));
-        let read = porch.run(async move {
+        let (mut socket, queue) = (preauth.socket(accepted, peer.ip()), preauth.queue(peer.ip()));
+        let read = preauth.run(async move {
             let ahead = queue.lock().await;
             socket.read_exact(&mut vec![0; FREE_BYTES + 1]).await.expect("at once");
             assert!(futures::poll!(Box::pin(socket.read_u8())).is_pending(), "it is not its turn");

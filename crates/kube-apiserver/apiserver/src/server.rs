@@ -55,7 +55,7 @@ pub struct Server {
     tls: Arc<ServerConfig>,
     clients: Arc<ClientTrust>,
     front_proxies: Option<FrontProxies>,
-    porch: PreAuth,
+    preauth: PreAuth,
     tasks: JoinSet<()>,
     started: Arc<Checks>,
 }
@@ -113,7 +113,7 @@ impl Server {
         let authorizer = Authorizer::new(&caches, &config.authorization, health.metrics(), control_plane.clone())
             .context("failed to set up authorization")?;
         let authenticator = config.authentication.build(tokens.clone(), &caches, health.metrics(), egress.clone());
-        let registered = DynamicConfig::new(&caches, manifests.clone())
+        let dynamic_config = DynamicConfig::new(&caches, manifests.clone())
             .context("internal error: admission kinds are not registered")?;
         let services = ServiceAllocator::new(&config.service_ranges, config.node_ports);
         if config.endpoint_reconciler != control_plane::EndpointReconciler::Lease {
@@ -167,10 +167,10 @@ impl Server {
             tracer,
             health,
             crds_served: tokio::sync::watch::Sender::new(0),
-            turns: KeyedMutex::default(),
-            registered,
+            write_locks: KeyedMutex::default(),
+            dynamic_config,
             webhooks: Clients::via(egress),
-            ledger: QuotaEvaluator::default(),
+            quota_evaluator: QuotaEvaluator::default(),
             aggregated,
             peers,
             metrics,
@@ -181,8 +181,8 @@ impl Server {
             Arc::new(Checks { store: Mutex::new(Some("etcd has not responded yet".to_owned())), ..Checks::default() });
         checks(&api, &started);
         api.health.metrics().register(|all| all.register_collector(Box::new(StateCollector(Arc::downgrade(&api)))));
-        let porch = PreAuth::new().context("failed to start the pre-authentication thread")?;
-        Ok(Self { api, tls: Arc::new(tls), clients, front_proxies, porch, tasks, started })
+        let preauth = PreAuth::new().context("failed to start the pre-authentication thread")?;
+        Ok(Self { api, tls: Arc::new(tls), clients, front_proxies, preauth, tasks, started })
     }
 
     /// Serves on a bound listener until the token is cancelled, then drains.
@@ -197,7 +197,7 @@ impl Server {
             api: api.clone(),
             clients: self.clients,
             front_proxies: self.front_proxies,
-            porch: self.porch,
+            preauth: self.preauth,
         });
         let (stop, grace) = (api.stop.clone(), api.config.grace_period);
         let serving = async {
@@ -281,7 +281,7 @@ fn checks(api: &Arc<Api>, started: &Arc<Checks>) {
 async fn watch_store(api: Arc<Api>, started: Arc<Checks>) {
     let timeout = api.config.etcd_check_timeout;
     let probe =
-        || async { api.store.probe(timeout).await.err().inspect(|_| api.caches.excuse()).map(|e| e.to_string()) };
+        || async { api.store.probe(timeout).await.err().inspect(|_| api.caches.clear_stall()).map(|e| e.to_string()) };
     tokio::select! {
         () = api.stop.cancelled() => {}
         never = ask(probe, &started.store) => match never {},

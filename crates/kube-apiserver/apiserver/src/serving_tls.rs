@@ -43,7 +43,7 @@ pub struct Flags {
     #[arg(long, default_value_t = false, boolean())]
     pub(crate) disable_http2_serving: bool,
     #[command(flatten)]
-    spoken: daemon::tls_policy::Args,
+    tls_policy: daemon::tls_policy::Args,
 }
 
 impl Flags {
@@ -55,7 +55,7 @@ impl Flags {
         addresses: &[IpAddr],
         health: &Health,
     ) -> anyhow::Result<ServerConfig> {
-        let policy = self.spoken.policy()?;
+        let policy = self.tls_policy.policy()?;
         let (cert, key) = match self.tls_cert_file.clone().zip(self.tls_private_key_file.clone()) {
             Some(given) => given,
             None => own(&self.cert_dir, addresses).with_context(|| {

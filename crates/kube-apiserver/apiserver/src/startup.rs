@@ -137,14 +137,14 @@ impl Startup {
             identity_lease::keep(&*api, stop.clone()),
             legacy_tokens::keep(&*api),
             stop.run_until_cancelled(api.config.peers.run(&*api, api.peers.as_ref(), api.advertised())),
-            control_plane::keep_addresses(&*api, stop.clone()),
+            control_plane::repair_addresses(&*api, stop.clone()),
             control_plane::keep_node_ports(&*api, stop.clone()),
             stop.run_until_cancelled(ready),
         );
     }
 
     async fn bootstrap(&self, api: &Api) -> Result<(), ApiError> {
-        api.registered.current(&api.caches).await?;
+        api.dynamic_config.current(&api.caches).await?;
         self.finish(Step::Admission);
         flow_control::bootstrap(api).await?;
         self.finish(Step::FlowControlDefaults);

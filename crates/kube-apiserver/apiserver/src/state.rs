@@ -30,7 +30,7 @@ use apiserver_rest::proxy::Backend;
 use apiserver_rest::quota_storage;
 use apiserver_rest::write::allocation::ServiceAllocator;
 use apiserver_rest::write::{WriteContext, loopback};
-use apiserver_storage::cache::{Cache, Caches};
+use apiserver_storage::cache::Caches;
 use apiserver_storage::keyed_mutex::KeyedMutex;
 use apiserver_storage::listers::Listers;
 use apiserver_storage::objects::{Current, Storage, Swapped};
@@ -77,10 +77,10 @@ pub struct Api {
     pub health: Health,
     pub metrics: Metrics,
     pub(crate) tracer: Option<traces::Provider>,
-    pub turns: KeyedMutex,
-    pub registered: DynamicConfig,
+    pub write_locks: KeyedMutex,
+    pub dynamic_config: DynamicConfig,
     pub webhooks: Clients,
-    pub ledger: QuotaEvaluator,
+    pub quota_evaluator: QuotaEvaluator,
     pub aggregated: Aggregated,
     pub(crate) peers: Option<PeerProxy>,
     /// Cancelled when shutdown is requested. `stop` follows after `--shutdown-delay-duration`.
@@ -155,7 +155,7 @@ impl PluginRuntime for Api {
 
 impl AdmissionContext for Api {
     fn quota_evaluator(&self) -> &QuotaEvaluator {
-        &self.ledger
+        &self.quota_evaluator
     }
 
     fn allow_privileged(&self) -> bool {
@@ -181,7 +181,7 @@ impl AdmissionContext for Api {
 
 impl DynamicContext for Api {
     fn dynamic_config(&self) -> &DynamicConfig {
-        &self.registered
+        &self.dynamic_config
     }
 
     fn authorizer(&self) -> &Authorizer {
@@ -201,7 +201,7 @@ impl QuotaStorage for Api {
 
 impl WriteContext for Api {
     fn write_locks(&self) -> &KeyedMutex {
-        &self.turns
+        &self.write_locks
     }
 
     fn services(&self) -> &ServiceAllocator {

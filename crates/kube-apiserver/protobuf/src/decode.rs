@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use schema::{Node, Object, Scalar, Shape};
 use serde_json::{Map, Value};
 
-use crate::form::{Form, Part};
+use crate::layout::{Layout, Part};
 use crate::union::{self, Union};
 use crate::wire::{Error, Fields, Wire, varint};
 
@@ -66,7 +66,7 @@ fn value(node: &Node, wire: Wire<'_>, depth: usize) -> Result<Option<Value>, Err
         },
         Shape::Object(object) => {
             let mut out = Map::new();
-            fields(wire.bytes()?, Form::of(node), object, &mut out, depth)?;
+            fields(wire.bytes()?, Layout::of(node), object, &mut out, depth)?;
             Ok(Some(Value::Object(out)))
         }
         // A list nested in another value is wrapped in a message, as ExtraValue is.
@@ -81,15 +81,21 @@ fn value(node: &Node, wire: Wire<'_>, depth: usize) -> Result<Option<Value>, Err
     }
 }
 
-fn fields(bytes: &[u8], form: &Form, object: &Object, out: &mut Map<String, Value>, depth: usize) -> Result<(), Error> {
+fn fields(
+    bytes: &[u8],
+    layout: &Layout,
+    object: &Object,
+    out: &mut Map<String, Value>,
+    depth: usize,
+) -> Result<(), Error> {
     if depth > MAX_DEPTH {
         return Err(Error::Depth);
     }
     for field in Fields(bytes) {
         let (number, wire) = field?;
-        match form.part(number) {
+        match layout.part(number) {
             Some(Part::Member(at)) => member(&object.fields[*at], wire, out, depth)?,
-            Some(Part::Embedded(form)) => fields(wire.bytes()?, form, object, out, depth + 1)?,
+            Some(Part::Embedded(layout)) => fields(wire.bytes()?, layout, object, out, depth + 1)?,
             None => {}
         }
     }

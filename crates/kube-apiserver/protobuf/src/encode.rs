@@ -10,15 +10,15 @@ use schema::{Node, Object, Scalar, Shape};
 use serde_json::Number;
 use skim::Token;
 
-use crate::form::Form;
+use crate::layout::Layout;
 use crate::union::{self, Union};
 use crate::wire::{Error, Writer};
 
 type Skim<'a> = skim::Skim<'a, Error>;
 
 /// Returns whether the node's type has a protobuf message.
-pub fn has_form(node: &Node) -> bool {
-    !Form::of(node).parts.is_empty()
+pub fn has_message(node: &Node) -> bool {
+    !Layout::of(node).parts.is_empty()
 }
 
 /// Encodes an object as the message of its kind, without `apiVersion` and `kind`. Values of the wrong type are omitted.
@@ -26,21 +26,21 @@ pub fn has_form(node: &Node) -> bool {
 pub fn encode(json: &[u8], node: &Node) -> Result<Vec<u8>, Error> {
     let mut out = Writer(Vec::with_capacity(json.len()));
     if let Some(object) = node.object() {
-        members(&mut Skim::new(json), Form::of(node), object, &mut out)?;
+        members(&mut Skim::new(json), Layout::of(node), object, &mut out)?;
     }
     Ok(out.0)
 }
 
 /// The members of an object, each written as its field.
-fn members(json: &mut Skim<'_>, form: &Form, object: &Object, out: &mut Writer) -> Result<(), Error> {
+fn members(json: &mut Skim<'_>, layout: &Layout, object: &Object, out: &mut Writer) -> Result<(), Error> {
     let (mut embedded, mut next) = (Embedded::default(), 0);
     json.members(|json, name| {
-        let Some((at, place)) = find(object, name, next).and_then(|at| Some((at, form.place(at)?))) else {
+        let Some((at, place)) = find(object, name, next).and_then(|at| Some((at, layout.place(at)?))) else {
             return json.skip().map(drop);
         };
         next = at + 1;
         let node = &object.fields[at].node;
-        let field = Field { number: place.number, node, form: place.form(node), is_item: false };
+        let field = Field { number: place.number, node, layout: place.layout(node), is_item: false };
         field.write(json, if place.within.is_empty() { out } else { embedded.writer(&place.within) })
     })?;
     embedded.finish(out);
@@ -93,7 +93,7 @@ struct Field<'a> {
     number: u32,
     node: &'a Node,
     /// The layout of the value's message, or of its items if it is a list or a map.
-    form: &'a Form,
+    layout: &'a Layout,
     /// Whether the value is an item of a list or a map, rather than a member of an object.
     is_item: bool,
 }
@@ -111,7 +111,7 @@ impl Field<'_> {
             (Token::List, Shape::List(of)) => self.list(of, json, out)?,
             (Token::Object, Shape::Map(of)) => self.map(of, json, out)?,
             (Token::Object, Shape::Object(object)) => {
-                out.message(self.number, |out| members(json, self.form, object, out))?;
+                out.message(self.number, |out| members(json, self.layout, object, out))?;
             }
             (Token::List | Token::Object, _) => drop(json.skip()?),
             _ => {}
@@ -193,7 +193,7 @@ fn alternative(union: &Union, is_schema: bool, mut json: Skim<'_>, out: &mut Wri
         out.varint_field(union.other.0, 1);
     }
     let (number, node) = if is_schema { &union.schema } else { &union.other };
-    Field { number: *number, node, form: Form::within(node), is_item: false }.write(&mut json, out)
+    Field { number: *number, node, layout: Layout::within(node), is_item: false }.write(&mut json, out)
 }
 
 /// Escapes JSON as Go does. Upstream's controllers find their ControllerRevisions by comparing these bytes.

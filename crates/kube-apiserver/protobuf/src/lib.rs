@@ -8,15 +8,15 @@
 
 mod decode;
 mod encode;
-mod form;
 mod frame;
+mod layout;
 mod pod;
 mod tags;
 mod union;
 mod wire;
 
 pub use decode::{Unknown, decode, envelope};
-pub use encode::{encode, escaped, has_form};
+pub use encode::{encode, escaped, has_message};
 pub use frame::{envelope_head, field, field_head, watch_frame, wrap};
 pub use pod::encode_pod;
 pub use wire::Error;

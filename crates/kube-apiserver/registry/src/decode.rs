@@ -29,18 +29,18 @@ pub fn from_value<T: DeserializeOwned>(value: &Value) -> Result<T, Error> {
 
 /// Decodes an object without `managedFields`, which make up a third of it and which no strategy reads.
 #[inline(never)]
-pub fn unowned<T: DeserializeOwned>(object: &Value) -> Result<T, Error> {
+pub fn without_managed_fields<T: DeserializeOwned>(object: &Value) -> Result<T, Error> {
     T::deserialize(Typed(object, Part::Object))
 }
 
-/// Like [`unowned`], and also without the spec.
+/// Like [`without_managed_fields`], and also without the spec.
 pub(crate) fn without_spec<T: DeserializeOwned>(object: &Value) -> Result<T, Error> {
     T::deserialize(Typed(object, Part::WithoutSpec))
 }
 
-/// Like [`unowned`], for the metadata alone.
+/// Like [`without_managed_fields`], for the metadata alone.
 #[inline(never)]
-pub fn unowned_metadata<T: DeserializeOwned>(metadata: &Value) -> Result<T, Error> {
+pub fn metadata_without_managed_fields<T: DeserializeOwned>(metadata: &Value) -> Result<T, Error> {
     T::deserialize(Typed(metadata, Part::Metadata))
 }
 
@@ -217,7 +217,7 @@ mod tests {
     fn owners_are_left_out_where_they_are_and_nowhere_else() {
         let object =
             json!({"metadata": {"name": "a", "managedFields": [{"manager": "m"}]}, "data": {"managedFields": "x"}});
-        let read: ConfigMap = unowned(&object).expect("a map");
+        let read: ConfigMap = without_managed_fields(&object).expect("a map");
         assert_eq!((read.metadata.managed_fields, read.metadata.name.as_deref()), (None, Some("a")));
         assert_eq!(read.data.expect("data")["managedFields"], "x");
     }

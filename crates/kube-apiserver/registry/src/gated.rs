@@ -202,7 +202,7 @@ impl Erased for Gated {
         self.rules.grace_period_seconds(object)
     }
 
-    fn is_status_apart(&self) -> bool {
-        self.rules.is_status_apart()
+    fn has_independent_status(&self) -> bool {
+        self.rules.has_independent_status()
     }
 }

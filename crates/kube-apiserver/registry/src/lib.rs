@@ -22,6 +22,6 @@ pub mod validation;
 mod versioned;
 pub mod warnings;
 
-pub use decode::unowned_metadata;
+pub use decode::metadata_without_managed_fields;
 pub use kinds::{Row, TABLE, strategy_for, strategy_with};
 pub use strategy::{Changed, Context, Draft, Erased, Strategy, check_size};

@@ -18,7 +18,7 @@ impl<S: Strategy<Object: Metadata<Ty = ObjectMeta>>> Strategy for Ratchet<S> {
     type Object = S::Object;
 
     const FRACTIONS: bool = S::FRACTIONS;
-    const STATUS_APART: bool = S::STATUS_APART;
+    const INDEPENDENT_STATUS: bool = S::INDEPENDENT_STATUS;
     const PREPARES_WITHOUT_SPEC: bool = S::PREPARES_WITHOUT_SPEC;
     const STATUS_NEEDS_SPEC: bool = S::STATUS_NEEDS_SPEC;
     const PREPARES: bool = S::PREPARES;

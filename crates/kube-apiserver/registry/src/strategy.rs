@@ -44,12 +44,12 @@ pub trait Strategy: Send + Sync + 'static {
     /// Whether the spec and the rest of the object are defaulted independently of each other. In a status write,
     /// `prepare_update` is then given no specs, and `validate_update` only the old one, which is kept
     /// (docs/design/api-server.md).
-    const STATUS_APART: bool = false;
+    const INDEPENDENT_STATUS: bool = false;
 
     /// Whether `prepare_update` of the main resource neither reads nor changes a spec, so that none is decoded for it.
     const PREPARES_WITHOUT_SPEC: bool = false;
 
-    /// Whether `validate_update` of the status reads the old spec. Only [`Self::STATUS_APART`] kinds may turn this off.
+    /// Whether `validate_update` of the status reads the old spec. Only [`Self::INDEPENDENT_STATUS`] kinds may turn this off.
     const STATUS_NEEDS_SPEC: bool = true;
 
     /// Whether `prepare_create` or `prepare_update` can change a defaulted object. Turning this off saves an encoding.
@@ -81,7 +81,7 @@ pub trait Strategy: Send + Sync + 'static {
 
     /// Returns true if preparation would not change this defaulted object, which is then not encoded again.
     ///
-    /// `old` is `None` for a create. A status write of a [`Self::STATUS_APART`] kind must ignore both specs.
+    /// `old` is `None` for a create. A status write of a [`Self::INDEPENDENT_STATUS`] kind must ignore both specs.
     fn is_prepared(&self, _new: &Self::Object, _old: Option<&Self::Object>, _ctx: &Context) -> bool {
         false
     }
@@ -158,8 +158,8 @@ pub trait Erased: Send + Sync {
     fn orphans_by_default(&self) -> bool;
     fn grace_period_seconds(&self, object: &Value) -> Result<Option<i64>, serde_json::Error>;
 
-    /// See [`Strategy::STATUS_APART`].
-    fn is_status_apart(&self) -> bool {
+    /// See [`Strategy::INDEPENDENT_STATUS`].
+    fn has_independent_status(&self) -> bool {
         false
     }
 
@@ -278,8 +278,8 @@ impl<S: Strategy> Erased for S {
         steps::check(self, new, old, ctx, decoded)
     }
 
-    fn is_status_apart(&self) -> bool {
-        S::STATUS_APART
+    fn has_independent_status(&self) -> bool {
+        S::INDEPENDENT_STATUS
     }
 
     fn validate_create(&self, object: &Value, ctx: &Context) -> Result<ErrorList, serde_json::Error> {
@@ -338,7 +338,7 @@ fn parts(value: &Value) -> usize {
 }
 
 fn typed<S: Strategy>(value: &Value) -> Result<S::Object, serde_json::Error> {
-    crate::decode::unowned(value)
+    crate::decode::without_managed_fields(value)
 }
 
 #[cfg(test)]

@@ -27,22 +27,25 @@ pub struct Limit {
     cache_size: usize,
     /// For each key, the time at which its bucket is full again.
     #[serde(skip)]
-    rested: Mutex<HashMap<String, Instant>>,
+    full_at: Mutex<HashMap<String, Instant>>,
 }
 
 impl Limit {
     pub(crate) fn takes(&self, key: &str, now: Instant) -> bool {
-        let (mut rested, step) = (self.rested.lock(), Duration::from_secs(1) / self.qps.get());
-        let at = rested.get(key).map_or(now, |at| now.max(*at)) + step;
+        let (mut full_at, step) = (self.full_at.lock(), Duration::from_secs(1) / self.qps.get());
+        let at = full_at.get(key).map_or(now, |at| now.max(*at)) + step;
         if at > now + step * self.burst.get() {
             return false;
         }
         let room = if self.cache_size == 0 { CACHE_SIZE } else { self.cache_size };
-        if rested.insert(key.to_owned(), at).is_none() && rested.len() > room {
+        if full_at.insert(key.to_owned(), at).is_none() && full_at.len() > room {
             // Evict the key whose bucket is fullest, which loses the least state.
-            let quiet =
-                rested.iter().filter(|(other, _)| *other != key).min_by_key(|(_, at)| **at).map(|(key, _)| key.clone());
-            quiet.and_then(|quiet| rested.remove(&quiet));
+            let quiet = full_at
+                .iter()
+                .filter(|(other, _)| *other != key)
+                .min_by_key(|(_, at)| **at)
+                .map(|(key, _)| key.clone());
+            quiet.and_then(|quiet| full_at.remove(&quiet));
         }
         true
     }
@@ -60,6 +63,6 @@ mod tests {
         let (limit, begun): (Limit, _) = (serde_json::from_value(limit).expect("a limit"), Instant::now());
         let asked = [("a", 0), ("a", 0), ("a", 99), ("b", 99), ("a", 100), ("a", 100), ("c", 100), ("a", 100)];
         let taken = asked.map(|(key, millis)| limit.takes(key, begun + Duration::from_millis(millis)));
-        assert_eq!((taken, limit.rested.lock().len()), ([true, true, false, true, true, false, true, false], 2));
+        assert_eq!((taken, limit.full_at.lock().len()), ([true, true, false, true, true, false, true, false], 2));
     }
 }

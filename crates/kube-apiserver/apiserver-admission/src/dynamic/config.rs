@@ -14,7 +14,7 @@ use tokio::sync::Mutex;
 
 use super::manifests::Manifests;
 use super::matching::{Criteria, RuleAttributes};
-use super::policy::{self, Bound, Known, Mutation, Validation};
+use super::policy::{self, Bound, CompiledPolicies, Mutation, Validation};
 use super::registration::log_ineffective_rules;
 use super::webhook::Webhook;
 use crate::config::PluginName;
@@ -53,7 +53,7 @@ pub struct Prepared {
     pub mutating_policies: Vec<Bound<Mutation>>,
     pub validating_policies: Vec<Bound<Validation>>,
     /// The compiled policies, for reuse by the next snapshot.
-    known: (Known<Mutation>, Known<Validation>),
+    known: (CompiledPolicies<Mutation>, CompiledPolicies<Validation>),
 }
 
 impl DynamicConfig {
@@ -76,7 +76,7 @@ impl DynamicConfig {
         let _one = self.preparing.lock().await;
         let revisions = self.revisions();
         if self.prepared.load().revisions != Some(revisions) {
-            let prepared = blocking::apart(|| self.prepare(revisions, &self.prepared.load_full()));
+            let prepared = blocking::run_blocking(|| self.prepare(revisions, &self.prepared.load_full()));
             self.prepared.store(Arc::new(prepared));
         }
         Ok(self.prepared.load_full())

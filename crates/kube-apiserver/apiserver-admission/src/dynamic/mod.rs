@@ -97,7 +97,7 @@ impl<'a> DynamicAdmission<'a> {
         let Some(request) = attributes.writer.request else {
             return Ok(None);
         };
-        let Some(prepared) = anybody(api).await? else { return Ok(None) };
+        let Some(prepared) = configured_admission(api).await? else { return Ok(None) };
         let info = &request.info;
         // A side effect of a request, such as deleting the pod of an eviction, was already admitted as that request.
         let named = info.subresource == attributes.subresource && info.subresource != Sub::Binding.name();
@@ -119,7 +119,7 @@ impl<'a> DynamicAdmission<'a> {
     /// Converts a stored object to the version of the request.
     async fn shown(&self, kept: Option<&Value>) -> Result<Option<Value>, ApiError> {
         let Some(kept) = kept else { return Ok(None) };
-        match self.subject.spoken {
+        match self.subject.subresource_kind {
             Some(_) => Ok(Some(scale::to_owned_scale(self.attributes.kind, kept))),
             None => conversion::served(self.subject.api, &self.subject.kinds[0], kept.clone()).await.map(Some),
         }
@@ -146,20 +146,20 @@ impl<'a> DynamicAdmission<'a> {
         }
         let object = objects.object.expect("a webhook changes an object and never takes it away");
         let kind = self.attributes.kind;
-        let mut new = match self.subject.spoken {
+        let mut new = match self.subject.subresource_kind {
             Some(_) => scale::apply(&kind.row, kept, &object)?,
-            None => conversion::turned(self.subject.api, &self.subject.kinds[0], kind, object).await?,
+            None => conversion::between_versions(self.subject.api, &self.subject.kinds[0], kind, object).await?,
         };
-        kind.strategy.default(&mut new).map_err(|e| validation::misfit(&kind.row, &e))?;
+        kind.strategy.default(&mut new).map_err(|e| validation::decode_error(&kind.row, &e))?;
         // A mutation may not move the object to another namespace.
         validation::settle_namespace(kind, &mut new, meta::namespace(kept))?;
-        keep_readable(self.attributes.writer, kept, &mut new);
+        restore_invalid_managed_fields(self.attributes.writer, kept, &mut new);
         *kept = new;
         Ok(true)
     }
 
     /// Runs the second round, for webhooks and policies with `reinvocationPolicy: IfNeeded`.
-    pub async fn mutate_again(&mut self, kept: &mut Value, changed_here: bool) -> Result<(), ApiError> {
+    pub async fn reinvoke(&mut self, kept: &mut Value, changed_here: bool) -> Result<(), ApiError> {
         if changed_here {
             self.rounds.changed();
         }
@@ -180,7 +180,7 @@ impl<'a> DynamicAdmission<'a> {
 }
 
 /// Returns the webhooks and policies, or `None` if there are none. That common case is very cheap.
-async fn anybody(api: &dyn DynamicContext) -> Result<Option<Arc<Prepared>>, ApiError> {
+async fn configured_admission(api: &dyn DynamicContext) -> Result<Option<Arc<Prepared>>, ApiError> {
     let prepared = api.dynamic_config().current(api.caches()).await?;
     if prepared.is_empty() {
         return Ok(None);
@@ -195,7 +195,7 @@ async fn anybody(api: &dyn DynamicContext) -> Result<Option<Arc<Prepared>>, ApiE
 /// # Errors
 /// Fails if the admission configuration cannot be read.
 pub async fn has_transient_rules(call: &TransientRequest<'_>, object: &Value) -> Result<bool, ApiError> {
-    let Some(prepared) = anybody(call.api).await? else { return Ok(false) };
+    let Some(prepared) = configured_admission(call.api).await? else { return Ok(false) };
     let subject = passing(call, Operation::Create, object, false);
     Ok([Step::Admit, Step::Validate].into_iter().any(|step| prepared.has_rule_for(&subject.asked(), step)))
 }
@@ -208,13 +208,13 @@ pub async fn ask(
     object: Value,
     dry_run: bool,
 ) -> Result<Value, ApiError> {
-    let object = ask_for_changes(call, operation, object, dry_run).await?;
-    ask_for_verdict(call, operation, &object, dry_run).await?;
+    let object = mutate_transient(call, operation, object, dry_run).await?;
+    validate_transient(call, operation, &object, dry_run).await?;
     Ok(object)
 }
 
 /// The mutating phase of [`ask`].
-pub async fn ask_for_changes(
+pub async fn mutate_transient(
     call: &TransientRequest<'_>,
     operation: Operation,
     mut object: Value,
@@ -223,7 +223,7 @@ pub async fn ask_for_changes(
     if operation == Operation::Create {
         validation::settle_namespace(call.kind, &mut object, &call.request.info.namespace)?;
     }
-    let Some(prepared) = anybody(call.api).await? else { return Ok(object) };
+    let Some(prepared) = configured_admission(call.api).await? else { return Ok(object) };
     let subject = passing(call, operation, &object, dry_run);
     let (mut objects, mut rounds) = (Objects { object: Some(object), old: None }, Reinvocation::default());
     if mutate(&prepared, &subject, &mut objects, &mut rounds).await? {
@@ -234,13 +234,13 @@ pub async fn ask_for_changes(
 }
 
 /// The validating phase of [`ask`].
-pub async fn ask_for_verdict(
+pub async fn validate_transient(
     call: &TransientRequest<'_>,
     operation: Operation,
     object: &Value,
     dry_run: bool,
 ) -> Result<(), ApiError> {
-    let Some(prepared) = anybody(call.api).await? else { return Ok(()) };
+    let Some(prepared) = configured_admission(call.api).await? else { return Ok(()) };
     let objects = Objects { object: Some(object.clone()), old: None };
     validate(&prepared, &passing(call, operation, object, dry_run), &objects).await
 }
@@ -270,7 +270,7 @@ async fn mutate(
             let Some(version) = hook.wants(subject, objects).await?.filter(|_| rounds.asks(&hook.id)) else { continue };
             let turn = Invocation { round: rounds.number(), index, version };
             let changed = subject.request.wait_for_webhooks(hook.mutate(subject, objects, turn)).await?;
-            rounds.note(&hook.id, hook.again, changed);
+            rounds.note(&hook.id, hook.reinvokes, changed);
             any |= changed;
         }
         Ok(any)
@@ -296,7 +296,7 @@ async fn validate(prepared: &Prepared, subject: &Subject<'_>, objects: &Objects)
 }
 
 /// Restores `managedFields`, with a warning, if a webhook has made them invalid.
-pub fn keep_readable(writer: &Writer<'_>, before: &Value, mutated: &mut Value) {
+pub fn restore_invalid_managed_fields(writer: &Writer<'_>, before: &Value, mutated: &mut Value) {
     let owners = &before["metadata"]["managedFields"];
     if *owners == mutated["metadata"]["managedFields"] {
         return;

@@ -32,7 +32,7 @@ pub async fn collect(
     let (Some(kind), Some(reference)) = (kind, reference) else { return Ok(vec![Value::Null]) };
     let (api, row) = (subject.api, &kind.row);
     let unknown = || format!("paramKind kind `{}, Kind={}` not known", row.api_version(), row.kind);
-    let cache = api.cache(kind.kept_as()).ok_or_else(unknown)?;
+    let cache = api.cache(kind.storage_kind()).ok_or_else(unknown)?;
     api.caches().own_writes(&cache).await.map_err(|e| e.to_string())?;
     let namespace = namespace(row.namespaced(), reference, &subject.namespace)?;
     let found: Vec<Value> = match reference.name.as_deref().filter(|name| !name.is_empty()) {
@@ -45,7 +45,7 @@ pub async fn collect(
             let selector = Selector::from_label_selector(reference.selector.as_ref()).map_err(|e| e.to_string())?;
             let selected = |entry: &&Arc<Entry>| selector.matches_by(|key| entry.label(key));
             cache
-                .whole(namespace)
+                .in_namespace_checked(namespace)
                 .map_err(|e| e.to_string())?
                 .iter()
                 .filter(selected)

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
 use api::ApiError;
-use apiserver_model::blocking::apart;
+use apiserver_model::blocking::run_blocking;
 use apiserver_model::catalog::Kind;
 use apiserver_model::match_conditions;
-use apiserver_model::patch_operations::{Refused, carry_out};
+use apiserver_model::patch_operations::{Refused, apply_patch};
 use apiserver_request::audit::AuditContext;
 use futures::future::BoxFuture;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::StatusCause;
@@ -45,13 +45,13 @@ impl Finding {
 
 /// The audit annotations that policies produce for one write.
 #[derive(Default)]
-struct Notes {
+struct AuditAnnotations {
     /// A policy that is used several times may have several values for a key.
     own: BTreeMap<String, BTreeSet<String>>,
     failures: Vec<String>,
 }
 
-impl Notes {
+impl AuditAnnotations {
     fn fail(&mut self, policy: &str, binding: &Binding, finding: &Finding) {
         if !finding.is_fatal
             && binding.actions.iter().any(|action| action == "Audit")
@@ -62,16 +62,16 @@ impl Notes {
         }
     }
 
-    fn tell(self, trail: &mut AuditContext) {
-        self.own.into_iter().for_each(|(key, values)| trail.annotate(key, Vec::from_iter(values).join(", ")));
+    fn tell(self, audit_context: &mut AuditContext) {
+        self.own.into_iter().for_each(|(key, values)| audit_context.annotate(key, Vec::from_iter(values).join(", ")));
         if !self.failures.is_empty() {
-            trail.annotate(FAILURES.to_owned(), format!("[{}]", self.failures.join(",")));
+            audit_context.annotate(FAILURES.to_owned(), format!("[{}]", self.failures.join(",")));
         }
     }
 }
 
 /// One evaluation of a policy, with one binding and one parameter.
-struct Use<'a, R> {
+struct Evaluation<'a, R> {
     body: &'a Body<R>,
     binding: &'a Binding,
     param: Value,
@@ -91,7 +91,7 @@ async fn uses<'a, R>(
     bound: &'a Bound<R>,
     subject: &Subject<'_>,
     objects: &Objects,
-) -> Vec<Result<Use<'a, R>, Failure<'a>>> {
+) -> Vec<Result<Evaluation<'a, R>, Failure<'a>>> {
     let row = &subject.kinds[0].row;
     let is_policy = row.group == super::GROUP && !row.plural.ends_with("webhookconfigurations");
     // Policies never apply to authentication and authorization reviews.
@@ -118,7 +118,7 @@ async fn uses<'a, R>(
         match params_of(binding, param_kind.as_deref(), subject, objects).await {
             Ok(params) => found.extend(params.into_iter().enumerate().map(|(n, param)| {
                 let id = format!("{}/{}/{n}/{}", bound.policy.name, binding.name, bound.is_static);
-                Ok(Use { body, binding, param, version, id })
+                Ok(Evaluation { body, binding, param, version, id })
             })),
             Err(why) => {
                 let why = format!("failed to configure binding: {why}");
@@ -144,7 +144,7 @@ async fn params_of(
     params::collect(subject, param_kind, binding.param_ref.as_ref()).await
 }
 
-impl<R> Use<'_, R> {
+impl<R> Evaluation<'_, R> {
     /// Returns the variables of the policy's `matchConditions`.
     async fn given(&self, subject: &Subject<'_>, objects: &Objects) -> Result<Variables, String> {
         let variables = subject.variables(objects, self.version).await;
@@ -169,7 +169,7 @@ pub fn validate<'a>(
     objects: &'a Objects,
 ) -> BoxFuture<'a, Result<(), ApiError>> {
     Box::pin(async move {
-        let (mut verdict, mut notes) = (Ok(()), Notes::default());
+        let (mut verdict, mut notes) = (Ok(()), AuditAnnotations::default());
         for bound in policies {
             let policy = &*bound.policy;
             for of in uses(bound, subject, objects).await {
@@ -182,7 +182,7 @@ pub fn validate<'a>(
                     }
                 };
                 let (binding, begun) = (of.binding, Instant::now());
-                for finding in judge(&of, policy, subject, objects, &mut notes).await {
+                for finding in evaluate(&of, policy, subject, objects, &mut notes).await {
                     for action in &binding.actions {
                         subject.api.admission_metrics().finding(
                             &policy.name,
@@ -205,19 +205,19 @@ pub fn validate<'a>(
                 }
             }
         }
-        subject.request.audit(|trail| notes.tell(trail));
+        subject.request.audit(|audit_context| notes.tell(audit_context));
         verdict
     })
 }
 
-async fn judge(
-    of: &Use<'_, Validation>,
+async fn evaluate(
+    of: &Evaluation<'_, Validation>,
     policy: &Policy<Validation>,
     subject: &Subject<'_>,
     objects: &Objects,
-    notes: &mut Notes,
+    notes: &mut AuditAnnotations,
 ) -> Vec<Finding> {
-    let mut judge = |mut variables: Variables| {
+    let mut evaluate = |mut variables: Variables| {
         if !match_conditions::hold(&of.body.conditions, variables.with_cost_budget(MATCH_CONDITIONS_COST_BUDGET))? {
             return Ok(Vec::new());
         }
@@ -237,8 +237,8 @@ async fn judge(
         }
         Ok(found)
     };
-    let judged = of.given(subject, objects).await.and_then(|variables| apart(|| judge(variables)));
-    judged.unwrap_or_else(|why| if policy.ignores_failure { Vec::new() } else { vec![Finding::of(why)] })
+    let outcome = of.given(subject, objects).await.and_then(|variables| run_blocking(|| evaluate(variables)));
+    outcome.unwrap_or_else(|why| if policy.ignores_failure { Vec::new() } else { vec![Finding::of(why)] })
 }
 
 /// Returns the validations that are false or cannot be evaluated.
@@ -299,7 +299,11 @@ pub fn mutate<'a>(
                     Ok(of) if !rounds.asks(&of.id) => {}
                     Ok(of) => {
                         let outcome = apply(&of, subject, objects, |why| failed(Some(of.binding), why)).await?;
-                        rounds.note(&of.id, of.body.again && outcome != Outcome::Skipped, outcome == Outcome::Changed);
+                        rounds.note(
+                            &of.id,
+                            of.body.reinvokes && outcome != Outcome::Skipped,
+                            outcome == Outcome::Changed,
+                        );
                         any |= matches!(outcome, Outcome::Unchanged | Outcome::Changed);
                     }
                     Err(failure) => failed(failure.binding, &failure.why)?,
@@ -337,7 +341,7 @@ enum Outcome {
 
 /// Applies a policy's mutations in order. `failed` decides whether a failure ends the request or only that mutation.
 async fn apply(
-    of: &Use<'_, Mutation>,
+    of: &Evaluation<'_, Mutation>,
     subject: &Subject<'_>,
     objects: &mut Objects,
     failed: impl Fn(&str) -> Result<(), ApiError>,
@@ -372,7 +376,7 @@ async fn apply(
 /// Applies one mutation, in the version that the policy matched.
 async fn mutated(
     mutation: &Mutation,
-    of: &Use<'_, Mutation>,
+    of: &Evaluation<'_, Mutation>,
     subject: &Subject<'_>,
     objects: &Objects,
 ) -> Result<Value, String> {
@@ -380,7 +384,7 @@ async fn mutated(
     let mut variables = of.given(subject, objects).await?;
     of.define(subject, &mut variables);
     let (Mutation::Patch(expression) | Mutation::Configuration(expression)) = mutation;
-    let made = apart(|| expression.json(&variables)).map_err(|e| e.to_string())?;
+    let made = run_blocking(|| expression.json(&variables)).map_err(|e| e.to_string())?;
     if matches!(mutation, Mutation::Patch(_)) {
         return patched(shown, made);
     }
@@ -392,7 +396,7 @@ async fn mutated(
 fn patched(object: Value, operations: Value) -> Result<Value, String> {
     let patch: json_patch::Patch = serde_json::from_value(operations).map_err(|e| format!("JSON Patch: {e}"))?;
     let mut new = object.clone();
-    match carry_out(&mut new, &patch) {
+    match apply_patch(&mut new, &patch) {
         Ok(()) => Ok(new),
         Err(Refused::Test(_)) => Ok(object),
         Err(error) => Err(format!("JSON Patch: {error}")),

@@ -31,7 +31,7 @@ pub struct Body<R> {
     pub rules: Vec<R>,
     /// The audit annotations, by key.
     pub annotations: Vec<(String, Expression)>,
-    pub again: bool,
+    pub reinvokes: bool,
 }
 
 pub struct Validation {
@@ -73,10 +73,10 @@ impl<R> Clone for Bound<R> {
 }
 
 /// Compiled policies by their UID and generation.
-pub type Known<R> = HashMap<(String, i64), Arc<Policy<R>>>;
+pub type CompiledPolicies<R> = HashMap<(String, i64), Arc<Policy<R>>>;
 
 /// A kind of policy, validating or mutating, and how its cached objects are compiled.
-pub trait Sort: Sized {
+pub trait PolicyKind: Sized {
     type Policy: serde::de::DeserializeOwned;
     type Binding: serde::de::DeserializeOwned;
 
@@ -87,7 +87,11 @@ pub trait Sort: Sized {
 }
 
 /// Returns the policies that have a binding, ordered by name, and the compiled policies to reuse after the next change.
-pub fn ready<R: Sort>(policies: &Cache, bindings: &Cache, known: &Known<R>) -> (Vec<Bound<R>>, Known<R>) {
+pub fn ready<R: PolicyKind>(
+    policies: &Cache,
+    bindings: &Cache,
+    known: &CompiledPolicies<R>,
+) -> (Vec<Bound<R>>, CompiledPolicies<R>) {
     let mut bound: HashMap<String, Vec<Binding>> = HashMap::new();
     for entry in bindings.all() {
         match entry.typed::<R::Binding>() {
@@ -100,7 +104,7 @@ pub fn ready<R: Sort>(policies: &Cache, bindings: &Cache, known: &Known<R>) -> (
             }
         }
     }
-    let (mut found, mut now_known) = (Vec::new(), Known::new());
+    let (mut found, mut now_known) = (Vec::new(), CompiledPolicies::new());
     for entry in policies.all() {
         let typed = match entry.typed::<R::Policy>() {
             Ok(typed) => typed,
@@ -131,7 +135,7 @@ struct Common {
 impl Common {
     fn body<R>(
         self,
-        again: bool,
+        reinvokes: bool,
         makes_objects: bool,
         rules: impl FnOnce(Scope) -> Result<Vec<R>, String>,
     ) -> Result<Body<R>, String> {
@@ -145,7 +149,7 @@ impl Common {
             rules: rules(Scope { makes_objects, ..scope })?,
             annotations: self.annotations.into_iter().map(annotation).collect::<Result<_, String>>()?,
             param_kind: self.param_kind,
-            again,
+            reinvokes,
         })
     }
 }
@@ -170,7 +174,7 @@ impl Validation {
     }
 }
 
-impl Sort for Validation {
+impl PolicyKind for Validation {
     type Policy = ValidatingAdmissionPolicy;
     type Binding = ValidatingAdmissionPolicyBinding;
 
@@ -206,7 +210,7 @@ impl Sort for Validation {
     }
 }
 
-impl Sort for Mutation {
+impl PolicyKind for Mutation {
     type Policy = MutatingAdmissionPolicy;
     type Binding = MutatingAdmissionPolicyBinding;
 
@@ -223,8 +227,8 @@ impl Sort for Mutation {
             variables: spec.variables,
             annotations: Vec::new(),
         };
-        let again = spec.reinvocation_policy.as_deref() == Some("IfNeeded");
-        let body = common.body(again, true, |scope| {
+        let reinvokes = spec.reinvocation_policy.as_deref() == Some("IfNeeded");
+        let body = common.body(reinvokes, true, |scope| {
             let text = |text: Option<String>| text.unwrap_or_default();
             let given = spec.mutations.into_iter().flatten();
             given

@@ -22,11 +22,11 @@ impl Reinvocation {
     }
 
     /// Records an invocation, and whether it changed the object.
-    pub fn note(&mut self, id: &str, again: bool, changed: bool) {
+    pub fn note(&mut self, id: &str, reinvokes: bool, changed: bool) {
         if changed {
             self.changed();
         }
-        if again {
+        if reinvokes {
             self.asked.insert(id.to_owned());
         }
     }

@@ -10,7 +10,7 @@ use api::{ApiError, meta};
 use apiserver_auth::authz;
 use apiserver_model::authz::Attributes;
 use apiserver_model::catalog::Kind;
-use apiserver_model::form::Form;
+use apiserver_model::object_schema::ObjectSchema;
 use apiserver_model::user::{AUTHENTICATED, User};
 use apiserver_model::validation;
 use apiserver_request::request::Request;
@@ -39,7 +39,7 @@ pub struct Subject<'a> {
     pub kinds: Vec<Arc<Kind>>,
     resources: Vec<Gvr>,
     /// The kind of the objects, where a subresource has its own.
-    pub spoken: Option<Resource>,
+    pub subresource_kind: Option<Resource>,
     pub namespace: String,
     pub name: String,
     pub dry_run: bool,
@@ -70,9 +70,10 @@ impl<'a> Subject<'a> {
             resource: kind.row.plural.to_string(),
         };
         let row = &kinds[0].row;
-        let spoken = row.subresource(&request.info.subresource).map(|sub| sub.kind(row));
-        let spoken = spoken.filter(|(group, _, kind)| (group, kind) != (&row.group, &row.kind));
-        let spoken = spoken.map(|(group, version, kind)| Resource { group, version, kind, ..(**row).clone() });
+        let subresource_kind = row.subresource(&request.info.subresource).map(|sub| sub.kind(row));
+        let subresource_kind = subresource_kind.filter(|(group, _, kind)| (group, kind) != (&row.group, &row.kind));
+        let subresource_kind =
+            subresource_kind.map(|(group, version, kind)| Resource { group, version, kind, ..(**row).clone() });
         let name = if request.info.name.is_empty() { meta::name(named) } else { &request.info.name };
         // A Namespace counts as its own namespace.
         let itself = kinds[0].is("", "namespaces");
@@ -84,7 +85,7 @@ impl<'a> Subject<'a> {
             request,
             operation,
             resources: kinds.iter().map(gvr).collect(),
-            spoken,
+            subresource_kind,
             namespace: namespace.to_owned(),
             name: name.to_owned(),
             dry_run: false,
@@ -135,10 +136,10 @@ impl<'a> Subject<'a> {
 
     /// Converts an object from the request's version to the version with this index.
     pub async fn shown(&self, object: &Value, version: usize) -> Result<Value, ApiError> {
-        if version == 0 || self.spoken.is_some() {
+        if version == 0 || self.subresource_kind.is_some() {
             return Ok(object.clone());
         }
-        conversion::turned(self.api, &self.kinds[0], &self.kinds[version], object.clone()).await
+        conversion::between_versions(self.api, &self.kinds[0], &self.kinds[version], object.clone()).await
     }
 
     /// Like [`Self::shown`], and returns null for a missing object.
@@ -153,32 +154,36 @@ impl<'a> Subject<'a> {
     ///
     /// As upstream, a null that a custom resource's schema forbids stays in it, so that validation rejects it.
     pub async fn taken(&self, object: &Value, version: usize) -> Result<Value, ApiError> {
-        if let Some(row) = &self.spoken {
-            return Ok(Form::builtin(row).decode_value(object, FieldValidation::Ignore)?.0);
+        if let Some(row) = &self.subresource_kind {
+            return Ok(ObjectSchema::builtin(row).decode_value(object, FieldValidation::Ignore)?.0);
         }
         let kind = &self.kinds[version];
-        let mut object = kind.form().decode_applied(object)?;
-        kind.strategy.default(&mut object).map_err(|e| validation::misfit(&kind.row, &e))?;
+        let mut object = kind.object_schema().decode_applied(object)?;
+        kind.strategy.default(&mut object).map_err(|e| validation::decode_error(&kind.row, &e))?;
         kind.row.set_type(&mut object);
-        if version == 0 { Ok(object) } else { conversion::turned(self.api, kind, &self.kinds[0], object).await }
+        if version == 0 {
+            Ok(object)
+        } else {
+            conversion::between_versions(self.api, kind, &self.kinds[0], object).await
+        }
     }
 
     /// Rejects fields that a policy has patched into a built-in kind but its schema lacks. Custom resources are pruned
     /// instead.
     pub fn check_patched(&self, object: &Value, version: usize) -> Result<(), ApiError> {
-        let form = match &self.spoken {
-            Some(row) => Form::builtin(row),
+        let form = match &self.subresource_kind {
+            Some(row) => ObjectSchema::builtin(row),
             None if self.kinds[version].custom.is_some() => return Ok(()),
-            None => self.kinds[version].form(),
+            None => self.kinds[version].object_schema(),
         };
         form.decode_value(object, FieldValidation::Strict).map(drop).map_err(|error| ApiError::internal(error.cause()))
     }
 
     /// Returns the schema with which an apply configuration is merged into the object.
     pub fn node(&self, version: usize) -> Option<&Node> {
-        match &self.spoken {
+        match &self.subresource_kind {
             Some(row) => Schemas::builtin().kind(&row.group, &row.version, &row.kind),
-            None => self.kinds[version].form().node(),
+            None => self.kinds[version].object_schema().node(),
         }
     }
 
@@ -204,18 +209,18 @@ impl<'a> Subject<'a> {
     pub fn describe(&self, version: usize, uid: &str) -> Map<String, Value> {
         let resource =
             |kind: &Kind| json!({"group": kind.row.group, "version": kind.row.version, "resource": kind.row.plural});
-        let spoken = |kind: &Kind| {
-            let row = self.spoken.as_ref().unwrap_or(&kind.row);
+        let subresource_kind = |kind: &Kind| {
+            let row = self.subresource_kind.as_ref().unwrap_or(&kind.row);
             json!({"group": row.group, "version": row.version, "kind": row.kind})
         };
         let (shown, own) = (&self.kinds[version], &self.kinds[0]);
         let sub = self.request.info.subresource.as_str();
         let members = [
             ("uid", uid.into()),
-            ("kind", spoken(shown)),
+            ("kind", subresource_kind(shown)),
             ("resource", resource(shown)),
             ("subResource", sub.into()),
-            ("requestKind", spoken(own)),
+            ("requestKind", subresource_kind(own)),
             ("requestResource", resource(own)),
             ("requestSubResource", sub.into()),
             ("name", self.name.as_str().into()),

@@ -20,7 +20,7 @@ pub fn settle(catalog: &Catalog, kind: &Kind, policy: &mut Value) {
     if !kind.is(GROUP, "validatingadmissionpolicies") || checked == Some(generation) {
         return;
     }
-    let warnings = blocking::apart(|| warnings(catalog, &policy["spec"]));
+    let warnings = blocking::run_blocking(|| warnings(catalog, &policy["spec"]));
     let checking = if warnings.is_empty() { json!({}) } else { json!({"expressionWarnings": warnings}) };
     if !policy["status"].is_object() {
         policy["status"] = json!({});
@@ -30,7 +30,7 @@ pub fn settle(catalog: &Catalog, kind: &Kind, policy: &mut Value) {
 }
 
 /// The types of a policy's variables for one matched kind.
-struct About<'n> {
+struct VariableTypes<'n> {
     kind: String,
     models: Models<'n>,
 }
@@ -38,7 +38,7 @@ struct About<'n> {
 fn warnings(catalog: &Catalog, spec: &Value) -> Vec<Value> {
     let kinds = matched(catalog, &spec["matchConstraints"]);
     let params = params(catalog, &spec["paramKind"]);
-    let mut about: Vec<About> = kinds.iter().filter_map(|kind| about(kind, params.as_deref())).collect();
+    let mut about: Vec<VariableTypes> = kinds.iter().filter_map(|kind| about(kind, params.as_deref())).collect();
     let mut warnings = Vec::new();
     let mut tell = |field: String, found: Vec<(&str, Vec<String>)>| {
         let wrong = found.into_iter().filter(|(_, errors)| !errors.is_empty());
@@ -49,7 +49,8 @@ fn warnings(catalog: &Catalog, spec: &Value) -> Vec<Value> {
         }
     };
     for (at, variable) in items(&spec["variables"]).enumerate() {
-        let define = |about: &mut About| about.models.define(text(variable, "name"), text(variable, "expression"));
+        let define =
+            |about: &mut VariableTypes| about.models.define(text(variable, "name"), text(variable, "expression"));
         let errors: Vec<Vec<String>> = about.iter_mut().map(define).collect();
         let found = about.iter().map(|about| &*about.kind).zip(errors).collect();
         tell(format!("spec.variables[{at}].expression"), found);
@@ -65,16 +66,16 @@ fn warnings(catalog: &Catalog, spec: &Value) -> Vec<Value> {
     warnings
 }
 
-fn about<'n>(kind: &'n Kind, params: Option<&'n Kind>) -> Option<About<'n>> {
-    let model = kind.form().node()?;
+fn about<'n>(kind: &'n Kind, params: Option<&'n Kind>) -> Option<VariableTypes<'n>> {
+    let model = kind.object_schema().node()?;
     let mut models = Models::of_admission();
     models.name("object", model);
     models.name("oldObject", model);
-    if let Some(model) = params.and_then(|kind| kind.form().node()) {
+    if let Some(model) = params.and_then(|kind| kind.object_schema().node()) {
         models.name("params", model);
     }
     let row = &kind.row;
-    Some(About { kind: format!("{}/{}, Kind={}", row.group, row.version, row.kind), models })
+    Some(VariableTypes { kind: format!("{}/{}, Kind={}", row.group, row.version, row.kind), models })
 }
 
 /// Returns the kinds that a policy names explicitly. Wildcards are skipped.

@@ -23,7 +23,7 @@ pub struct Webhook {
     pub id: String,
     pub name: String,
     /// Whether it has `reinvocationPolicy: IfNeeded`.
-    pub again: bool,
+    pub reinvokes: bool,
     pub criteria: Criteria,
     /// The `matchConditions`. A compile error counts as their evaluation error.
     conditions: Result<Vec<Expression>, String>,
@@ -51,9 +51,9 @@ pub struct Invocation {
 impl Invocation {
     fn annotate(self, subject: &Subject<'_>, what: &str, value: impl FnOnce() -> String) {
         let key = || format!("{what}.webhook.admission.k8s.io/round_{}_index_{}", self.round, self.index);
-        subject.request.audit(|trail| {
-            if what != "patch" || trail.shows_requests() {
-                trail.annotate(key(), value());
+        subject.request.audit(|audit_context| {
+            if what != "patch" || audit_context.shows_requests() {
+                audit_context.annotate(key(), value());
             }
         });
     }
@@ -72,7 +72,7 @@ impl Webhook {
         Self {
             id: format!("{configuration}/{}", hook.name),
             name: hook.name.clone(),
-            again: hook.reinvocation_policy.as_deref() == Some("IfNeeded"),
+            reinvokes: hook.reinvocation_policy.as_deref() == Some("IfNeeded"),
             criteria: Criteria::of_webhook(hook),
             conditions: match_conditions::compile(&hook.match_conditions, Scope::default()),
             endpoint: Endpoint::new(&client_config).map_err(|error| format!("invalid webhook clientConfig: {error}")),
@@ -146,7 +146,7 @@ impl Webhook {
         };
         let mut patched = subject.shown(object, version).await?;
         let patch = patch_operations::read(answer.patch.into()).map_err(ApiError::internal)?;
-        patch_operations::carry_out(&mut patched, &patch).map_err(ApiError::internal)?;
+        patch_operations::apply_patch(&mut patched, &patch).map_err(ApiError::internal)?;
         let new = subject.taken(&patched, version).await.map_err(ApiError::internal)?;
         let changed = new != *object;
         *object = new;
@@ -206,7 +206,7 @@ impl Webhook {
             return Err(Failure::Refused(ApiError::bad_request(why)));
         }
         let none = || Failure::Call("admissionReviewVersions lists no supported version".to_owned());
-        let spoken = self.version.ok_or_else(none)?;
+        let subresource_kind = self.version.ok_or_else(none)?;
         let endpoint = self.endpoint.as_ref().map_err(|why| Failure::Call(why.clone()))?;
         let uid = uuid::Uuid::new_v4().to_string();
         let mut request = subject.describe(version, &uid);
@@ -214,7 +214,7 @@ impl Webhook {
             let shown = subject.shown_or_null(object.as_ref(), version).await.map_err(Failure::Refused)?;
             request.insert(field.to_owned(), shown);
         }
-        let body = review::encode(spoken, &Value::Object(request));
+        let body = review::encode(subresource_kind, &Value::Object(request));
         let settings = &subject.api.admission_flags().settings;
         let users = if mutating { &settings.for_mutating } else { &settings.for_validating };
         let left = subject.request.deadline.map(|end| end.saturating_duration_since(Instant::now()));
@@ -222,12 +222,14 @@ impl Webhook {
         let span = span.with("webhook", &self.name).with("UID", &uid);
         let answer = span.run(endpoint.post(subject.api, users, body, self.timeout, left)).await;
         let answer = answer.map_err(|e| Failure::Call(format!("failed to call webhook: {e}")))?;
-        let answer = review::decode(&answer, spoken, &uid, mutating)
+        let answer = review::decode(&answer, subresource_kind, &uid, mutating)
             .map_err(|e| Failure::Call(format!("received invalid webhook response: {e}")))?;
         answer.warnings.iter().for_each(|warning| subject.request.warn(warning));
         for (key, value) in &answer.audit_annotations {
             let value = value.as_str().unwrap_or_default();
-            subject.request.audit(|trail| trail.annotate(format!("{}/{key}", self.name), value.to_owned()));
+            subject
+                .request
+                .audit(|audit_context| audit_context.annotate(format!("{}/{key}", self.name), value.to_owned()));
         }
         if answer.allowed { Ok(answer) } else { Err(Failure::Refused(review::denied(&self.name, answer.status))) }
     }

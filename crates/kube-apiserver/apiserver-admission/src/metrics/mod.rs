@@ -44,7 +44,7 @@ pub struct AdmissionMetrics {
     webhooks: Histograms<4>,
     // These two are gauges because upstream's names lack the `_total` suffix that the encoder gives to counters.
     rejections: Gauges<5>,
-    passed_over: Gauges<2>,
+    failed_open: Gauges<2>,
     checks: Counters<4>,
     check_duration: Histograms<4>,
 }
@@ -76,7 +76,7 @@ impl AdmissionMetrics {
                 "Number of requests rejected by an admission webhook",
                 refusal,
             ),
-            passed_over: plain(
+            failed_open: plain(
                 r,
                 "apiserver_admission_webhook_fail_open_count",
                 "Number of admission webhook failures ignored because of failurePolicy",
@@ -132,7 +132,7 @@ impl AdmissionMetrics {
             WebhookOutcome::Refused(code) => Some(("no_error", code.min(600))),
             WebhookOutcome::Failed { is_ignored: false } => Some(("calling_webhook_error", 500)),
             WebhookOutcome::Failed { is_ignored: true } => {
-                self.passed_over.of([name(), step()]).inc();
+                self.failed_open.of([name(), step()]).inc();
                 None
             }
         };

@@ -25,7 +25,7 @@ impl Plugin for AlwaysPullImages {
     const NAME: Option<PluginName> = Some(PluginName::AlwaysPullImages);
 
     async fn admit(a: &Attributes<'_>, pod: &mut Value) -> Result<(), ApiError> {
-        for (list, nth, policy) in lax(a, pod) {
+        for (list, nth, policy) in not_always_pulled(a, pod) {
             pod["spec"][list][nth].pointer_mut(policy).into_iter().for_each(|policy| *policy = "Always".into());
         }
         Ok(())
@@ -33,7 +33,7 @@ impl Plugin for AlwaysPullImages {
 
     /// Checks the policy again, because a webhook may have changed it.
     async fn validate(a: &Attributes<'_>, pod: &Value) -> Result<(), ApiError> {
-        let Some((list, nth, policy)) = lax(a, pod).into_iter().next() else { return Ok(()) };
+        let Some((list, nth, policy)) = not_always_pulled(a, pod).into_iter().next() else { return Ok(()) };
         let (field, given) = (policy.replace('/', "."), pod["spec"][list][nth].pointer(policy).unwrap_or(&Value::Null));
         Err(a.refuse(
             meta::name(pod),
@@ -43,7 +43,7 @@ impl Plugin for AlwaysPullImages {
 }
 
 /// Returns the places where the pod has a new image with a pull policy other than `Always`.
-fn lax(a: &Attributes<'_>, pod: &Value) -> Vec<(&'static str, usize, &'static str)> {
+fn not_always_pulled(a: &Attributes<'_>, pod: &Value) -> Vec<(&'static str, usize, &'static str)> {
     if !a.kind.is("", "pods")
         || a.operation == Operation::Delete
         || !matches!(a.subresource, "" | "ephemeralcontainers")

@@ -2,7 +2,7 @@
 
 use api::meta;
 use api::objectmeta::STANDARD_FINALIZERS;
-use apiserver_model::blocking::apart;
+use apiserver_model::blocking::run_blocking;
 use serde_json::Value;
 
 use crate::plugin::Attributes;
@@ -10,7 +10,7 @@ use crate::plugin::Attributes;
 pub fn warn(a: &Attributes<'_>, object: &Value) {
     let Some(custom) = &a.kind.custom else { return };
     if let Some(old) = a.old.filter(|_| custom.has_ratcheted()) {
-        apart(|| custom.ratcheted(object, old)).iter().for_each(|error| a.writer.warn(error.to_string()));
+        run_blocking(|| custom.ratcheted(object, old)).iter().for_each(|error| a.writer.warn(error.to_string()));
     }
     let before = a.old.map(meta::finalizers).unwrap_or_default();
     for name in meta::finalizers(object) {

@@ -48,7 +48,8 @@ fn review(pod: &Value, lists: &[&str]) -> Value {
 
 fn audit(a: &Attributes<'_>, key: &str, value: &str) {
     if let Some(request) = a.writer.request {
-        request
-            .audit(|trail| trail.annotate(format!("imagepolicywebhook.image-policy.k8s.io/{key}"), value.to_owned()));
+        request.audit(|audit_context| {
+            audit_context.annotate(format!("imagepolicywebhook.image-policy.k8s.io/{key}"), value.to_owned())
+        });
     }
 }

@@ -61,6 +61,6 @@ async fn ranges(a: &Attributes<'_>, object: &Value) -> Result<Vec<LimitRange>, A
     if cache.is_empty() {
         return Ok(Vec::new());
     }
-    let entries = cache.whole(meta::namespace(object))?;
+    let entries = cache.in_namespace_checked(meta::namespace(object))?;
     entries.iter().map(|entry| entry.typed().map_err(ApiError::internal)).collect()
 }

@@ -10,7 +10,7 @@ use crate::config::PluginName;
 use crate::operation::Operation;
 use crate::plugin::{Attributes, Plugin};
 
-const IMMORTAL: &[&str] = &["default", "kube-system", "kube-public"];
+const PROTECTED: &[&str] = &["default", "kube-system", "kube-public"];
 
 /// Rejects new objects in missing or terminating namespaces, and protects the system namespaces.
 pub struct NamespaceLifecycle;
@@ -24,7 +24,7 @@ impl Plugin for NamespaceLifecycle {
 
     async fn validate(a: &Attributes<'_>, object: &Value) -> Result<(), ApiError> {
         let name = meta::name(object);
-        if a.is(Operation::Delete, "namespaces") && IMMORTAL.contains(&name) {
+        if a.is(Operation::Delete, "namespaces") && PROTECTED.contains(&name) {
             return Err(a.refuse(name, "this namespace may not be deleted"));
         }
         Ok(())
@@ -38,10 +38,10 @@ pub async fn open_at(a: &Attributes<'_>, object: &Value) -> Result<Option<u64>, 
         return Ok(None);
     }
     let found = a.namespace(namespace).await?;
-    if is_going(&found) { Err(terminating(a, object, namespace)) } else { Ok(Some(found.revision)) }
+    if is_terminating(&found) { Err(terminating(a, object, namespace)) } else { Ok(Some(found.revision)) }
 }
 
-fn is_going(namespace: &Entry) -> bool {
+fn is_terminating(namespace: &Entry) -> bool {
     if !namespace.mentions("Terminating") && !namespace.mentions("deletionTimestamp") {
         return false;
     }

@@ -46,7 +46,7 @@ pub async fn validate(
             ["apiVersion", "kind", "name"].map(|field| owner[field].as_str().unwrap_or_default());
         let gvk = Gvk::from_type(api_version, kind);
         let Some((plural, is_namespaced)) = resource_of(&gvk) else {
-            a.listers.check_customs()?;
+            a.listers.check_crds_loaded()?;
             let why = format!(
                 "cannot set blockOwnerDeletion in this case because cannot find RESTMapping for APIVersion \
                  {api_version} Kind {kind}: no matches for kind {kind:?} in version {api_version:?}"

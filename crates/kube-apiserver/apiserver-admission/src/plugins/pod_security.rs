@@ -2,7 +2,7 @@
 //! it gets a warning.
 
 use api::{ApiError, meta};
-use apiserver_model::blocking::apart;
+use apiserver_model::blocking::run_blocking;
 use apiserver_storage::cache::Entry;
 use k8s_openapi::api::core::v1::{Pod, PodSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -78,7 +78,7 @@ fn counted_as(a: &Attributes<'_>) -> [&'static str; 3] {
 
 fn note(a: &Attributes<'_>, key: &str, value: impl FnOnce() -> String) {
     if let Some(request) = a.writer.request {
-        request.audit(|trail| trail.annotate(format!("{PREFIX}{key}"), value()));
+        request.audit(|audit_context| audit_context.annotate(format!("{PREFIX}{key}"), value()));
     }
 }
 
@@ -129,7 +129,7 @@ impl<'a> LazyPod<'a> {
         let (metadata, spec) = match &mut self.typed {
             Some(typed) => typed,
             empty => empty.insert((
-                registry::unowned_metadata(&self.tree["metadata"]).map_err(ApiError::internal)?,
+                registry::metadata_without_managed_fields(&self.tree["metadata"]).map_err(ApiError::internal)?,
                 codec::from_value(&self.tree["spec"]).map_err(ApiError::internal)?,
             )),
         };
@@ -201,6 +201,6 @@ fn warn_of_pods(a: &Attributes<'_>, namespace: &str, enforce: Standard) {
         |error| a.writer.warn(format!("an existing pod in namespace {namespace:?} was not checked: {error}"));
     let pods = entries.iter().filter_map(|entry| entry.typed::<Pod>().map_err(unchecked).ok()).filter(counts);
     let server = a.listers.builtin().features.version();
-    let warnings = apart(|| pod_security::warnings(server, namespace, enforce, pods));
+    let warnings = run_blocking(|| pod_security::warnings(server, namespace, enforce, pods));
     warnings.into_iter().for_each(|warning| a.writer.warn(warning));
 }

@@ -8,7 +8,7 @@ use crate::operation::Operation;
 use crate::plugin::{Attributes, Plugin};
 
 /// The built-in classes, without which system pods could not be created.
-const OF_THE_SYSTEM: [&str; 2] = ["system-cluster-critical", "system-node-critical"];
+const SYSTEM_CLASSES: [&str; 2] = ["system-cluster-critical", "system-node-critical"];
 const LOWER_PRIORITY: &str = "PreemptLowerPriority";
 
 /// Resolves a pod's PriorityClass, and allows only one default class.
@@ -53,7 +53,7 @@ impl Plugin for Priority {
     async fn validate(a: &Attributes<'_>, class: &Value) -> Result<(), ApiError> {
         let name = meta::name(class);
         let deleted = a.operation == Operation::Delete && a.kind.is("scheduling.k8s.io", "priorityclasses");
-        if deleted && OF_THE_SYSTEM.contains(&name) {
+        if deleted && SYSTEM_CLASSES.contains(&name) {
             return Err(a.refuse(name, "this is a system priority class and cannot be deleted"));
         }
         let changes = matches!(a.operation, Operation::Create | Operation::Update);

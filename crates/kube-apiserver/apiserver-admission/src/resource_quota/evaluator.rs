@@ -150,10 +150,10 @@ impl Charge {
 
     /// Releases the charge of a write that did not happen. A quota that has changed since may have been recalculated
     /// without this charge, so it is left to the controller to correct.
-    pub async fn give_back(self, api: &dyn QuotaStorage) {
+    pub async fn refund(self, api: &dyn QuotaStorage) {
         for (charged, added) in self.0 {
             let mut typed = charged.typed.clone();
-            quota::give_back(&mut typed, &added);
+            quota::refund(&mut typed, &added);
             if let Err(error) = api.update_quota(&charged.with_used(&typed), charged.revision).await {
                 tracing::debug!(%error, "failed to roll back ResourceQuota usage");
             }
@@ -186,13 +186,13 @@ impl Quota {
 }
 
 /// A request being evaluated: what it adds to each quota, and how much of that has been written.
-struct Case {
+struct ChargeRequest {
     asked: PendingCharge,
     verdict: Result<Vec<Amounts>, Refusal>,
     written: Vec<(Arc<Quota>, Amounts)>,
 }
 
-impl Case {
+impl ChargeRequest {
     fn part(&self, of: usize) -> Option<&Amounts> {
         self.verdict.as_ref().ok().map(|parts| &parts[of]).filter(|part| !part.is_empty())
     }
@@ -203,12 +203,13 @@ async fn settle(api: &dyn QuotaStorage, namespace: &str, asked: Vec<PendingCharg
     if asked.is_empty() {
         return;
     }
-    let (mut quotas, verdicts) = match judged(api, namespace, &asked).await {
-        Ok(judged) => judged,
+    let (mut quotas, verdicts) = match evaluate_confirmed(api, namespace, &asked).await {
+        Ok(evaluate_confirmed) => evaluate_confirmed,
         Err(error) => (Vec::new(), asked.iter().map(|_| Err(Refusal::Failed(error.clone()))).collect()),
     };
     let cases = asked.into_iter().zip(verdicts);
-    let mut cases: Vec<Case> = cases.map(|(asked, verdict)| Case { asked, verdict, written: Vec::new() }).collect();
+    let mut cases: Vec<ChargeRequest> =
+        cases.map(|(asked, verdict)| ChargeRequest { asked, verdict, written: Vec::new() }).collect();
     for (at, quota) in quotas.iter_mut().enumerate() {
         write_one(api, quota, at, &mut cases).await;
     }
@@ -227,13 +228,13 @@ async fn settle(api: &dyn QuotaStorage, namespace: &str, asked: Vec<PendingCharg
             }
         }
     }
-    unused.give_back(api).await;
+    unused.refund(api).await;
 }
 
 type Verdicts = Vec<Result<Vec<Amounts>, Refusal>>;
 
 /// Evaluates a batch against the cached quotas. The cache may lag, so a denial is confirmed against the store.
-async fn judged(
+async fn evaluate_confirmed(
     api: &dyn QuotaStorage,
     namespace: &str,
     asked: &[PendingCharge],
@@ -243,7 +244,7 @@ async fn judged(
     let entries = cache.in_namespace(namespace);
     let cached = entries.iter().map(|e| Quota::new(e.value(), e.revision));
     let quotas: Vec<Quota> = cached.collect::<Result<_, _>>()?;
-    let verdicts = judge(&quotas, asked);
+    let verdicts = evaluate(&quotas, asked);
     if verdicts.iter().all(Result::is_ok) {
         return Ok((quotas, verdicts));
     }
@@ -252,12 +253,12 @@ async fn judged(
         let found = api.get_quota(namespace, meta::name(&quota.value)).await?;
         live.extend(found.map(Quota::of).transpose()?);
     }
-    let verdicts = judge(&live, asked);
+    let verdicts = evaluate(&live, asked);
     Ok((live, verdicts))
 }
 
 /// Evaluates the requests in order. Each sees the usage of those before it.
-fn judge(quotas: &[Quota], asked: &[PendingCharge]) -> Verdicts {
+fn evaluate(quotas: &[Quota], asked: &[PendingCharge]) -> Verdicts {
     let mut running: Vec<ResourceQuota> = quotas.iter().map(|q| q.typed.clone()).collect();
     let mut one = |asked: &PendingCharge| -> Result<Vec<Amounts>, Refusal> {
         let parts = quota::admit(&running, &asked.demand, asked.now).map_err(Refusal::Exceeded)?;
@@ -271,7 +272,7 @@ fn judge(quotas: &[Quota], asked: &[PendingCharge]) -> Verdicts {
 }
 
 /// Writes one quota for the whole batch. After a conflict, it keeps the requests that still fit.
-async fn write_one(api: &dyn QuotaStorage, quota: &mut Quota, at: usize, cases: &mut [Case]) {
+async fn write_one(api: &dyn QuotaStorage, quota: &mut Quota, at: usize, cases: &mut [ChargeRequest]) {
     loop {
         let mut typed = quota.typed.clone();
         let parts: Vec<&Amounts> = cases.iter().filter_map(|case| case.part(at)).collect();
@@ -282,7 +283,7 @@ async fn write_one(api: &dyn QuotaStorage, quota: &mut Quota, at: usize, cases: 
         let swapped = api.update_quota(&quota.with_used(&typed), quota.revision).await;
         let newer = match swapped {
             Ok(Swapped::Done(bytes)) => Quota::read(&bytes).map(Ok),
-            Ok(Swapped::Clash(newer)) => newer.map(Quota::of).transpose().map(Err),
+            Ok(Swapped::Conflict(newer)) => newer.map(Quota::of).transpose().map(Err),
             Err(error) => Err(error),
         };
         match newer {
@@ -296,7 +297,7 @@ async fn write_one(api: &dyn QuotaStorage, quota: &mut Quota, at: usize, cases: 
             }
             Ok(Err(Some(newer))) => {
                 *quota = newer;
-                judge_again(&quota.typed, at, cases);
+                reevaluate(&quota.typed, at, cases);
             }
             // The quota has been deleted, so it no longer applies.
             Ok(Err(None)) => return,
@@ -310,7 +311,7 @@ async fn write_one(api: &dyn QuotaStorage, quota: &mut Quota, at: usize, cases: 
     }
 }
 
-fn judge_again(quota: &ResourceQuota, at: usize, cases: &mut [Case]) {
+fn reevaluate(quota: &ResourceQuota, at: usize, cases: &mut [ChargeRequest]) {
     let mut running = quota.clone();
     for case in cases {
         let Ok(parts) = &mut case.verdict else { continue };

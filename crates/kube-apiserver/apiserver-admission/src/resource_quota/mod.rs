@@ -30,7 +30,7 @@ pub async fn charge(
     if cache.is_empty() && limited.is_none() {
         return Ok(Charge::default());
     }
-    let quotas = cache.whole(namespace)?;
+    let quotas = cache.in_namespace_checked(namespace)?;
     let mut quotas: Vec<ResourceQuota> =
         quotas.iter().map(|entry| entry.typed()).collect::<Result<_, _>>().map_err(ApiError::internal)?;
     if limited.is_none() && !quotas.iter().any(|q| quota::concerns(q, &resource)) {

@@ -28,9 +28,9 @@ pub fn node(api: &dyn Listers, user: &User, expired_at: u64) -> Option<User> {
     let node = user.node_name()?;
     api.cached("minions").get(node)?;
     let lease = leases(api).cached("kube-node-lease", node)?.outline();
-    let heard: Timestamp = lease["spec"]["renewTime"].as_str()?.parse().ok()?;
+    let renewed_at: Timestamp = lease["spec"]["renewTime"].as_str()?.parse().ok()?;
     // A node that has renewed its Lease since the expiry had a newer certificate, so someone else holds this one.
-    (heard.as_second() <= expired_at.try_into().ok()?).then(|| User {
+    (renewed_at.as_second() <= expired_at.try_into().ok()?).then(|| User {
         name: format!("coxswain:expired-node:{node}"),
         // `system:unauthenticated` keeps it out of `system:authenticated`, and so from all permissions bound to that
         // group.

@@ -23,9 +23,9 @@ use serde_json::Value;
 use super::mapping::{self, Mapping};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
-const KEYS_HOLD: Duration = Duration::from_secs(3600);
+const KEYS_TTL: Duration = Duration::from_secs(3600);
 /// The minimum interval between fetches, because any client can send made-up key IDs.
-const ASK_AGAIN: Duration = Duration::from_secs(2);
+const MIN_FETCH_INTERVAL: Duration = Duration::from_secs(2);
 /// The leeway for a token that is not valid yet, as in upstream.
 const LEEWAY_SECONDS: u64 = 300;
 /// Only asymmetric algorithms: with HMAC, the public key would serve as the secret.
@@ -80,11 +80,11 @@ struct Source {
 
 /// The key sources of configurations that were read before.
 #[derive(Default)]
-pub struct Earlier(Mutex<Vec<Weak<Source>>>);
+pub struct KeySources(Mutex<Vec<Weak<Source>>>);
 
-impl Earlier {
+impl KeySources {
     /// Lets unchanged issuers keep their keys, so that an outage of one neither blocks a reload nor locks its users out.
-    pub fn hand_over(&self, issuers: &[Issuer], is_initial: bool) {
+    pub fn reuse(&self, issuers: &[Issuer], is_initial: bool) {
         let mut all = self.0.lock();
         all.retain(|source| source.strong_count() > 0);
         for Issuer { source: new, .. } in issuers {
@@ -203,7 +203,7 @@ impl Issuer {
         if header.crit.is_some() {
             return Err("the JWT header \"crit\" is not supported".to_owned());
         }
-        if self.source.keys.load().fetched.is_some_and(|at| at.elapsed() > KEYS_HOLD) {
+        if self.source.keys.load().fetched.is_some_and(|at| at.elapsed() > KEYS_TTL) {
             self.source.refresh();
         }
         if let Some(verdict) = self.by_known_keys(token, &header) {
@@ -229,7 +229,7 @@ impl Issuer {
             match jsonwebtoken::decode::<Value>(token, key, &validation) {
                 Ok(data) if has_expired(&data.claims, Timestamp::now()) => return Some(Err("token is expired".into())),
                 Ok(data) => return Some(Ok(data.claims)),
-                Err(error) if is_of_claims(error.kind()) => return Some(Err(error.to_string())),
+                Err(error) if is_claims_error(error.kind()) => return Some(Err(error.to_string())),
                 Err(_) => {}
             }
         }
@@ -253,7 +253,7 @@ fn dialer(selector: &str, egress: &Egress) -> anyhow::Result<Dialer> {
 }
 
 /// Returns whether the error is about the claims, which are checked only after the signature has been verified.
-fn is_of_claims(fault: &ErrorKind) -> bool {
+fn is_claims_error(fault: &ErrorKind) -> bool {
     matches!(
         fault,
         ErrorKind::ExpiredSignature
@@ -269,7 +269,9 @@ impl Source {
     /// while others wait. If the fetch fails, the previous keys are kept.
     fn refresh(self: &Arc<Self>) {
         let free = self.asked.clone().try_lock_owned().ok();
-        let Some(mut asked) = free.filter(|asked| asked.is_none_or(|at| at.elapsed() > ASK_AGAIN)) else { return };
+        let Some(mut asked) = free.filter(|asked| asked.is_none_or(|at| at.elapsed() > MIN_FETCH_INTERVAL)) else {
+            return;
+        };
         let this = self.clone();
         tokio::spawn(async move {
             match this.fetch().await {
@@ -340,7 +342,7 @@ mod tests {
         let url = format!("https://{}", listener.local_addr().expect("bound"));
         std::thread::spawn(move || listener.incoming().for_each(drop));
         let [ca, other] = ["a", "b"].map(|name| pki::Authority::create(name, Timestamp::now()).expect("made").cert_pem);
-        let earlier = Earlier::default();
+        let earlier = KeySources::default();
         let read = |ca: &str, is_initial| {
             let given = serde_json::json!({
                 "issuer": {"url": url, "audiences": ["k8s"], "certificateAuthority": ca},
@@ -348,7 +350,7 @@ mod tests {
             });
             let issuer = Issuer::new(serde_json::from_value(given).expect("read"), &[], &[], &Egress::default());
             let issuer = issuer.expect("an issuer");
-            earlier.hand_over(std::slice::from_ref(&issuer), is_initial);
+            earlier.reuse(std::slice::from_ref(&issuer), is_initial);
             issuer
         };
         let [_initial, same, _waiting, changed] =

@@ -35,7 +35,7 @@ pub use self::flags::Flags;
 #[derive(Clone, Copy, Debug)]
 pub enum Certified<'a> {
     /// There is no certificate, or it names no user.
-    Nobody,
+    Absent,
     User(&'a User),
     /// The certificate is not trusted, or no longer is.
     Refused,
@@ -63,7 +63,7 @@ impl Authenticator {
     fn accepts_anonymous(&self, path: &str) -> bool {
         let config = self.structured.get();
         let is_listed_health = || config.lists_anonymous_paths() && matches!(path, "/healthz" | "/livez" | "/readyz");
-        config.lets_anybody_ask(path) && (!self.allows_all || is_listed_health())
+        config.allows_anonymous(path) && (!self.allows_all || is_listed_health())
     }
 
     /// Warns an authenticated client that uses the token of an auto-generated Secret.
@@ -89,8 +89,8 @@ impl Authenticator {
                     .map_err(|_| ApiError::unauthorized())?
                     .user
             }
-            (Certified::Nobody, None) if self.accepts_anonymous(path) => return Ok(User::anonymous()),
-            (Certified::Nobody | Certified::Refused, None) => return Err(ApiError::unauthorized()),
+            (Certified::Absent, None) if self.accepts_anonymous(path) => return Ok(User::anonymous()),
+            (Certified::Absent | Certified::Refused, None) => return Err(ApiError::unauthorized()),
         };
         Ok(user.authenticated())
     }
@@ -100,7 +100,7 @@ impl Authenticator {
         let is_used = request.is_audited() && !matches!(certificate, Certified::User(_));
         let Some(token) = bearer(&request.headers).filter(|_| is_used) else { return };
         for (name, value) in self.tokens.audit_annotations(token) {
-            request.audit(|trail| trail.annotate(format!("authentication.k8s.io/{name}"), value));
+            request.audit(|audit_context| audit_context.annotate(format!("authentication.k8s.io/{name}"), value));
         }
     }
 
@@ -110,10 +110,10 @@ impl Authenticator {
             return Err(Error::Foreign);
         }
         if let Some(user) = self.token_file.as_ref().and_then(|file| file.user(token)) {
-            return self.for_the_api(user.clone(), audiences);
+            return self.with_api_audiences(user.clone(), audiences);
         }
         if let Some((caches, token)) = self.bootstrap.as_ref().zip(bootstrap_token::parse(token)) {
-            return self.for_the_api(Box::pin(token.user(caches)).await?, audiences);
+            return self.with_api_audiences(Box::pin(token.user(caches)).await?, audiences);
         }
         let refusal = match self.tokens.authenticate(token, audiences).await {
             Ok(found) => return Ok(found),
@@ -121,19 +121,19 @@ impl Authenticator {
         };
         let (named, structured) = (issuer::named_by(token).unwrap_or_default(), self.structured.get());
         if let Some(issuer) = structured.issuers.iter().find(|issuer| issuer.url == named) {
-            return self.for_the_api(Box::pin(issuer.user(token)).await.map_err(Error::Refused)?, audiences);
+            return self.with_api_audiences(Box::pin(issuer.user(token)).await.map_err(Error::Refused)?, audiences);
         }
         let is_ours = self.tokens.issuers().contains(&named) || named == legacy_token::ISSUER;
         let Some(webhook) = self.webhook.as_ref().filter(|_| !is_ours) else { return Err(refusal) };
         let wanted = if audiences.is_empty() { self.tokens.audiences() } else { audiences };
         match Box::pin(webhook.review(token, wanted)).await? {
-            found if found.audiences.is_empty() => self.for_the_api(found.user, audiences),
+            found if found.audiences.is_empty() => self.with_api_audiences(found.user, audiences),
             found => Ok(Authenticated { audiences: self.tokens.common(&found.audiences, audiences)?, ..found }),
         }
     }
 
     /// Treats a token that has no cluster audiences as valid only for the API server.
-    fn for_the_api(&self, user: User, audiences: &[String]) -> Result<Authenticated, Error> {
+    fn with_api_audiences(&self, user: User, audiences: &[String]) -> Result<Authenticated, Error> {
         Ok(Authenticated { user, audiences: self.tokens.common(self.tokens.audiences(), audiences)? })
     }
 }

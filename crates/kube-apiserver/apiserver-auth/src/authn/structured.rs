@@ -67,13 +67,13 @@ impl Structured {
     /// Returns the function that reads the file. The anonymous settings are not reloaded, because a file that lost them
     /// would open the server to anonymous requests.
     pub fn reader(flags: FlagSettings) -> impl Fn(&Path) -> anyhow::Result<Self> {
-        let (first, earlier) = (OnceLock::new(), issuer::Earlier::default());
+        let (first, earlier) = (OnceLock::new(), issuer::KeySources::default());
         move |path| {
             let all = Self::read(path, &flags)?;
             let is_initial = first.get().is_none();
             let is_same = *first.get_or_init(|| all.anonymous.clone()) == all.anonymous;
             ensure!(is_same, "anonymous: Forbidden: changed from initial configuration file");
-            earlier.hand_over(&all.issuers, is_initial);
+            earlier.reuse(&all.issuers, is_initial);
             Ok(all)
         }
     }
@@ -111,7 +111,7 @@ impl Structured {
         !self.anonymous.conditions.is_empty()
     }
 
-    pub fn lets_anybody_ask(&self, path: &str) -> bool {
+    pub fn allows_anonymous(&self, path: &str) -> bool {
         let Anonymous { enabled, conditions } = &self.anonymous;
         *enabled && (conditions.is_empty() || conditions.iter().any(|condition| condition.path == path))
     }

@@ -132,11 +132,10 @@ impl Flags {
                 check_reload(*first.get_or_init(|| modes), modes).map(|()| chain)
             });
         }
-        let lives =
-            [self.authorization_webhook_cache_authorized_ttl, self.authorization_webhook_cache_unauthorized_ttl];
+        let ttls = [self.authorization_webhook_cache_authorized_ttl, self.authorization_webhook_cache_unauthorized_ttl];
         let entry = |mode: &String| match (mode.as_str(), &self.authorization_webhook_config_file) {
             ("Webhook", Some(file)) => {
-                let webhook = Webhook::of_flags(file, &self.authorization_webhook_version, lives, &builder.dialer)?;
+                let webhook = Webhook::of_flags(file, &self.authorization_webhook_version, ttls, &builder.dialer)?;
                 builder.entry(mode, "default".to_owned(), Some(webhook))
             }
             _ => builder.entry(mode, mode.to_lowercase(), None),

@@ -3,7 +3,7 @@
 
 use api::{ApiError, meta};
 use apiserver_model::authz::Attributes;
-use apiserver_model::blocking::apart;
+use apiserver_model::blocking::run_blocking;
 use apiserver_model::catalog::Kind;
 use apiserver_model::user::{MASTERS, User};
 use apiserver_request::request::Writer;
@@ -44,7 +44,7 @@ pub fn check(
                 return Ok(());
             }
             let aggregates = |role: &Value| role["aggregationRule"]["clusterRoleSelectors"].get(0).is_some();
-            if (aggregates(object) || old.is_some_and(aggregates)) && !may_do_everything(authorizer, user) {
+            if (aggregates(object) || old.is_some_and(aggregates)) && !has_all_permissions(authorizer, user) {
                 let why = "must have cluster-admin privileges to use the aggregationRule";
                 return Err(ApiError::forbidden(kind.row.group_resource(), meta::name(object), why));
             }
@@ -81,7 +81,7 @@ fn held(user: &User, owned: &[PolicyRule], wanted: &[PolicyRule]) -> Result<(), 
                 .to_owned(),
         );
     }
-    let missing = apart(|| missing(owned, wanted));
+    let missing = run_blocking(|| missing(owned, wanted));
     if missing.is_empty() {
         return Ok(());
     }
@@ -95,7 +95,7 @@ fn held(user: &User, owned: &[PolicyRule], wanted: &[PolicyRule]) -> Result<(), 
 
 /// Returns whether the user has all permissions. An aggregation rule needs that, because it can select any present or
 /// future role.
-fn may_do_everything(authorizer: &Authorizer, user: &User) -> bool {
+fn has_all_permissions(authorizer: &Authorizer, user: &User) -> bool {
     let everything = json!({"rules": [{"verbs": ["*"], "apiGroups": ["*"], "resources": ["*"]},
         {"verbs": ["*"], "nonResourceURLs": ["*"]}]});
     missing(&authorizer.rules_for(user, ""), &rules_of(&everything)).is_empty()

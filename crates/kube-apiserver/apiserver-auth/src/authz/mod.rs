@@ -195,7 +195,7 @@ fn wait(decision: impl Future<Output = Decision>) -> Decision {
     let mut decision = std::pin::pin!(decision);
     match (decision.as_mut().now_or_never(), WAITING.try_acquire()) {
         (Some(decision), _) => decision,
-        (None, Ok(_place)) => blocking::apart(|| tokio::runtime::Handle::current().block_on(decision)),
+        (None, Ok(_place)) => blocking::run_blocking(|| tokio::runtime::Handle::current().block_on(decision)),
         (None, Err(_)) => Decision::of(false, OVERLOADED.to_owned()),
     }
 }

@@ -174,7 +174,7 @@ impl Nodes {
             "podcertificaterequests" => (self.certificate_requests.as_ref())
                 .and_then(|cache| cache.get(&format!("{namespace}/{name}")))
                 .is_some_and(|request| request.value()["spec"]["nodeName"] == node),
-            "secrets" => self.is_used(node, namespace, "secrets", name) || self.opens_volume(node, namespace, name),
+            "secrets" => self.is_used(node, namespace, "secrets", name) || self.is_volume_secret(node, namespace, name),
             resource => self.is_used(node, namespace, resource, name),
         };
         demand(found, &format!("no relationship found between node '{node}' and this object"))
@@ -200,7 +200,7 @@ impl Nodes {
     }
 
     /// Returns whether a PV of a pod on the node refers to the Secret.
-    fn opens_volume(&self, node: &str, namespace: &str, name: &str) -> bool {
+    fn is_volume_secret(&self, node: &str, namespace: &str, name: &str) -> bool {
         let mut claims = Vec::new();
         self.references.any(&self.pods, node, "", |key, pod| {
             let (namespace, _) = key.split_once('/').unwrap_or_default();

@@ -67,22 +67,22 @@ pub struct Webhook {
     timeout: Duration,
     version: String,
     /// The cache TTLs of responses that allow, and of all others.
-    lives: [Duration; 2],
+    ttls: [Duration; 2],
     on_failure: FailurePolicy,
     conditions: Vec<Expression>,
     answers: ResponseCache,
 }
 
 impl Webhook {
-    pub fn of_flags(kubeconfig: &Path, version: &str, lives: [Duration; 2], dialer: &Dialer) -> anyhow::Result<Self> {
-        Ok(Self::plain(Remote::webhook(kubeconfig, MAX_TIMEOUT, dialer)?, version, lives))
+    pub fn of_flags(kubeconfig: &Path, version: &str, ttls: [Duration; 2], dialer: &Dialer) -> anyhow::Result<Self> {
+        Ok(Self::plain(Remote::webhook(kubeconfig, MAX_TIMEOUT, dialer)?, version, ttls))
     }
 
-    fn plain(remote: Remote, version: &str, lives: [Duration; 2]) -> Self {
+    fn plain(remote: Remote, version: &str, ttls: [Duration; 2]) -> Self {
         let remote = remote.with_backoff(Remote::AUTH_BACKOFF);
         let (version, answers) = (version.to_owned(), ResponseCache::default());
         let timeout = MAX_TIMEOUT;
-        Self { remote, timeout, version, lives, on_failure: FailurePolicy::NoOpinion, conditions: Vec::new(), answers }
+        Self { remote, timeout, version, ttls, on_failure: FailurePolicy::NoOpinion, conditions: Vec::new(), answers }
     }
 
     pub fn new(given: WebhookConfig, dialer: &Dialer) -> anyhow::Result<Self> {
@@ -103,12 +103,12 @@ impl Webhook {
             Some(false) => Duration::ZERO,
             _ => given.filter(|life| !life.is_zero()).unwrap_or(default),
         };
-        let lives = [
+        let ttls = [
             life(given.cache_authorized_requests, given.authorized_ttl, AUTHORIZED_TTL),
             life(given.cache_unauthorized_requests, given.unauthorized_ttl, UNAUTHORIZED_TTL),
         ];
         let conditions = conditions.collect::<Result<_, _>>().context("matchConditions")?;
-        Ok(Self { timeout, on_failure: given.failure_policy, conditions, ..Self::plain(remote, &version, lives) })
+        Ok(Self { timeout, on_failure: given.failure_policy, conditions, ..Self::plain(remote, &version, ttls) })
     }
 
     pub async fn decide(&self, user: &User, asked: &Attributes, name: &str, metrics: &ChainMetrics) -> Decision {
@@ -141,7 +141,7 @@ impl Webhook {
         // This does not run for a cached response.
         let life = |status: &Value| {
             metrics.called(name, "success", begun.elapsed(), false);
-            self.lives[usize::from(status["allowed"] != true)]
+            self.ttls[usize::from(status["allowed"] != true)]
         };
         self.answers.ask(&self.remote, &review, life).await.inspect_err(|_| {
             let result = if begun.elapsed() >= self.timeout { "timeout" } else { "error" };

@@ -34,7 +34,7 @@ impl Finding {
 
 /// Returns why the Service cannot be reached, if that is evident from the cached objects. Ports and endpoints are
 /// checked only for a ClusterIP Service.
-pub fn obstacle(reference: &Reference, service: Option<&Value>, slices: &[Value]) -> Option<Finding> {
+pub fn service_failure(reference: &Reference, service: Option<&Value>, slices: &[Value]) -> Option<Finding> {
     let named = format!("service/{} in {:?}", reference.name, reference.namespace);
     let Some(service) = service else {
         return Some(Finding::failed("ServiceNotFound", format!("{named} is not present")));
@@ -72,7 +72,7 @@ pub fn is_available(object: &Value) -> bool {
 }
 
 /// Returns whether the APIService already has this condition.
-pub fn is_told(object: &Value, finding: &Finding) -> bool {
+pub fn has_condition(object: &Value, finding: &Finding) -> bool {
     condition(object).is_some_and(|told| {
         is_available(object) == finding.available
             && told["reason"] == finding.reason
@@ -81,7 +81,7 @@ pub fn is_told(object: &Value, finding: &Finding) -> bool {
 }
 
 /// Returns the APIService with the condition. The transition time changes only with the status.
-pub fn tell(object: &Value, finding: &Finding, now: Timestamp) -> Value {
+pub fn with_condition(object: &Value, finding: &Finding, now: Timestamp) -> Value {
     let status = if finding.available { "True" } else { "False" };
     let before = condition(object).filter(|before| before["status"] == status);
     let since = before.map_or_else(|| meta::format_time(now).into(), |before| before["lastTransitionTime"].clone());
@@ -111,7 +111,7 @@ mod tests {
         let slice = |port: &str, ready: bool| json!({"ports": [{"name": port, "port": 1}], "endpoints": [{"conditions": {"ready": ready}}]});
         let check = |service: Option<&Value>, slices: &[Value], expected: Option<[&'static str; 2]>| {
             let expected = expected.map(|[reason, message]| Finding::failed(reason, message.to_owned()));
-            assert_eq!(obstacle(&reference, service, slices), expected);
+            assert_eq!(service_failure(&reference, service, slices), expected);
         };
         check(None, &[], Some(["ServiceNotFound", r#"service/s in "n" is not present"#]));
         let other = Some(["ServicePortError", r#"service/s in "n" is not listening on port 443"#]);
@@ -128,12 +128,12 @@ mod tests {
     fn the_time_is_that_of_the_last_change() {
         let [first, second, third] = [1, 2, 3].map(|minute| Timestamp::from_second(minute * 60).expect("a time"));
         let failed = |message: &str| Finding::failed("MissingEndpoints", message.to_owned());
-        let told = tell(&json!({}), &failed("a"), first);
-        let again = tell(&told, &failed("b"), second);
+        let told = with_condition(&json!({}), &failed("a"), first);
+        let again = with_condition(&told, &failed("b"), second);
         let time = |object: &Value| object["status"]["conditions"][0]["lastTransitionTime"].clone();
         assert_eq!(time(&again), time(&told));
-        assert!(is_told(&again, &failed("b")) && !is_told(&again, &failed("a")) && !is_available(&again));
-        let passed = tell(&again, &Finding::passed(), third);
+        assert!(has_condition(&again, &failed("b")) && !has_condition(&again, &failed("a")) && !is_available(&again));
+        let passed = with_condition(&again, &Finding::passed(), third);
         assert!(is_available(&passed) && time(&passed) == "1970-01-01T00:03:00Z", "{passed}");
     }
 }

@@ -54,7 +54,7 @@ pub fn resources(list: &Value, group: &str, version: &str) -> Vec<Value> {
 
 /// Returns the resources of a group version in an APIGroupDiscoveryList, unless it is missing or stale.
 pub(super) fn aggregated_resources(list: &Value, group: &str, version: &str) -> Option<Vec<Value>> {
-    let item = list["items"].as_array()?.iter().find(|item| Form::Aggregated.name(item) == group)?;
+    let item = list["items"].as_array()?.iter().find(|item| DiscoveryFormat::Aggregated.name(item) == group)?;
     let entry = item["versions"].as_array()?.iter().find(|entry| entry["version"] == version)?;
     if entry["freshness"] == "Stale" {
         return None;
@@ -97,14 +97,14 @@ fn describe(entry: &mut Map<String, Value>, listed: &Value, kind: Value) {
 
 /// The two forms in which groups are listed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Form {
+pub enum DiscoveryFormat {
     /// APIGroup
     Plain,
     /// APIGroupDiscovery
     Aggregated,
 }
 
-impl Form {
+impl DiscoveryFormat {
     fn name(self, group: &Value) -> &str {
         let name = match self {
             Self::Plain => &group["name"],
@@ -138,7 +138,7 @@ impl Form {
 }
 
 /// Adds the aggregated APIs to a list of groups, and sorts all groups by priority.
-pub fn merge(groups: &mut Vec<Value>, form: Form, versions: &Versions) {
+pub fn merge(groups: &mut Vec<Value>, form: DiscoveryFormat, versions: &Versions) {
     for remote in versions.remotes().filter(|remote| !remote.group.is_empty()) {
         let at = groups.iter().position(|group| form.name(group) == remote.group).unwrap_or_else(|| {
             groups.push(form.group(&remote.group));
@@ -156,7 +156,7 @@ pub fn merge(groups: &mut Vec<Value>, form: Form, versions: &Versions) {
             let version = version["version"].as_str().unwrap_or_default();
             (Reverse((versions.priority(&name, version).version, age(version))), version.to_owned())
         });
-        if form == Form::Plain {
+        if form == DiscoveryFormat::Plain {
             group["preferredVersion"] = group["versions"][0].clone();
         }
     }
@@ -203,7 +203,7 @@ mod tests {
         let versions = Versions::of(objects.iter().map(|object| (object, false)), &Versions::default(), None);
         let own = |group: &str| json!({"name": group, "versions": [{"groupVersion": format!("{group}/v1"), "version": "v1"}]});
         let mut groups = vec![own("a.io"), own("apps")];
-        merge(&mut groups, Form::Plain, &versions);
+        merge(&mut groups, DiscoveryFormat::Plain, &versions);
         let listed: Vec<String> = groups
             .iter()
             .map(|group| {
@@ -215,7 +215,7 @@ mod tests {
             .collect();
         assert_eq!(listed, [r#""apps" "v1" null"#, r#""m.io" "v1" null"#, r#""a.io" "v2" "v1""#]);
         let mut groups = Vec::new();
-        merge(&mut groups, Form::Aggregated, &versions);
+        merge(&mut groups, DiscoveryFormat::Aggregated, &versions);
         assert_eq!(groups[0]["versions"], json!([{"version": "v1", "freshness": "Stale"}]));
     }
 
@@ -253,6 +253,6 @@ mod tests {
     #[test]
     fn an_available_version_is_stale_until_its_resources_are_known() {
         let remote = Remote::new(&service("m.io", "v1", 100, false), true, None).expect("it has a Service");
-        assert_eq!(Form::Aggregated.version(&remote)["freshness"], "Stale");
+        assert_eq!(DiscoveryFormat::Aggregated.version(&remote)["freshness"], "Stale");
     }
 }

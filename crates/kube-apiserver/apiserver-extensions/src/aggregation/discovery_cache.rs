@@ -4,12 +4,12 @@ use std::sync::{Arc, OnceLock, Weak};
 
 use api::table::Table;
 use apiserver_model::catalog::Catalog;
-use apiserver_model::catalog::documents::{Document, are_the_same};
+use apiserver_model::catalog::documents::{Document, same_pointers};
 use schema::discovery;
 use serde_json::Value;
 
 use super::peer_resources::PeerResources;
-use super::{Form, RemoteState, Versions};
+use super::{DiscoveryFormat, RemoteState, Versions};
 
 /// Discovery documents, valid until the catalog, an APIService or the state of its server changes.
 #[derive(Default)]
@@ -41,13 +41,13 @@ impl Discovery {
                 self.peers.merge_into(&mut list["items"]);
             }
             if scope != Scope::Core {
-                self.merge(&mut list["items"], Form::Aggregated);
+                self.merge(&mut list["items"], DiscoveryFormat::Aggregated);
             }
             Document::json(&list)
         })
     }
 
-    fn merge(&self, groups: &mut Value, form: Form) {
+    fn merge(&self, groups: &mut Value, form: DiscoveryFormat) {
         if let Some(groups) = groups.as_array_mut() {
             super::merge(groups, form, &self.versions);
         }
@@ -57,7 +57,7 @@ impl Discovery {
     pub fn groups(&self, table: &Table) -> &Value {
         self.groups.get_or_init(|| {
             let mut list = discovery::groups(table);
-            self.merge(&mut list["groups"], Form::Plain);
+            self.merge(&mut list["groups"], DiscoveryFormat::Plain);
             list
         })
     }
@@ -73,7 +73,7 @@ impl super::Aggregated {
         if !known.catalog.ptr_eq(&catalog)
             || !Arc::ptr_eq(&known.versions, &versions)
             || !Arc::ptr_eq(&known.peers, &peers)
-            || !are_the_same(&known.others, &others)
+            || !same_pointers(&known.others, &others)
         {
             *known = Arc::new(Discovery { catalog, versions, others, peers, ..Discovery::default() });
         }

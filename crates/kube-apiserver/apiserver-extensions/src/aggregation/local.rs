@@ -112,7 +112,7 @@ pub fn corrected(old: &Value, wanted: &Value) -> Value {
 }
 
 /// Returns whether a local APIService lacks the `Local` condition, as one that used to be remote does.
-pub fn is_mistold(service: &APIService) -> bool {
+pub fn lacks_local_condition(service: &APIService) -> bool {
     let is_local = service.spec.as_ref().is_some_and(|spec| spec.service.is_none());
     let conditions = service.status.iter().flat_map(|status| status.conditions.iter().flatten());
     is_local && !conditions.into_iter().any(|condition| condition.reason.as_deref() == Some("Local"))

@@ -35,7 +35,7 @@ use self::local::{Step, Wanted};
 use self::remote::Remote;
 use crate::crd::{self, CrdSummaries};
 
-pub use self::discovery::{Form, merge, merge_index};
+pub use self::discovery::{DiscoveryFormat, merge, merge_index};
 pub use self::proxy::forward;
 pub use self::remote::RemoteState;
 pub use self::versions::{Aggregated, Versions};
@@ -67,7 +67,7 @@ pub async fn keep(api: Arc<dyn AggregationContext>, stop: CancellationToken) {
     let mut keeper = Controller {
         api,
         builtin,
-        synopses: CrdSummaries::default(),
+        summaries: CrdSummaries::default(),
         custom: Wanted::new(),
         services: ApiServices::default(),
         services_revision: None,
@@ -108,7 +108,7 @@ pub async fn wait_registered(api: &dyn AggregationContext) {
 struct Controller {
     api: Arc<dyn AggregationContext>,
     builtin: Wanted,
-    synopses: CrdSummaries,
+    summaries: CrdSummaries,
     /// The APIServices that the CRDs need.
     custom: Wanted,
     services: ApiServices,
@@ -132,8 +132,8 @@ impl Controller {
             self.follow();
             self.is_settled = false;
         }
-        if !self.synopses.update(self.api.cached(crd::PATH).handles()).is_empty() {
-            let served = local::served(self.synopses.iter().map(|(_, definition)| definition));
+        if !self.summaries.update(self.api.cached(crd::PATH).handles()).is_empty() {
+            let served = local::served(self.summaries.iter().map(|(_, definition)| definition));
             self.is_settled &= !local::update_custom(&mut self.custom, &served);
         }
         if self.is_settled {
@@ -152,7 +152,7 @@ impl Controller {
             outcome = outcome.and(futures::future::join_all(writes).await.into_iter().collect());
         }
         outcome?;
-        for service in there.iter().filter(|service| local::is_mistold(service)) {
+        for service in there.iter().filter(|service| local::lacks_local_condition(service)) {
             let name = service.metadata.name.as_deref().unwrap_or_default();
             let conditions = json!([api_service::local(Timestamp::now())]);
             loopback::change(&*self.api, kind, "", name, Rules::Status, &|old| {

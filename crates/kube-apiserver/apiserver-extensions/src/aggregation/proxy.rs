@@ -59,7 +59,7 @@ pub async fn forward(
 pub(super) async fn relay(backend: &Backend, places: &[Destination], request: &mut Request) -> Result<Reply, ApiError> {
     identity::put(&mut request.headers, &request.user)?;
     request.headers.insert("audit-id", request.audit_id.clone());
-    let answered = pass_on(backend, places, request).await;
+    let answered = send_with_retries(backend, places, request).await;
     let mut reply = match answered {
         // Reject redirects, because clients would follow them with their credentials.
         Ok(reply) if redirects(&reply) => {
@@ -67,7 +67,7 @@ pub(super) async fn relay(backend: &Backend, places: &[Destination], request: &m
         }
         Ok(reply) => reply,
         Err(error) if error.code() == 500 => {
-            return Ok(unavailable(&proxy::unreached(error).to_string()));
+            return Ok(unavailable(&proxy::to_unavailable(error).to_string()));
         }
         Err(error) => return Err(error),
     };
@@ -77,7 +77,11 @@ pub(super) async fn relay(backend: &Backend, places: &[Destination], request: &m
 }
 
 /// Sends the request. An endpoint may just have gone away, so reads are retried on the next one.
-async fn pass_on(backend: &Backend, places: &[Destination], request: &mut Request) -> Result<Reply, ApiError> {
+async fn send_with_retries(
+    backend: &Backend,
+    places: &[Destination],
+    request: &mut Request,
+) -> Result<Reply, ApiError> {
     let path = request.uri.path_and_query().map_or("/", |path| path.as_str()).to_owned();
     let (last, others) = places.split_last().expect("a service without endpoints is an error");
     if request.headers.contains_key(header::UPGRADE) {

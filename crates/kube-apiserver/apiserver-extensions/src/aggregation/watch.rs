@@ -41,18 +41,18 @@ pub async fn run(api: Arc<dyn AggregationContext>, remote: Arc<Remote>) {
     loop {
         services.borrow_and_update();
         slices.borrow_and_update();
-        let ground = ground(&*api, &remote);
+        let check_endpoints = check_endpoints(&*api, &remote);
         // Changes of other Services wake this task too.
-        if last.as_ref() != Some(&ground) || Instant::now() >= due {
-            let (finding, has_answered) = match &ground.0 {
-                Some(obstacle) => (silent(&remote, obstacle.clone()), false),
+        if last.as_ref() != Some(&check_endpoints) || Instant::now() >= due {
+            let (finding, has_answered) = match &check_endpoints.0 {
+                Some(service_failure) => (silent(&remote, service_failure.clone()), false),
                 None => ask(&*api, &remote).await,
             };
-            let pause = if has_answered || ground.0.is_some() { INTERVAL } else { retry };
+            let pause = if has_answered || check_endpoints.0.is_some() { INTERVAL } else { retry };
             retry = if has_answered { RETRY } else { (retry * 2).min(INTERVAL) };
             due = Instant::now() + pause;
-            last = Some(ground);
-            if let Err(error) = tell(&*api, &remote, &finding).await {
+            last = Some(check_endpoints);
+            if let Err(error) = with_condition(&*api, &remote, &finding).await {
                 tracing::warn!(name = remote.name, %error, "failed to update the Available condition of APIService");
                 due = Instant::now() + RETRY;
             }
@@ -69,12 +69,12 @@ pub async fn run(api: Arc<dyn AggregationContext>, remote: Arc<Remote>) {
 }
 
 /// Returns why the Service cannot be reached, if it cannot, and its endpoints.
-fn ground(api: &dyn AggregationContext, remote: &Remote) -> (Option<Finding>, Vec<ServiceAddress>) {
+fn check_endpoints(api: &dyn AggregationContext, remote: &Remote) -> (Option<Finding>, Vec<ServiceAddress>) {
     let of = &remote.service;
     let service = api.cached("services/specs").get(&format!("{}/{}", of.namespace, of.name)).map(|entry| entry.value());
     let slices = service_resolver::slices(api, &of.namespace, &of.name);
     let ready = service_resolver::ready(api, &of.namespace, &of.name, &of.port.to_string()).unwrap_or_default();
-    (availability::obstacle(of, service.as_ref(), &slices), ready)
+    (availability::service_failure(of, service.as_ref(), &slices), ready)
 }
 
 fn silent(remote: &Remote, finding: Finding) -> Finding {
@@ -225,9 +225,9 @@ async fn get(
     Ok((head.status, body.to_bytes()))
 }
 
-async fn tell(api: &dyn AggregationContext, remote: &Remote, finding: &Finding) -> Result<(), api::ApiError> {
+async fn with_condition(api: &dyn AggregationContext, remote: &Remote, finding: &Finding) -> Result<(), api::ApiError> {
     let object = api.cached(PATH).get(&remote.name).map(|entry| entry.value());
-    if object.is_none_or(|object| availability::is_told(&object, finding)) {
+    if object.is_none_or(|object| availability::has_condition(&object, finding)) {
         return Ok(());
     }
     if !finding.available {
@@ -235,5 +235,6 @@ async fn tell(api: &dyn AggregationContext, remote: &Remote, finding: &Finding) 
     }
     let kind = api.kind(GROUP, "v1", PLURAL);
     let now = Timestamp::now();
-    loopback::change(api, kind, "", &remote.name, Rules::Status, &|old| availability::tell(old, finding, now)).await
+    loopback::change(api, kind, "", &remote.name, Rules::Status, &|old| availability::with_condition(old, finding, now))
+        .await
 }

@@ -75,17 +75,17 @@ async fn empty(
         // The CRD may have changed meanwhile, which replaces its cache.
         let Some(cache) = api.caches().custom(&defined.stored.storage_path) else { return Ok(()) };
         let (kind, mut changed) = (cache.kind.clone(), cache.subscribe());
-        if !is_there(api, definition) {
+        if !still_exists(api, definition) {
             return Ok(());
         }
         close(api, &kind);
         // This includes creates that were accepted just before the CRD began terminating.
         api.caches().fresh().await?;
-        let left = cache.whole("")?;
+        let left = cache.in_namespace_checked("")?;
         if cache.is_retired() {
             continue;
         }
-        if left.is_empty() || !is_there(api, definition) {
+        if left.is_empty() || !still_exists(api, definition) {
             return Ok(());
         }
         for entry in left.iter().filter(|entry| !is_deleting(entry)) {
@@ -105,7 +105,7 @@ async fn empty(
 
 /// Returns whether this CRD still exists. Another server may have finished first, and the objects may belong to a new
 /// CRD of the same name.
-fn is_there(api: &dyn CrdContext, CustomResourceDefinition { metadata, .. }: &CustomResourceDefinition) -> bool {
+fn still_exists(api: &dyn CrdContext, CustomResourceDefinition { metadata, .. }: &CustomResourceDefinition) -> bool {
     let known = metadata.name.as_ref().and_then(|name| api.cached(PATH).get(name));
     known.is_some_and(|known| *known.uid == *metadata.uid.as_deref().unwrap_or_default())
 }

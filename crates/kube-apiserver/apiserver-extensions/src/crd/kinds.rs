@@ -70,7 +70,7 @@ impl CrdKinds {
                 made(&schemaless(version))
             })?);
         }
-        Kind::introduce(&[&served[..], &unserved].concat());
+        Kind::link_versions(&[&served[..], &unserved].concat());
         Ok(Self { stored, served, unserved, faults })
     }
 }

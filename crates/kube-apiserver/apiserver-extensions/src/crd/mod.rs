@@ -17,7 +17,7 @@ use api::k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::Cus
 use apiserver_model::blocking;
 use apiserver_model::catalog::{Catalog, Kind};
 use apiserver_rest::write::crd::{GROUP, PLURAL};
-use apiserver_rest::write::update::{Owns, Rules, Target};
+use apiserver_rest::write::update::{Ownership, Rules, Target};
 use apiserver_rest::write::{WriteContext, loopback};
 use apiserver_storage::cache::Handle;
 use daemon::CancellationToken;
@@ -54,7 +54,7 @@ pub async fn keep(api: Arc<dyn CrdContext>, served: oneshot::Sender<()>, stop: C
     let mut changed = api.cached(PATH).subscribe();
     let mut keeper = Controller {
         api,
-        synopses: CrdSummaries::default(),
+        summaries: CrdSummaries::default(),
         groups: BTreeMap::new(),
         pending: BTreeSet::new(),
         is_published: false,
@@ -64,7 +64,7 @@ pub async fn keep(api: Arc<dyn CrdContext>, served: oneshot::Sender<()>, stop: C
     loop {
         changed.borrow_and_update();
         let settled = keeper.settle().await;
-        if let Some(served) = served.take_if(|_| keeper.api.knows_customs()) {
+        if let Some(served) = served.take_if(|_| keeper.api.has_loaded_crds()) {
             // The receiver is gone if the server is stopping.
             let _ = served.send(());
         }
@@ -81,7 +81,7 @@ pub async fn keep(api: Arc<dyn CrdContext>, served: oneshot::Sender<()>, stop: C
 
 struct Controller {
     api: Arc<dyn CrdContext>,
-    synopses: CrdSummaries,
+    summaries: CrdSummaries,
     /// By name. The CRDs of different groups do not affect each other.
     groups: BTreeMap<String, Group>,
     /// The groups that have changed since they were last reconciled without an error.
@@ -115,9 +115,9 @@ struct Plan {
 impl Controller {
     async fn settle(&mut self) -> Result<(), ApiError> {
         let revision = self.api.cached(PATH).revision();
-        self.pending.extend(self.synopses.update(self.api.cached(PATH).handles()));
+        self.pending.extend(self.summaries.update(self.api.cached(PATH).handles()));
         let (now, mut plans) = (Timestamp::now(), Vec::new());
-        for (name, members) in self.synopses.in_groups(&self.pending) {
+        for (name, members) in self.summaries.in_groups(&self.pending) {
             let plan = self.groups.entry(name.clone()).or_default().plan(&*self.api, members, now);
             self.is_published &= !plan.has_other_kinds;
             plans.push((name, plan));
@@ -151,7 +151,7 @@ impl Controller {
     /// Loads the caches first, so that a kind enters the catalog only once its objects can be read. The catalog follows
     /// immediately, so that a client that has read an object with a new schema also writes it with that schema.
     async fn publish(&mut self) -> Result<(), ApiError> {
-        if self.is_published && self.api.knows_customs() {
+        if self.is_published && self.api.has_loaded_crds() {
             return Ok(());
         }
         let kinds: Vec<Arc<Kind>> = self.groups.values().flat_map(|group| &group.served).cloned().collect();
@@ -202,7 +202,7 @@ impl Group {
             let mut whole = None;
             let violations = checked.remove(&generation).unwrap_or_else(|| {
                 whole = decode(entry);
-                whole.as_ref().and_then(|whole| blocking::apart(|| structural::violations(&whole.spec)))
+                whole.as_ref().and_then(|whole| blocking::run_blocking(|| structural::violations(&whole.spec)))
             });
             if structural::update(definition.status.get_or_insert_default(), violations.as_deref(), now) || has_plan {
                 changed.push((at, seen));
@@ -246,11 +246,11 @@ impl Group {
         }
         let name = definition.metadata.name.as_deref().unwrap_or_default();
         let whole = CustomResourceDefinition { status: definition.status.clone(), ..whole()? };
-        match blocking::apart(|| CrdKinds::deferred(&whole)) {
+        match blocking::run_blocking(|| CrdKinds::deferred(&whole)) {
             Ok(defined) => {
                 // kubectl reads OpenAPI before it creates the first object. A start does not wait for this.
-                if api.knows_customs() {
-                    blocking::apart(|| defined.served.iter().for_each(|kind| kind.prepare_openapi()));
+                if api.has_loaded_crds() {
+                    blocking::run_blocking(|| defined.served.iter().for_each(|kind| kind.prepare_openapi()));
                 }
                 for error in &defined.faults {
                     tracing::error!(
@@ -319,7 +319,7 @@ async fn change(
         subresource,
         rules,
         conditional: false,
-        owns: Owns::Changes,
+        owns: Ownership::Changes,
     };
     let is_meant = |old: &Value| api::meta::uid(old) == definition.metadata.uid.as_deref().unwrap_or_default();
     let mutate = |old: &Value| Ok(if is_meant(old) { mutate(old) } else { old.clone() });

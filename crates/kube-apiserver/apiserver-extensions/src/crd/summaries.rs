@@ -1,7 +1,6 @@
 //! All CRDs without their schemas, which are nearly all of their bytes. Each is decoded once for each of its revisions.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use api::k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
 use apiserver_storage::cache::{Entry, Handle};
@@ -82,6 +81,8 @@ fn summarize(entry: &Entry) -> Option<Box<CustomResourceDefinition>> {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use apiserver_model::catalog::Catalog;
     use apiserver_model::object::{self, EventType};
     use apiserver_rest::write::crd::{GROUP, PLURAL};
@@ -105,10 +106,10 @@ mod tests {
 
     #[test]
     fn a_revision_is_decoded_once() {
-        let mut synopses = CrdSummaries::default();
+        let mut summaries = CrdSummaries::default();
         let mut spec = |entry: Arc<Entry>| {
-            synopses.update(vec![entry.into()]);
-            synopses.iter().next().expect("one CRD").1.spec.clone()
+            summaries.update(vec![entry.into()]);
+            summaries.iter().next().expect("one CRD").1.spec.clone()
         };
         assert_eq!(spec(entry(1, "first")).versions[0].schema, None);
         assert_eq!(spec(entry(1, "not looked at")).group, "first");

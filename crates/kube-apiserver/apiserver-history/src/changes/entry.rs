@@ -136,7 +136,7 @@ impl<'a> StoredChange<'a> {
 
     fn tracked(&self, object: Value) -> Value {
         let mut object = self.kind.served(object);
-        content::strip(&mut object, content::omits_status(self.kind.kept_as()));
+        content::strip(&mut object, content::omits_status(self.kind.storage_kind()));
         object
     }
 }

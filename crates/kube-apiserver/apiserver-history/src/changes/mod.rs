@@ -46,7 +46,7 @@ pub async fn read(
     let shows_controllers = request.query.truthy("controllers");
     let [excluded, namespaces] = ["exclude", "inNamespace"].map(|name| BTreeSet::from_iter(request.query.all(name)));
 
-    listers.check_customs()?;
+    listers.check_crds_loaded()?;
     let _permit = recorder.reads.acquire().await.map_err(ApiError::internal)?;
     let revision = listers.caches().fresh().await?;
     let is_flushed = recorder.flush(listers, &|c| namespace.is_empty() || c.event.entry.namespace() == namespace).await;
@@ -69,7 +69,7 @@ pub async fn read(
     if !is_flushed {
         warnings.insert("the latest changes could not be stored; see the API server log");
     }
-    Ok(blocking::apart(|| {
+    Ok(blocking::run_blocking(|| {
         let (mut entries, mut bytes) = (Vec::new(), 0);
         for (revision, entry) in entry::entries(changes.values().rev(), shows_controllers) {
             if entries.len() == limit || bytes > MAX_RESPONSE_BYTES {

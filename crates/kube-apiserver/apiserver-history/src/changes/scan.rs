@@ -89,7 +89,7 @@ pub async fn read<'a>(
             Err(Error::Open { .. }) => None,
             Err(error) => return Err(error),
         };
-        let decoded = blocking::apart(|| {
+        let decoded = blocking::run_blocking(|| {
             let plain = segment::inflate(&segment?)?;
             // Author records come last, and decide whether the others are needed.
             for record in segment::records(&plain, |_| true)?.into_iter().rev() {

@@ -21,7 +21,7 @@ const MAX_REVIEW: usize = 1 << 20;
 pub struct Converter {
     endpoint: Endpoint,
     /// The ConversionReview version that both sides support.
-    speaks: String,
+    review_version: String,
 }
 
 impl Converter {
@@ -31,10 +31,10 @@ impl Converter {
         let Some(webhook) = conversion.map(|conversion| conversion.webhook.as_ref()) else { return Ok(None) };
         let webhook = webhook.ok_or("spec.conversion.webhook is not set")?;
         let known = webhook.conversion_review_versions.iter().find(|version| matches!(&***version, "v1" | "v1beta1"));
-        let speaks = known.ok_or("conversionReviewVersions lists no supported version")?;
+        let review_version = known.ok_or("conversionReviewVersions lists no supported version")?;
         let config = serde_json::to_value(&webhook.client_config).map_err(|error| error.to_string())?;
         let endpoint = Endpoint::new(&config).map_err(|error| error.to_string())?;
-        Ok(Some(Self { endpoint, speaks: format!("apiextensions.k8s.io/{speaks}") }))
+        Ok(Some(Self { endpoint, review_version: format!("apiextensions.k8s.io/{review_version}") }))
     }
 
     /// Converts objects to the version of `row`. There must be at least one, and all must be of its kind in other
@@ -49,7 +49,7 @@ impl Converter {
             let mut converted = Vec::with_capacity(objects.len());
             while converted.len() < objects.len() {
                 let left = &objects[converted.len()..];
-                let texts = together(left);
+                let texts = encode_batch(left);
                 let sent = &left[..texts.len()];
                 converted.extend(self.ask(api, row, sent, &texts).await.map_err(|failure| failure.of(&sent[0]))?);
             }
@@ -65,13 +65,13 @@ impl Converter {
         texts: &[String],
     ) -> Result<Vec<Value>, Failure> {
         let uid = uuid::Uuid::new_v4().to_string();
-        let (speaks, wanted, objects) = (&self.speaks, row.api_version(), texts.join(","));
+        let (review_version, wanted, objects) = (&self.review_version, row.api_version(), texts.join(","));
         let review = format!(
-            r#"{{"kind":"ConversionReview","apiVersion":"{speaks}","request":{{"uid":"{uid}","desiredAPIVersion":"{wanted}","objects":[{objects}]}}}}"#
+            r#"{{"kind":"ConversionReview","apiVersion":"{review_version}","request":{{"uid":"{uid}","desiredAPIVersion":"{wanted}","objects":[{objects}]}}}}"#
         );
         let answer = self.endpoint.post(api, &Users::default(), review.into_bytes(), TIMEOUT, None).await;
         let answer = answer.map_err(|error| Failure::Failed(error.to_string()))?;
-        let converted = read(&answer, speaks, &uid).map_err(Failure::Failed)?;
+        let converted = read(&answer, review_version, &uid).map_err(Failure::Failed)?;
         if converted.len() != sent.len() {
             return Err(Failure::Returned(format!("{} objects, expected {}", converted.len(), sent.len())));
         }
@@ -102,7 +102,7 @@ impl Failure {
 }
 
 /// Encodes as many leading objects as fit into one review, and at least one.
-fn together(objects: &[Value]) -> Vec<String> {
+fn encode_batch(objects: &[Value]) -> Vec<String> {
     let mut size = 0;
     let fits = |text: &String| {
         let first = size == 0;
@@ -129,17 +129,17 @@ struct Response {
 }
 
 /// Validates the response to the request `uid`, and returns its objects.
-fn read(answer: &[u8], speaks: &str, uid: &str) -> Result<Vec<Value>, String> {
+fn read(answer: &[u8], review_version: &str, uid: &str) -> Result<Vec<Value>, String> {
     let review: Review = serde_json::from_slice(answer).map_err(|error| error.to_string())?;
-    if (&*review.api_version, &*review.kind) != (speaks, "ConversionReview") {
+    if (&*review.api_version, &*review.kind) != (review_version, "ConversionReview") {
         let Review { api_version, kind, .. } = review;
         return Err(format!(
-            "expected webhook response of {speaks}, Kind=ConversionReview, got {api_version}, Kind={kind}"
+            "expected webhook response of {review_version}, Kind=ConversionReview, got {api_version}, Kind={kind}"
         ));
     }
     let response = review.response.ok_or("no response provided")?;
     // v1beta1 does not require the UID in the response.
-    if !speaks.ends_with("beta1") && response.uid != uid {
+    if !review_version.ends_with("beta1") && response.uid != uid {
         return Err(format!("expected response.uid={uid:?}, got {:?}", response.uid));
     }
     let status = response.result.status.unwrap_or_default();
@@ -196,9 +196,10 @@ mod tests {
 
     #[test]
     fn answers() {
-        let check = |speaks: &str, response: Value, expected: Result<usize, &str>| {
-            let answer = json!({"apiVersion": speaks, "kind": "ConversionReview", "response": response}).to_string();
-            let found = read(answer.as_bytes(), speaks, "u").map(|objects| objects.len());
+        let check = |review_version: &str, response: Value, expected: Result<usize, &str>| {
+            let answer =
+                json!({"apiVersion": review_version, "kind": "ConversionReview", "response": response}).to_string();
+            let found = read(answer.as_bytes(), review_version, "u").map(|objects| objects.len());
             assert_eq!(found, expected.map_err(str::to_owned), "{answer}");
         };
         let (v1, beta) = ("apiextensions.k8s.io/v1", "apiextensions.k8s.io/v1beta1");
@@ -235,7 +236,7 @@ mod tests {
     #[test]
     fn large_objects_go_apart() {
         let objects = [600 << 10, 300 << 10, 300 << 10, 2 << 20, 1].map(|size| Value::from("x".repeat(size)));
-        assert_eq!([0, 2, 3, 4].map(|at| together(&objects[at..]).len()), [2, 1, 1, 1]);
+        assert_eq!([0, 2, 3, 4].map(|at| encode_batch(&objects[at..]).len()), [2, 1, 1, 1]);
     }
 
     #[test]

@@ -12,34 +12,38 @@ use registry::{Context, Erased};
 use schema::Custom;
 use serde_json::{Error, Value};
 
-use crate::blocking::apart;
+use crate::blocking::run_blocking;
 
 pub struct CustomStrategy {
     custom: Arc<Custom>,
     has_status: bool,
     scale: Option<ScalePaths>,
     /// Set while the CRD is terminating, when no objects may be created.
-    closing: AtomicBool,
+    is_terminating: AtomicBool,
 }
 
 impl CustomStrategy {
     pub fn new(row: &Resource, custom: Arc<Custom>) -> Self {
         let scale = row.custom.as_ref().and_then(|of| of.scale.clone());
-        Self { custom, has_status: row.has(Sub::Status), scale, closing: AtomicBool::new(false) }
+        Self { custom, has_status: row.has(Sub::Status), scale, is_terminating: AtomicBool::new(false) }
     }
 
     pub fn close(&self) {
-        self.closing.store(true, Ordering::Release);
+        self.is_terminating.store(true, Ordering::Release);
     }
 
-    pub fn is_closing(&self) -> bool {
-        self.closing.load(Ordering::Acquire)
+    pub fn is_terminating(&self) -> bool {
+        self.is_terminating.load(Ordering::Acquire)
     }
 
     /// Validates small objects on the async worker, within a small CEL budget, to avoid the cost of `block_in_place`.
     /// After an error or beyond that budget, the full validation decides.
     fn validate(&self, new: &Value, old: Option<&Value>) -> ErrorList {
-        if self.custom.is_quickly_valid(new, old) { ErrorList::new() } else { apart(|| self.custom.validate(new, old)) }
+        if self.custom.is_quickly_valid(new, old) {
+            ErrorList::new()
+        } else {
+            run_blocking(|| self.custom.validate(new, old))
+        }
     }
 
     /// Adds errors for changed fields that the scale subresource reads, whose values must fit into a Scale.
@@ -120,7 +124,7 @@ impl Erased for CustomStrategy {
     fn validate_create(&self, object: &Value, _ctx: &Context) -> Result<ErrorList, Error> {
         let mut object = Cow::Borrowed(object);
         if self.has_status && object.get("status").is_some() {
-            object = Cow::Owned(crate::object::unowned_parts(&object, |part| part != "status"));
+            object = Cow::Owned(crate::object::copy_fields(&object, |part| part != "status"));
         }
         Ok(self.and_scale(self.validate(&object, None), &object, &Value::Null))
     }
@@ -128,7 +132,7 @@ impl Erased for CustomStrategy {
     fn validate_update(&self, new: &Value, old: &Value, ctx: &Context) -> Result<ErrorList, Error> {
         let errors = match ctx.status {
             true if self.custom.is_status_quickly_valid(new, old) => ErrorList::new(),
-            true => apart(|| self.custom.validate_status(new, old)),
+            true => run_blocking(|| self.custom.validate_status(new, old)),
             false => self.validate(new, Some(old)),
         };
         Ok(self.and_scale(errors, new, old))

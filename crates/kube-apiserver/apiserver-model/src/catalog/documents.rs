@@ -14,7 +14,7 @@ use serde_json::Value;
 use super::packed_document::{COMMA, Fragment, PackedDocument};
 use super::packed_schema::PackedSchema;
 use super::{Catalog, Kind};
-use crate::blocking::apart;
+use crate::blocking::run_blocking;
 
 #[derive(Clone, Debug)]
 pub struct Document {
@@ -49,9 +49,9 @@ pub struct Documents {
 #[derive(Clone, Default)]
 struct Shared {
     version: Version,
-    customs: Arc<[Arc<Kind>]>,
+    custom_kinds: Arc<[Arc<Kind>]>,
     /// Shared by successive catalogs.
-    made: Arc<Mutex<Made>>,
+    made: Arc<Mutex<Rendered>>,
 }
 
 /// The OpenAPI v2 document in both of its encodings.
@@ -98,7 +98,7 @@ type Rows = Vec<Arc<Resource>>;
 
 /// Rendered documents with their source rows, so that a changed CRD invalidates only its own.
 #[derive(Default)]
-struct Made {
+struct Rendered {
     /// By path below `/openapi/v3/`.
     v3: HashMap<String, (Rows, PackedDocument)>,
     /// The frame around the fragments of custom resources, by whether one has a scale subresource.
@@ -109,16 +109,16 @@ struct Made {
 /// The rows of a table, divided by their origin.
 struct Sources<'a> {
     builtin: Rows,
-    customs: Vec<&'a Kind>,
+    custom_kinds: Vec<&'a Kind>,
 }
 
 impl Shared {
     fn sources(&self, table: &Table) -> Sources<'_> {
-        let kinds: HashMap<_, _> = self.customs.iter().map(|kind| (Arc::as_ptr(&kind.row), &**kind)).collect();
-        let mut sources = Sources { builtin: Vec::new(), customs: Vec::new() };
+        let kinds: HashMap<_, _> = self.custom_kinds.iter().map(|kind| (Arc::as_ptr(&kind.row), &**kind)).collect();
+        let mut sources = Sources { builtin: Vec::new(), custom_kinds: Vec::new() };
         for row in table.rows() {
             match kinds.get(&Arc::as_ptr(row)) {
-                Some(kind) => sources.customs.push(kind),
+                Some(kind) => sources.custom_kinds.push(kind),
                 None => sources.builtin.push(row.clone()),
             }
         }
@@ -126,8 +126,8 @@ impl Shared {
     }
 
     /// Returns the v3 document of a group version that has only custom resources.
-    fn custom_v3(&self, builtin: &[Arc<Resource>], customs: &[&Kind]) -> PackedDocument {
-        let has_scale = customs.iter().any(|kind| kind.row.has(Sub::Scale));
+    fn custom_v3(&self, builtin: &[Arc<Resource>], custom_kinds: &[&Kind]) -> PackedDocument {
+        let has_scale = custom_kinds.iter().any(|kind| kind.row.has(Sub::Scale));
         let render = || {
             let table = Table::from_shared(builtin.to_vec());
             let frame = Release(&release(self.version)).v3_frame(Schemas::builtin(), &table, has_scale);
@@ -135,16 +135,16 @@ impl Shared {
         };
         let frame = self.made.lock().v3_frames[usize::from(has_scale)].get_or_insert_with(render).clone();
         let mut fragments = vec![&frame[0]];
-        fragments.extend(customs.iter().map(|kind| &kind.v3_fragment()[0]));
+        fragments.extend(custom_kinds.iter().map(|kind| &kind.v3_fragment()[0]));
         fragments.push(&frame[1]);
-        fragments.extend(customs.iter().flat_map(|kind| [&*COMMA, &kind.v3_fragment()[1]]).skip(1));
+        fragments.extend(custom_kinds.iter().flat_map(|kind| [&*COMMA, &kind.v3_fragment()[1]]).skip(1));
         fragments.push(&frame[2]);
         PackedDocument::join(&fragments)
     }
 
     fn builtin_v2(&self, rows: Rows, protobuf: bool) -> Arc<V2Fragment> {
         if let Some((before, fragment)) = &self.made.lock().builtin_v2[usize::from(protobuf)]
-            && are_the_same(before, &rows)
+            && same_pointers(before, &rows)
         {
             return fragment.clone();
         }
@@ -164,8 +164,8 @@ fn described(kind: &Kind) -> Arc<Resource> {
     Arc::new(Resource { custom: Some(Arc::new(custom)), ..Resource::clone(&kind.row) })
 }
 
-fn described_table(builtin: &[Arc<Resource>], customs: &[&Kind]) -> Table {
-    Table::from_shared(builtin.iter().cloned().chain(customs.iter().map(|kind| described(kind))).collect())
+fn described_table(builtin: &[Arc<Resource>], custom_kinds: &[&Kind]) -> Table {
+    Table::from_shared(builtin.iter().cloned().chain(custom_kinds.iter().map(|kind| described(kind))).collect())
 }
 
 fn encoding(protobuf: bool) -> V2Encoding {
@@ -182,22 +182,22 @@ impl Documents {
         Self { openapi_v2: Mutex::new(Arc::new(v2)), packed_v3: OnceLock::new(), shared }
     }
 
-    /// Returns the documents of a catalog that adds `customs`. Frees those of all other custom resources.
-    pub(super) fn with(&self, customs: &[Arc<Kind>]) -> Self {
-        let customs: Arc<[_]> = self.shared.customs.iter().chain(customs).cloned().collect();
+    /// Returns the documents of a catalog that adds `custom_kinds`. Frees those of all other custom resources.
+    pub(super) fn with(&self, custom_kinds: &[Arc<Kind>]) -> Self {
+        let custom_kinds: Arc<[_]> = self.shared.custom_kinds.iter().chain(custom_kinds).cloned().collect();
         let v3 = &mut self.shared.made.lock().v3;
         if !v3.is_empty() {
-            let current: HashSet<_> = customs.iter().map(|kind| Arc::as_ptr(&kind.row)).collect();
+            let current: HashSet<_> = custom_kinds.iter().map(|kind| Arc::as_ptr(&kind.row)).collect();
             let is_current = |row: &Arc<Resource>| row.custom.is_none() || current.contains(&Arc::as_ptr(row));
             v3.retain(|_, (rows, _)| rows.iter().all(is_current));
         }
-        Self::from_shared(Shared { customs, ..self.shared.clone() })
+        Self::from_shared(Shared { custom_kinds, ..self.shared.clone() })
     }
 
     /// Returns the OpenAPI v2 documents, merged with `others` from aggregated APIs.
     pub fn openapi_v2(&self, others: Vec<Arc<openapi::AggregatedSpec>>) -> Arc<OpenApiV2> {
         let mut known = self.openapi_v2.lock();
-        if !are_the_same(&known.others, &others) {
+        if !same_pointers(&known.others, &others) {
             *known = Arc::new(OpenApiV2 { shared: self.shared.clone(), others, ..OpenApiV2::default() });
         }
         known.clone()
@@ -206,14 +206,16 @@ impl Documents {
     /// Returns the OpenAPI v3 index and the documents by path, generating them on first use.
     pub fn packed_v3(&self, catalog: &Catalog) -> &(Document, HashMap<String, PackedDocument>) {
         once(&self.packed_v3, || {
-            let Sources { builtin, customs } = self.shared.sources(&catalog.table);
+            let Sources { builtin, custom_kinds } = self.shared.sources(&catalog.table);
             let mut versions: BTreeMap<(&str, &str), Vec<&Kind>> =
                 builtin.iter().map(|row| ((&*row.group, &*row.version), Vec::new())).collect();
-            for kind in customs {
+            for kind in custom_kinds {
                 versions.entry((&kind.row.group, &kind.row.version)).or_default().push(kind);
             }
-            let mut all: HashMap<String, PackedDocument> =
-                versions.iter().map(|(version, customs)| self.of(catalog, *version, &builtin, customs)).collect();
+            let mut all: HashMap<String, PackedDocument> = versions
+                .iter()
+                .map(|(version, custom_kinds)| self.of(catalog, *version, &builtin, custom_kinds))
+                .collect();
             let release = release(catalog.features.version());
             let make =
                 || (Vec::new(), PackedDocument::new(&Release(&release).v3_version(Schemas::builtin(), &catalog.table)));
@@ -224,26 +226,26 @@ impl Documents {
         })
     }
 
-    /// Returns the path and the v3 document of a group version, which has these `customs`.
+    /// Returns the path and the v3 document of a group version, which has these `custom_kinds`.
     fn of(
         &self,
         catalog: &Catalog,
         (group, version): (&str, &str),
         builtin: &[Arc<Resource>],
-        customs: &[&Kind],
+        custom_kinds: &[&Kind],
     ) -> (String, PackedDocument) {
         let own = builtin.iter().filter(|row| row.group == group && row.version == version);
-        let rows: Rows = own.chain(customs.iter().map(|kind| &kind.row)).cloned().collect();
+        let rows: Rows = own.chain(custom_kinds.iter().map(|kind| &kind.row)).cloned().collect();
         let path = openapi::document_path(group, version);
-        if rows.len() == customs.len() {
-            return (path, self.shared.custom_v3(builtin, customs));
+        if rows.len() == custom_kinds.len() {
+            return (path, self.shared.custom_v3(builtin, custom_kinds));
         }
         if let Some((before, document)) = self.shared.made.lock().v3.get(&path)
-            && are_the_same(before, &rows)
+            && same_pointers(before, &rows)
         {
             return (path, document.clone());
         }
-        let (release, table) = (release(catalog.features.version()), described_table(builtin, customs));
+        let (release, table) = (release(catalog.features.version()), described_table(builtin, custom_kinds));
         let document = PackedDocument::new(&Release(&release).v3(Schemas::builtin(), &table, group, version));
         self.shared.made.lock().v3.insert(path.clone(), (rows, document.clone()));
         (path, document)
@@ -255,14 +257,14 @@ fn release(version: Version) -> String {
 }
 
 /// Compares two slices by pointer identity.
-pub fn are_the_same<T>(some: &[Arc<T>], others: &[Arc<T>]) -> bool {
+pub fn same_pointers<T>(some: &[Arc<T>], others: &[Arc<T>]) -> bool {
     some.iter().map(Arc::as_ptr).eq(others.iter().map(Arc::as_ptr))
 }
 
 /// Returns a document, generating it on first use. Both generating and waiting for it are slow, so they leave the async
 /// worker.
 fn once<T>(document: &OnceLock<T>, make: impl FnOnce() -> T) -> &T {
-    document.get().unwrap_or_else(|| apart(|| document.get_or_init(make)))
+    document.get().unwrap_or_else(|| run_blocking(|| document.get_or_init(make)))
 }
 
 impl OpenApiV2 {
@@ -270,12 +272,13 @@ impl OpenApiV2 {
     pub fn pieces(&self, table: &Table, protobuf: bool) -> &V2Pieces {
         let (at, encoding) = (usize::from(protobuf), encoding(protobuf));
         once(&self.pieces[at], || {
-            let Sources { builtin, customs } = self.shared.sources(table);
+            let Sources { builtin, custom_kinds } = self.shared.sources(table);
             let builtin = self.shared.builtin_v2(builtin, protobuf);
             let render = |kind| V2Fragment::of_custom(encoding, Schemas::builtin(), &described(kind));
-            let customs = customs.into_iter().rev().map(|kind| kind.documents.v2[at].get_or_init(|| render(kind)));
+            let custom_kinds =
+                custom_kinds.into_iter().rev().map(|kind| kind.documents.v2[at].get_or_init(|| render(kind)));
             let others: Vec<_> = self.others.iter().map(|other| V2Fragment::of_aggregated(encoding, other)).collect();
-            let fragments: Vec<_> = std::iter::once(&*builtin).chain(customs).chain(&others).collect();
+            let fragments: Vec<_> = std::iter::once(&*builtin).chain(custom_kinds).chain(&others).collect();
             Release(&release(self.shared.version)).v2_pieces(encoding, &fragments)
         })
     }

@@ -26,8 +26,8 @@ use self::default_strategy::DefaultStrategy;
 use self::documents::{CustomDocuments, Documents};
 use self::packed_schema::PackedSchema;
 use self::reset_fields::ResetFields;
-use crate::form::Form;
 use crate::object;
+use crate::object_schema::ObjectSchema;
 
 pub struct Kind {
     pub row: Arc<Resource>,
@@ -69,7 +69,7 @@ impl Deref for Strategy {
 
 impl Kind {
     /// Links the versions of one kind to each other, unless they are linked already.
-    pub fn introduce(versions: &[Arc<Kind>]) {
+    pub fn link_versions(versions: &[Arc<Kind>]) {
         let all: Vec<Weak<Kind>> = versions.iter().map(Arc::downgrade).collect();
         versions.iter().for_each(|kind| drop(kind.siblings.set(all.clone())));
     }
@@ -86,7 +86,7 @@ pub enum VersionConversion {
     /// Only `apiVersion` differs.
     Renamed,
     /// The conversion webhook converts the object before any other code sees it.
-    Asked,
+    Webhook,
 }
 
 impl Kind {
@@ -103,7 +103,7 @@ impl Kind {
         let storage_path = storage_path(&row.group, &row.plural);
         let schemas = Schemas::builtin();
         let node = schemas.kind(&row.group, &row.version, &row.kind);
-        let message = node.filter(|node| protobuf::has_form(node)).cloned();
+        let message = node.filter(|node| protobuf::has_message(node)).cloned();
         Self {
             row: row.clone(),
             strategy,
@@ -126,7 +126,7 @@ impl Kind {
         kept: Option<Arc<Kind>>,
         converter: Option<Arc<Converter>>,
     ) -> Self {
-        let turn = || if converter.is_some() { VersionConversion::Asked } else { VersionConversion::Renamed };
+        let turn = || if converter.is_some() { VersionConversion::Webhook } else { VersionConversion::Renamed };
         Self {
             storage_path: storage_path_of_custom(&row.group, &row.plural),
             resets: ResetFields::of(&row),
@@ -149,10 +149,10 @@ impl Kind {
     }
 
     /// Returns the schema with which request bodies are decoded.
-    pub fn form(&self) -> Form<'_> {
+    pub fn object_schema(&self) -> ObjectSchema<'_> {
         match &self.custom {
-            Some(custom) => Form::custom(&self.row, custom),
-            None => Form::builtin(&self.row),
+            Some(custom) => ObjectSchema::custom(&self.row, custom),
+            None => ObjectSchema::builtin(&self.row),
         }
     }
 
@@ -184,7 +184,7 @@ impl Kind {
 
     /// Returns whether the server stops serving while an object of this kind is unreadable. These kinds configure the
     /// whole cluster, and only administrators write them.
-    pub fn is_vital(&self) -> bool {
+    pub fn is_critical(&self) -> bool {
         let is_of_nodes =
             matches!(&*self.row.plural, "nodes" | "csinodes" | "resourceslices" | "certificatesigningrequests");
         self.custom.is_none() && !self.row.namespaced() && !is_of_nodes
@@ -198,24 +198,24 @@ impl Kind {
     }
 
     /// Returns whether the kind's CRD is being deleted.
-    pub fn is_closing(&self) -> bool {
-        matches!(&self.strategy, Strategy::Custom(rules) if rules.is_closing())
+    pub fn is_terminating(&self) -> bool {
+        matches!(&self.strategy, Strategy::Custom(rules) if rules.is_terminating())
     }
 
     /// Returns the kind in its storage version.
-    pub fn kept_as(&self) -> &Kind {
+    pub fn storage_kind(&self) -> &Kind {
         self.kept.as_ref().map_or(self, |(kept, _)| kept)
     }
 
     /// Returns the storage version if writes are validated in it. Custom resources are validated in the version of the
     /// request.
-    pub fn ruled_by(&self) -> Option<&Kind> {
+    pub fn validated_as(&self) -> Option<&Kind> {
         self.kept.as_ref().filter(|_| self.custom.is_none()).map(|(kept, _)| &**kept)
     }
 
     /// Returns whether objects are stored in another version, and converted without a webhook.
-    pub fn turns(&self) -> bool {
-        self.kept.as_ref().is_some_and(|(_, turn)| !matches!(turn, VersionConversion::Asked))
+    pub fn converts_locally(&self) -> bool {
+        self.kept.as_ref().is_some_and(|(_, turn)| !matches!(turn, VersionConversion::Webhook))
     }
 
     /// Converts a stored object to the version of this kind.
@@ -230,12 +230,12 @@ impl Kind {
                 self.row.set_type(&mut object);
                 object
             }
-            Some((_, VersionConversion::Asked)) | None => kept,
+            Some((_, VersionConversion::Webhook)) | None => kept,
         }
     }
 
     /// Converts an object to its storage version.
-    pub fn to_kept(&self, served: Value) -> Value {
+    pub fn to_storage(&self, served: Value) -> Value {
         match &self.kept {
             Some((_, VersionConversion::Builtin(conversion))) => (conversion.to_storage)(served),
             Some((kept, VersionConversion::Renamed)) => {
@@ -243,13 +243,13 @@ impl Kind {
                 kept.row.set_type(&mut object);
                 object
             }
-            Some((_, VersionConversion::Asked)) | None => served,
+            Some((_, VersionConversion::Webhook)) | None => served,
         }
     }
 
     /// Like [`Self::served`], for an encoded object.
     pub fn served_bytes(&self, kept: &Bytes) -> Bytes {
-        if !self.turns() {
+        if !self.converts_locally() {
             return kept.clone();
         }
         let value: Value = serde_json::from_slice(kept).unwrap_or_default();
@@ -343,14 +343,21 @@ impl Catalog {
     }
 
     /// Returns a catalog that adds these custom resources.
-    pub fn with<'a>(&self, customs: &[Arc<Kind>], unserved: impl IntoIterator<Item = &'a Arc<Kind>>) -> Self {
-        let rows = self.table.rows().iter().chain(customs.iter().map(|kind| &kind.row));
-        let kinds: Vec<_> = self.by_plural.values().flatten().chain(customs).cloned().collect();
+    pub fn with<'a>(&self, custom_kinds: &[Arc<Kind>], unserved: impl IntoIterator<Item = &'a Arc<Kind>>) -> Self {
+        let rows = self.table.rows().iter().chain(custom_kinds.iter().map(|kind| &kind.row));
+        let kinds: Vec<_> = self.by_plural.values().flatten().chain(custom_kinds).cloned().collect();
         let by_plural = by_plural(&kinds);
         let table = Table::from_shared(rows.cloned().collect());
         let versions = versions(kinds.into_iter().chain(unserved.into_iter().cloned()).chain(self.disabled.clone()));
         let disabled = self.disabled.clone();
-        Self { table, documents: self.documents.with(customs), features: self.features, by_plural, versions, disabled }
+        Self {
+            table,
+            documents: self.documents.with(custom_kinds),
+            features: self.features,
+            by_plural,
+            versions,
+            disabled,
+        }
     }
 
     /// Every version of a kind, served or not, when there are several.
@@ -387,7 +394,7 @@ fn versions(kinds: impl Iterator<Item = Arc<Kind>>) -> HashMap<String, Vec<Arc<K
     found.retain(|_, versions| versions.len() > 1);
     for versions in found.values_mut() {
         versions.sort_by(|a, b| (&a.row.group, &a.row.version).cmp(&(&b.row.group, &b.row.version)));
-        Kind::introduce(versions);
+        Kind::link_versions(versions);
     }
     found
 }

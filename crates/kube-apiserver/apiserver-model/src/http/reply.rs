@@ -20,7 +20,7 @@ use super::{wire, yaml};
 pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
 pub type Body = UnsyncBoxBody<Bytes, BoxError>;
 /// The body type of HTTP responses.
-pub type Sent = UnsyncBoxBody<Rope, BoxError>;
+pub type ResponseBody = UnsyncBoxBody<Rope, BoxError>;
 
 pub const JSON: &str = "application/json";
 pub const YAML: &str = "application/yaml";
@@ -109,7 +109,7 @@ pub fn respond(
     accept: Accept,
     audit_id: &HeaderValue,
     warnings: &[String],
-) -> Response<Sent> {
+) -> Response<ResponseBody> {
     let mut reply = result.unwrap_or_else(|error| Reply::failure(&error));
     let is_compressed = reply.headers.iter().any(|(name, _)| name == header::CONTENT_ENCODING);
     match accept.encoding {
@@ -192,7 +192,7 @@ fn recode(reply: &mut Reply, content_type: &'static str, encode: fn(&Value) -> O
     reply.payload = Payload::Bytes(bytes);
 }
 
-fn body(payload: Payload, gzip: bool) -> (Sent, bool) {
+fn body(payload: Payload, gzip: bool) -> (ResponseBody, bool) {
     match payload {
         Payload::Bytes(bytes) if gzip && bytes.len() as u64 > GZIP_FROM => {
             (sent(GzipBody::new(std::iter::once(bytes))), true)
@@ -204,11 +204,11 @@ fn body(payload: Payload, gzip: bool) -> (Sent, bool) {
     }
 }
 
-pub fn at_once(bytes: Bytes) -> Sent {
+pub fn at_once(bytes: Bytes) -> ResponseBody {
     Full::new(Rope::from(bytes)).map_err(|never| match never {}).boxed_unsync()
 }
 
 /// Wraps a streaming body of unknown length.
-fn sent(body: impl http_body::Body<Data = Bytes, Error = BoxError> + Send + 'static) -> Sent {
+fn sent(body: impl http_body::Body<Data = Bytes, Error = BoxError> + Send + 'static) -> ResponseBody {
     body.map_frame(|frame| frame.map_data(Rope::from)).boxed_unsync()
 }

@@ -12,7 +12,7 @@ use bytes::{Buf as _, Bytes};
 use http_body::{Body, Frame, SizeHint};
 use tokio::time::{Instant, Sleep};
 
-use super::reply::{BoxError, Sent};
+use super::reply::{BoxError, ResponseBody};
 use super::rope::Rope;
 
 /// HTTP/2 buffers a frame of any size before it polls for the next. Splitting a large event paces it to the client's
@@ -63,13 +63,13 @@ pub fn cut(frame: &mut Bytes) -> Option<Bytes> {
 /// HTTP/2 keeps the last frame buffered after the sending task has ended, when nothing can abort it. So the last byte
 /// of a long frame is sent separately: it is polled at once, but accepted only when the bytes before it have been sent.
 pub struct DeadlineBody<T> {
-    body: Sent,
+    body: ResponseBody,
     last_byte: Option<Rope>,
     _held: (PendingFrame, T),
 }
 
 impl<T> DeadlineBody<T> {
-    pub fn within(patience: Duration, body: Sent, held: T) -> Self {
+    pub fn within(patience: Duration, body: ResponseBody, held: T) -> Self {
         Self { body, last_byte: None, _held: (PendingFrame::within(patience), held) }
     }
 }

@@ -20,7 +20,7 @@ fn message(value: &Value, version: &str, kind: &str) -> Option<Vec<u8>> {
         return Some(protobuf::field(METADATA, &encoded(&value["metadata"], &named(OBJECT_META)?)?));
     }
     let schemas = Schemas::builtin();
-    let node = schemas.get(&Gvk::from_type(version, kind)).filter(|node| protobuf::has_form(node))?;
+    let node = schemas.get(&Gvk::from_type(version, kind)).filter(|node| protobuf::has_message(node))?;
     encoded(value, node)
 }
 

@@ -25,7 +25,7 @@ type Key = (Network, String, String, Option<Uuid>);
 /// The limit of the pool. Clients that are evicted but still needed are recreated.
 const MAX_CLIENTS: usize = 256;
 /// A response may contain a base64-encoded patch as large as a whole object.
-const MAX_ANSWER: usize = 4 << 20;
+const MAX_RESPONSE_BYTES: usize = 4 << 20;
 /// How much of a webhook's error response is quoted.
 const MAX_QUOTED: usize = 2048;
 
@@ -57,7 +57,7 @@ impl Clients {
             return Err(failed("the URL must use https".to_owned()));
         }
         let client = self.client(ca, to, users.of(outbound::host_and_port(&url))).map_err(failed)?;
-        let mut options = Options::new(timeout, MAX_ANSWER);
+        let mut options = Options::new(timeout, MAX_RESPONSE_BYTES);
         options.retry = Retry::IfRequested;
         options.endpoint = parse(&to.target)?.into_parts().authority;
         let request = Request::post(&url)

@@ -16,9 +16,9 @@ use sha2::{Digest as _, Sha256};
 use super::client::{fetch, routed, trusted};
 use crate::egress::Dialer;
 
-const MAX_ANSWER: usize = 1 << 20;
+const MAX_RESPONSE_BYTES: usize = 1 << 20;
 /// The most cached responses. The cache is cleared when it exceeds this.
-const MAX_REMEMBERED: usize = 8192;
+const MAX_CACHED: usize = 8192;
 
 pub struct Remote {
     client: Client,
@@ -47,7 +47,7 @@ impl Remote {
 
     fn new(settings: Settings, timeout: Duration, dialer: &Dialer) -> anyhow::Result<Self> {
         let client = Client::new(routed(settings, dialer), &format!("kube-apiserver/{}", daemon::VERSION))?;
-        Ok(Self { client, url: String::new(), options: Options::new(timeout, MAX_ANSWER) })
+        Ok(Self { client, url: String::new(), options: Options::new(timeout, MAX_RESPONSE_BYTES) })
     }
 
     /// Makes up to five attempts within the timeout if failures are transient. The delays grow from `first`.
@@ -119,7 +119,7 @@ impl ResponseCache {
             return Err(format!("Post {:?}: the webhook response has no status", shown(&remote.url)));
         };
         let mut known = self.0.lock();
-        if known.len() >= MAX_REMEMBERED {
+        if known.len() >= MAX_CACHED {
             known.clear();
         }
         known.insert(key, (status.clone(), Instant::now() + life(&status)));

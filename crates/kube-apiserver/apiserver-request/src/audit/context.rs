@@ -51,7 +51,7 @@ pub struct AuditContext {
     /// The user has authenticated, so long error messages are recorded.
     is_known: bool,
     /// Authentication failed. As in upstream, such a request has one event, of the stage `ResponseStarted`.
-    is_turned_away: bool,
+    is_unauthenticated: bool,
     is_complete: bool,
 }
 
@@ -116,17 +116,21 @@ impl AuditContext {
             event["objectRef"][key] = cut(value).into();
         }
         let has_objects = info.is_resource && !info.is_long_running();
-        let mut trail = Self {
+        let mut audit_context = Self {
             auditor: auditor.clone(),
             extent,
             event,
             has_objects,
             is_known,
-            is_turned_away: user.is_none(),
+            is_unauthenticated: user.is_none(),
             is_complete: false,
         };
-        let receipt = if trail.is_turned_away { Receipt::default() } else { trail.write(Stage::RequestReceived) };
-        Some((trail, receipt))
+        let receipt = if audit_context.is_unauthenticated {
+            Receipt::default()
+        } else {
+            audit_context.write(Stage::RequestReceived)
+        };
+        Some((audit_context, receipt))
     }
 
     /// Records impersonation. `constraint` is the constrained impersonation mode that allowed it, if any.
@@ -228,7 +232,7 @@ impl AuditContext {
     /// Writes the `ResponseComplete` event.
     pub fn complete(mut self) -> Receipt {
         self.is_complete = true;
-        self.write(if self.is_turned_away { Stage::ResponseStarted } else { Stage::ResponseComplete })
+        self.write(if self.is_unauthenticated { Stage::ResponseStarted } else { Stage::ResponseComplete })
     }
 
     fn shown(&self, mut object: Value) -> Value {

@@ -19,7 +19,7 @@ pub struct Limits {
     pub backups: usize,
     pub days: u32,
     /// Whether rotated files are compressed.
-    pub packs: bool,
+    pub compresses: bool,
 }
 
 pub struct Log {
@@ -27,21 +27,21 @@ pub struct Log {
     limits: Limits,
     /// The open file and its length, or `None` for standard output.
     file: Option<(File, u64)>,
-    packer: Option<JoinHandle<()>>,
+    compressor: Option<JoinHandle<()>>,
 }
 
 /// Compresses a rotated file. The original is deleted only once the compressed file is complete.
-fn pack(path: &Path) -> io::Result<()> {
+fn compress(path: &Path) -> io::Result<()> {
     let mut plain = File::open(path)?;
-    let draft = OpenOptions::new().create(true).write(true).truncate(true).mode(0o600).open(packed(path))?;
-    let mut packer = GzEncoder::new(draft, flate2::Compression::fast());
-    let written = io::copy(&mut plain, &mut packer).and_then(|_| packer.finish()?.sync_all());
+    let draft = OpenOptions::new().create(true).write(true).truncate(true).mode(0o600).open(compressed_path(path))?;
+    let mut compressor = GzEncoder::new(draft, flate2::Compression::fast());
+    let written = io::copy(&mut plain, &mut compressor).and_then(|_| compressor.finish()?.sync_all());
     // An incomplete file would take up the last space of a full disk.
-    written.inspect_err(|_| drop(fs::remove_file(packed(path))))?;
+    written.inspect_err(|_| drop(fs::remove_file(compressed_path(path))))?;
     fs::remove_file(path)
 }
 
-fn packed(path: &Path) -> PathBuf {
+fn compressed_path(path: &Path) -> PathBuf {
     format!("{}.gz", path.display()).into()
 }
 
@@ -62,7 +62,7 @@ fn open(path: &Path) -> io::Result<(File, u64)> {
 impl Log {
     pub fn new(path: &Path, limits: Limits) -> io::Result<Self> {
         let file = (path != Path::new("-")).then(|| open(path)).transpose()?;
-        Ok(Self { path: path.to_owned(), limits, file, packer: None })
+        Ok(Self { path: path.to_owned(), limits, file, compressor: None })
     }
 
     pub fn write(&mut self, line: &[u8], now: Timestamp) -> io::Result<()> {
@@ -102,25 +102,27 @@ impl Log {
         let all =
             fs::read_dir(path.parent().unwrap_or(&path))?.filter_map(|entry| stamp(entry.ok()?.file_name().to_str()?));
         let stamps = BTreeSet::from_iter(all.filter(|stamp| jiff::civil::DateTime::strptime(STAMP, stamp).is_ok()));
-        self.tidy(stamps.into_iter().rev().map(|stamp| (path.with_file_name(name(&stamp)), stamp)), now);
+        self.prune_rotated(stamps.into_iter().rev().map(|stamp| (path.with_file_name(name(&stamp)), stamp)), now);
         Ok(())
     }
 
     /// Deletes or compresses rotated files. `all` lists them with their timestamps, newest first.
-    fn tidy(&mut self, all: impl Iterator<Item = (PathBuf, String)>, now: Timestamp) {
-        let (Limits { backups, days, packs, .. }, mut kept) = (self.limits, Vec::new());
+    fn prune_rotated(&mut self, all: impl Iterator<Item = (PathBuf, String)>, now: Timestamp) {
+        let (Limits { backups, days, compresses, .. }, mut kept) = (self.limits, Vec::new());
         let oldest = now.checked_sub(SignedDuration::from_hours(24 * i64::from(days))).unwrap_or(Timestamp::UNIX_EPOCH);
         for (nth, (path, stamp)) in all.enumerate() {
             if backups > 0 && nth >= backups || days > 0 && stamp < oldest.strftime(STAMP).to_string() {
-                [packed(&path), path].iter().for_each(|path| try_to("remove", path, |path| fs::remove_file(path)));
+                [compressed_path(&path), path]
+                    .iter()
+                    .for_each(|path| try_to("remove", path, |path| fs::remove_file(path)));
             } else {
                 kept.push(path);
             }
         }
         // If compression is still running, these files are compressed at the next rotation.
-        if packs && self.packer.as_ref().is_none_or(JoinHandle::is_finished) {
-            let work = move || kept.iter().for_each(|path| try_to("compress", path, pack));
-            self.packer = std::thread::Builder::new().name("audit-packer".into()).spawn(work).ok();
+        if compresses && self.compressor.as_ref().is_none_or(JoinHandle::is_finished) {
+            let work = move || kept.iter().for_each(|path| try_to("compress", path, compress));
+            self.compressor = std::thread::Builder::new().name("audit-packer".into()).spawn(work).ok();
         }
     }
 }
@@ -134,8 +136,8 @@ mod tests {
         let check = |backups, days, expected: &[&str]| {
             let dir = tempfile::tempdir().expect("a directory");
             fs::write(dir.path().join("a-notes.log"), "").expect("writable");
-            let mut log =
-                Log::new(&dir.path().join("a.log"), Limits { bytes: 5, backups, days, packs: false }).expect("opens");
+            let mut log = Log::new(&dir.path().join("a.log"), Limits { bytes: 5, backups, days, compresses: false })
+                .expect("opens");
             for day in [0, 1, 2, 9] {
                 log.write(b"line\n", Timestamp::from_second(day * 86_400).expect("a time")).expect("written");
             }
@@ -151,12 +153,12 @@ mod tests {
     #[test]
     fn packed_files_count_as_plain_ones() {
         let dir = tempfile::tempdir().expect("a directory");
-        let limits = Limits { bytes: 5, backups: 1, days: 0, packs: true };
+        let limits = Limits { bytes: 5, backups: 1, days: 0, compresses: true };
         let mut log = Log::new(&dir.path().join("a.log"), limits).expect("opens");
         for second in 0..3 {
             log.write(format!("line{second}").as_bytes(), Timestamp::from_second(second).expect("a time"))
                 .expect("written");
-            log.packer.take().into_iter().for_each(|packer| packer.join().expect("packed"));
+            log.compressor.take().into_iter().for_each(|compressor| compressor.join().expect("packed"));
         }
         assert_eq!(fs::read_dir(dir.path()).expect("there").count(), 2);
         let file = File::open(dir.path().join("a-1970-01-01T00-00-02.000.log.gz")).expect("the last one");
@@ -167,16 +169,18 @@ mod tests {
     fn a_full_disk_keeps_no_draft() {
         let dir = tempfile::tempdir().expect("a directory");
         let plain = dir.path().join("a.log");
-        fs::write(&plain, "line").and_then(|()| std::os::unix::fs::symlink("/dev/full", packed(&plain))).expect("made");
-        assert!(pack(&plain).is_err() && plain.exists() && !packed(&plain).exists());
+        fs::write(&plain, "line")
+            .and_then(|()| std::os::unix::fs::symlink("/dev/full", compressed_path(&plain)))
+            .expect("made");
+        assert!(compress(&plain).is_err() && plain.exists() && !compressed_path(&plain).exists());
     }
 
     #[test]
     fn a_file_that_cannot_be_removed_costs_no_event() {
         let dir = tempfile::tempdir().expect("a directory");
         fs::create_dir(dir.path().join("a-1969-01-01T00-00-00.000.log")).expect("writable");
-        let mut log =
-            Log::new(&dir.path().join("a.log"), Limits { bytes: 5, backups: 1, days: 0, packs: false }).expect("opens");
+        let mut log = Log::new(&dir.path().join("a.log"), Limits { bytes: 5, backups: 1, days: 0, compresses: false })
+            .expect("opens");
         for _ in 0..2 {
             log.write(b"line\n", Timestamp::UNIX_EPOCH).expect("written");
         }

@@ -125,8 +125,8 @@ pub struct Auditor {
     log_mode: Mode,
     webhook_mode: Mode,
     /// The size limit of one event, in bytes.
-    log_most: usize,
-    webhook_most: usize,
+    log_max_bytes: usize,
+    webhook_max_bytes: usize,
     events: Counter,
     lost: Family<[(&'static str, &'static str); 1], Counter>,
     stop: CancellationToken,
@@ -159,7 +159,7 @@ impl Flags {
     pub fn build(&self, metrics: &Metrics, dialer: &Dialer) -> anyhow::Result<Option<Arc<Auditor>>> {
         let Some(policy) = self.audit_policy_file.as_deref().map(Policy::read).transpose()? else { return Ok(None) };
         let (bytes, backups) = (u64::from(self.audit_log_maxsize) << 20, self.audit_log_maxbackup);
-        let limits = Limits { bytes, backups, days: self.audit_log_maxage, packs: self.audit_log_compress };
+        let limits = Limits { bytes, backups, days: self.audit_log_maxage, compresses: self.audit_log_compress };
         let open = |path: &PathBuf| {
             Log::new(path, limits).with_context(|| format!("cannot open audit log {}", path.display()))
         };
@@ -167,16 +167,16 @@ impl Flags {
         let (events, lost, stop, tasks) = Default::default();
         let (log_mode, webhook_mode) = (self.audit_log_mode, self.audit_webhook_mode);
         let most = |truncates, bytes| if truncates { bytes } else { usize::MAX };
-        let log_most = most(self.audit_log_truncate_enabled, self.audit_log_truncate_max_event_size);
-        let webhook_most = most(self.audit_webhook_truncate_enabled, self.audit_webhook_truncate_max_event_size);
+        let log_max_bytes = most(self.audit_log_truncate_enabled, self.audit_log_truncate_max_event_size);
+        let webhook_max_bytes = most(self.audit_webhook_truncate_enabled, self.audit_webhook_truncate_max_event_size);
         let mut auditor = Auditor {
             policy,
             log,
             webhook: None,
             log_mode,
             webhook_mode,
-            log_most,
-            webhook_most,
+            log_max_bytes,
+            webhook_max_bytes,
             events,
             lost,
             stop,
@@ -240,8 +240,8 @@ impl Auditor {
         let (mut receipt, line) = (Receipt::default(), format!("{event}\n"));
         self.events.inc();
         let write = |log: &Mutex<Log>| {
-            let line =
-                fitted(event, &line, self.log_most).context("event exceeds --audit-log-truncate-max-event-size")?;
+            let line = fitted(event, &line, self.log_max_bytes)
+                .context("event exceeds --audit-log-truncate-max-event-size")?;
             anyhow::Ok(log.lock().write(line.as_bytes(), jiff::Timestamp::now())?)
         };
         if let Some(Err(error)) = self.log.as_ref().map(write) {
@@ -252,7 +252,7 @@ impl Auditor {
         if let Some((queue, room)) = &self.webhook {
             let (delivered, delivery) = oneshot::channel();
             receipt.delivery = (self.webhook_mode != Mode::Batch).then_some((delivery, self.webhook_mode));
-            let Some(line) = fitted(event, &line, self.webhook_most) else {
+            let Some(line) = fitted(event, &line, self.webhook_max_bytes) else {
                 self.lost("truncate").inc();
                 return receipt;
             };

@@ -32,7 +32,7 @@ pub fn check_mandatory(kind: &Kind, object: &Value) -> Result<(), ApiError> {
     }
     let all = if kind.row.plural == LEVELS { defaults::levels() } else { defaults::schemas() };
     let mut wanted = all.into_iter().find(|wanted| meta::name(wanted) == name).expect("it is built in");
-    kind.strategy.default(&mut wanted).map_err(|e| validation::misfit(&kind.row, &e))?;
+    kind.strategy.default(&mut wanted).map_err(|e| validation::decode_error(&kind.row, &e))?;
     let why = format!("spec of '{name}' must equal the fixed value");
     let changed = (object["spec"] != fixed_spec(&wanted, object))
         .then(|| Error::invalid(&Path::new("spec"), object["spec"].clone(), &why));

@@ -24,7 +24,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
 use self::classify::Schema;
 use self::metrics::{FlowLabels, FlowMetrics};
-use self::seats::{Limits, Offer, Queuing, Seats};
+use self::seats::{Limits, Queuing, SeatDecision, Seats};
 
 pub use self::mandatory::check_mandatory;
 pub use self::report::SeatLimits;
@@ -167,7 +167,7 @@ impl Flow {
         let offer = {
             let mut seats = self.seats.lock();
             let offer = seats.offer(&labels.priority_level, flow, width, || id);
-            if offer == Offer::Wait {
+            if offer == SeatDecision::Wait {
                 self.waiting.lock().insert(id, sender);
             }
             offer
@@ -178,11 +178,11 @@ impl Flow {
             Err(ApiError::too_many_requests("Too many requests, please try again later.", 1))
         };
         match offer {
-            Offer::Run => {}
-            Offer::Refused(reason) => return refused(reason),
-            Offer::Wait => {
+            SeatDecision::Run => {}
+            SeatDecision::Refused(reason) => return refused(reason),
+            SeatDecision::Wait => {
                 let _counted = metrics.queued(&labels);
-                let mut place = Place { flow: self, level: &labels.priority_level, id, width, settled: false };
+                let mut place = QueueEntry { flow: self, level: &labels.priority_level, id, width, settled: false };
                 let waited = tokio::time::timeout(patience, started).await;
                 if waited.is_err() && place.leave() {
                     return refused("time-out");
@@ -213,7 +213,7 @@ impl Flow {
 }
 
 /// A request's position in a queue. Dropping it, as when the client disconnects, leaves the queue.
-struct Place<'a> {
+struct QueueEntry<'a> {
     flow: &'a Flow,
     level: &'a str,
     id: u64,
@@ -221,7 +221,7 @@ struct Place<'a> {
     settled: bool,
 }
 
-impl Place<'_> {
+impl QueueEntry<'_> {
     /// Leaves the queue, and returns whether the request was still waiting.
     fn leave(&mut self) -> bool {
         self.flow.waiting.lock().remove(&self.id);
@@ -236,7 +236,7 @@ impl Place<'_> {
     }
 }
 
-impl Drop for Place<'_> {
+impl Drop for QueueEntry<'_> {
     fn drop(&mut self) {
         if !self.settled && !self.leave() {
             let started = self.flow.seats.lock().release(self.level, self.width);

@@ -42,7 +42,7 @@ struct Waiting<T> {
 struct Queue<T> {
     waiting: VecDeque<Waiting<T>>,
     /// The seat time that the queue has used, in microseconds. An empty queue restarts from the level's clock.
-    had: u64,
+    seat_time_us: u64,
 }
 
 #[derive(Debug)]
@@ -80,7 +80,7 @@ pub struct Load {
 
 /// The result of requesting seats.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Offer {
+pub enum SeatDecision {
     Run,
     /// The request is queued. `release` returns its ticket when it may run.
     Wait,
@@ -109,7 +109,7 @@ impl<T: PartialEq> Seats<T> {
             });
             level.limits = limits;
             while level.queues.len() < queues {
-                level.queues.push(Queue { waiting: VecDeque::new(), had: 0 });
+                level.queues.push(Queue { waiting: VecDeque::new(), seat_time_us: 0 });
             }
         }
         self.levels.retain(|_, level| !level.is_over());
@@ -117,29 +117,30 @@ impl<T: PartialEq> Seats<T> {
     }
 
     /// Requests `width` seats for a request of `flow`.
-    pub fn offer(&mut self, level: &str, flow: u64, width: usize, ticket: impl FnOnce() -> T) -> Offer {
+    pub fn offer(&mut self, level: &str, flow: u64, width: usize, ticket: impl FnOnce() -> T) -> SeatDecision {
         let free = self.free_for(level, width);
-        let Some(found) = self.levels.get_mut(level) else { return Offer::Run };
+        let Some(found) = self.levels.get_mut(level) else { return SeatDecision::Run };
         if free && found.waiting == 0 {
             found.used += width;
-            return Offer::Run;
+            return SeatDecision::Run;
         }
-        let Some(queuing) = found.limits.queuing else { return Offer::Refused("concurrency-limit") };
-        let hand = deal(flow, queuing.queues, queuing.hand);
-        let Some(at) = hand.into_iter().min_by_key(|at| (found.queues[*at].waiting.len(), found.queues[*at].had))
+        let Some(queuing) = found.limits.queuing else { return SeatDecision::Refused("concurrency-limit") };
+        let hand = shuffle_shard(flow, queuing.queues, queuing.hand);
+        let Some(at) =
+            hand.into_iter().min_by_key(|at| (found.queues[*at].waiting.len(), found.queues[*at].seat_time_us))
         else {
-            return Offer::Refused("concurrency-limit");
+            return SeatDecision::Refused("concurrency-limit");
         };
         let (clock, queue) = (found.clock, &mut found.queues[at]);
         if queue.waiting.len() >= queuing.length {
-            return Offer::Refused("queue-full");
+            return SeatDecision::Refused("queue-full");
         }
         if queue.waiting.is_empty() {
-            queue.had = queue.had.max(clock);
+            queue.seat_time_us = queue.seat_time_us.max(clock);
         }
         queue.waiting.push_back(Waiting { ticket: ticket(), width });
         found.waiting += 1;
-        Offer::Wait
+        SeatDecision::Wait
     }
 
     /// Charges a flow's queues for `width` seats held for `took`, if other requests are waiting.
@@ -147,7 +148,7 @@ impl<T: PartialEq> Seats<T> {
         let Some(level) = self.levels.get_mut(level).filter(|level| level.waiting > 0) else { return };
         let Some(Queuing { queues, hand, .. }) = level.limits.queuing else { return };
         let each = (took.as_micros() * width as u128 / hand as u128) as u64;
-        deal(flow, queues, hand).into_iter().for_each(|at| level.queues[at].had += each);
+        shuffle_shard(flow, queues, hand).into_iter().for_each(|at| level.queues[at].seat_time_us += each);
     }
 
     /// Releases the seats of a finished request. Returns the tickets of the requests that may now run.
@@ -237,26 +238,26 @@ impl<T> Level<T> {
     /// Returns the queue to dispatch from next.
     fn next(&self) -> Option<usize> {
         let queues = self.queues.iter().enumerate().filter(|(_, queue)| !queue.waiting.is_empty());
-        queues.min_by_key(|(_, queue)| queue.had).map(|(at, _)| at)
+        queues.min_by_key(|(_, queue)| queue.seat_time_us).map(|(at, _)| at)
     }
 
     fn take(&mut self, at: usize) -> Option<T> {
         let queue = &mut self.queues[at];
         let Waiting { ticket, width } = queue.waiting.pop_front()?;
-        self.clock = queue.had;
-        queue.had += width as u64 * ADVANCE_US;
+        self.clock = queue.seat_time_us;
+        queue.seat_time_us += width as u64 * ADVANCE_US;
         self.waiting -= 1;
         self.used += width;
         if self.waiting == 0 {
             // Once the queues are empty, past use must not count against a queue in the next burst.
-            self.clock = self.queues.iter().map(|queue| queue.had).fold(0, u64::max);
+            self.clock = self.queues.iter().map(|queue| queue.seat_time_us).fold(0, u64::max);
         }
         Some(ticket)
     }
 }
 
 /// Shuffle sharding: returns `hand` distinct queues, which are always the same for a hash.
-fn deal(mut hash: u64, queues: usize, hand: usize) -> Vec<usize> {
+fn shuffle_shard(mut hash: u64, queues: usize, hand: usize) -> Vec<usize> {
     let mut dealt: Vec<usize> = Vec::with_capacity(hand);
     for left in (1..=queues).rev().take(hand) {
         let mut card = usize::try_from(hash % left as u64).expect("less than the number of queues");
@@ -291,33 +292,33 @@ mod tests {
     #[test]
     fn a_hand_has_different_cards() {
         for hash in 0..500_u64 {
-            let mut hand = deal(hash.wrapping_mul(0x9E37_79B9_7F4A_7C15), 16, 6);
+            let mut hand = shuffle_shard(hash.wrapping_mul(0x9E37_79B9_7F4A_7C15), 16, 6);
             hand.sort_unstable();
             hand.dedup();
             assert!(hand.len() == 6 && hand.iter().all(|card| *card < 16), "{hand:?}");
         }
-        assert_eq!(deal(7, 2, 6).len(), 2);
+        assert_eq!(shuffle_shard(7, 2, 6).len(), 2);
     }
 
     #[test]
     fn levels_borrow_what_is_lent_and_no_more() {
         let mut seats = seats(10, &[("a", limits(5, 5, Some(QUEUING))), ("b", limits(5, 2, None))]);
-        let run = (0..8).filter(|n| seats.offer("a", 1, 1, || *n) == Offer::Run).count();
+        let run = (0..8).filter(|n| seats.offer("a", 1, 1, || *n) == SeatDecision::Run).count();
         assert_eq!(run, 7, "three of b's seats are its own");
-        let run = (0..5).filter(|n| seats.offer("b", 1, 1, || *n) == Offer::Run).count();
+        let run = (0..5).filter(|n| seats.offer("b", 1, 1, || *n) == SeatDecision::Run).count();
         assert_eq!(run, 3);
-        assert_eq!(seats.offer("b", 1, 1, || 9), Offer::Refused("concurrency-limit"));
+        assert_eq!(seats.offer("b", 1, 1, || 9), SeatDecision::Refused("concurrency-limit"));
         assert_eq!((seats.counts("a"), seats.release("a", 1)), ((7, 1), vec![7]));
     }
 
     #[test]
     fn a_flood_does_not_keep_others_waiting() {
         let mut seats = seats(1, &[("a", limits(1, 0, Some(Queuing { queues: 64, hand: 1, length: 100 })))]);
-        assert_eq!(seats.offer("a", 1, 1, || 0), Offer::Run);
+        assert_eq!(seats.offer("a", 1, 1, || 0), SeatDecision::Run);
         for n in 1..=50 {
-            assert_eq!(seats.offer("a", 1, 1, || n), Offer::Wait);
+            assert_eq!(seats.offer("a", 1, 1, || n), SeatDecision::Wait);
         }
-        assert_eq!(seats.offer("a", 2, 1, || 100), Offer::Wait);
+        assert_eq!(seats.offer("a", 2, 1, || 100), SeatDecision::Wait);
         let order: Vec<u32> = (0..3).flat_map(|_| seats.release("a", 1)).collect();
         assert!(order.contains(&100), "{order:?}");
     }
@@ -326,8 +327,11 @@ mod tests {
     fn queues_are_bounded_and_can_be_left() {
         let queuing = Queuing { queues: 1, hand: 1, length: 2 };
         let mut seats = seats(1, &[("a", limits(1, 0, Some(queuing)))]);
-        let offers: Vec<Offer> = (0..4).map(|n| seats.offer("a", 1, 1, || n)).collect();
-        assert_eq!(offers, [Offer::Run, Offer::Wait, Offer::Wait, Offer::Refused("queue-full")]);
+        let offers: Vec<SeatDecision> = (0..4).map(|n| seats.offer("a", 1, 1, || n)).collect();
+        assert_eq!(
+            offers,
+            [SeatDecision::Run, SeatDecision::Wait, SeatDecision::Wait, SeatDecision::Refused("queue-full")]
+        );
         assert!(seats.leave("a", &1) && !seats.leave("a", &1));
         assert_eq!(seats.release("a", 1), [2]);
     }
@@ -335,8 +339,8 @@ mod tests {
     #[test]
     fn a_level_that_goes_lets_its_requests_end() {
         let mut seats = seats(1, &[("a", limits(1, 0, Some(QUEUING)))]);
-        assert_eq!(seats.offer("a", 1, 1, || 0), Offer::Run);
-        assert_eq!(seats.offer("a", 1, 1, || 1), Offer::Wait);
+        assert_eq!(seats.offer("a", 1, 1, || 0), SeatDecision::Run);
+        assert_eq!(seats.offer("a", 1, 1, || 1), SeatDecision::Wait);
         seats.configure(BTreeMap::new());
         assert_eq!(seats.release("a", 1), [1]);
         seats.release("a", 1);
@@ -346,9 +350,9 @@ mod tests {
     #[test]
     fn a_wide_request_is_not_starved() {
         let mut seats = seats(4, &[("a", limits(4, 0, Some(QUEUING)))]);
-        assert_eq!(seats.offer("a", 1, 3, || 0), Offer::Run);
-        assert_eq!(seats.offer("a", 1, 10, || 1), Offer::Wait);
-        assert_eq!(seats.offer("a", 2, 1, || 2), Offer::Wait, "it does not overtake");
+        assert_eq!(seats.offer("a", 1, 3, || 0), SeatDecision::Run);
+        assert_eq!(seats.offer("a", 1, 10, || 1), SeatDecision::Wait);
+        assert_eq!(seats.offer("a", 2, 1, || 2), SeatDecision::Wait, "it does not overtake");
         assert_eq!(seats.release("a", 3), [1]);
         assert_eq!(seats.release("a", 10), [2]);
     }

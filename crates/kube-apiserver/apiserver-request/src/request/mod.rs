@@ -61,10 +61,10 @@ pub struct Request {
     parked: Mutex<Option<tokio::sync::OwnedSemaphorePermit>>,
     pub conversions: Conversions,
     /// Counts a long-running request. A handler that continues after the response has begun keeps a clone.
-    pub lasting: Option<Arc<GaugeGuard>>,
+    pub long_running: Option<Arc<GaugeGuard>>,
     /// The time spent waiting for a seat and for admission webhooks.
     waited: Mutex<Duration>,
-    trail: Mutex<Option<Box<AuditContext>>>,
+    audit_context: Mutex<Option<Box<AuditContext>>>,
     is_heavy: AtomicBool,
     body: Mutex<Option<Incoming>>,
     upgrade: Mutex<Option<OnUpgrade>>,
@@ -85,7 +85,7 @@ impl Request {
             caller,
             deadline: None,
             latest: None,
-            trail: Mutex::default(),
+            audit_context: Mutex::default(),
             is_heavy: false.into(),
             method: parts.method,
             uri: parts.uri,
@@ -100,7 +100,7 @@ impl Request {
             seat: Mutex::default(),
             parked: Mutex::default(),
             conversions: Conversions::default(),
-            lasting: None,
+            long_running: None,
             waited: Mutex::default(),
             body: Mutex::new(Some(body)),
             upgrade: Mutex::new(upgrade),
@@ -111,7 +111,7 @@ impl Request {
     /// Reads the whole body. A second call returns an empty one.
     pub async fn read_body(&self) -> Result<Bytes, ApiError> {
         let body = self.read_unaudited().await?;
-        self.audit(|trail| trail.received(body::media_type(&self.headers), &body));
+        self.audit(|audit_context| audit_context.received(body::media_type(&self.headers), &body));
         Ok(body)
     }
 
@@ -124,24 +124,24 @@ impl Request {
     }
 
     pub fn begin_audit(&self, auditor: Option<&Arc<Auditor>>, user: Option<&User>) -> Receipt {
-        let (trail, receipt) = auditor.and_then(|auditor| AuditContext::begin(auditor, self, user)).unzip();
-        *self.trail.lock() = trail.map(Box::new);
+        let (audit_context, receipt) = auditor.and_then(|auditor| AuditContext::begin(auditor, self, user)).unzip();
+        *self.audit_context.lock() = audit_context.map(Box::new);
         receipt.unwrap_or_default()
     }
 
     /// Does nothing for a request that is not audited.
     pub fn audit(&self, note: impl FnOnce(&mut AuditContext)) {
-        if let Some(trail) = self.trail.lock().as_mut() {
-            note(trail);
+        if let Some(audit_context) = self.audit_context.lock().as_mut() {
+            note(audit_context);
         }
     }
 
     pub fn is_audited(&self) -> bool {
-        self.trail.lock().is_some()
+        self.audit_context.lock().is_some()
     }
 
-    pub fn take_trail(&self) -> Option<Box<AuditContext>> {
-        self.trail.lock().take()
+    pub fn take_audit_context(&self) -> Option<Box<AuditContext>> {
+        self.audit_context.lock().take()
     }
 
     /// Reports that `bytes` are about to be processed. A large amount marks the request as heavy.
@@ -156,7 +156,7 @@ impl Request {
         let mut handler = std::pin::pin!(handler);
         std::future::poll_fn(|cx| {
             let mut poll = || handler.as_mut().poll(cx);
-            if self.is_heavy.load(Ordering::Relaxed) { blocking::apart(poll) } else { poll() }
+            if self.is_heavy.load(Ordering::Relaxed) { blocking::run_blocking(poll) } else { poll() }
         })
         .await
     }

@@ -128,7 +128,7 @@ fn with_second_family(old: &Value, wanted: &Value) -> Value {
 }
 
 /// Periodically repairs the IPAddress objects of Services.
-pub async fn keep_addresses(api: &dyn ControlPlaneContext, stop: CancellationToken) {
+pub async fn repair_addresses(api: &dyn ControlPlaneContext, stop: CancellationToken) {
     while stop.run_until_cancelled(tokio::time::sleep(REPAIR_INTERVAL)).await.is_some() {
         if let Err(error) = cluster_ips::repair(api).await {
             tracing::warn!(%error, "failed to repair the ClusterIP allocations of Services");

@@ -16,7 +16,7 @@ use hyper::body::{Frame, Incoming};
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 
-use super::{Backend, Destination, Place, empty};
+use super::{Backend, Destination, LinkRewriter, empty};
 
 /// How much of a backend's error response is quoted.
 const MAX_ERROR: usize = 50 << 10;
@@ -128,8 +128,8 @@ pub fn reply(response: Response<Incoming>) -> Reply {
 }
 
 /// Like [`reply`], and rewrites links so that they go through the proxy too.
-pub fn page(response: Response<Incoming>, place: Place) -> Reply {
-    let has_links = Place::has_links(response.headers());
+pub fn page(response: Response<Incoming>, place: LinkRewriter) -> Reply {
+    let has_links = LinkRewriter::has_links(response.headers());
     let mut reply = reply(response);
     for (name, value) in &mut reply.headers {
         let moved = value.to_str().ok().filter(|_| *name == header::LOCATION).and_then(|url| place.moved(url));
@@ -203,7 +203,7 @@ pub async fn tunnel(
     let server = hyper::upgrade::on(&mut response);
     let protocol = response.headers().get(header::UPGRADE);
     let is_websocket = protocol.is_some_and(|protocol| protocol.as_bytes().eq_ignore_ascii_case(b"websocket"));
-    tokio::spawn(join(client, server, is_websocket, request.lasting.clone()));
+    tokio::spawn(join(client, server, is_websocket, request.long_running.clone()));
     let mut switched = Reply::new(StatusCode::SWITCHING_PROTOCOLS, "", Payload::Bytes(Bytes::new()));
     switched.headers = switching_headers(response.headers());
     Ok(switched)

@@ -35,7 +35,7 @@ const ATTRIBUTES: &[(&str, &[&str])] = &[
 
 /// Rewrites the links of one backend to its proxy path.
 #[derive(Clone, Debug)]
-pub struct Place {
+pub struct LinkRewriter {
     /// `/api/v1/namespaces/a/pods/b/proxy`
     pub prefix: String,
     /// The hosts by which a page may refer to itself: the backend's, such as `10.0.0.1:80`, and the one that the client
@@ -43,7 +43,7 @@ pub struct Place {
     pub hosts: [String; 2],
 }
 
-impl Place {
+impl LinkRewriter {
     /// Returns the URL through the proxy, or `None` if it needs no change.
     pub fn moved(&self, url: &str) -> Option<String> {
         let bare = ["http://", "https://"].iter().find_map(|scheme| url.strip_prefix(scheme));
@@ -134,8 +134,8 @@ impl OutputSink for Written {
 mod tests {
     use super::*;
 
-    fn place() -> Place {
-        Place {
+    fn place() -> LinkRewriter {
+        LinkRewriter {
             prefix: "/api/v1/namespaces/a/pods/b/proxy".to_owned(),
             hosts: ["10.0.0.1:80", "api:6443"].map(str::to_owned),
         }

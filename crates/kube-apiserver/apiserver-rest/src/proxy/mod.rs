@@ -22,7 +22,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsConnector;
 
 pub use self::forward::{get, page, refusal, reply, stream, tunnel};
-pub use self::links::Place;
+pub use self::links::LinkRewriter;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -117,7 +117,7 @@ async fn exchange(
 }
 
 /// Converts a 500 from [`Backend::send`] to a 503, because an unreachable proxy target is not this server's fault.
-pub fn unreached(error: ApiError) -> ApiError {
+pub fn to_unavailable(error: ApiError) -> ApiError {
     if error.code() != 500 {
         return error;
     }
@@ -137,7 +137,7 @@ mod tests {
     #[test]
     fn a_backend_that_fails_is_unavailable() {
         assert_eq!(
-            [ApiError::internal("EOF"), ApiError::bad_request("x")].map(|error| unreached(error).code()),
+            [ApiError::internal("EOF"), ApiError::bad_request("x")].map(|error| to_unavailable(error).code()),
             [503, 400]
         );
     }

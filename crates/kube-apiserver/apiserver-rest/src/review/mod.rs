@@ -46,9 +46,9 @@ pub async fn myself(call: &Call<'_>) -> Result<Reply, ApiError> {
 pub async fn review(call: &Call<'_>) -> Result<Value, ApiError> {
     let Call { kind, request, .. } = call;
     let options = WriteOptions::parse(&request.query, "CreateOptions")?;
-    let mut review = decode::object(request, kind.form(), options.field_validation).await?;
-    registry::check_size(&review).map_err(|e| validation::misfit(&kind.row, &e))?;
-    managed_fields::own_transient(&call.transient(), kind.form(), &mut review).await?;
+    let mut review = decode::object(request, kind.object_schema(), options.field_validation).await?;
+    registry::check_size(&review).map_err(|e| validation::decode_error(&kind.row, &e))?;
+    managed_fields::own_transient(&call.transient(), kind.object_schema(), &mut review).await?;
     let mut review = dynamic::ask(&call.transient(), Operation::Create, review, options.dry_run).await?;
     if let Some(metadata) = review.get_mut("metadata").and_then(Value::as_object_mut) {
         metadata.remove("managedFields");

@@ -6,8 +6,8 @@ use api::{ApiError, ErrorList, meta, names, objectmeta};
 use apiserver_admission::operation::Operation;
 use apiserver_admission::{chain as admission, dynamic};
 use apiserver_model::catalog::Kind;
-use apiserver_model::form::Form;
 use apiserver_model::http::reply::Reply;
+use apiserver_model::object_schema::ObjectSchema;
 use apiserver_model::options::WriteOptions;
 use apiserver_request::request::Writer;
 use apiserver_storage::objects::{self, Storage};
@@ -20,7 +20,7 @@ use super::partial_update::{self, Fields};
 use crate::call::Call;
 use crate::decode;
 use crate::write::managed_fields;
-use crate::write::update::{self, Mutation, Owns, Rules, Target};
+use crate::write::update::{self, Mutation, Ownership, Rules, Target};
 
 /// All of a pod that [`bound`] reads or changes.
 const FIELDS: Fields = [
@@ -33,11 +33,11 @@ pub async fn handle(call: &Call<'_>) -> Result<Reply, ApiError> {
     let Call { api, request, .. } = *call;
     let options = WriteOptions::parse(&request.query, "CreateOptions")?;
     let row = &api.kind("", "v1", "bindings").row;
-    let mut binding = decode::object(request, Form::builtin(row), options.field_validation).await?;
+    let mut binding = decode::object(request, ObjectSchema::builtin(row), options.field_validation).await?;
     if meta::name(&binding) != request.info.name {
         return Err(ApiError::bad_request("name in URL does not match name in Binding object"));
     }
-    managed_fields::own_transient(&call.transient(), Form::builtin(row), &mut binding).await?;
+    managed_fields::own_transient(&call.transient(), ObjectSchema::builtin(row), &mut binding).await?;
     admission::binding(api, &mut binding).await?;
     bind(call, call.kind, &request.info.name, &binding, options).await
 }
@@ -45,8 +45,8 @@ pub async fn handle(call: &Call<'_>) -> Result<Reply, ApiError> {
 pub async fn legacy(call: &Call<'_>) -> Result<Reply, ApiError> {
     let Call { api, kind, request } = *call;
     let options = WriteOptions::parse(&request.query, "CreateOptions")?;
-    let mut binding = decode::object(request, kind.form(), options.field_validation).await?;
-    managed_fields::own_transient(&call.transient(), kind.form(), &mut binding).await?;
+    let mut binding = decode::object(request, kind.object_schema(), options.field_validation).await?;
+    managed_fields::own_transient(&call.transient(), kind.object_schema(), &mut binding).await?;
     bind(call, api.kind("", "v1", "pods"), meta::name(&binding), &binding, options).await
 }
 
@@ -74,7 +74,7 @@ async fn bind(
         subresource: "binding",
         rules: Rules::Trusted,
         conditional: false,
-        owns: Owns::Settled,
+        owns: Ownership::Settled,
     };
     let change: Mutation<'_> = &|pod| bound(pods, pod, binding, &now);
     // NodeRestriction is the only plugin that checks the pod update of a binding.

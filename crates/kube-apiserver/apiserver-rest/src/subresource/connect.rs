@@ -18,7 +18,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_perc
 use serde_json::{Map, Value, json};
 
 use crate::call::{Call, RestContext};
-use crate::proxy::{self, Destination, Place, Security, address};
+use crate::proxy::{self, Destination, LinkRewriter, Security, address};
 use crate::websocket;
 
 const KUBELET_PORT: u16 = 10250;
@@ -264,9 +264,9 @@ pub async fn proxy(call: &Call<'_>) -> Result<Reply, ApiError> {
     }
     let body = request.take_body();
     let prefix = own[..own.len() - proxied(own, info.rest.len()).len()].trim_end_matches('/').to_owned();
-    let place = Place { prefix, hosts: [to.authority(), request.host().to_owned()] };
+    let place = LinkRewriter { prefix, hosts: [to.authority(), request.host().to_owned()] };
     let response = proxy::stream(api.backend(), &to, request.method.clone(), &path, request, body).await;
-    Ok(proxy::page(response.map_err(proxy::unreached)?, place))
+    Ok(proxy::page(response.map_err(proxy::to_unavailable)?, place))
 }
 
 fn redirected(path: &str, query: Option<&str>) -> Result<Reply, ApiError> {

@@ -5,9 +5,9 @@ use api::selector::Selector;
 use api::{ApiError, ErrorList, meta};
 use apiserver_admission::operation::Operation;
 use apiserver_admission::{chain as admission, dynamic};
-use apiserver_model::form::Form;
 use apiserver_model::http::query::Query;
 use apiserver_model::http::reply::Reply;
+use apiserver_model::object_schema::ObjectSchema;
 use apiserver_model::options::{Deletion, WriteOptions};
 use apiserver_request::request::Writer;
 use apiserver_storage::cache::Entry;
@@ -20,7 +20,7 @@ use serde_json::{Value, json};
 use crate::call::Call;
 use crate::decode;
 use crate::verbs::corrupt_objects::UNSAFE_OPTION;
-use crate::write::update::{self, Owns, Rules, Target};
+use crate::write::update::{self, Ownership, Rules, Target};
 use crate::write::{delete, managed_fields};
 
 /// The Retry-After while a budget is still being computed. A real denial has none, because client-go would then retry
@@ -35,12 +35,12 @@ pub async fn handle(call: &Call<'_>) -> Result<Reply, ApiError> {
     let options = WriteOptions::parse(&request.query, "CreateOptions")?;
     let (group, version, name) = api::table::Sub::Eviction.kind(&kind.row);
     let row = api::table::Resource { group, version, kind: name, ..(*kind.row).clone() };
-    let mut eviction = decode::object(request, Form::builtin(&row), options.field_validation).await?;
+    let mut eviction = decode::object(request, ObjectSchema::builtin(&row), options.field_validation).await?;
     if meta::name(&eviction) != info.name {
         return Err(ApiError::bad_request("name in URL does not match name in Eviction object"));
     }
     admission::posted(call.api, call.kind, &request.info, &Writer::of(request, options.dry_run)).await?;
-    managed_fields::own_transient(&call.transient(), Form::builtin(&row), &mut eviction).await?;
+    managed_fields::own_transient(&call.transient(), ObjectSchema::builtin(&row), &mut eviction).await?;
     let eviction = dynamic::ask(&call.transient(), Operation::Create, eviction, options.dry_run).await?;
     let given = &eviction["deleteOptions"];
     if kind.features.is_on(Gate::AllowUnsafeMalformedObjectDeletion) && given[UNSAFE_OPTION] == true {
@@ -68,7 +68,7 @@ async fn attempt(call: &Call<'_>, writer: &Writer<'_>, mut deletion: Deletion) -
     delete::check_preconditions(kind, &pod.value, &deletion)?;
     admission::delete(api, kind, writer, &pod.value, &deletion).await?;
     deletion.uid = Some(meta::uid(&pod.value).to_owned());
-    if !may_go(&pod.value) {
+    if !needs_no_budget(&pod.value) {
         spend(call, writer, &pod.value, is_ready(&pod.value)).await?;
     }
     if !mark(call, writer, &deletion, is_ready(&pod.value)).await? {
@@ -80,7 +80,7 @@ async fn attempt(call: &Call<'_>, writer: &Writer<'_>, mut deletion: Deletion) -
 }
 
 /// Returns whether the pod can be evicted without a budget: it is finished, pending or already terminating.
-fn may_go(pod: &Value) -> bool {
+fn needs_no_budget(pod: &Value) -> bool {
     let phase = pod["status"]["phase"].as_str().unwrap_or_default();
     matches!(phase, "Succeeded" | "Failed" | "Pending") || meta::is_deleting(pod)
 }
@@ -100,7 +100,7 @@ async fn mark(call: &Call<'_>, writer: &Writer<'_>, deletion: &Deletion, was_rea
         subresource: "status",
         rules: Rules::Trusted,
         conditional: false,
-        owns: Owns::Settled,
+        owns: Ownership::Settled,
     };
     let now = meta::format_time(request.now);
     let holds = |pod: &Value| was_ready || !is_ready(pod);
@@ -135,7 +135,7 @@ fn set_condition(object: &mut Value, mut condition: Value) {
 async fn spend(call: &Call<'_>, writer: &Writer<'_>, pod: &Value, ready: bool) -> Result<(), ApiError> {
     let Call { api, request, .. } = *call;
     api.caches().own_writes(api.cached("poddisruptionbudgets")).await?;
-    let budgets = api.cached("poddisruptionbudgets").whole(&request.info.namespace)?;
+    let budgets = api.cached("poddisruptionbudgets").in_namespace_checked(&request.info.namespace)?;
     let labels = meta::labels(pod);
     let covers = |entry: &std::sync::Arc<Entry>| {
         let value = entry.value();
@@ -170,7 +170,7 @@ async fn spend(call: &Call<'_>, writer: &Writer<'_>, pod: &Value, ready: bool) -
         subresource: "status",
         rules: Rules::Trusted,
         conditional: false,
-        owns: Owns::Settled,
+        owns: Ownership::Settled,
     };
     let now = meta::format_time(request.now);
     let spend = |old: &Value| {

@@ -14,7 +14,7 @@ use api::ApiError;
 use api::table::Sub;
 use apiserver_model::http::reply::Reply;
 
-use crate::call::{Call, nowhere};
+use crate::call::{Call, no_route};
 
 pub async fn handle(call: &Call<'_>) -> Result<Reply, ApiError> {
     let info = &call.request.info;
@@ -22,11 +22,11 @@ pub async fn handle(call: &Call<'_>) -> Result<Reply, ApiError> {
         if call.kind.custom.is_some() {
             return Err(ApiError::not_found(call.kind.row.group_resource(), &info.name));
         }
-        return nowhere(call.api, call.request);
+        return no_route(call.api, call.request);
     };
     let streams = matches!(sub, Sub::Exec | Sub::Attach | Sub::PortForward | Sub::Proxy);
     if !streams && !info.rest.is_empty() {
-        return nowhere(call.api, call.request);
+        return no_route(call.api, call.request);
     }
     let is_proxied = sub == Sub::Proxy && (!info.verb.is_empty() || call.request.method == http::Method::OPTIONS);
     if !(sub.verbs().contains(&info.verb.as_str()) || is_proxied || sub == Sub::Status && info.verb == "get") {

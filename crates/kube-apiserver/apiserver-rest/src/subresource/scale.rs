@@ -2,8 +2,8 @@
 
 use api::table::Resource;
 use api::{ApiError, meta};
-use apiserver_model::form::Form;
 use apiserver_model::http::reply::Reply;
+use apiserver_model::object_schema::ObjectSchema;
 use apiserver_model::options::WriteOptions;
 use apiserver_model::scale::{apply, read, set_replicas, to_scale};
 use apiserver_model::{object, validation};
@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use crate::call::Call;
 use crate::verbs::patch;
 use crate::write::managed_fields;
-use crate::write::update::{self, Owns, Rules, Target};
+use crate::write::update::{self, Ownership, Rules, Target};
 use crate::{decode, response};
 
 pub async fn handle(call: &Call<'_>) -> Result<Reply, ApiError> {
@@ -36,7 +36,7 @@ pub async fn handle(call: &Call<'_>) -> Result<Reply, ApiError> {
         return reply(call, &object);
     }
     let row = scale_row(call)?;
-    let target = |conditional: bool, owns: Owns| Target {
+    let target = |conditional: bool, owns: Ownership| Target {
         kind,
         namespace: &info.namespace,
         name: &info.name,
@@ -47,9 +47,9 @@ pub async fn handle(call: &Call<'_>) -> Result<Reply, ApiError> {
     };
     let updated = if info.verb == "update" {
         let options = WriteOptions::parse(&request.query, "UpdateOptions")?;
-        let scale = decode::object(request, Form::builtin(&row), options.field_validation).await?;
+        let scale = decode::object(request, ObjectSchema::builtin(&row), options.field_validation).await?;
         update::check_name(&scale, &info.name)?;
-        let target = target(object::names_version(&scale), Owns::Changes);
+        let target = target(object::names_version(&scale), Ownership::Changes);
         let writer = Writer::of(request, options.dry_run);
         update::update_served(api, &writer, &target, &|old| apply(&kind.row, old, &scale)).await?
     } else {
@@ -65,8 +65,12 @@ pub async fn handle(call: &Call<'_>) -> Result<Reply, ApiError> {
                 let scale = json!({"metadata": config["metadata"], "spec": {"replicas": read(&kind.row, &new).0}});
                 return apply(&kind.row, &new, &scale);
             }
-            let mut scale =
-                patch.checked(request, Form::builtin(&row), &to_scale(&kind.row, old), options.field_validation)?;
+            let mut scale = patch.checked(
+                request,
+                ObjectSchema::builtin(&row),
+                &to_scale(&kind.row, old),
+                options.field_validation,
+            )?;
             update::check_name(&scale, &info.name)?;
             validation::settle_namespace(kind, &mut scale, &info.namespace)?;
             apply(&kind.row, old, &scale)
@@ -104,7 +108,7 @@ fn of_parent(call: &Call<'_>, row: &Resource, scale: &Value) -> Result<Value, Ap
         let slash = if version.contains('/') { "" } else { "/" };
         return Err(ApiError::bad_request(format!("invalid object type: {slash}{version}, Kind={kind}")));
     }
-    Form::builtin(row).decode_value(scale, FieldValidation::Strict)?;
+    ObjectSchema::builtin(row).decode_value(scale, FieldValidation::Strict)?;
     if !meta::name(scale).is_empty() {
         update::check_name(scale, &call.request.info.name)?;
     }

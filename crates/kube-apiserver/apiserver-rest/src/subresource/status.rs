@@ -14,7 +14,7 @@ use serde_json::Value;
 
 use crate::call::Call;
 use crate::verbs::{mutating, patch, read};
-use crate::write::update::{self, Owns, Part, Rules, Target};
+use crate::write::update::{self, Ownership, Part, Rules, Target};
 use crate::{decode, response};
 
 pub async fn handle(call: &Call<'_>) -> Result<Reply, ApiError> {
@@ -85,7 +85,7 @@ fn check_resize(old: &Value, new: &Value) -> Result<(), ApiError> {
 pub async fn change(call: &Call<'_>, part: Part<'_>) -> Result<Reply, ApiError> {
     let Call { api, kind, request } = *call;
     let info = &request.info;
-    let target = |conditional: bool, owns: Owns| Target {
+    let target = |conditional: bool, owns: Ownership| Target {
         kind,
         namespace: &info.namespace,
         name: &info.name,
@@ -95,7 +95,7 @@ pub async fn change(call: &Call<'_>, part: Part<'_>) -> Result<Reply, ApiError> 
         owns,
     };
     let defaulted = |mut new: Value| -> Result<Value, ApiError> {
-        kind.strategy.default(&mut new).map_err(|e| validation::misfit(&kind.row, &e))?;
+        kind.strategy.default(&mut new).map_err(|e| validation::decode_error(&kind.row, &e))?;
         Ok(new)
     };
     let updated = if info.verb == "update" {
@@ -104,7 +104,7 @@ pub async fn change(call: &Call<'_>, part: Part<'_>) -> Result<Reply, ApiError> 
         update::check_name(&put, &info.name)?;
         let put = defaulted(put)?;
         let writer = Writer::of(request, options.dry_run);
-        update::update_part(api, &writer, &target(object::names_version(&put), Owns::Changes), part, &|old| {
+        update::update_part(api, &writer, &target(object::names_version(&put), Ownership::Changes), part, &|old| {
             update::check_uid(kind, &put, meta::uid(old))?;
             Ok((part.fold)(old, &put))
         })
@@ -116,7 +116,7 @@ pub async fn change(call: &Call<'_>, part: Part<'_>) -> Result<Reply, ApiError> 
         update::update_part(api, &writer, &target(patch.names_version(), patch.owns()), part, &|old| {
             let new = defaulted(patch::patched(call, &patch, old, &options)?)?;
             let mut folded = (part.fold)(old, &new);
-            if patch.owns() == Owns::Settled {
+            if patch.owns() == Ownership::Settled {
                 folded["metadata"]["managedFields"] = new["metadata"]["managedFields"].clone();
             }
             Ok(folded)

@@ -5,9 +5,9 @@ use api::{ApiError, ErrorList, meta};
 use apiserver_admission::operation::Operation;
 use apiserver_admission::{chain as admission, dynamic};
 use apiserver_auth::authn::service_account::{Private, Ref};
-use apiserver_model::form::Form;
 use apiserver_model::http::reply::Reply;
 use apiserver_model::object::strings;
+use apiserver_model::object_schema::ObjectSchema;
 use apiserver_model::options::WriteOptions;
 use apiserver_request::request::Writer;
 use apiserver_storage::cache::Entry;
@@ -30,7 +30,7 @@ pub async fn handle(call: &Call<'_>) -> Result<Reply, ApiError> {
     let options = WriteOptions::parse(&request.query, "CreateOptions")?;
     let (group, version, name) = api::table::Sub::Token.kind(&kind.row);
     let row = api::table::Resource { group, version, kind: name, ..(*kind.row).clone() };
-    let mut token = decode::object(request, Form::builtin(&row), options.field_validation).await?;
+    let mut token = decode::object(request, ObjectSchema::builtin(&row), options.field_validation).await?;
     let given = meta::name(&token);
     if !given.is_empty() && given != info.name {
         let why = "must match the service account name if specified";
@@ -39,13 +39,13 @@ pub async fn handle(call: &Call<'_>) -> Result<Reply, ApiError> {
     }
     if token["spec"]["expirationSeconds"].is_null() {
         token["spec"]["expirationSeconds"] = DEFAULT_SECONDS.into();
-        request.audit(|trail| trail.decoded(&token));
+        request.audit(|audit_context| audit_context.decoded(&token));
     }
-    managed_fields::own_transient(&call.transient(), Form::builtin(&row), &mut token).await?;
+    managed_fields::own_transient(&call.transient(), ObjectSchema::builtin(&row), &mut token).await?;
     meta::set_text(&mut token, "name", &info.name);
     let writer = Writer::of(request, options.dry_run);
     admission::posted(call.api, call.kind, &request.info, &writer).await?;
-    let mut token = dynamic::ask_for_changes(&call.transient(), Operation::Create, token, options.dry_run).await?;
+    let mut token = dynamic::mutate_transient(&call.transient(), Operation::Create, token, options.dry_run).await?;
     match request.latest {
         // Authorization has already read the store's revision for this request.
         Some(revision) => api.caches().reach(revision).await?,
@@ -66,7 +66,7 @@ pub async fn handle(call: &Call<'_>) -> Result<Reply, ApiError> {
     token["spec"]["audiences"] = audiences.clone().into();
     meta::set_text(&mut token, "uid", &account.uid);
     meta::set_text(&mut token, "creationTimestamp", &meta::format_time(request.now));
-    dynamic::ask_for_verdict(&call.transient(), Operation::Create, &token, options.dry_run).await?;
+    dynamic::validate_transient(&call.transient(), Operation::Create, &token, options.dry_run).await?;
     let private = bound(call, &account, &token["spec"]["boundObjectRef"])?;
     let (signed, seconds) = issue(call, private, audiences, seconds).await?;
     let expires = request.now + SignedDuration::from_secs(seconds);
@@ -106,8 +106,9 @@ async fn issue(
     let signed = api.tokens().issue(private, audiences, request.now, extended.unwrap_or(granted)).await;
     let (signed, id) = signed.map_err(ApiError::internal)?;
     // The ID lets later requests with this token be found in the audit log.
-    request
-        .audit(|trail| trail.annotate("authentication.kubernetes.io/issued-credential-id".into(), format!("JTI={id}")));
+    request.audit(|audit_context| {
+        audit_context.annotate("authentication.kubernetes.io/issued-credential-id".into(), format!("JTI={id}"))
+    });
     Ok((signed, granted))
 }
 

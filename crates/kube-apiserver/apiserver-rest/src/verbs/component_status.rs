@@ -14,7 +14,8 @@ use crate::call::Call;
 use crate::response;
 
 /// Each component, and the Lease that its leader renews.
-const LED: [(&str, &str); 2] = [("controller-manager", "kube-controller-manager"), ("scheduler", "kube-scheduler")];
+const LEADER_LEASES: [(&str, &str); 2] =
+    [("controller-manager", "kube-controller-manager"), ("scheduler", "kube-scheduler")];
 
 pub async fn handle(call: &Call<'_>) -> Result<Reply, ApiError> {
     let all = all(call).await;
@@ -34,7 +35,7 @@ async fn all(call: &Call<'_>) -> Vec<Value> {
         // If the Lease store is down, the cached Leases expire.
         drop(leases.feed().fresh().await);
     }
-    let led = LED.iter().map(|(name, lease)| {
+    let led = LEADER_LEASES.iter().map(|(name, lease)| {
         let lease = leases.cached("kube-system", lease).map(|entry| entry.value());
         component(name, is_led(lease.as_ref(), call.request.now))
     });

@@ -31,9 +31,9 @@ pub(super) fn is_unsafe_delete(Call { api, request, .. }: &Call<'_>, body: &[u8]
 /// Deletes a corrupt object without admission, finalizers or a grace period.
 pub(super) async fn unsafe_delete(call: &Call<'_>, options: &Deletion) -> Result<Reply, ApiError> {
     let Call { api, kind, request } = *call;
-    let (info, stored) = (&request.info, kind.kept_as());
+    let (info, stored) = (&request.info, kind.storage_kind());
     check_options(options)?;
-    request.audit(|trail| trail.annotate(AUDIT_ANNOTATION.to_owned(), String::new()));
+    request.audit(|audit_context| audit_context.annotate(AUDIT_ANNOTATION.to_owned(), String::new()));
     let decision = api.authorizer().decide(&request.user, &Attributes { verb: VERB.to_owned(), ..info.into() });
     if !decision.allowed {
         let why = format!("not permitted to do {VERB:?}, reason: {}", decision.reason);

@@ -77,7 +77,7 @@ impl Encoder {
                 return Some(self.entry(EventType::Deleted, &Arc::new(previous.with_body(body))));
             }
         };
-        if kind != event.event_type || self.kind.turns() {
+        if kind != event.event_type || self.kind.converts_locally() {
             return Some(self.entry(kind, &event.entry));
         }
         match self.node() {

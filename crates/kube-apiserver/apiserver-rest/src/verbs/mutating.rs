@@ -22,7 +22,7 @@ use super::{corrupt_objects, read};
 use crate::call::Call;
 use crate::write::abridged::Abridged;
 use crate::write::deps::WriteDeps;
-use crate::write::update::{Owns, Rules, Target, check_name, check_uid, update_drafted};
+use crate::write::update::{Ownership, Rules, Target, check_name, check_uid, update_drafted};
 use crate::write::{create, defaulted, delete};
 use crate::{decode, response};
 
@@ -68,9 +68,9 @@ pub(super) async fn put(
     let short = abridged.as_ref().and_then(|abridged| without_spec(request, &body, abridged));
     // Errors quote the body, so they come from the whole one.
     let object = short
-        .and_then(|short| decode::from_body(request, kind.form(), &short, options.field_validation).ok())
-        .inspect(|object| request.audit(|trail| trail.decoded(object)))
-        .map_or_else(|| decode::audited(request, kind.form(), &body, options.field_validation), Ok)?;
+        .and_then(|short| decode::from_body(request, kind.object_schema(), &short, options.field_validation).ok())
+        .inspect(|object| request.audit(|audit_context| audit_context.decoded(object)))
+        .map_or_else(|| decode::audited(request, kind.object_schema(), &body, options.field_validation), Ok)?;
     decode::audit_defaults(request, kind, &object);
     let draft = |mut object: Value| {
         check_name(&object, &info.name)?;
@@ -88,13 +88,13 @@ pub(super) async fn put(
         subresource: &info.subresource,
         rules: if status { Rules::Status } else { Rules::Main },
         conditional: names_version(&object),
-        owns: Owns::Changes,
+        owns: Ownership::Changes,
     };
     // Each attempt consumes the object. Retries are rare, so they decode the body again.
     let first = Mutex::new(Some(object));
     let next = || match first.lock().take() {
         Some(object) => Ok(object),
-        None => draft(decode::from_body(request, kind.form(), &body, options.field_validation)?),
+        None => draft(decode::from_body(request, kind.object_schema(), &body, options.field_validation)?),
     };
     let mut may_make = !status && kind.strategy.allow_create_on_update();
     loop {
@@ -113,7 +113,7 @@ pub(super) async fn put(
 /// Removes an unchanged spec from the body of a status PUT, unless the audit log records the body.
 fn without_spec(request: &Request, body: &(Encoding, Bytes), abridged: &Abridged) -> Option<(Encoding, Bytes)> {
     let mut is_recorded = false;
-    request.audit(|trail| is_recorded = trail.shows_requests());
+    request.audit(|audit_context| is_recorded = audit_context.shows_requests());
     if is_recorded || body.0 != Encoding::Json {
         return None;
     }
@@ -149,7 +149,7 @@ pub async fn delete(call: &Call<'_>) -> Result<Reply, ApiError> {
     if kind.converter.is_some() && kind.kept.is_some() {
         Box::pin(objects::current(api, kind, &info.namespace, &info.name)).await?;
     }
-    let deleted = delete::one(api, kind.kept_as(), &writer, &info.namespace, &info.name, &options).await?;
+    let deleted = delete::one(api, kind.storage_kind(), &writer, &info.namespace, &info.name, &options).await?;
     let code =
         if !deleted.gone && options.orphan_dependents == Some(false) { StatusCode::ACCEPTED } else { StatusCode::OK };
     // A deleted Namespace is returned too, although its OpenAPI says that the response is a Status.
@@ -185,7 +185,7 @@ pub async fn collection(call: &Call<'_>) -> Result<Reply, ApiError> {
     }
     let delete = async |at: usize| {
         let entry = &page.items[at];
-        let deleted = delete::one(api, kind.kept_as(), &writer, entry.namespace(), entry.name(), &options).await;
+        let deleted = delete::one(api, kind.storage_kind(), &writer, entry.namespace(), entry.name(), &options).await;
         if let Some(error) = deleted.err().filter(|error| error.code() != 404) {
             failure.get_or_init(|| error);
         }

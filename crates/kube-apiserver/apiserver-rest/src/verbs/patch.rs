@@ -4,12 +4,12 @@ use api::field::{Error, Path};
 use api::table::Sub;
 use api::{ApiError, ErrorList, meta};
 use apiserver_model::catalog::Kind;
-use apiserver_model::form::Form;
 use apiserver_model::http::query::Query;
 use apiserver_model::http::reply::Reply;
 use apiserver_model::http::{body, yaml};
+use apiserver_model::object_schema::ObjectSchema;
 use apiserver_model::options::WriteOptions;
-use apiserver_model::patch_operations::{self, Refused, carry_out};
+use apiserver_model::patch_operations::{self, Refused, apply_patch};
 use apiserver_model::{object, validation};
 use apiserver_request::request::{Request, Writer};
 use apiserver_storage::conversion;
@@ -25,14 +25,14 @@ use crate::response;
 use crate::write::abridged::Abridged;
 use crate::write::deps::WriteDeps;
 use crate::write::managed_fields::APPLY;
-use crate::write::update::{self, DraftMutation, Owns, Rules, Target};
+use crate::write::update::{self, DraftMutation, Ownership, Rules, Target};
 use crate::write::{crd, create, defaulted, managed_fields};
 
 const JSON_PATCH: &str = "application/json-patch+json";
 const MERGE_PATCH: &str = "application/merge-patch+json";
 const STRATEGIC: &str = "application/strategic-merge-patch+json";
 /// The attempts of an apply, which creates a missing object but can lose that race to another client.
-const MAX_TURNS: usize = 5;
+const MAX_APPLY_ATTEMPTS: usize = 5;
 /// Upstream's bound on the operations of one JSON patch.
 const MAX_OPERATIONS: usize = 10_000;
 
@@ -88,22 +88,24 @@ impl Patch {
     }
 
     /// An apply updates `managedFields` itself.
-    pub fn owns(&self) -> Owns {
-        if self.config().is_some() { Owns::Settled } else { Owns::Changes }
+    pub fn owns(&self) -> Ownership {
+        if self.config().is_some() { Ownership::Settled } else { Ownership::Changes }
     }
 
     pub fn options(&self, query: &Query) -> Result<WriteOptions, ApiError> {
         if self.config().is_some() { WriteOptions::of_apply(query) } else { WriteOptions::of_patch(query) }
     }
 
-    fn apply(&self, request: &Request, form: Form<'_>, old: &Value) -> Result<Value, ApiError> {
+    fn apply(&self, request: &Request, form: ObjectSchema<'_>, old: &Value) -> Result<Value, ApiError> {
         let mut new = match &self.content {
             Content::Strategic(_) => Value::Null,
-            Content::Merge(patch) if patch["metadata"].get("managedFields").is_none() => object::unowned(old),
+            Content::Merge(patch) if patch["metadata"].get("managedFields").is_none() => {
+                object::without_managed_fields(old)
+            }
             _ => old.clone(),
         };
         match &self.content {
-            Content::Json(patch) => carry_out(&mut new, patch).map_err(|error| match error {
+            Content::Json(patch) => apply_patch(&mut new, patch).map_err(|error| match error {
                 Refused::Test(_) | Refused::Path(_) => patch_errors::rejected(),
                 Refused::Copies | Refused::Depth | Refused::Shifts => ApiError::too_large(error.to_string()),
             })?,
@@ -121,7 +123,7 @@ impl Patch {
     pub fn checked(
         &self,
         request: &Request,
-        form: Form<'_>,
+        form: ObjectSchema<'_>,
         old: &Value,
         validation: FieldValidation,
     ) -> Result<Value, ApiError> {
@@ -189,7 +191,7 @@ impl Patch {
     fn refused(&self, new: &Value, why: &str) -> ApiError {
         match &self.content {
             Content::Strategic(patch) => {
-                patch_errors::invalid(&patch_errors::go_text(patch), &patch_errors::converter_words(why))
+                patch_errors::invalid(&patch_errors::go_text(patch), &patch_errors::converter_message(why))
             }
             Content::Json(_) | Content::Merge(_) | Content::Apply(_) => patch_errors::invalid(&new.to_string(), why),
         }
@@ -269,7 +271,7 @@ fn is_client_side_apply(request: &Request) -> bool {
     request.query.get("fieldManager") == Some("kubectl-client-side-apply")
 }
 
-fn strategic(request: &Request, form: Form<'_>, old: &Value, patch: &Value) -> Result<Value, ApiError> {
+fn strategic(request: &Request, form: ObjectSchema<'_>, old: &Value, patch: &Value) -> Result<Value, ApiError> {
     let node = form.typed().ok_or_else(|| ApiError::unsupported_media_type(&[JSON_PATCH, MERGE_PATCH, APPLY]))?;
     let (mut new, warnings) = schema::strategic_merge_with_warnings(old, patch, node, is_client_side_apply(request))?;
     warnings.into_iter().for_each(|warning| request.warn(warning));
@@ -312,9 +314,9 @@ pub(super) async fn patch_object(
     let makes = patch.config().filter(|_| !status);
     let whole = |old: &Value| defaulted(kind, patched_object(kind, request, &patch, old, &options)?);
     let ignores_spec = status && (kind.custom.is_some() || kind.is(crd::GROUP, crd::PLURAL));
-    let spares_spec = (ignores_spec || kind.strategy.is_status_apart()) && patch.leaves_spec();
+    let spares_spec = (ignores_spec || kind.strategy.has_independent_status()) && patch.leaves_spec();
     let change = |old: &Value| if spares_spec { around_spec(old, status, &whole) } else { whole(old) };
-    for _ in 0..MAX_TURNS {
+    for _ in 0..MAX_APPLY_ATTEMPTS {
         let abridged = if spares_spec { Abridged::of(deps, kind, &writer).await? } else { None };
         let updated = update::update_drafted(deps, &writer, &target, abridged, &change).await;
         let Some(config) = makes.filter(|_| matches!(&updated, Err(error) if error.code() == 404)) else {
@@ -340,7 +342,7 @@ fn around_spec(old: &Value, status: bool, change: DraftMutation<'_>) -> Result<D
     // A custom resource need not have a spec.
     let Some(spec) = old.get("spec") else { return change(old) };
     // On failure, repeat with the whole object, because the error may quote it.
-    let Ok(mut new) = change(&object::unowned_parts(old, |part| part != "spec")) else { return change(old) };
+    let Ok(mut new) = change(&object::copy_fields(old, |part| part != "spec")) else { return change(old) };
     // Only a status write can use a typed object that lacks its spec.
     new.edit(if status { Changed::Spec } else { Changed::Anything })["spec"] = spec.clone();
     // Otherwise a status could make the object too large for any later update.
@@ -422,7 +424,7 @@ fn patched_object(
     let old = released.as_ref().unwrap_or(old);
     let mut new = match patch.config() {
         Some(config) => applied(kind, request, config, Some(old), options)?,
-        None => patch.checked(request, kind.form(), old, options.field_validation)?,
+        None => patch.checked(request, kind.object_schema(), old, options.field_validation)?,
     };
     update::check_name(&new, meta::name(old))?;
     if !kind.row.namespaced() || meta::namespace(&new).is_empty() {
@@ -455,7 +457,7 @@ fn applied(
     let mut object = managed_fields::applied(kind, &writer, &request.info.subresource, live, config, options.force)?;
     // The server wrote these itself, so they need no decoding.
     let owners = meta::metadata_mut(&mut object).remove_entry("managedFields");
-    let mut decoded = kind.form().decode_applied(&object)?;
+    let mut decoded = kind.object_schema().decode_applied(&object)?;
     meta::metadata_mut(&mut decoded).extend(owners);
     Ok(decoded)
 }

@@ -34,7 +34,7 @@ pub fn go_text(value: &Value) -> String {
 }
 
 /// Rewrites a type error as upstream's strategic merge converter reports it, with Go's reflection kinds and no path.
-pub fn converter_words(cause: &str) -> String {
+pub fn converter_message(cause: &str) -> String {
     let Some(rest) = cause.strip_prefix("json: cannot unmarshal ") else { return cause.to_owned() };
     let (Some(found), Some((_, wanted))) = (rest.split(' ').next(), rest.rsplit_once("of type ")) else {
         return cause.to_owned();
@@ -62,7 +62,7 @@ mod tests {
     #[test]
     fn words() {
         assert_eq!(go_text(&json!({"spec": {"b": [1, "x"], "a": null}})), "map[spec:map[a:<nil> b:[1 x]]]");
-        let check = |cause: &str, expected: &str| assert_eq!(converter_words(cause), expected);
+        let check = |cause: &str, expected: &str| assert_eq!(converter_message(cause), expected);
         let field = "json: cannot unmarshal string into Go struct field DeploymentSpec.spec.replicas of type int32";
         check(field, "unrecognized type: int32");
         check(

@@ -42,7 +42,7 @@ fn before(number: u32, length: usize) -> Vec<u8> {
 fn items_length(items: &Items, length: impl Fn(&Entry) -> usize) -> usize {
     let with_head = |length: usize| before(ITEMS, length).len() + length;
     let sum = || items.total(|entry| with_head(length(entry)));
-    if items.len() > MANY_ITEMS { blocking::apart(sum) } else { sum() }
+    if items.len() > MANY_ITEMS { blocking::run_blocking(sum) } else { sum() }
 }
 
 fn enveloped(

@@ -90,7 +90,7 @@ async fn newest_revision(Read { resource, request, .. }: &Read<'_>) -> Result<u6
 }
 
 fn decoded(kind: &Kind, key: &str, stored: &store::Stored) -> Option<Arc<Entry>> {
-    let decoded = Entry::decode(kind.kept_as(), EventType::Added, key, &stored.value, stored.revision);
+    let decoded = Entry::decode(kind.storage_kind(), EventType::Added, key, &stored.value, stored.revision);
     decoded.ok().map(|(entry, _)| Arc::new(entry))
 }
 
@@ -244,7 +244,7 @@ pub(super) async fn select(
             Wanted::Any => cached(read, &*cache()?, &selection, if paginates_version_zero { limit } else { 0 })?,
         },
     };
-    if kind.turns() || kind.converter.is_some() {
+    if kind.converts_locally() || kind.converter.is_some() {
         let mut items = conversion::entries(webhooks, kind, page.items.into_vec()).await?;
         items.retain(|entry| !late || wanted.matches(entry));
         page.items = items.into();
@@ -278,7 +278,7 @@ fn cached(read: &Read<'_>, cache: &Cache, selection: &Selection, limit: usize) -
 
 /// Runs `list`, unless the selection could include an unreadable object.
 fn intact<T>(read: &Read<'_>, cache: &Cache, selection: &Selection, list: impl Fn() -> T) -> Result<T, ApiError> {
-    cache.intact(|key| selection.may_take(key), list).map_err(|error| {
+    cache.intact(|key| selection.may_select(key), list).map_err(|error| {
         list_error(read.features, read.kind, read.resource.prefix(), &cache.corrupt_keys(selection, MAX_CAUSES))
             .unwrap_or(error)
     })
@@ -328,7 +328,7 @@ async fn from_store(
             let key = stored.key.strip_prefix(base).unwrap_or_default();
             match decoded(kind, key, stored) {
                 Some(entry) if selection.matches(&entry) => items.push(entry),
-                None if selection.may_take(key) => {
+                None if selection.may_select(key) => {
                     return Err(list_error(read.features, kind, base, &[key.to_owned()])
                         .unwrap_or_else(|| kind.unreadable(key)));
                 }

@@ -138,7 +138,8 @@ pub async fn watch(call: &Call<'_>) -> Result<Reply, ApiError> {
     let first = if kind.converter.is_some() { selection.of_any_version() } else { selection.clone() };
     // Read this first, so that a bookmark never covers events that have not been sent.
     let reached = feed.revision();
-    let opened = cache.intact(|hole| first.may_take(hole), || Watcher::open_packed(&cache, start, &first))?;
+    let opened =
+        cache.intact(|corrupt_key| first.may_select(corrupt_key), || Watcher::open_packed(&cache, start, &first))?;
     match resumable.and(opened) {
         Ok((mut watcher, initial, revision)) => {
             if !options.bookmarks {
@@ -156,7 +157,7 @@ pub async fn watch(call: &Call<'_>) -> Result<Reply, ApiError> {
                     // Like a list, a larger initial state keeps its seat until it is sent or the request times out.
                     let (seat, timeout) = (request.seat.lock().take(), api.rest_options().request_timeout);
                     let seated = tokio::time::sleep(timeout).map(move |()| drop(seat));
-                    let due = futures::future::join(seated, cache.left_behind(revision, timeout)).map(drop);
+                    let due = futures::future::join(seated, cache.until_evicted(revision, timeout)).map(drop);
                     session.initial = Some(Revocable::until(due, initial));
                 }
             }
@@ -279,7 +280,7 @@ impl Session {
             initial_end: options.initial_end.then_some(revision),
             initial: None,
             done: false,
-            _count: request.lasting.clone(),
+            _count: request.long_running.clone(),
             encoder,
         }
     }

@@ -59,7 +59,7 @@ impl Abridged {
     pub fn cached(deps: &WriteDeps<'_>, kind: &Kind, namespace: &str, name: &str) -> Option<Self> {
         let needed = needed_spec(kind)?;
         // If reading added defaults or pruned fields, the whole object must be written again.
-        Self::new(deps.objects.cached(namespace, name).filter(|entry| !entry.renewed)?, needed)
+        Self::new(deps.objects.cached(namespace, name).filter(|entry| !entry.is_outdated)?, needed)
     }
 
     fn new(entry: Arc<Entry>, needed: Fields) -> Option<Self> {
@@ -89,7 +89,7 @@ impl Abridged {
     }
 
     fn current(&self, value: Value) -> Current {
-        Current { value, revision: self.entry.revision, live: false, renewed: self.entry.renewed }
+        Current { value, revision: self.entry.revision, live: false, is_outdated: self.entry.is_outdated }
     }
 
     fn spec(&self) -> &[u8] {
@@ -124,7 +124,7 @@ fn needed_spec(kind: &Kind) -> Option<Fields> {
     }
     match (&*kind.row.group, &*kind.row.plural) {
         (crd::GROUP, crd::PLURAL) => Some(CRD_SPEC),
-        _ if !kind.strategy.is_status_apart() => None,
+        _ if !kind.strategy.has_independent_status() => None,
         ("", "pods") => Some(POD_SPEC),
         ("apps", "deployments" | "replicasets") => Some(Fields::Only(&[])),
         _ => None,

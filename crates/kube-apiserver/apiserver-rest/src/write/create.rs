@@ -51,7 +51,7 @@ pub(crate) async fn create_owned(
     writer: &Writer<'_>,
     mut new: Draft,
 ) -> Result<Bytes, ApiError> {
-    if let Some(kept) = kind.ruled_by() {
+    if let Some(kept) = kind.validated_as() {
         let ctx = super::context(&new, writer, Rules::Main, "");
         // Validation needs a name, but the real one is generated after admission.
         let prefix = name_prefix(&new).map(str::to_owned);
@@ -62,9 +62,9 @@ pub(crate) async fn create_owned(
         if prefix.is_some() {
             meta::metadata_mut(new.edit(Changed::Metadata)).remove("name");
         }
-        new = super::defaulted(kept, conversion::to_kept(deps.objects.converters(), kind, new.into_tree()).await?)?;
+        new = super::defaulted(kept, conversion::to_storage(deps.objects.converters(), kind, new.into_tree()).await?)?;
     }
-    let kind = kind.ruled_by().unwrap_or(kind);
+    let kind = kind.validated_as().unwrap_or(kind);
     write_path(deps, Write { kind, writer, subresource: "", old: None, is_abridged: false }, new).await
 }
 
@@ -128,12 +128,12 @@ async fn attempt(
 
 /// Rejects an object that cannot be created, and clears the metadata that the server sets.
 fn check_new(kind: &Kind, object: &mut Value) -> Result<(), ApiError> {
-    if kind.kept_as().is_closing() {
+    if kind.storage_kind().is_terminating() {
         let why = "create not allowed while custom resource definition is terminating";
         return Err(ApiError::forbidden(kind.row.group_resource(), meta::name(object), why));
     }
     // Webhooks and policies recognize a new object by the absence of these fields.
-    unstamp(object);
+    clear_server_metadata(object);
     meta::metadata_mut(object).remove("resourceVersion");
     Ok(())
 }
@@ -154,7 +154,7 @@ fn prepare(deps: &WriteDeps<'_>, write: Write<'_>, new: &mut Draft) -> Result<Co
     stamp(new.edit(Changed::Metadata), writer, kind);
     let ctx = super::context(new, writer, Rules::Main, "");
     deps.drop_gated(write, new);
-    new.prepare_create(&*kind.strategy, &ctx).map_err(|e| validation::misfit(&kind.row, &e))?;
+    new.prepare_create(&*kind.strategy, &ctx).map_err(|e| validation::decode_error(&kind.row, &e))?;
     super::set_type(kind, new);
     deps.admission.type_check(kind, new);
     Ok(ctx)
@@ -188,18 +188,18 @@ async fn charge_and_store(
 async fn store(deps: &WriteDeps<'_>, write: Write<'_>, new: &mut Draft) -> Result<Result<Bytes, Value>, ApiError> {
     let (kind, dry_run) = (write.kind, write.writer.dry_run);
     let namespace = deps.admission.open_namespace(write, new, false).await?;
-    let beside = namespace.as_ref().map(|(key, revision)| (key.as_str(), *revision));
+    let guard = namespace.as_ref().map(|(key, revision)| (key.as_str(), *revision));
     let encoded = deps.objects.encode(kind, new).await?;
     keep_identity(new.edit(Changed::Anything));
-    let mut swapped = deps.objects.write(kind, &encoded, Precondition { at: 0, beside }, dry_run).await?;
-    if matches!(swapped, Swapped::Clash(None)) {
+    let mut swapped = deps.objects.write(kind, &encoded, Precondition { at: 0, guard }, dry_run).await?;
+    if matches!(swapped, Swapped::Conflict(None)) {
         // Comparing the revision again would starve creates in a frequently updated namespace.
         deps.admission.open_namespace(write, new, true).await?;
         swapped = Box::pin(deps.objects.write(kind, &encoded, 0.into(), dry_run)).await?;
     }
     Ok(match swapped {
         Swapped::Done(bytes) => Ok(bytes),
-        Swapped::Clash(holder) => {
+        Swapped::Conflict(holder) => {
             *new = restored(encoded.json())?;
             Err(holder.map(|holder| holder.value).unwrap_or_default())
         }
@@ -216,7 +216,7 @@ fn taken(gr: GroupResource<'_>, name: &str, holder: &Value) -> ApiError {
 }
 
 /// Removes the metadata that only the server sets.
-fn unstamp(object: &mut Value) {
+fn clear_server_metadata(object: &mut Value) {
     let metadata = meta::metadata_mut(object);
     for field in
         ["uid", "creationTimestamp", "deletionTimestamp", "deletionGracePeriodSeconds", "selfLink", "generation"]
@@ -226,7 +226,7 @@ fn unstamp(object: &mut Value) {
 }
 
 fn stamp(object: &mut Value, writer: &Writer<'_>, kind: &Kind) {
-    unstamp(object);
+    clear_server_metadata(object);
     let metadata = meta::metadata_mut(object);
     metadata.insert("uid".to_owned(), uuid::Builder::from_random_bytes(rand::random()).into_uuid().to_string().into());
     metadata.insert("creationTimestamp".to_owned(), meta::format_time(writer.now).into());

@@ -52,7 +52,7 @@ pub(crate) async fn delete(
 ) -> Result<Deleted, ApiError> {
     let gr = kind.row.group_resource();
     let key = deps.objects.key(namespace, name);
-    let mut turn = if options.resource_version.is_some() { None } else { Some(deps.locks.begin(&key).await) };
+    let mut lock = if options.resource_version.is_some() { None } else { Some(deps.locks.begin(&key).await) };
     let mut current = deps.objects.first(kind, namespace, name, writer.dry_run).await?;
     loop {
         let Some(mut old) = current else { return Err(ApiError::not_found(gr, name)) };
@@ -60,8 +60,8 @@ pub(crate) async fn delete(
             Ok((Swapped::Done(bytes), gone)) => {
                 return Ok(Deleted { bytes, uid: meta::uid(&old.value).to_owned(), gone });
             }
-            Ok((Swapped::Clash(newer), _)) => {
-                current = deps.objects.after_clash(kind, namespace, name, turn.as_mut(), newer).await?;
+            Ok((Swapped::Conflict(newer), _)) => {
+                current = deps.objects.after_conflict(kind, namespace, name, lock.as_mut(), newer).await?;
             }
             Err(error) if !old.live => current = deps.objects.newer(kind, namespace, name, &old, error).await?,
             Err(error) => return Err(error),
@@ -100,7 +100,7 @@ async fn attempt(
         let done = if grace.is_some() && is_changed && !writer.dry_run {
             Box::pin(mark_and_remove(deps, kind, &old.value, old.revision)).await?
         } else {
-            deps.objects.swap_away(kind, &old.value, old.revision, writer.dry_run).await?
+            deps.objects.delete_if_unchanged(kind, &old.value, old.revision, writer.dry_run).await?
         };
         if matches!(done, Swapped::Done(_)) {
             deps.release(kind, &old.value, writer.dry_run).await;
@@ -108,7 +108,7 @@ async fn attempt(
         return Ok((done, true));
     }
     if !is_changed {
-        return Ok((deps.objects.leave(kind, old).await?, false));
+        return Ok((deps.objects.finish_noop(kind, old).await?, false));
     }
     replace_parts(&mut old.value, marked);
     let encoded = deps.objects.encode(kind, &old.value).await?;
@@ -119,9 +119,9 @@ async fn attempt(
 /// Copies the top-level fields that [`mark`] and [`is_done`] use, without `managedFields`.
 fn marked_parts(kind: &Kind, object: &Value) -> Value {
     if kind.is("", "namespaces") || kind.is(crd::GROUP, crd::PLURAL) {
-        return object::unowned(object);
+        return object::without_managed_fields(object);
     }
-    object::unowned_parts(object, |part| part == "metadata")
+    object::copy_fields(object, |part| part == "metadata")
 }
 
 /// Replaces top-level fields of an object, keeping its `managedFields`.
@@ -143,7 +143,7 @@ async fn mark_and_remove(deps: &WriteDeps<'_>, kind: &Kind, marked: &Value, at: 
     Ok(match deps.objects.remove(kind, &key, &encoded, at).await? {
         // Another client saw the deletionTimestamp and removed the object first. A new object of the same name must
         // stay.
-        Swapped::Clash(now) if now.as_ref().is_none_or(|now| meta::uid(&now.value) != meta::uid(marked)) => {
+        Swapped::Conflict(now) if now.as_ref().is_none_or(|now| meta::uid(&now.value) != meta::uid(marked)) => {
             Swapped::Done(object::with_revision(&encoded, at))
         }
         other => other,
@@ -183,7 +183,7 @@ fn grace(kind: &Kind, object: &Value, options: &Deletion) -> Result<Option<i64>,
     let default = kind
         .strategy
         .grace_period_seconds(excerpt.as_ref().unwrap_or(object))
-        .map_err(|e| validation::misfit(&kind.row, &e))?;
+        .map_err(|e| validation::decode_error(&kind.row, &e))?;
     let Some(default) = default else { return Ok(None) };
     let granted = object["metadata"]["deletionGracePeriodSeconds"].as_i64();
     let asked = options.grace_period_seconds.or(granted).unwrap_or(default);

@@ -196,7 +196,7 @@ impl AdmissionChain for ConfiguredChain<'_> {
     }
 
     fn refund(&self, charge: Charge) -> BoxFuture<'_, ()> {
-        Box::pin(charge.give_back(self.0))
+        Box::pin(charge.refund(self.0))
     }
 
     fn open_namespace<'a>(

@@ -15,7 +15,7 @@ use serde_json::Value;
 
 use super::abridged::Abridged;
 use super::deps::WriteDeps;
-use super::update::{self, Owns, Rules, Target};
+use super::update::{self, Ownership, Rules, Target};
 use super::{WriteContext, create, delete};
 
 /// The size of a batch of independent writes.
@@ -61,10 +61,10 @@ pub fn change<'a>(
     Box::pin(async move {
         let user = User::loopback();
         let subresource = if rules == Rules::Status { "status" } else { "" };
-        let target = Target { kind, namespace, name, subresource, rules, conditional: false, owns: Owns::Changes };
+        let target = Target { kind, namespace, name, subresource, rules, conditional: false, owns: Ownership::Changes };
         let changed = update::update(api, &writer(&user), &target, &|old| {
             let mut new = mutate(old);
-            kind.strategy.default(&mut new).map_err(|e| validation::misfit(&kind.row, &e))?;
+            kind.strategy.default(&mut new).map_err(|e| validation::decode_error(&kind.row, &e))?;
             Ok(new)
         })
         .await;

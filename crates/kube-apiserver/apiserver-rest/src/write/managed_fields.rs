@@ -7,8 +7,8 @@ use api::table::Sub;
 use api::{ApiError, ErrorList, meta};
 use apiserver_admission::dynamic::{self, TransientRequest};
 use apiserver_model::catalog::Kind;
-use apiserver_model::form::Form;
 use apiserver_model::http::body;
+use apiserver_model::object_schema::ObjectSchema;
 use apiserver_model::options::{MAX_MANAGER, check_manager};
 use apiserver_model::scale;
 use apiserver_model::webhook::WebhookTransport;
@@ -63,15 +63,15 @@ fn in_version(kind: &Kind, request: Option<&Request>, api_version: &str, object:
     let to = kind.sibling(api_version)?;
     let mut object = match object["apiVersion"].as_str().filter(|own| *own != api_version) {
         Some(_) if to.converter.is_some() => request?.conversions.get(object, &to)?,
-        Some(own) if to.custom.is_none() => to.served(kind.sibling(own)?.to_kept(object.clone())),
+        Some(own) if to.custom.is_none() => to.served(kind.sibling(own)?.to_storage(object.clone())),
         _ => object.clone(),
     };
     to.row.set_type(&mut object);
-    Some((object, to.form().node()?.clone()))
+    Some((object, to.object_schema().node()?.clone()))
 }
 
 /// The inputs of field management for one write.
-struct Writing<'a> {
+struct ManagedWrite<'a> {
     manager: Cow<'a, str>,
     api_version: String,
     now: String,
@@ -81,7 +81,7 @@ struct Writing<'a> {
     convert: Box<InVersion<'a>>,
 }
 
-impl<'a> Writing<'a> {
+impl<'a> ManagedWrite<'a> {
     /// Returns `None` for a kind without a schema, which has no field managers.
     fn new(kind: &'a Kind, writer: &Writer<'a>, subresource: &'a str) -> Option<Self> {
         let (row, request) = (&kind.row, writer.request);
@@ -91,7 +91,7 @@ impl<'a> Writing<'a> {
             now: meta::format_time(writer.now),
             subresource,
             reset: kind.resets.at(subresource),
-            node: kind.form().node()?,
+            node: kind.object_schema().node()?,
             convert: Box::new(move |version, object| in_version(kind, request, version, object)),
         })
     }
@@ -117,14 +117,14 @@ pub fn created(kind: &Kind, writer: &Writer<'_>, object: &mut Value) {
 /// Gives `managedFields` to an object that is admitted but not stored, if a webhook or policy may see it.
 pub(crate) async fn own_transient(
     call: &TransientRequest<'_>,
-    form: Form<'_>,
+    form: ObjectSchema<'_>,
     object: &mut Value,
 ) -> Result<(), ApiError> {
     let Some(node) = form.node() else { return Ok(()) };
     if !dynamic::has_transient_rules(call, object).await? {
         return Ok(());
     }
-    let writing = Writing {
+    let writing = ManagedWrite {
         manager: manager(call.request),
         api_version: form.row.api_version(),
         now: meta::format_time(call.request.now),
@@ -170,7 +170,7 @@ fn changed(kind: &Kind, writer: &Writer<'_>, subresource: &str, old: &Value, new
     if !has_owners && !meta::uid(old).is_empty() {
         return managed.write(new);
     }
-    let Some(writing) = Writing::new(kind, writer, subresource) else { return };
+    let Some(writing) = ManagedWrite::new(kind, writer, subresource) else { return };
     let scaled = is_scale.then(|| scale::without_zero(&kind.row, old, new)).flatten();
     apply::update(old, scaled.as_ref().unwrap_or(new), managed, writing.request()).write(new);
 }
@@ -227,7 +227,7 @@ pub fn applied(
     if config["metadata"].get("managedFields").is_some_and(|list| !list.is_null()) {
         return Err(ApiError::bad_request("metadata.managedFields must be nil"));
     }
-    let writing = Writing::new(kind, writer, subresource)
+    let writing = ManagedWrite::new(kind, writer, subresource)
         .ok_or_else(|| ApiError::internal(format!("{} has no schema", row.kind)))?;
     let empty = json!({});
     let live = live.unwrap_or(&empty);
@@ -353,7 +353,7 @@ mod tests {
         assert!(refused.contains("other") && refused.contains(".spec.metrics"), "{refused}");
 
         let first = config("v1", json!({"targetCPUUtilizationPercentage": 70}));
-        let live = of("v1").to_kept(applied(of("v1"), &writer, "", None, &first, false).expect("new"));
+        let live = of("v1").to_storage(applied(of("v1"), &writer, "", None, &first, false).expect("new"));
         let moved = applied(of("v2"), &writer, "", Some(&live), &config("v2", json!({})), false).expect("its own");
         assert_eq!(moved["spec"], config("v2", json!({}))["spec"], "what was applied in another version is taken back");
     }

@@ -112,7 +112,7 @@ fn validate_draft(kind: &Kind, new: &mut Draft, old: Option<&Value>, ctx: &Conte
 
 /// Applies the kind's defaults.
 pub(crate) fn defaulted(kind: &Kind, object: Value) -> Result<Draft, ApiError> {
-    Draft::defaulted(&*kind.strategy, object).map_err(|e| validation::misfit(&kind.row, &e))
+    Draft::defaulted(&*kind.strategy, object).map_err(|e| validation::decode_error(&kind.row, &e))
 }
 
 /// Sets `apiVersion` and `kind`. An edit makes the draft copy and compare its tree, so it is avoided if possible.
@@ -126,7 +126,7 @@ fn set_type(kind: &Kind, new: &mut Draft) {
 type Findings = Result<(ErrorList, Vec<String>), serde_json::Error>;
 
 fn check_strategy(kind: &Kind, check: impl FnOnce() -> Findings) -> Findings {
-    if WITH_EXPRESSIONS.contains(&&*kind.row.group) { blocking::apart(check) } else { check() }
+    if WITH_EXPRESSIONS.contains(&&*kind.row.group) { blocking::run_blocking(check) } else { check() }
 }
 
 /// Validates the metadata, decoding what the strategy has not, and adds the strategy's findings.
@@ -145,7 +145,7 @@ fn finish_validation(
     };
     errors.extend(managed_fields::validate(new, old));
     errors.extend(known_finalizers(kind, &own));
-    let (faults, mut warnings) = checked.map_err(|e| validation::misfit(row, &e))?;
+    let (faults, mut warnings) = checked.map_err(|e| validation::decode_error(row, &e))?;
     errors.extend(faults);
     if !ctx.status {
         let (faults, more) = registration::check(kind, new, old.is_none());
@@ -175,7 +175,7 @@ fn metadata(kind: &Kind, object: &Value) -> Result<ObjectMeta, ApiError> {
     if metadata.is_null() {
         return Ok(ObjectMeta::default());
     }
-    registry::unowned_metadata(metadata).map_err(|e| validation::misfit(&kind.row, &e))
+    registry::metadata_without_managed_fields(metadata).map_err(|e| validation::decode_error(&kind.row, &e))
 }
 
 /// Returns whether the write increments the generation: it changes anything but metadata and a status subresource.

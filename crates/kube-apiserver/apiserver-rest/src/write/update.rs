@@ -39,7 +39,7 @@ pub struct Target<'a> {
     pub rules: Rules,
     /// Whether the request specifies a resourceVersion. Such a write does not wait for the lock of the object.
     pub conditional: bool,
-    pub owns: Owns,
+    pub owns: Ownership,
 }
 
 impl<'a> Target<'a> {
@@ -50,7 +50,7 @@ impl<'a> Target<'a> {
 
 /// How an update changes `managedFields`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Owns {
+pub enum Ownership {
     /// The writer becomes the manager of the fields that it changes.
     Changes,
     /// The mutation has already updated `managedFields`.
@@ -110,11 +110,12 @@ pub(crate) async fn update_drafted(
     mutate: DraftMutation<'_>,
 ) -> Result<Updated, ApiError> {
     let kind = target.kind;
-    let (stored, spoken) = match kind.ruled_by() {
-        Some(kept) => (Target { kind: kept, owns: Owns::Settled, ..*target }, Some(target)),
+    let (stored, in_request_version) = match kind.validated_as() {
+        Some(kept) => (Target { kind: kept, owns: Ownership::Settled, ..*target }, Some(target)),
         None => (*target, None),
     };
-    let updated = carry_through(deps, writer, &stored, abridged, &Change { mutate, spoken, part: None }).await?;
+    let updated =
+        carry_through(deps, writer, &stored, abridged, &Change { mutate, in_request_version, part: None }).await?;
     Ok(Updated { bytes: conversion::bytes(deps.objects.converters(), kind, &updated.bytes).await?, ..updated })
 }
 
@@ -126,8 +127,14 @@ pub async fn update(
     mutate: Mutation<'_>,
 ) -> Result<Updated, ApiError> {
     let mutate: DraftMutation<'_> = &|old| mutate(old).map(Draft::from);
-    carry_through(&WriteDeps::of(api, target.kind), writer, target, None, &Change { mutate, spoken: None, part: None })
-        .await
+    carry_through(
+        &WriteDeps::of(api, target.kind),
+        writer,
+        target,
+        None,
+        &Change { mutate, in_request_version: None, part: None },
+    )
+    .await
 }
 
 /// Like [`update`], for a subresource whose rules also apply to the changes made by admission.
@@ -144,28 +151,28 @@ pub async fn update_part(
         writer,
         target,
         None,
-        &Change { mutate, spoken: None, part: Some(part) },
+        &Change { mutate, in_request_version: None, part: Some(part) },
     )
     .await
 }
 
-/// A mutation. `spoken` is its target in the version of the request, if that is not the storage version.
+/// A mutation. `in_request_version` is its target in the version of the request, if that is not the storage version.
 struct Change<'a> {
     mutate: DraftMutation<'a>,
-    spoken: Option<&'a Target<'a>>,
+    in_request_version: Option<&'a Target<'a>>,
     part: Option<Part<'a>>,
 }
 
 impl Change<'_> {
     /// Returns the new object in its storage version.
     async fn of(&self, deps: &WriteDeps<'_>, writer: &Writer<'_>, kept: &Kind, old: &Value) -> Result<Draft, ApiError> {
-        let Some(target) = self.spoken else {
+        let Some(target) = self.in_request_version else {
             return conversions::with_all(deps.objects.converters(), writer, || (self.mutate)(old)).await?;
         };
         let kind = target.kind;
         let old = conversion::served(deps.objects.converters(), kind, old.clone()).await?;
         let mut new = (self.mutate)(&old)?;
-        if target.owns == Owns::Changes {
+        if target.owns == Ownership::Changes {
             let tree = new.edit(Changed::Metadata);
             managed_fields::updated(deps.objects.converters(), kind, writer, target.subresource, &old, tree).await;
         }
@@ -176,7 +183,7 @@ impl Change<'_> {
         super::validate_draft(kind, &mut new, Some(&old), &ctx)?;
         let mut new = new.into_tree();
         new["metadata"] = sent;
-        super::defaulted(kept, conversion::to_kept(deps.objects.converters(), kind, new).await?)
+        super::defaulted(kept, conversion::to_storage(deps.objects.converters(), kind, new).await?)
     }
 }
 
@@ -190,7 +197,7 @@ async fn carry_through(
     let Target { kind, namespace, name, .. } = *target;
     let gr = kind.row.group_resource();
     let key = deps.objects.key(namespace, name);
-    let mut turn = if target.conditional { None } else { Some(deps.locks.begin(&key).await) };
+    let mut lock = if target.conditional { None } else { Some(deps.locks.begin(&key).await) };
     let mut current = match &mut abridged {
         Some(abridged) => Some(abridged.take_current()),
         None => deps.objects.first(kind, namespace, name, writer.dry_run).await?,
@@ -203,8 +210,8 @@ async fn carry_through(
                 let deleted = false;
                 return Ok(Updated { bytes, deleted });
             }
-            Ok(Swapped::Clash(newer)) => {
-                current = deps.objects.after_clash(kind, namespace, name, turn.as_mut(), newer).await?;
+            Ok(Swapped::Conflict(newer)) => {
+                current = deps.objects.after_conflict(kind, namespace, name, lock.as_mut(), newer).await?;
             }
             // These errors can quote the object.
             Err(error) if abridged.is_some() && matches!(error.code(), 400 | 422) => {
@@ -232,7 +239,7 @@ async fn write_path(
     let version = meta::resource_version(&new).to_owned();
     // If the client is ahead of the cache, admission must not see the outdated object.
     if !old.live && version.parse().is_ok_and(|version: u64| version > old.revision) {
-        return Box::pin(deps.objects.live(kind, target.namespace, target.name)).await.map(Swapped::Clash);
+        return Box::pin(deps.objects.live(kind, target.namespace, target.name)).await.map(Swapped::Conflict);
     }
     let ctx = super::context(&old.value, writer, rules, subresource);
     // Mutating admission sees the object as it was sent. The strategy may drop a field because another is missing,
@@ -272,7 +279,7 @@ async fn requested(
     let mut new = change.of(deps, writer, kind, &old.value).await?;
     check_uid(kind, &new, meta::uid(&old.value))?;
     super::owners::dedup_before_admission(&mut new, writer);
-    if target.owns == Owns::Changes {
+    if target.owns == Ownership::Changes {
         managed_fields::updated(
             deps.objects.converters(),
             kind,
@@ -315,7 +322,7 @@ async fn prepare(
     }
     apply_strategy(target, new, &old.value, ctx)?;
     deps.drop_gated(target.write(writer, old), new);
-    if target.owns == Owns::Settled
+    if target.owns == Ownership::Settled
         && let Some(same) = Box::pin(super::unchanged_once_stored(&deps.objects, kind, new, &old.value)).await?
     {
         *new = same.into();
@@ -367,7 +374,7 @@ async fn charge_and_store(
         Some(abridged) => finish_abridged(deps, kind, old, abridged, new).await,
         None => finish(deps, writer, kind, old, new).await,
     };
-    if matches!(done, Ok(Swapped::Clash(_))) {
+    if matches!(done, Ok(Swapped::Conflict(_))) {
         deps.admission.refund(charge).await;
     }
     done
@@ -377,7 +384,7 @@ async fn charge_and_store(
 fn apply_strategy(target: &Target<'_>, new: &mut Draft, old: &Value, ctx: &Context) -> Result<(), ApiError> {
     let kind = target.kind;
     if target.rules != Rules::Trusted {
-        new.prepare_update(&*kind.strategy, old, ctx).map_err(|e| validation::misfit(&kind.row, &e))?;
+        new.prepare_update(&*kind.strategy, old, ctx).map_err(|e| validation::decode_error(&kind.row, &e))?;
     }
     keep_metadata(new, old);
     super::set_type(kind, new);
@@ -394,15 +401,15 @@ async fn finish(
     new: &mut Value,
 ) -> Result<Swapped, ApiError> {
     if is_finally_deleted(kind, old, new) {
-        let done = deps.objects.swap_away(kind, new, old.revision, writer.dry_run).await?;
+        let done = deps.objects.delete_if_unchanged(kind, new, old.revision, writer.dry_run).await?;
         if matches!(done, Swapped::Done(_)) {
             deps.release(kind, new, writer.dry_run).await;
         }
         return Ok(done);
     }
     let is_same = object::is_same(new, &old.value);
-    if is_same && !old.renewed {
-        return deps.objects.leave(kind, old).await;
+    if is_same && !old.is_outdated {
+        return deps.objects.finish_noop(kind, old).await;
     }
     let encoded = deps.objects.encode(kind, new).await?;
     // A storage version default that this version cannot hold is added by every read, and is never stored.
@@ -423,12 +430,12 @@ async fn finish_abridged(
     abridged: &Abridged,
     new: &mut Value,
 ) -> Result<Swapped, ApiError> {
-    let retry = || Swapped::Clash(Some(abridged.whole()));
+    let retry = || Swapped::Conflict(Some(abridged.whole()));
     if is_finally_deleted(kind, old, new) {
         return Ok(retry());
     }
-    if !old.renewed && object::is_same(new, &old.value) {
-        return deps.objects.leave(kind, &abridged.whole()).await;
+    if !old.is_outdated && object::is_same(new, &old.value) {
+        return deps.objects.finish_noop(kind, &abridged.whole()).await;
     }
     let encoded = deps.objects.encode(kind, new).await?;
     let Some(encoded) = abridged.restore(encoded.json()).and_then(|json| encoded.with_json(json)) else {

@@ -43,8 +43,8 @@ impl ByNode {
     }
 
     /// Returns the candidates for a selection that names a node.
-    pub fn among(&self, selection: &Selection) -> Option<&BTreeSet<Slot>> {
-        let node = selection.demands(self.source?).filter(|node| !node.is_empty())?;
+    pub fn candidates(&self, selection: &Selection) -> Option<&BTreeSet<Slot>> {
+        let node = selection.required_value(self.source?).filter(|node| !node.is_empty())?;
         Some(self.objects.get(node).unwrap_or(&self.none))
     }
 }

@@ -12,10 +12,10 @@ use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
 use super::custom_resources::CustomCaches;
+use super::dedicated_feed::DedicatedFeed;
 use super::feed::{Feed, MAX_WAITERS, Phase, RevisionRequest, answer_revisions};
 use super::namespace_fence::NamespaceFence;
 use super::resource_store::{Backend, CacheSource, Class, ResourceStore};
-use super::side_feed::SideFeed;
 use super::{Cache, Observer};
 use crate::store::Store;
 use crate::store::memory::MemoryStore;
@@ -29,13 +29,13 @@ pub struct Caches {
     resources: HashMap<String, Arc<ResourceStore>>,
     main: Backend,
     /// The caches of custom resources.
-    pub(super) customs: Arc<CustomCaches>,
+    pub(super) custom_caches: Arc<CustomCaches>,
     pub(super) observer: OnceLock<Observer>,
     pub(super) core: Arc<Feed>,
     /// The feeds of Leases and Events.
-    pub(super) sides: Vec<SideFeed>,
+    pub(super) dedicated_feeds: Vec<DedicatedFeed>,
     /// Set while an unreadable object of a critical kind blocks the feed.
-    held_up: AtomicBool,
+    is_blocked: AtomicBool,
 }
 
 impl Caches {
@@ -61,9 +61,9 @@ impl Caches {
         let mut caches = Self::empty(kinds, Backend::Etcd(Arc::new(main.clone())), revisions_of(&main));
         for (path, class, separate) in [("leases", Class::Leases, leases), ("events", Class::Events, events)] {
             let Some(cache) = caches.get(path).cloned() else { continue };
-            caches.add_side(match &separate {
-                Some(store) => SideFeed::new(class, cache, Feed::new(revisions_of(store)), store),
-                None => SideFeed::new(class, cache, Feed::relayed_by(&caches.core), &main),
+            caches.add_dedicated(match &separate {
+                Some(store) => DedicatedFeed::new(class, cache, Feed::new(revisions_of(store)), store),
+                None => DedicatedFeed::new(class, cache, Feed::relayed_by(&caches.core), &main),
             });
         }
         (Arc::new(caches), futures::future::join_all(readers).map(drop))
@@ -95,29 +95,35 @@ impl Caches {
             by_path,
             resources,
             main,
-            customs: Arc::default(),
+            custom_caches: Arc::default(),
             observer: OnceLock::new(),
             core,
-            sides: Vec::new(),
-            held_up: AtomicBool::new(false),
+            dedicated_feeds: Vec::new(),
+            is_blocked: AtomicBool::new(false),
         }
     }
 
-    fn add_side(&mut self, side: SideFeed) {
-        let (kind, backend) = (&side.cache.kind, Backend::Etcd(Arc::new(side.store.clone())));
-        let namespaces = self.get("namespaces").filter(|_| !side.feed.is_relayed());
-        let namespaces = namespaces
-            .map(|cache| NamespaceFence::new(side.store.clone(), &kind.storage_path, cache.clone(), self.core.clone()));
-        let resource =
-            ResourceStore::new(kind, side.class, backend, CacheSource::Builtin(side.cache.clone()), side.feed.clone());
+    fn add_dedicated(&mut self, dedicated: DedicatedFeed) {
+        let (kind, backend) = (&dedicated.cache.kind, Backend::Etcd(Arc::new(dedicated.store.clone())));
+        let namespaces = self.get("namespaces").filter(|_| !dedicated.feed.is_relayed());
+        let namespaces = namespaces.map(|cache| {
+            NamespaceFence::new(dedicated.store.clone(), &kind.storage_path, cache.clone(), self.core.clone())
+        });
+        let resource = ResourceStore::new(
+            kind,
+            dedicated.class,
+            backend,
+            CacheSource::Builtin(dedicated.cache.clone()),
+            dedicated.feed.clone(),
+        );
         self.resources.insert(kind.storage_path.clone(), Arc::new(resource.with_namespaces(namespaces)));
-        self.sides.push(side);
+        self.dedicated_feeds.push(dedicated);
     }
 
     /// Returns the storage of a resource. All versions of a kind share it.
     pub fn resource(&self, kind: &Kind) -> Arc<ResourceStore> {
         self.resources.get(&kind.storage_path).filter(|_| kind.custom.is_none()).cloned().unwrap_or_else(|| {
-            let cache = CacheSource::Custom(self.customs.clone());
+            let cache = CacheSource::Custom(self.custom_caches.clone());
             Arc::new(ResourceStore::new(kind, Class::Core, self.main.clone(), cache, self.core.clone()))
         })
     }
@@ -128,7 +134,7 @@ impl Caches {
             return self.resource(kind);
         }
         let cache = self.get(&kind.storage_path).cloned();
-        let cache = cache.map_or_else(|| CacheSource::Custom(self.customs.clone()), CacheSource::Builtin);
+        let cache = cache.map_or_else(|| CacheSource::Custom(self.custom_caches.clone()), CacheSource::Builtin);
         Arc::new(ResourceStore::new(
             kind,
             Class::Core,
@@ -138,12 +144,12 @@ impl Caches {
         ))
     }
 
-    fn side(&self, cache: &Cache) -> Option<&SideFeed> {
-        self.sides.iter().find(|side| std::ptr::eq(&*side.cache, cache))
+    fn dedicated(&self, cache: &Cache) -> Option<&DedicatedFeed> {
+        self.dedicated_feeds.iter().find(|dedicated| std::ptr::eq(&*dedicated.cache, cache))
     }
 
     pub(super) fn core_caches(&self) -> Vec<Arc<Cache>> {
-        self.all().filter(|cache| self.side(cache).is_none()).collect()
+        self.all().filter(|cache| self.dedicated(cache).is_none()).collect()
     }
 
     pub fn get(&self, storage_path: &str) -> Option<&Arc<Cache>> {
@@ -151,7 +157,7 @@ impl Caches {
     }
 
     pub fn custom(&self, storage_path: &str) -> Option<Arc<Cache>> {
-        self.customs.get(storage_path)
+        self.custom_caches.get(storage_path)
     }
 
     /// Replaces the set of cached custom resources. The caches of unchanged kinds are kept. `with` runs atomically with
@@ -162,18 +168,18 @@ impl Caches {
         store: &Store,
         with: impl FnOnce() + Send + 'static,
     ) -> Result<(), ApiError> {
-        self.customs.ask(kinds, store, Box::new(with)).await
+        self.custom_caches.ask(kinds, store, Box::new(with)).await
     }
 
     pub fn all(&self) -> impl Iterator<Item = Arc<Cache>> {
-        self.by_path.values().cloned().chain(self.customs.all())
+        self.by_path.values().cloned().chain(self.custom_caches.all())
     }
 
     /// The core cache that a key (without the store's prefix and slash) belongs to, and the key within it.
     pub(super) fn route<'a>(&self, key: &'a str) -> Option<(Arc<Cache>, &'a str)> {
         let (first, rest) = key.split_once('/')?;
         if let Some(cache) = self.by_path.get(first) {
-            return self.side(cache).is_none().then(|| (cache.clone(), rest));
+            return self.dedicated(cache).is_none().then(|| (cache.clone(), rest));
         }
         let (second, rest) = rest.split_once('/')?;
         let path = &key[..first.len() + 1 + second.len()];
@@ -205,13 +211,13 @@ impl Caches {
     }
 
     /// Marks the caches as blocked by an unreadable object, until they advance again.
-    pub(super) fn hold_up(&self) {
-        self.held_up.store(true, Ordering::Release);
+    pub(super) fn mark_blocked(&self) {
+        self.is_blocked.store(true, Ordering::Release);
     }
 
     /// Fails if the caches cannot follow the store, because a revoked permission would then still apply here.
     pub fn check_following(&self) -> Result<(), &'static str> {
-        if self.held_up.load(Ordering::Acquire) {
+        if self.is_blocked.load(Ordering::Acquire) {
             return Err("an object in etcd cannot be read; see the API server log for its key");
         }
         let is_silent = self.core.stalled_since().is_some_and(|since| since.elapsed() >= LONGEST_STALL);
@@ -219,22 +225,22 @@ impl Caches {
     }
 
     /// Returns the revision of this server's last write that may have revoked a permission or a token.
-    pub fn decisive(&self) -> u64 {
-        self.core.decisive.load(Ordering::Acquire)
+    pub fn last_revocation(&self) -> u64 {
+        self.core.last_revocation.load(Ordering::Acquire)
     }
 
     /// Waits until a cache has this server's own writes to its resource, so that clients can read their writes. Returns
     /// at once if none is pending.
     pub async fn own_writes(&self, cache: &Cache) -> Result<(), ApiError> {
-        let side = self.side(cache);
-        if side.is_some() {
+        let dedicated = self.dedicated(cache);
+        if dedicated.is_some() {
             self.resource(&cache.kind).ready().await?;
         }
-        side.map_or(&self.core, |side| &side.feed).reach(cache.written()).await
+        dedicated.map_or(&self.core, |dedicated| &dedicated.feed).reach(cache.written()).await
     }
 
     pub(super) fn advance(&self, revision: u64) {
-        self.held_up.store(false, Ordering::Release);
+        self.is_blocked.store(false, Ordering::Release);
         self.core.advance(revision);
         if self.core.phase() == Phase::Loading {
             self.core.set_phase(Phase::Following);
@@ -242,7 +248,7 @@ impl Caches {
     }
 
     /// Clears a stall of the core feed. While the store is down, nothing newer than the caches is available.
-    pub fn excuse(&self) {
+    pub fn clear_stall(&self) {
         self.core.clear_stall();
     }
 
@@ -250,7 +256,7 @@ impl Caches {
     /// out while they load or stall; to read those, use [`ResourceStore::feed`].
     pub async fn fresh(&self) -> Result<u64, ApiError> {
         let revision = self.core.fresh().await?;
-        for SideFeed { feed, .. } in &self.sides {
+        for DedicatedFeed { feed, .. } in &self.dedicated_feeds {
             if feed.is_relayed() && feed.phase() == Phase::Following {
                 drop(feed.reach_soon(revision).await);
             }
@@ -290,20 +296,20 @@ mod tests {
 
     use super::*;
     use crate::cache::feed::FRESH_TIMEOUT;
-    use crate::cache::resource_store::{DECISIVE, DECISIVE_WHEN_GONE};
+    use crate::cache::resource_store::{REVOKING_ON_DELETE, REVOKING_RESOURCES};
     use crate::store;
 
     #[tokio::test]
     async fn a_pod_decides_on_rights_when_it_goes_and_a_secret_whenever_it_changes() {
         let catalog = Catalog::builtin();
         let caches = caches_of(catalog.stored().collect()).await;
-        assert!(DECISIVE.iter().chain(&DECISIVE_WHEN_GONE).all(|path| caches.get(path).is_some()));
+        assert!(REVOKING_RESOURCES.iter().chain(&REVOKING_ON_DELETE).all(|path| caches.get(path).is_some()));
         let [pods, secrets] = ["pods", "secrets"].map(|plural| catalog.find("", "v1", plural).expect("built in"));
         caches.resource(secrets).note_write(1, false);
         caches.resource(pods).note_write(2, false);
-        assert_eq!(caches.decisive(), 1);
+        assert_eq!(caches.last_revocation(), 1);
         caches.resource(pods).note_write(3, true);
-        assert_eq!(caches.decisive(), 3);
+        assert_eq!(caches.last_revocation(), 3);
     }
 
     async fn caches_of(kinds: Vec<Arc<Kind>>) -> Arc<Caches> {
@@ -359,7 +365,7 @@ mod tests {
         assert!(caches.check_following().is_ok() && !is_given_up().await);
 
         caches.reach(9).await.expect_err("in vain");
-        caches.excuse();
+        caches.clear_stall();
         assert!(!is_given_up().await && caches.check_following().is_ok());
     }
 

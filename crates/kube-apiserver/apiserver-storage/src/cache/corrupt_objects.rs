@@ -80,7 +80,7 @@ impl Cache {
 
     /// Returns the first `limit` keys of unreadable objects that the selection could include.
     pub fn corrupt_keys(&self, selection: &Selection, limit: usize) -> Vec<String> {
-        self.state.read().corrupt.iter().filter(|key| selection.may_take(key)).take(limit).cloned().collect()
+        self.state.read().corrupt.iter().filter(|key| selection.may_select(key)).take(limit).cloned().collect()
     }
 
     /// Returns the result of `read`, or an error if `concerns` accepts the key of an unreadable object.
@@ -101,12 +101,12 @@ impl Cache {
 
     /// Like [`Cache::get`], but fails if the object is unreadable instead of reporting it as absent.
     pub fn find(&self, key: &str) -> Result<Option<Arc<Entry>>, ApiError> {
-        self.intact(|hole| hole == key, || self.get(key))
+        self.intact(|corrupt_key| corrupt_key == key, || self.get(key))
     }
 
     /// Like [`Cache::in_namespace`], but fails if an object is unreadable. For callers that would allow more without
     /// it.
-    pub fn whole(&self, namespace: &str) -> Result<Vec<Arc<Entry>>, ApiError> {
-        self.intact(|key| Selection::within(namespace).may_take(key), || self.in_namespace(namespace))
+    pub fn in_namespace_checked(&self, namespace: &str) -> Result<Vec<Arc<Entry>>, ApiError> {
+        self.intact(|key| Selection::within(namespace).may_select(key), || self.in_namespace(namespace))
     }
 }

@@ -21,16 +21,16 @@ pub fn set_budget_mib(mib: u32) {
 
 /// A reservation of bytes from the budget, released on drop.
 #[derive(Debug)]
-pub(super) struct Share(usize);
+pub(super) struct Reservation(usize);
 
-impl Share {
+impl Reservation {
     pub fn take(bytes: usize) -> Option<Self> {
         let more = |spent| Some(spent + bytes).filter(|all| *all <= BUDGET.load(Ordering::Relaxed));
         SPENT.try_update(Ordering::Relaxed, Ordering::Relaxed, more).ok().map(|_| Self(bytes))
     }
 }
 
-impl Drop for Share {
+impl Drop for Reservation {
     fn drop(&mut self) {
         SPENT.fetch_sub(self.0, Ordering::Relaxed);
     }
@@ -39,7 +39,7 @@ impl Drop for Share {
 /// A protobuf message, or YAML.
 #[derive(Debug, Default)]
 pub(super) struct Message {
-    kept: OnceLock<Box<(Bytes, Share)>>,
+    kept: OnceLock<Box<(Bytes, Reservation)>>,
     /// The length of the message, once it has been encoded. A protobuf list starts with its total length.
     length: AtomicU32,
 }
@@ -51,7 +51,7 @@ impl Message {
         }
         let made = Bytes::from(make().into_boxed_slice());
         self.length.store(u32::try_from(made.len()).unwrap_or_default(), Ordering::Relaxed);
-        if let Some(share) = Share::take(made.len()) {
+        if let Some(share) = Reservation::take(made.len()) {
             self.kept.get_or_init(|| Box::new((made.clone(), share)));
         }
         made
@@ -67,15 +67,15 @@ impl Message {
 
 /// A value cached for the first resource row that requests it. A changed CRD gets new rows, which do not match it.
 #[derive(Debug)]
-pub(super) struct OfRow<T>(OnceLock<Box<(Weak<Resource>, T)>>);
+pub(super) struct PerRow<T>(OnceLock<Box<(Weak<Resource>, T)>>);
 
-impl<T> Default for OfRow<T> {
+impl<T> Default for PerRow<T> {
     fn default() -> Self {
         Self(OnceLock::new())
     }
 }
 
-impl<T> OfRow<T> {
+impl<T> PerRow<T> {
     pub fn get(&self, row: &Arc<Resource>) -> Option<&T> {
         let (of, form) = &**self.0.get()?;
         (of.as_ptr() == Arc::as_ptr(row)).then_some(form)
@@ -107,7 +107,7 @@ mod tests {
     #[test]
     fn a_form_is_of_one_row() {
         let row = api::table::Table::builtin().rows()[0].clone();
-        let (changed, form) = (Arc::new((*row).clone()), OfRow::default());
+        let (changed, form) = (Arc::new((*row).clone()), PerRow::default());
         form.offer(&row, 1);
         form.offer(&changed, 2);
         assert_eq!((form.get(&row), form.get(&changed)), (Some(&1), None));

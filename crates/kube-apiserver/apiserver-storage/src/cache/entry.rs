@@ -17,7 +17,7 @@ use schema::Node;
 use serde_json::Value;
 
 use self::strings::Strings;
-use super::encodings::{Message, OfRow, Share};
+use super::encodings::{Message, PerRow, Reservation};
 use super::outline;
 
 type Text = Box<str>;
@@ -37,7 +37,7 @@ pub struct Entry {
     /// The object as it is served.
     pub body: Bytes,
     /// Whether the object differs from its stored form, because its CRD has changed since it was written.
-    pub renewed: bool,
+    pub is_outdated: bool,
     forms: Forms,
 }
 
@@ -47,7 +47,7 @@ struct Forms {
     message: Message,
     partial_message: Message,
     yaml: Message,
-    turned: OfRow<(Arc<Entry>, Share)>,
+    converted: PerRow<(Arc<Entry>, Reservation)>,
 }
 
 /// The forms that are kept even while the body is compressed.
@@ -55,7 +55,7 @@ struct Forms {
 struct SmallForms {
     /// The position of the metadata in the body.
     metadata: OnceLock<Range<usize>>,
-    line: OfRow<Line>,
+    line: PerRow<Line>,
 }
 
 impl Entry {
@@ -71,8 +71,8 @@ impl Entry {
         let refreshed = kind.refreshed(&parsed);
         let anew = refreshed.as_ref().map(object::encode);
         let (frame, body) = object::frame(event_type, anew.as_deref().unwrap_or(stored), revision);
-        let renewed = refreshed.is_some();
-        Ok((Self { renewed, ..Self::new(kind, key, revision, body, &refreshed.unwrap_or(parsed)) }, frame))
+        let is_outdated = refreshed.is_some();
+        Ok((Self { is_outdated, ..Self::new(kind, key, revision, body, &refreshed.unwrap_or(parsed)) }, frame))
     }
 
     /// Rebuilds an entry of a built-in kind from its body.
@@ -96,7 +96,7 @@ impl Entry {
             labels,
             fields: kind.row.selectable.iter().map(|(_, field)| field.read(parsed).into_boxed_str()).collect(),
             body,
-            renewed: false,
+            is_outdated: false,
             forms: Forms::default(),
         }
     }
@@ -131,32 +131,32 @@ impl Entry {
             labels: self.labels.clone(),
             fields: self.fields.clone(),
             body,
-            renewed: self.renewed,
+            is_outdated: self.is_outdated,
             forms: Forms::default(),
         }
     }
 
     /// Returns the object in the API version of `row`, if that conversion is cached.
-    pub fn turned(&self, row: &Arc<Resource>) -> Option<Arc<Self>> {
-        self.forms.turned.get(row).map(|(entry, _)| entry.clone())
+    pub fn converted(&self, row: &Arc<Resource>) -> Option<Arc<Self>> {
+        self.forms.converted.get(row).map(|(entry, _)| entry.clone())
     }
 
     /// Makes an entry from `value`, the object in the API version of `row`, whose selectable fields may differ.
-    pub fn turn(&self, row: &Arc<Resource>, value: &Value) -> Arc<Self> {
+    pub fn cache_converted(&self, row: &Arc<Resource>, value: &Value) -> Arc<Self> {
         let fields = row.selectable.iter().map(|(_, field)| field.read(value).into_boxed_str()).collect();
         let entry = Arc::new(Self { fields, ..self.with_body(object::served(value)) });
-        if let Some(share) = Share::take(entry.body.len() + size_of::<Self>()) {
-            self.forms.turned.offer(row, (entry.clone(), share));
+        if let Some(share) = Reservation::take(entry.body.len() + size_of::<Self>()) {
+            self.forms.converted.offer(row, (entry.clone(), share));
         }
         entry
     }
 
     /// Returns the object in the API version of `kind`, unless converting it needs a webhook.
     pub fn served_as(self: &Arc<Self>, kind: &Kind) -> Arc<Self> {
-        if !kind.turns() {
+        if !kind.converts_locally() {
             return self.clone();
         }
-        self.turned(&kind.row).unwrap_or_else(|| self.turn(&kind.row, &kind.served(self.value())))
+        self.converted(&kind.row).unwrap_or_else(|| self.cache_converted(&kind.row, &kind.served(self.value())))
     }
 
     /// Returns the object's cells in a Table response.

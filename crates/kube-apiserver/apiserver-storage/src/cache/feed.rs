@@ -41,7 +41,7 @@ pub struct Feed {
     stalled: watch::Sender<Option<Instant>>,
     revisions: mpsc::Sender<RevisionRequest>,
     /// This server's last write that may have revoked a permission or a token.
-    pub(super) decisive: AtomicU64,
+    pub(super) last_revocation: AtomicU64,
     /// The revision of the Lease location marker at the last load.
     fence: AtomicU64,
 }
@@ -55,7 +55,7 @@ impl Feed {
             progress_wanted: Notify::new(),
             stalled: watch::Sender::new(None),
             revisions,
-            decisive: AtomicU64::new(0),
+            last_revocation: AtomicU64::new(0),
             fence: AtomicU64::new(0),
         }
     }
@@ -128,14 +128,14 @@ impl Feed {
         });
     }
 
-    /// Returns once the feed has been stalled for `patience`.
-    pub(super) async fn stay_stalled(&self, patience: Duration) {
+    /// Returns once the feed has been stalled for `idle_timeout`.
+    pub(super) async fn stay_stalled(&self, idle_timeout: Duration) {
         let mut stalled = self.stalled.subscribe();
         loop {
             // The sender lives as long as this future.
             drop(stalled.wait_for(Option::is_some).await);
             self.progress_wanted.notify_one();
-            if tokio::time::timeout(patience, stalled.wait_for(Option::is_none)).await.is_err() {
+            if tokio::time::timeout(idle_timeout, stalled.wait_for(Option::is_none)).await.is_err() {
                 return;
             }
         }

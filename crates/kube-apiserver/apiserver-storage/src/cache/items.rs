@@ -89,7 +89,7 @@ impl Items {
         let inline = |kind: &Kind| if slot::is_events(kind) { DECODED_INLINE } else { MAX_UNPACKED };
         let large = || self.slots.as_slice().iter().filter(|slot| slot.is_large()).count();
         let is_slow = self.packed_kind.as_ref().is_some_and(|kind| self.len() > inline(kind) || large() > LARGE_INLINE);
-        if is_slow { blocking::apart(|| self.collect()) } else { self.collect() }
+        if is_slow { blocking::run_blocking(|| self.collect()) } else { self.collect() }
     }
 
     fn unpack(&self, slot: &Slot) -> Arc<Entry> {

@@ -7,6 +7,7 @@ mod by_node;
 pub mod caches;
 mod corrupt_objects;
 mod custom_resources;
+mod dedicated_feed;
 pub mod encodings;
 mod entry;
 mod feed;
@@ -23,7 +24,6 @@ mod resource_store;
 mod retention;
 mod ring;
 pub mod selection;
-mod side_feed;
 mod slot;
 mod sweep;
 mod watch_notifier;
@@ -207,7 +207,7 @@ impl Cache {
 
     /// Waits until the ring no longer reaches back to `revision`, checking once per `period`. Until then, a list at
     /// that revision keeps no object alive that the cache does not.
-    pub async fn left_behind(self: Arc<Self>, revision: u64, period: Duration) {
+    pub async fn until_evicted(self: Arc<Self>, revision: u64, period: Duration) {
         loop {
             tokio::time::sleep(period).await;
             if self.is_retired() || self.state.read().ring.floor() > revision {
@@ -245,7 +245,7 @@ impl Cache {
             let is_put = event.event_type != EventType::Deleted;
             let value = is_put.then(|| object::encode(&event.entry.value()));
             let change = RawChange { key: event.entry.key.to_string(), revision: event.revision, value };
-            (!is_put || !event.entry.renewed).then_some(change)
+            (!is_put || !event.entry.is_outdated).then_some(change)
         };
         let changes: Option<Vec<RawChange>> =
             other.ring.after(revision).map(|record| change(record.clone().into_event(&self.kind))).collect();
@@ -346,7 +346,7 @@ impl State {
             Err(error) => {
                 tracing::error!(kind.storage_path, key = change.key, %error, "failed to decode object stored in etcd");
                 // A cluster-wide policy object stays in effect in its last readable state.
-                if !kind.is_vital() {
+                if !kind.is_critical() {
                     self.remove(&change.key);
                 }
                 self.corrupt.insert(change.key);

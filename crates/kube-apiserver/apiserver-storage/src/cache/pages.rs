@@ -78,7 +78,7 @@ pub(super) fn read(
         let filter = FieldFilter::new(selection);
         state.objects_at(selection, keys, revision).filter(|slot| filter.may_match(slot)).map(Cow::into_owned).collect()
     } else {
-        let matches = |slot: &Slot| slot.matches(selection).unwrap_or_else(|| selection.may_take(slot.key()));
+        let matches = |slot: &Slot| slot.matches(selection).unwrap_or_else(|| selection.may_select(slot.key()));
         let found = state.objects_at(selection, keys, revision).filter(|slot| matches(slot));
         found.take(wanted).map(Cow::into_owned).collect()
     };
@@ -88,7 +88,7 @@ pub(super) fn read(
     if needs_decoding {
         let is_slow = selection.is_long || slots.len() > DECODED_INLINE;
         let work = || select(kind, &slots, selection, wanted);
-        slots = if is_slow { blocking::apart(work) } else { work() };
+        slots = if is_slow { blocking::run_blocking(work) } else { work() };
     }
     let next_after = (slots.len() > limit).then(|| slots[limit - 1].key().to_owned());
     slots.truncate(limit);
@@ -109,7 +109,7 @@ impl State {
         let mut replaced: Vec<Slot> = replaced.filter(|slot| slot.revision() <= revision).collect();
         replaced.sort_unstable();
         let mut replaced = replaced.into_iter().peekable();
-        let today = self.by_node.among(selection).unwrap_or(&self.objects).range::<str, _>(keys);
+        let today = self.by_node.candidates(selection).unwrap_or(&self.objects).range::<str, _>(keys);
         let mut kept = today.filter(move |slot| slot.revision() <= revision).peekable();
         std::iter::from_fn(move || {
             match replaced.next_if(|old| kept.peek().is_none_or(|next| old.key() < next.key())) {

@@ -10,12 +10,12 @@ const PATIENCE_MAX: Duration = Duration::from_secs(120);
 /// The idle timeout of a watch while the caches are stalled. etcd resends a backlog as one message to each new watch,
 /// so the timeout doubles when a watch restarts from the same revision.
 #[derive(Default)]
-pub(super) struct Patience {
+pub(super) struct IdleTimeout {
     revision: u64,
     time: Duration,
 }
 
-impl Patience {
+impl IdleTimeout {
     pub fn of_watch_from(&mut self, revision: u64) -> Duration {
         let earlier =
             if std::mem::replace(&mut self.revision, revision) == revision { self.time } else { Duration::ZERO };
@@ -45,8 +45,8 @@ mod tests {
 
     #[test]
     fn a_watch_that_got_nowhere_is_followed_by_a_more_patient_one() {
-        let mut patience = Patience::default();
-        let seconds = [5, 5, 5, 6, 6, 6, 6, 6, 6, 6, 6].map(|revision| patience.of_watch_from(revision).as_secs());
+        let mut idle_timeout = IdleTimeout::default();
+        let seconds = [5, 5, 5, 6, 6, 6, 6, 6, 6, 6, 6].map(|revision| idle_timeout.of_watch_from(revision).as_secs());
         assert_eq!(seconds, [3, 6, 12, 3, 6, 12, 24, 48, 96, 120, 120]);
     }
 }

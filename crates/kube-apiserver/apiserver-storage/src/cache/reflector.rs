@@ -10,7 +10,7 @@ use futures::{Stream, StreamExt as _, stream};
 use tokio::task::JoinSet;
 
 use super::loader::Loader;
-use super::reconnect::{BACKOFF_MAX, Backoff, Patience};
+use super::reconnect::{BACKOFF_MAX, Backoff, IdleTimeout};
 use super::{Caches, RawChange, retention};
 use crate::store::{Change, Changes, Error, Store, WatchEnd};
 
@@ -18,9 +18,9 @@ impl Caches {
     /// Runs all feeds until it is dropped. `store` is the main store.
     pub async fn feed(self: Arc<Self>, store: Store) {
         let mut tasks = JoinSet::new();
-        for index in 0..self.sides.len() {
+        for index in 0..self.dedicated_feeds.len() {
             let (caches, main) = (self.clone(), store.clone());
-            tasks.spawn(async move { caches.sides[index].run(&main, &caches.core, &caches.observer).await });
+            tasks.spawn(async move { caches.dedicated_feeds[index].run(&main, &caches.core, &caches.observer).await });
         }
         tasks.spawn(retention::run(self.clone()));
         tasks.spawn(async move { Box::pin(self.feed_core(&store)).await });
@@ -33,14 +33,14 @@ impl Caches {
 
     async fn feed_core(&self, store: &Store) -> Infallible {
         let mut backoff = Backoff::default();
-        let (mut reload, mut patience) = (true, Patience::default());
+        let (mut reload, mut idle_timeout) = (true, IdleTimeout::default());
         loop {
             // Reads are retried at short intervals, so the watch resumes as soon as a restarted store answers.
             let outcome = if reload { self.load(store).await } else { store.revision().await.map(drop) };
             let ended = match outcome {
                 Ok(()) => {
                     reload = false;
-                    self.watch(store, &mut backoff, &mut patience).await
+                    self.watch(store, &mut backoff, &mut idle_timeout).await
                 }
                 Err(error) => WatchEnd::Failed(error),
             };
@@ -58,7 +58,7 @@ impl Caches {
                     let cause = error.source().map(ToString::to_string);
                     tracing::warn!(%error, cause, "failed to update the watch cache from etcd; retrying");
                     if let Error::Decode { key, .. } | Error::Open { key, .. } = &error {
-                        self.wait_out(store, key).await;
+                        self.wait_until_readable(store, key).await;
                         // The unreadable value stays in the store's history even after a repair, so the watch cannot
                         // resume.
                         reload = true;
@@ -70,9 +70,9 @@ impl Caches {
     }
 
     /// Waits until an object is readable or deleted.
-    async fn wait_out(&self, store: &Store, key: &str) {
+    async fn wait_until_readable(&self, store: &Store, key: &str) {
         while let Err(error) = store.get(key).await {
-            self.hold_up();
+            self.mark_blocked();
             tracing::error!(
                 %error,
                 "failed to read object from etcd; no objects are served until it is readable or deleted"
@@ -83,7 +83,7 @@ impl Caches {
 
     async fn load(&self, store: &Store) -> Result<(), Error> {
         let revision = store.revision().await?;
-        self.sides.iter().for_each(|side| side.relay.reset());
+        self.dedicated_feeds.iter().for_each(|dedicated| dedicated.relay.reset());
         let (loader, mut caches) = (Loader::new(store), self.core_caches());
         // Pods take the longest.
         caches.sort_by_key(|cache| !cache.kind.is("", "pods"));
@@ -96,13 +96,13 @@ impl Caches {
         Ok(())
     }
 
-    async fn watch(&self, store: &Store, backoff: &mut Backoff, patience: &mut Patience) -> WatchEnd {
+    async fn watch(&self, store: &Store, backoff: &mut Backoff, idle_timeout: &mut IdleTimeout) -> WatchEnd {
         let mut changes = match store.watch(self.revision() + 1).await {
             Ok(changes) => changes,
             Err(error) => return WatchEnd::Failed(error),
         };
         let prefix = format!("{}/", store.prefix());
-        let mut stalled = pin!(self.core.stay_stalled(patience.of_watch_from(self.revision())));
+        let mut stalled = pin!(self.core.stay_stalled(idle_timeout.of_watch_from(self.revision())));
         let mut decryptable = pin!(stream::repeat(()).then(|()| store.next_decryptable()));
         loop {
             match self.step(store, &mut changes, &prefix, stalled.as_mut(), decryptable.as_mut()).await {
@@ -123,10 +123,10 @@ impl Caches {
         tokio::select! {
             next = changes.next() => {
                 let (mut batch, reached) = next?;
-                for side in &self.sides {
+                for dedicated in &self.dedicated_feeds {
                     // If the feed has a separate store, its relay is detached and drops what the main store still has.
-                    let changes = batch.extract_if(.., |change| side.owns(change.key())).collect();
-                    side.relay.send(changes, reached, &side.feed);
+                    let changes = batch.extract_if(.., |change| dedicated.owns(change.key())).collect();
+                    dedicated.relay.send(changes, reached, &dedicated.feed);
                 }
                 store.open_changes(&mut batch).await.map_err(WatchEnd::Failed)?;
                 self.apply_all(prefix, batch);
@@ -136,7 +136,7 @@ impl Caches {
             () = self.core.progress_wanted.notified() => store.request_progress(changes, self.revision()).await,
             _ = stalled => Err(WatchEnd::Silent),
             // No changes are applied while these are listed. Changes made meanwhile are applied afterwards.
-            wanted = self.customs.wanted() => self.customs.settle(wanted, store).await.map_err(WatchEnd::Failed),
+            wanted = self.custom_caches.wanted() => self.custom_caches.settle(wanted, store).await.map_err(WatchEnd::Failed),
             Some(key) = decryptable.next() => self.recover(store, prefix, &key).await.map_err(WatchEnd::Failed),
         }
     }

@@ -17,9 +17,9 @@ use crate::store::memory::MemoryStore;
 use crate::store::{Error, Page, Precondition, Readability, Store, Stored, Written, lease_location};
 
 /// Resources of which any write may revoke a permission or a token, and those of which only a deletion may.
-pub(super) const DECISIVE: [&str; 7] =
+pub(super) const REVOKING_RESOURCES: [&str; 7] =
     ["roles", "clusterroles", "rolebindings", "clusterrolebindings", "serviceaccounts", "secrets", "persistentvolumes"];
-pub(super) const DECISIVE_WHEN_GONE: [&str; 4] = ["pods", "minions", "volumeattachments", "resourceslices"];
+pub(super) const REVOKING_ON_DELETE: [&str; 4] = ["pods", "minions", "volumeattachments", "resourceslices"];
 
 /// A create in a separate store starts over whenever any namespace is emptied meanwhile.
 const MAX_CREATE_ATTEMPTS: usize = 10;
@@ -229,22 +229,23 @@ impl ResourceStore {
         }
     }
 
-    /// Writes an object if `over` holds. `over.beside` must name the namespace of a new object. Events can be written
+    /// Writes an object if `precondition` holds. `precondition.guard` must name the namespace of a new object. Events can be written
     /// while their cache loads.
     pub async fn put(
         &self,
         key: &str,
-        over: Precondition<'_>,
+        precondition: Precondition<'_>,
         value: &[u8],
         ttl: Option<Duration>,
     ) -> Result<Written, ApiError> {
-        let Some((fence, namespace)) = self.namespaces.as_ref().zip(over.beside) else {
-            return self.swap(key, over, Some(value), ttl).await;
+        let Some((fence, namespace)) = self.namespaces.as_ref().zip(precondition.guard) else {
+            return self.swap(key, precondition, Some(value), ttl).await;
         };
         for _ in 0..MAX_CREATE_ATTEMPTS {
-            let Some(condition) = fence.condition(namespace).await? else { return Ok(Written::Clash(None)) };
-            let written = self.swap(key, Precondition { beside: Some(condition), ..over }, Some(value), ttl).await?;
-            if !matches!(written, Written::Clash(None)) {
+            let Some(condition) = fence.condition(namespace).await? else { return Ok(Written::Conflict(None)) };
+            let written =
+                self.swap(key, Precondition { guard: Some(condition), ..precondition }, Some(value), ttl).await?;
+            if !matches!(written, Written::Conflict(None)) {
                 return Ok(written);
             }
             Box::pin(fence.refresh()).await?;
@@ -268,24 +269,24 @@ impl ResourceStore {
     async fn swap(
         &self,
         key: &str,
-        over: Precondition<'_>,
+        precondition: Precondition<'_>,
         value: Option<&[u8]>,
         ttl: Option<Duration>,
     ) -> Result<Written, ApiError> {
         let store = match &self.backend {
             Backend::Etcd(store) => store,
-            Backend::Memory(memory) => return Ok(self.swap_in_memory(&mut memory.lock(), key, over, value)),
+            Backend::Memory(memory) => return Ok(self.swap_in_memory(&mut memory.lock(), key, precondition, value)),
         };
         let fence = self.fence().await?;
         let written = tokio::select! {
             biased;
-            written = store.write(key, over, fence, value, ttl) => written.map_err(|e| self.class.response(&e))?,
+            written = store.write(key, precondition, fence, value, ttl) => written.map_err(|e| self.class.response(&e))?,
             () = store.wait_unhealthy(), if self.optional_store().is_some() => return Err(Error::Timeout.into()),
         };
         match &written {
             Written::At(revision) => self.note_write(*revision, value.is_none()),
-            Written::Clash(Some(current)) if current.revision != over.at => {}
-            Written::Clash(_) => check_fence(store, fence).await?,
+            Written::Conflict(Some(current)) if current.revision != precondition.at => {}
+            Written::Conflict(_) => check_fence(store, fence).await?,
         }
         Ok(written)
     }
@@ -295,8 +296,8 @@ impl ResourceStore {
         if let Some(cache) = self.cache() {
             cache.written.fetch_max(revision, Ordering::AcqRel);
         }
-        if DECISIVE.contains(&&*self.path) || is_deletion && DECISIVE_WHEN_GONE.contains(&&*self.path) {
-            self.feed.decisive.fetch_max(revision, Ordering::AcqRel);
+        if REVOKING_RESOURCES.contains(&&*self.path) || is_deletion && REVOKING_ON_DELETE.contains(&&*self.path) {
+            self.feed.last_revocation.fetch_max(revision, Ordering::AcqRel);
         }
     }
 
@@ -338,10 +339,10 @@ impl ResourceStore {
         &self,
         memory: &mut MemoryStore,
         key: &str,
-        over: Precondition<'_>,
+        precondition: Precondition<'_>,
         value: Option<&[u8]>,
     ) -> Written {
-        let written = memory.swap(key, over, value);
+        let written = memory.swap(key, precondition, value);
         if let Written::At(revision) = written {
             let cache = self.cache().filter(|_| !self.is_cache_paused.load(Ordering::Acquire));
             if let Some((cache, key)) = cache.zip(key.strip_prefix(&self.prefix)) {

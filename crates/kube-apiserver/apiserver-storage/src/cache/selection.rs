@@ -104,7 +104,7 @@ impl Selection {
     }
 
     /// Returns whether the object with this key could be selected.
-    pub fn may_take(&self, key: &str) -> bool {
+    pub fn may_select(&self, key: &str) -> bool {
         let (namespace, name) = key.split_once('/').unwrap_or(("", key));
         let allows = |field: &Field| match field.source {
             Source::Name => (field.value == name) != field.negated,
@@ -119,13 +119,13 @@ impl Selection {
         if self.namespace.is_empty() { String::new() } else { format!("{}/", self.namespace) }
     }
 
-    pub(super) fn demands(&self, source: Source) -> Option<&str> {
+    pub(super) fn required_value(&self, source: Source) -> Option<&str> {
         self.fields.iter().find(|field| field.source == source && !field.negated).map(|field| &*field.value)
     }
 
     /// Returns the key, if the selection names one object in a namespace.
     pub(super) fn only_key(&self) -> Option<String> {
-        self.demands(Source::Name).filter(|_| !self.namespace.is_empty()).map(|name| self.key_prefix() + name)
+        self.required_value(Source::Name).filter(|_| !self.namespace.is_empty()).map(|name| self.key_prefix() + name)
     }
 
     /// Returns the key and value of a label that every selected object has.

@@ -208,7 +208,7 @@ pub(super) struct FieldFilter(Vec<(usize, u8)>);
 
 impl FieldFilter {
     pub fn new(selection: &Selection) -> Self {
-        let required = |field: usize| Some((field, hash(selection.demands(Source::Selectable(field))?)));
+        let required = |field: usize| Some((field, hash(selection.required_value(Source::Selectable(field))?)));
         Self((0..HASHED_FIELDS).filter_map(required).collect())
     }
 

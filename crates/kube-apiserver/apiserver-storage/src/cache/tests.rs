@@ -117,7 +117,7 @@ async fn a_reader_keeps_a_list_only_while_the_cache_has_all_of_it() {
     let (cache, period) = (pods(), Duration::from_secs(60));
     write(&cache, "a/p", Some("x"));
     let pod = Arc::downgrade(&cache.all()[0]);
-    let loan = Revocable::until(cache.clone().left_behind(1, period), cache.all());
+    let loan = Revocable::until(cache.clone().until_evicted(1, period), cache.all());
     write(&cache, "a/p", None);
     tokio::time::sleep(period * 10).await;
     assert_eq!(loan.with(|list| list.len()), Ok(1));
@@ -149,10 +149,14 @@ fn watchers_list_again_when_a_hole_comes_or_goes() {
     write(&cache, "a/p", Some("x"));
     let mut before = watch(&cache, Start::Now, "a", "");
     cache.apply(vec![RawChange { key: "a/p".to_owned(), revision: 2, value: Some(Vec::new()) }]);
-    assert!(news(&mut before).is_err() && cache.whole("a").is_err() && cache.whole("ab").is_ok());
+    assert!(
+        news(&mut before).is_err()
+            && cache.in_namespace_checked("a").is_err()
+            && cache.in_namespace_checked("ab").is_ok()
+    );
     let mut meanwhile = watch(&cache, Start::After(2), "a", "");
     write(&cache, "a/p", Some("y"));
-    assert!(news(&mut meanwhile).is_err() && cache.whole("").is_ok_and(|all| all.len() == 1));
+    assert!(news(&mut meanwhile).is_err() && cache.in_namespace_checked("").is_ok_and(|all| all.len() == 1));
     assert!(cache.list_at(&Selection::default(), None, 0, 2).is_none(), "it was not absent then");
 }
 
@@ -245,7 +249,8 @@ fn event_lists_and_watches_return_the_written_bytes() {
             ("", "labelSelector=about=y", "y"),
         ] {
             let selection = Selection::parse(&cache.kind.row, namespace, &Query::parse(query)).expect("valid");
-            let selected = model.iter().filter(|(key, (about, _))| selection.may_take(key) && matching.contains(about));
+            let selected =
+                model.iter().filter(|(key, (about, _))| selection.may_select(key) && matching.contains(about));
             let expected: Vec<_> = selected.map(|(_, (_, body))| body.clone()).collect();
             let listed: Vec<_> = cache.list(&selection, None, 0).items.iter().map(|entry| entry.body.clone()).collect();
             assert_eq!(listed, expected, "{query} at {revision}");

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use etcd_client::{Compare, CompareOp, Txn, TxnOp, TxnOpResponse};
 use tokio_util::sync::CancellationToken;
 
-use super::retry::persist;
+use super::retry::with_retries;
 use super::{Error, Store, quota_pressure, read_error, signed, unsigned};
 
 const KEY: &str = "compact_rev_key";
@@ -38,7 +38,7 @@ async fn under_pressure(store: &Store) {
 }
 
 async fn relieve_pressure(store: &Store) -> Result<(), Error> {
-    let status = persist(Error::Read, |_| {
+    let status = with_retries(Error::Read, |_| {
         let mut maintenance = store.client.load().maintenance_client();
         async move { maintenance.status().await }
     })
@@ -62,7 +62,7 @@ async fn relieve_pressure(store: &Store) -> Result<(), Error> {
 
 /// Returns false if the revision was already compacted.
 async fn compact_to(store: &Store, revision: u64) -> Result<bool, Error> {
-    let result = persist(read_error, |_| {
+    let result = with_retries(read_error, |_| {
         let mut kv = store.kv();
         async move { kv.compact(signed(revision), None).await }
     });
@@ -159,7 +159,7 @@ struct Claim {
 /// Reads `compact_rev_key` at startup, so that the first compare-and-swap can succeed. Also returns the last compaction
 /// revision, which defaults to 0 if the key does not exist or its value is not a valid revision.
 async fn last_claim(store: &Store) -> Result<(Claim, u64), Error> {
-    let answer = persist(Error::Read, |_| {
+    let answer = with_retries(Error::Read, |_| {
         let mut kv = store.kv();
         async move { kv.get(KEY, None).await }
     })
@@ -179,7 +179,7 @@ async fn claim(store: &Store, version: i64, revision: u64) -> Result<Claim, Erro
             .and_then([TxnOp::put(KEY, revision.to_string(), None)])
             .or_else([TxnOp::get(KEY, None)])
     };
-    let answer = persist(Error::Write, |_| {
+    let answer = with_retries(Error::Write, |_| {
         let (mut kv, txn) = (store.kv(), txn());
         async move { kv.txn(txn).await }
     })

@@ -25,7 +25,7 @@ pub enum Error {
     #[error("etcd request timed out")]
     Timeout,
     #[error("the result of the write is unknown: etcd did not confirm it, and the object has changed since")]
-    Unheard,
+    OutcomeUnknown,
     #[error("etcd response has no header")]
     Protocol,
 }

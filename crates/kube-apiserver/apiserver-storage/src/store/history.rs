@@ -9,7 +9,7 @@ use std::time::Duration;
 use etcd_client::{Compare, CompareOp, GetOptions, PutOptions, Txn, TxnOp};
 
 use super::lease::Leases;
-use super::retry::persist;
+use super::retry::with_retries;
 use super::{Error, PAGE, Store, Stored, prefix_end, signed, stored, unsigned};
 
 /// A write of one segment.
@@ -55,7 +55,7 @@ impl HistoryStore {
     /// Returns the revision that created a namespace, or `None` if it does not exist.
     pub async fn namespace_created(&self, name: &str) -> Result<Option<u64>, Error> {
         let key = self.object_key(&format!("namespaces/{name}"));
-        let response = persist(Error::Read, |_| self.store.range(&key, None)).await?;
+        let response = with_retries(Error::Read, |_| self.store.range(&key, None)).await?;
         Ok(response.kvs().first().map(|kv| unsigned(kv.create_revision())))
     }
 
@@ -64,7 +64,7 @@ impl HistoryStore {
         let (root, mut start) = (self.segment_key(""), self.segment_key(prefix));
         let options = GetOptions::new().with_range(prefix_end(&start)).with_limit(PAGE).with_keys_only();
         loop {
-            let response = persist(Error::Read, |_| self.store.range(&start, Some(options.clone()))).await?;
+            let response = with_retries(Error::Read, |_| self.store.range(&start, Some(options.clone()))).await?;
             let mut keys = response.kvs().iter().filter_map(|kv| kv.key_str().ok());
             keys.clone().filter_map(|key| key.strip_prefix(&root)).for_each(&mut *visit);
             match keys.next_back() {
@@ -77,7 +77,7 @@ impl HistoryStore {
     /// Reads and decrypts a segment. Fails with [`Error::Open`] if no configured key decrypts it.
     pub async fn get(&self, key: &str) -> Result<Option<Vec<u8>>, Error> {
         let full_key = self.segment_key(key);
-        let mut response = persist(Error::Read, |_| self.store.range(&full_key, None)).await?;
+        let mut response = with_retries(Error::Read, |_| self.store.range(&full_key, None)).await?;
         let Some(kv) = response.take_kvs().pop() else { return Ok(None) };
         let mut segment = Stored { key: self.object_key(key), ..stored(kv) };
         if self.store.encryption.may_concern(&segment) {
@@ -106,7 +106,7 @@ impl HistoryStore {
         }));
         let unchanged = Compare::mod_revision(self.cursor_key(), CompareOp::Equal, signed(expected));
         let txn = Txn::new().when([unchanged]).and_then(operations);
-        let response = persist(Error::Write, |_| {
+        let response = with_retries(Error::Write, |_| {
             let (mut kv, txn) = (self.store.kv(), txn.clone());
             async move { kv.txn(txn).await }
         })

@@ -8,7 +8,7 @@ use etcd_client::Client;
 use tokio::sync::Mutex;
 
 use super::Error;
-use super::retry::persist;
+use super::retry::with_retries;
 
 const REUSE: Duration = Duration::from_secs(60);
 /// The most keys per lease. Revoking a lease deletes all its keys in one transaction.
@@ -38,7 +38,7 @@ impl Leases {
             return Ok(lease.id);
         }
         let seconds = i64::try_from((ttl + REUSE).as_secs()).unwrap_or(i64::MAX);
-        let id = persist(Error::Lease, |_| {
+        let id = with_retries(Error::Lease, |_| {
             let mut leases = client.lease_client();
             async move { leases.grant(seconds, None).await }
         })

@@ -26,10 +26,10 @@ impl MemoryStore {
     }
 
     /// Writes a key, or deletes it if `value` is `None`.
-    pub fn swap(&mut self, key: &str, over: Precondition<'_>, value: Option<&[u8]>) -> Written {
+    pub fn swap(&mut self, key: &str, precondition: Precondition<'_>, value: Option<&[u8]>) -> Written {
         let holds = |(key, at): (&str, u64)| self.keys.get(key).map_or(0, |stored| stored.revision) == at;
-        if !holds((key, over.at)) || !over.beside.is_none_or(holds) {
-            return Written::Clash(self.get(key));
+        if !holds((key, precondition.at)) || !precondition.guard.is_none_or(holds) {
+            return Written::Conflict(self.get(key));
         }
         self.revision += 1;
         match value.map(<[u8]>::to_vec) {

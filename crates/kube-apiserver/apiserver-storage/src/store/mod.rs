@@ -37,7 +37,7 @@ use etcd_client::{
 use traces::Span;
 
 use self::encryption::Encryption;
-use self::retry::persist;
+use self::retry::with_retries;
 use self::undecryptable::Undecryptable;
 use self::upstream_format::UpstreamDecoder;
 
@@ -96,12 +96,12 @@ pub struct Precondition<'a> {
     /// The revision of the written key, or 0 if it must not exist.
     pub at: u64,
     /// Another key, and the revision that it must have.
-    pub beside: Option<(&'a str, u64)>,
+    pub guard: Option<(&'a str, u64)>,
 }
 
 impl From<u64> for Precondition<'_> {
     fn from(at: u64) -> Self {
-        Self { at, beside: None }
+        Self { at, guard: None }
     }
 }
 
@@ -110,7 +110,7 @@ impl From<u64> for Precondition<'_> {
 pub enum Written {
     At(u64),
     /// The precondition failed. Holds the current value of the written key.
-    Clash(Option<Stored>),
+    Conflict(Option<Stored>),
 }
 
 #[derive(Debug)]
@@ -128,7 +128,7 @@ pub struct Store {
     client: Arc<ArcSwap<Client>>,
     prefix: String,
     leases: lease::Leases,
-    foreign: Arc<UpstreamDecoder>,
+    upstream_decoder: Arc<UpstreamDecoder>,
     encryption: Arc<Encryption>,
     undecryptable: Arc<Undecryptable>,
     pressure: Arc<quota_pressure::QuotaPressure>,
@@ -145,13 +145,13 @@ impl Store {
     ) -> anyhow::Result<Self> {
         let prefix = format!("/{}", config.prefix.trim_matches('/'));
         let encryption = Arc::new(Encryption::new(config, &prefix, catalog, metrics)?);
-        let (client, foreign) =
+        let (client, upstream_decoder) =
             (connection::open(config, dialer).await?, Arc::new(UpstreamDecoder::new(&prefix, catalog)));
         Ok(Self {
             client,
             prefix,
             leases: lease::Leases::default(),
-            foreign,
+            upstream_decoder,
             encryption,
             undecryptable: Arc::default(),
             pressure: Arc::default(),
@@ -175,7 +175,7 @@ impl Store {
 
     /// The newest committed revision, by a linearizable read.
     pub async fn revision(&self) -> Result<u64, Error> {
-        let answer = persist(Error::Read, |_| self.ask_revision()).await?;
+        let answer = with_retries(Error::Read, |_| self.ask_revision()).await?;
         answer.header().map(|h| unsigned(h.revision())).ok_or(Error::Protocol)
     }
 
@@ -183,7 +183,7 @@ impl Store {
     pub async fn check_revision(&self, revision: u64) -> Result<(), Error> {
         let options = GetOptions::new().with_count_only().with_revision(signed(revision));
         let key = self.revision_key();
-        persist(read_error, |_| self.range(&key, Some(options.clone()))).await.map(drop)
+        with_retries(read_error, |_| self.range(&key, Some(options.clone()))).await.map(drop)
     }
 
     /// Checks that the store responds within `timeout`, without retrying.
@@ -208,7 +208,7 @@ impl Store {
     }
 
     pub async fn get(&self, key: &str) -> Result<(Option<Stored>, u64), Error> {
-        let mut answer = persist(Error::Read, |_| self.range(key, None)).await?;
+        let mut answer = with_retries(Error::Read, |_| self.range(key, None)).await?;
         let revision = answer.header().map(|h| unsigned(h.revision())).ok_or(Error::Protocol)?;
         let mut found = answer.take_kvs().pop().map(stored);
         self.open(found.as_mut_slice()).await?;
@@ -221,7 +221,7 @@ impl Store {
             if self.encryption.may_concern(stored) {
                 Box::pin(self.encryption.open(stored)).await?;
             }
-            self.foreign.translate(stored)?;
+            self.upstream_decoder.translate(stored)?;
         }
         Ok(())
     }
@@ -230,7 +230,7 @@ impl Store {
     /// list.
     async fn open_listed(&self, stored: &mut Stored) -> Result<(), Error> {
         match self.open(std::slice::from_mut(stored)).await {
-            Err(error @ Error::Decode { .. }) if !self.foreign.is_vital(&stored.key) => {
+            Err(error @ Error::Decode { .. }) if !self.upstream_decoder.is_critical(&stored.key) => {
                 tracing::error!(
                     %error,
                     "failed to decode object stored in etcd; lists that could include it will fail"
@@ -238,7 +238,7 @@ impl Store {
                 stored.value.clear();
                 Ok(())
             }
-            Err(error @ Error::Open { .. }) if !self.foreign.is_vital(&stored.key) => {
+            Err(error @ Error::Open { .. }) if !self.upstream_decoder.is_critical(&stored.key) => {
                 if self.undecryptable.insert(&stored.key) {
                     tracing::error!(
                         %error,
@@ -273,7 +273,7 @@ impl Store {
     pub async fn page(&self, prefix: &str, start: &str, revision: u64, limit: i64) -> Result<Page, Error> {
         let end = lease_location::range_end(&self.prefix, prefix);
         let options = GetOptions::new().with_range(end).with_limit(limit).with_revision(signed(revision));
-        let mut answer = persist(read_error, |_| self.range(start, Some(options.clone()))).await?;
+        let mut answer = with_retries(read_error, |_| self.range(start, Some(options.clone()))).await?;
         let seen = answer.header().map(|h| unsigned(h.revision())).ok_or(Error::Protocol)?;
         let (more, count) = (answer.more(), unsigned(answer.count()));
         let mut items: Vec<Stored> = answer.take_kvs().into_iter().map(stored).collect();
@@ -307,18 +307,18 @@ impl Store {
     pub async fn put(
         &self,
         key: &str,
-        over: Precondition<'_>,
+        precondition: Precondition<'_>,
         value: &[u8],
         ttl: Option<Duration>,
     ) -> Result<Written, Error> {
-        self.write(key, over, None, Some(value), ttl).await
+        self.write(key, precondition, None, Some(value), ttl).await
     }
 
     /// Writes a key, or deletes it if `value` is `None`. `fence` is one more key with the revision that it must have.
     pub(crate) async fn write(
         &self,
         key: &str,
-        over: Precondition<'_>,
+        precondition: Precondition<'_>,
         fence: Option<(&str, u64)>,
         value: Option<&[u8]>,
         ttl: Option<Duration>,
@@ -331,12 +331,12 @@ impl Store {
             Some(value) => self.encryption.seal(key, value).await?,
             None => None,
         };
-        self.swap_plain(Swap { key, over, fence, value: sealed.as_deref().or(value), lease }).await
+        self.swap_plain(Swap { key, precondition, fence, value: sealed.as_deref().or(value), lease }).await
     }
 
     /// Writes a key that is not an object, and that expires unless it is announced again within `ttl`.
     pub async fn announce(&self, key: &str, value: &str, ttl: Duration) -> Result<(), Error> {
-        persist(Error::Write, |_| self.try_announce(key, value, ttl)).await
+        with_retries(Error::Write, |_| self.try_announce(key, value, ttl)).await
     }
 
     async fn try_announce(&self, key: &str, value: &str, ttl: Duration) -> Result<(), etcd_client::Error> {
@@ -358,7 +358,7 @@ impl Store {
 
     async fn swap_plain(&self, swap: Swap<'_>) -> Result<Written, Error> {
         let mut written = self.swap(swap).await?;
-        if let Written::Clash(current) = &mut written {
+        if let Written::Conflict(current) = &mut written {
             self.open(current.as_mut_slice()).await?;
         }
         Ok(written)
@@ -367,7 +367,7 @@ impl Store {
     async fn swap(&self, swap: Swap<'_>) -> Result<Written, Error> {
         let _span = Span::client("etcdserverpb.KV/Txn").with("key", swap.key);
         let mut tries = 0;
-        let answer = persist(Error::Write, |attempt| {
+        let answer = with_retries(Error::Write, |attempt| {
             tries = attempt + 1;
             let (mut kv, txn) = (self.kv(), swap.txn());
             async move { kv.txn(txn).await }
@@ -381,26 +381,26 @@ impl Store {
             TxnOpResponse::Get(mut get) => get.take_kvs().pop().map(stored),
             _ => None,
         });
-        if tries > 1 { swap.settle(current, revision) } else { Ok(Written::Clash(current)) }
+        if tries > 1 { swap.settle(current, revision) } else { Ok(Written::Conflict(current)) }
     }
 
     /// Watches all keys under the prefix, starting at `revision`.
     pub async fn watch(&self, revision: u64) -> Result<Changes, Error> {
-        let tells_progress = self.probe_progress().await;
+        let has_reliable_progress = self.probe_progress().await;
         let options = WatchOptions::new().with_start_revision(signed(revision)).with_progress_notify();
         let mut changes = Changes::open(self, &format!("{}/", self.prefix), options, false).await?;
-        changes.record_probe(tells_progress);
+        changes.record_probe(has_reliable_progress);
         Ok(changes)
     }
 
     /// Returns whether the store sends progress notifications only after the events before them, if it answers.
-    async fn tells_progress(&self) -> Option<bool> {
+    async fn has_reliable_progress(&self) -> Option<bool> {
         let mut maintenance = self.client.load().maintenance_client();
-        Some(watch::tells_progress(maintenance.status().await.ok()?.version()))
+        Some(watch::has_reliable_progress(maintenance.status().await.ok()?.version()))
     }
 
     async fn probe_progress(&self) -> Option<bool> {
-        tokio::time::timeout(PROBE_TIMEOUT, Box::pin(self.tells_progress())).await.ok()?
+        tokio::time::timeout(PROBE_TIMEOUT, Box::pin(self.has_reliable_progress())).await.ok()?
     }
 
     /// Advances a watch from `reached` to the store's revision, even if nothing changed under the prefix.
@@ -408,7 +408,7 @@ impl Store {
         if changes.next_probe.is_some_and(|at| at <= tokio::time::Instant::now()) {
             changes.record_probe(self.probe_progress().await);
         }
-        if changes.tells_progress {
+        if changes.has_reliable_progress {
             return changes.request_progress().await;
         }
         // Write a marker key instead, since its event cannot overtake earlier ones. If this fails, the waiter asks
@@ -439,7 +439,7 @@ impl Store {
 /// A write of one key.
 struct Swap<'a> {
     key: &'a str,
-    over: Precondition<'a>,
+    precondition: Precondition<'a>,
     fence: Option<(&'a str, u64)>,
     /// `None` deletes the key.
     value: Option<&'a [u8]>,
@@ -452,7 +452,8 @@ impl Swap<'_> {
             Some(value) => TxnOp::put(self.key, value, Some(PutOptions::new().with_lease(self.lease))),
             None => TxnOp::delete(self.key, None),
         };
-        let unchanged = std::iter::once((self.key, self.over.at)).chain(self.over.beside).chain(self.fence);
+        let unchanged =
+            std::iter::once((self.key, self.precondition.at)).chain(self.precondition.guard).chain(self.fence);
         Txn::new()
             .when(Vec::from_iter(unchanged.map(|(key, at)| Compare::mod_revision(key, CompareOp::Equal, signed(at)))))
             .and_then([op])
@@ -468,8 +469,8 @@ impl Swap<'_> {
             (Some(stored), Some(value)) if stored.value == value => Ok(Written::At(stored.revision)),
             (None, None) => Ok(Written::At(revision)),
             // The key is absent, as required, so it is the second key of the precondition that has changed.
-            (None, Some(_)) if self.over.at == 0 => Ok(Written::Clash(None)),
-            _ => Err(Error::Unheard),
+            (None, Some(_)) if self.precondition.at == 0 => Ok(Written::Conflict(None)),
+            _ => Err(Error::OutcomeUnknown),
         }
     }
 }
@@ -516,14 +517,14 @@ mod tests {
     #[test]
     fn a_write_that_was_not_heard_of_is_known_by_what_it_has_left() {
         let there = |value: &str| Some(Stored { key: "k".into(), value: value.into(), revision: 7, is_stale: false });
-        let put = Swap { key: "k", over: 5.into(), fence: None, value: Some(b"new"), lease: 0 };
+        let put = Swap { key: "k", precondition: 5.into(), fence: None, value: Some(b"new"), lease: 0 };
         assert!(matches!(put.settle(there("new"), 9), Ok(Written::At(7))));
-        assert!(matches!(put.settle(there("other"), 9), Err(Error::Unheard)));
-        assert!(matches!(put.settle(None, 9), Err(Error::Unheard)));
-        assert!(matches!(Swap { over: 0.into(), ..put }.settle(None, 9), Ok(Written::Clash(None))));
+        assert!(matches!(put.settle(there("other"), 9), Err(Error::OutcomeUnknown)));
+        assert!(matches!(put.settle(None, 9), Err(Error::OutcomeUnknown)));
+        assert!(matches!(Swap { precondition: 0.into(), ..put }.settle(None, 9), Ok(Written::Conflict(None))));
         let delete = Swap { value: None, ..put };
         assert!(matches!(delete.settle(None, 9), Ok(Written::At(9))));
-        assert!(matches!(delete.settle(there("new"), 9), Err(Error::Unheard)));
+        assert!(matches!(delete.settle(there("new"), 9), Err(Error::OutcomeUnknown)));
     }
 
     #[test]

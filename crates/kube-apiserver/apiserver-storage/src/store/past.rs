@@ -62,14 +62,14 @@ impl Store {
         through: u64,
         max_bytes: usize,
     ) -> Result<Past, WatchEnd> {
-        let tells_progress = self.tells_progress().await.unwrap_or(false);
+        let has_reliable_progress = self.has_reliable_progress().await.unwrap_or(false);
         // Without reliable progress notifications, only a later event shows that the range is complete.
-        let watched = if tells_progress { prefix.to_owned() } else { format!("{}/", self.prefix) };
-        let since = if tells_progress { since } else { since.max(through.saturating_sub(MAX_UNFILTERED)) };
+        let watched = if has_reliable_progress { prefix.to_owned() } else { format!("{}/", self.prefix) };
+        let since = if has_reliable_progress { since } else { since.max(through.saturating_sub(MAX_UNFILTERED)) };
         let mut past = Past { since, ..Past::default() };
         while past.since < through {
             let options = WatchOptions::new().with_start_revision(signed(past.since + 1)).with_prev_key();
-            let watch = Changes::open(self, &watched, options, tells_progress).await;
+            let watch = Changes::open(self, &watched, options, has_reliable_progress).await;
             match self.collect_past(watch.map_err(WatchEnd::Failed)?, prefix, through, max_bytes, &mut past).await? {
                 Some(compacted) => past = Past { since: compacted.max(past.since + 1).min(through), ..Past::default() },
                 // Some etcd versions omit a deletion at the compacted revision without an error.
@@ -101,9 +101,9 @@ impl Store {
             if message.canceled() {
                 return Err(WatchEnd::Closed);
             }
-            if watch.tells_progress && message.created() {
+            if watch.has_reliable_progress && message.created() {
                 watch.request_progress().await?;
-            } else if watch.tells_progress && message.events().is_empty() {
+            } else if watch.has_reliable_progress && message.events().is_empty() {
                 reached = message.header().map_or(reached, |header| unsigned(header.revision()));
             }
             for event in message.events() {

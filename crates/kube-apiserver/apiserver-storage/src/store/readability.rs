@@ -1,6 +1,6 @@
 //! Tells a value that cannot be read at all from one that cannot be read right now.
 
-use super::retry::persist;
+use super::retry::with_retries;
 use super::{Error, Store, Stored, stored};
 
 /// The result of reading one key.
@@ -16,7 +16,7 @@ pub(crate) enum Readability {
 
 impl Store {
     pub(crate) async fn readability(&self, key: &str) -> Result<Readability, Error> {
-        let mut answer = persist(Error::Read, |_| self.range(key, None)).await?;
+        let mut answer = with_retries(Error::Read, |_| self.range(key, None)).await?;
         let Some(raw) = answer.take_kvs().pop().map(stored) else { return Ok(Readability::Absent) };
         let mut opened = raw.clone();
         match self.open(std::slice::from_mut(&mut opened)).await {

@@ -11,22 +11,22 @@ use tonic::Code;
 use super::Error;
 
 /// The deadline for all attempts of one request.
-const PATIENCE: Duration = Duration::from_secs(10);
+const DEADLINE: Duration = Duration::from_secs(10);
 const BACKOFF_MIN: Duration = Duration::from_millis(10);
 const BACKOFF_MAX: Duration = Duration::from_millis(200);
 
 /// Retries until a call succeeds or fails with a permanent error. `call` receives the number of the attempt.
-pub(super) async fn persist<T, F: Future<Output = Result<T, etcd_client::Error>>>(
+pub(super) async fn with_retries<T, F: Future<Output = Result<T, etcd_client::Error>>>(
     wrap: fn(etcd_client::Error) -> Error,
     mut call: impl FnMut(usize) -> F,
 ) -> Result<T, Error> {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + DEADLINE;
     let mut backoff = BACKOFF_MIN;
     let mut last = None;
     for attempt in 0.. {
         match timeout_at(deadline, Box::pin(call(attempt))).await {
             Ok(Ok(answer)) => return Ok(answer),
-            Ok(Err(error)) if passes(&error) && Instant::now() + backoff < deadline => {
+            Ok(Err(error)) if is_transient(&error) && Instant::now() + backoff < deadline => {
                 tracing::debug!(%error, attempt, "etcd request failed; retrying");
                 last = Some(error);
             }
@@ -45,21 +45,21 @@ pub(super) async fn persist<T, F: Future<Output = Result<T, etcd_client::Error>>
 impl Error {
     /// Returns whether the store was unreachable or had no leader for all tries.
     pub(crate) fn is_outage(&self) -> bool {
-        matches!(self, Self::Read(cause) | Self::Write(cause) | Self::Lease(cause) if passes(cause))
+        matches!(self, Self::Read(cause) | Self::Write(cause) | Self::Lease(cause) if is_transient(cause))
     }
 }
 
 /// Returns whether the error is transient: there is no leader, or the connection broke.
-fn passes(error: &etcd_client::Error) -> bool {
+fn is_transient(error: &etcd_client::Error) -> bool {
     match error {
-        etcd_client::Error::GRpcStatus(status) => status.code() == Code::Unavailable || broke(status),
+        etcd_client::Error::GRpcStatus(status) => status.code() == Code::Unavailable || is_connection_error(status),
         etcd_client::Error::TransportError(_) => true,
         _ => false,
     }
 }
 
 /// Returns whether the connection broke. Transport errors have a source, and errors from the server do not.
-fn broke(status: &tonic::Status) -> bool {
+fn is_connection_error(status: &tonic::Status) -> bool {
     status.source().is_some() && matches!(status.code(), Code::Unknown | Code::Internal | Code::Cancelled)
 }
 
@@ -89,7 +89,7 @@ mod tests {
         ];
         for (fails, tries) in cases {
             let tried = Cell::new(0);
-            let answer = persist(Error::Read, |attempt| {
+            let answer = with_retries(Error::Read, |attempt| {
                 assert_eq!(attempt, tried.replace(tried.get() + 1));
                 async move { if attempt == 3 { Ok(()) } else { Err(fails()) } }
             });
@@ -101,10 +101,10 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn patience_ends() {
         let began = Instant::now();
-        let silent = persist(Error::Read, |_| std::future::pending::<Result<(), _>>()).await;
-        assert!(matches!(silent, Err(Error::Timeout)) && began.elapsed() >= PATIENCE);
+        let silent = with_retries(Error::Read, |_| std::future::pending::<Result<(), _>>()).await;
+        assert!(matches!(silent, Err(Error::Timeout)) && began.elapsed() >= DEADLINE);
         let began = Instant::now();
-        let refusing = persist(Error::Read, |_| async { Err::<(), _>(refused(Code::Unavailable)) }).await;
-        assert!(matches!(refusing, Err(Error::Read(_))) && began.elapsed() < PATIENCE, "the reason is handed on");
+        let refusing = with_retries(Error::Read, |_| async { Err::<(), _>(refused(Code::Unavailable)) }).await;
+        assert!(matches!(refusing, Err(Error::Read(_))) && began.elapsed() < DEADLINE, "the reason is handed on");
     }
 }

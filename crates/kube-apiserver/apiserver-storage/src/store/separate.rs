@@ -7,7 +7,7 @@ use apiserver_model::egress::Dialer;
 use tokio::sync::watch;
 
 use super::lease::Leases;
-use super::retry::persist;
+use super::retry::with_retries;
 use super::{Config, Error, Store, connection};
 
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
@@ -38,7 +38,7 @@ impl Store {
 
     /// Gives a key that holds no object a new revision.
     pub(crate) async fn touch(&self, key: &str) -> Result<(), Error> {
-        persist(Error::Write, |_| async move { self.kv().put(key, "", None).await }).await.map(drop)
+        with_retries(Error::Write, |_| async move { self.kv().put(key, "", None).await }).await.map(drop)
     }
 
     /// Probes the store until the future is dropped. `name` identifies it in the log.

@@ -19,7 +19,7 @@ const OLD_ADMISSION: &str = "admissionregistration.k8s.io/v1beta1";
 const OLD_DEFINITIONS: &str = "apiextensions.k8s.io/v1beta1";
 /// Beta versions, with the name prefixes of their kinds that became stable with the same fields and protobuf tags.
 /// Upstream stores a kind in its last beta version for one more release.
-const ALIKE: [(&str, &[&str]); 8] = [
+const STABLE_BETAS: [(&str, &[&str]); 8] = [
     (OLD_ADMISSION, &["Validating", "Mutating"]),
     ("apiregistration.k8s.io/v1beta1", &["APIService"]),
     ("certificates.k8s.io/v1beta1", &["ClusterTrustBundle", "PodCertificateRequest"]),
@@ -48,8 +48,8 @@ impl UpstreamDecoder {
         path.match_indices('/').take(2).find_map(|(end, _)| self.kinds.get(&path[..end]))
     }
 
-    pub fn is_vital(&self, key: &str) -> bool {
-        self.known(key).is_some_and(|(kind, _)| kind.is_vital())
+    pub fn is_critical(&self, key: &str) -> bool {
+        self.known(key).is_some_and(|(kind, _)| kind.is_critical())
     }
 
     /// Converts a value that upstream wrote. Values in this server's format, custom resources and unknown keys are left
@@ -60,7 +60,7 @@ impl UpstreamDecoder {
         let is_own = |beginning: &str| stored.value.starts_with(beginning.as_bytes()) && stored.value.ends_with(b"}");
         let is_broken = || serde_json::from_slice::<serde::de::IgnoredAny>(&stored.value).is_err();
         if let Some((kind, _)) =
-            known.filter(|(kind, beginning)| !is_own(beginning) || (kind.is_vital() && is_broken()))
+            known.filter(|(kind, beginning)| !is_own(beginning) || (kind.is_critical() && is_broken()))
         {
             let unreadable = |error| Error::Decode { key: stored.key.clone(), why: format!("{error:#}") };
             stored.value = object::encode(&read(kind, &stored.value).map_err(unreadable)?);
@@ -73,7 +73,7 @@ fn read(kept: &Arc<Kind>, bytes: &[u8]) -> anyhow::Result<Value> {
     let (kind, mut object) = if bytes.starts_with(b"{") {
         let mut object: Value = serde_json::from_slice(bytes)?;
         if object["apiVersion"] == OLD_DEFINITIONS {
-            bring_up_definition(&mut object).context("the CRD has no versions")?;
+            convert_crd_to_v1(&mut object).context("the CRD has no versions")?;
             kept.row.set_type(&mut object);
         }
         if object["apiVersion"] == OLD_ADMISSION {
@@ -94,7 +94,7 @@ fn read(kept: &Arc<Kind>, bytes: &[u8]) -> anyhow::Result<Value> {
     ensure!(fits(&object, MAX_DEPTH), "the object is nested more than {MAX_DEPTH} levels deep");
     kind.row.set_type(&mut object);
     // Apply defaults on read, as upstream does, because the object may predate some of its fields.
-    let mut object = kind.to_kept(object);
+    let mut object = kind.to_storage(object);
     let gated = GatedFields::with(kept.features, &kept.row, &object);
     kept.strategy.default(&mut object)?;
     gated.restore(&mut object);
@@ -103,7 +103,7 @@ fn read(kept: &Arc<Kind>, bytes: &[u8]) -> anyhow::Result<Value> {
 
 /// Returns the version of the kind with which an object of `api_version` is decoded.
 fn version(kept: &Arc<Kind>, api_version: &str) -> anyhow::Result<Arc<Kind>> {
-    let alike = ALIKE.iter().filter(|(version, _)| *version == api_version).flat_map(|(_, kinds)| *kinds);
+    let alike = STABLE_BETAS.iter().filter(|(version, _)| *version == api_version).flat_map(|(_, kinds)| *kinds);
     if api_version == kept.row.api_version() || alike.into_iter().any(|name| kept.row.kind.starts_with(name)) {
         return Ok(kept.clone());
     }
@@ -137,7 +137,7 @@ fn default_beta_webhooks(configuration: &mut Value) {
 
 /// Converts a v1beta1 CRD to v1. v1beta1 states the settings that all versions share only once, which is why upstream
 /// still stores it.
-fn bring_up_definition(definition: &mut Value) -> Option<()> {
+fn convert_crd_to_v1(definition: &mut Value) -> Option<()> {
     default_beta_definition(definition)?;
     let spec = definition.get_mut("spec")?.as_object_mut()?;
     spec.remove("version");

@@ -48,7 +48,7 @@ pub enum WatchEnd {
 
 pub struct Changes {
     pub(super) stream: WatchStream,
-    pub(super) tells_progress: bool,
+    pub(super) has_reliable_progress: bool,
     /// When to ask for the store's version again, while it is unknown.
     pub(super) next_probe: Option<Instant>,
     /// A key that holds no object. Its changes count only as progress.
@@ -57,7 +57,7 @@ pub struct Changes {
 
 /// Returns whether this etcd version's progress notifications are reliable. Older ones can report a revision before
 /// sending the events up to it (KEP-2340).
-pub(super) fn tells_progress(version: &str) -> bool {
+pub(super) fn has_reliable_progress(version: &str) -> bool {
     let numbers: Vec<u32> = version.split(['.', '-', '+']).map_while(|number| number.parse().ok()).collect();
     numbers >= vec![3, 5, 13] || (numbers.starts_with(&[3, 4]) && numbers >= vec![3, 4, 31])
 }
@@ -67,17 +67,22 @@ impl Changes {
         store: &Store,
         prefix: &str,
         options: WatchOptions,
-        tells_progress: bool,
+        has_reliable_progress: bool,
     ) -> Result<Self, Error> {
         let mut watcher = store.client.load().watch_client().max_decoding_message_size(MAX_MESSAGE);
         let stream = watcher.watch(prefix, Some(options.with_prefix())).await.map_err(Error::Watch)?;
-        Ok(Self { stream, tells_progress, next_probe: None, guard_key: lease_location::guard_key(&store.prefix) })
+        Ok(Self {
+            stream,
+            has_reliable_progress,
+            next_probe: None,
+            guard_key: lease_location::guard_key(&store.prefix),
+        })
     }
 
     /// A probe can time out while nodes reconnect. It is repeated, because each progress marker delays the feed.
-    pub(super) fn record_probe(&mut self, tells_progress: Option<bool>) {
-        self.tells_progress = tells_progress.unwrap_or(false);
-        self.next_probe = tells_progress.is_none().then(|| Instant::now() + PROBE_INTERVAL);
+    pub(super) fn record_probe(&mut self, has_reliable_progress: Option<bool>) {
+        self.has_reliable_progress = has_reliable_progress.unwrap_or(false);
+        self.next_probe = has_reliable_progress.is_none().then(|| Instant::now() + PROBE_INTERVAL);
     }
 
     /// Returns the next changes in order, and the revision reached. An empty batch is a progress notification.
@@ -94,7 +99,7 @@ impl Changes {
             if message.canceled() {
                 return Err(WatchEnd::Closed);
             }
-            if message.created() || (message.events().is_empty() && !self.tells_progress) {
+            if message.created() || (message.events().is_empty() && !self.has_reliable_progress) {
                 continue;
             }
             let mut changes: Vec<_> = message.events().iter().filter_map(change).collect();
@@ -126,7 +131,7 @@ mod tests {
 
     #[test]
     fn only_a_mended_etcd_is_believed() {
-        assert!(["3.4.31", "3.5.13", "3.6.0-rc.1", "4.0.0"].into_iter().all(tells_progress));
-        assert!(!["3.4.23", "3.5.12", "3.3.40", ""].into_iter().any(tells_progress));
+        assert!(["3.4.31", "3.5.13", "3.6.0-rc.1", "4.0.0"].into_iter().all(has_reliable_progress));
+        assert!(!["3.4.23", "3.5.12", "3.3.40", ""].into_iter().any(has_reliable_progress));
     }
 }

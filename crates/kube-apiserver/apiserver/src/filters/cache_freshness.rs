@@ -15,15 +15,17 @@ pub async fn catch_up(api: &Api, request: &mut Request) -> Result<bool, ApiError
     }
     let (caches, before) = (&api.caches, api.caches.revision());
     if !depends_on_store(api, request) {
-        return Ok(before < caches.decisive() && Box::pin(caches.reach_soon(caches.decisive())).await.is_ok());
+        return Ok(
+            before < caches.last_revocation() && Box::pin(caches.reach_soon(caches.last_revocation())).await.is_ok()
+        );
     }
-    if api.services.is_shared() && may_trouble_store(api, request).await {
+    if api.services.is_shared() && may_read_store(api, request).await {
         let latest = Box::pin(caches.latest()).await;
         // Without `Retry-After`, client-go would discard the Event.
         let is_event = request.info.resource == "events";
         request.latest = Some(latest.map_err(|error| if is_event { error.with_retry_after(1) } else { error })?);
     }
-    let wanted = request.latest.unwrap_or_else(|| caches.decisive());
+    let wanted = request.latest.unwrap_or_else(|| caches.last_revocation());
     while caches.revision() < wanted && Box::pin(caches.reach(wanted)).await.is_err() {
         caches.check_following().map_err(|why| ApiError::service_unavailable(why).with_retry_after(1))?;
     }
@@ -32,7 +34,7 @@ pub async fn catch_up(api: &Api, request: &mut Request) -> Result<bool, ApiError
 
 /// Returns whether the request may cause a read of the store. An unauthenticated client may only if the request, or its
 /// impersonation, would be allowed.
-async fn may_trouble_store(api: &Api, request: &Request) -> bool {
+async fn may_read_store(api: &Api, request: &Request) -> bool {
     let Request { info, user, .. } = request;
     user.in_group(AUTHENTICATED)
         || Box::pin(api.authorizer.ask(user, &info.into())).await.allowed

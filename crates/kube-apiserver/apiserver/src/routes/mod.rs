@@ -33,7 +33,7 @@ pub fn handle(api: &Api, request: &Request) -> Result<Reply, ApiError> {
     let trimmed = path.trim_end_matches('/');
     let parts: Vec<&str> = trimmed.trim_start_matches('/').split('/').collect();
     if parts[0] == "apis" {
-        api.check_customs()?;
+        api.check_crds_loaded()?;
     }
     let catalog = api.catalog();
     let table = &catalog.table;

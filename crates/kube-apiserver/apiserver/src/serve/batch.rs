@@ -18,7 +18,7 @@ const MAX_WAITING: usize = 128 << 10;
 
 thread_local! {
     /// Set when the connection being polled has deferred a flush.
-    static IS_PUT_OFF: Cell<bool> = const { Cell::new(false) };
+    static IS_FLUSH_DEFERRED: Cell<bool> = const { Cell::new(false) };
 }
 
 /// Polls a connection over [`Batched`] until it has no deferred flush. The task could wake itself instead, but that
@@ -27,7 +27,7 @@ pub fn flushing<T>(mut connection: BoxFuture<'static, T>) -> impl Future<Output 
     std::future::poll_fn(move |cx| {
         loop {
             let polled = connection.as_mut().poll(cx);
-            if !IS_PUT_OFF.take() || polled.is_ready() {
+            if !IS_FLUSH_DEFERRED.take() || polled.is_ready() {
                 return polled;
             }
         }
@@ -84,7 +84,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Batched<S> {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        IS_PUT_OFF.set(self.has_grown);
+        IS_FLUSH_DEFERRED.set(self.has_grown);
         if std::mem::take(&mut self.has_grown) {
             return Poll::Ready(Ok(()));
         }

@@ -55,7 +55,7 @@ const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(30);
 const MAX_CONNECTIONS: usize = 16_384;
 /// The most streams that a client may reset before they are accepted. A client that exceeds this loses its connection,
 /// with all its watches.
-const MAX_GIVEN_UP: usize = 4_096;
+const MAX_PENDING_RESETS: usize = 4_096;
 /// The limit on unsent bytes in a socket. By default Linux buffers megabytes and accepts more only when a third has
 /// been sent, so a slow reader would look like a stalled one.
 const MAX_UNSENT: u32 = 128 << 10;
@@ -85,7 +85,7 @@ pub async fn run(
         accept(TcpListener::from_std(listener)?, tls, served, stop, grace_period).await;
         Ok(())
     };
-    chain.porch.run(accepting).await.unwrap_or_else(|| Err(std::io::Error::other("the accept loop panicked")))
+    chain.preauth.run(accepting).await.unwrap_or_else(|| Err(std::io::Error::other("the accept loop panicked")))
 }
 
 async fn accept(
@@ -105,7 +105,7 @@ async fn accept(
         if attempt.is_multiple_of(ACCEPT_BATCH) {
             tokio::task::yield_now().await;
         }
-        preauth::give_way();
+        preauth::yield_cpu();
         let (stream, peer) = tokio::select! {
             () = stop.cancelled(), if !keeps_listening => break,
             () = &mut drained, if keeps_listening => return,
@@ -132,7 +132,7 @@ async fn accept(
             let served = async {
                 // Boxed, so that the connection's task does not reserve memory for the setup as long as it lives.
                 let setup = Box::pin(async {
-                    let stream = handshake(&chain.porch, &acceptor, stream, peer).await?;
+                    let stream = handshake(&chain.preauth, &acceptor, stream, peer).await?;
                     connection(stream, caller.clone(), chain.clone(), queues, closing, is_late).await
                 });
                 let connection = setup.await;
@@ -146,7 +146,7 @@ async fn accept(
                 () = Signal::new(async move { dismissible.dismissed().await }) => {}
             }
         });
-        tokio::spawn(async move { host.porch.receive(whole, || asker.has_asked()).await });
+        tokio::spawn(async move { host.preauth.receive(whole, || asker.has_asked()).await });
     }
     drop(listener);
     drained.await;
@@ -161,7 +161,7 @@ async fn drain(stop: &CancellationToken, open: &TaskTracker, grace_period: Durat
 }
 
 async fn handshake(
-    porch: &PreAuth,
+    preauth: &PreAuth,
     acceptor: &TlsAcceptor,
     stream: TcpStream,
     peer: SocketAddr,
@@ -170,7 +170,7 @@ async fn handshake(
     let tuned =
         stream.set_nodelay(true).and_then(|()| socket2::SockRef::from(&stream).set_tcp_notsent_lowat(MAX_UNSENT));
     tuned.unwrap_or_else(|error| tracing::debug!(%peer, %error, "failed to set socket options"));
-    let socket = porch.socket(stream, peer.ip().to_canonical());
+    let socket = preauth.socket(stream, peer.ip().to_canonical());
     let shaken = tokio::time::timeout(HANDSHAKE_TIMEOUT, acceptor.accept(socket)).await.ok()?;
     shaken.inspect_err(|error| tracing::debug!(%peer, %error, "TLS handshake error")).ok()
 }
@@ -204,7 +204,7 @@ impl Peer {
         match &self.user {
             Some(user) if self.shown.is_trusted() => Certified::User(user),
             Some(_) => Certified::Refused,
-            None => Certified::Nobody,
+            None => Certified::Absent,
         }
     }
 }
@@ -220,7 +220,7 @@ fn early_response(
     request: &http::Request<Incoming>,
     is_late: bool,
     is_cors: bool,
-) -> Option<http::Response<reply::Sent>> {
+) -> Option<http::Response<reply::ResponseBody>> {
     let is_health =
         || ["/healthz", "/livez", "/readyz", "/metrics"].iter().any(|path| request.uri().path().starts_with(path));
     let (head, body) = if is_late && !is_health() {
@@ -251,7 +251,7 @@ async fn connection(
     }
     let peer = Arc::new(Peer::new(&chain, stream.get_ref().1.peer_certificates()));
     let revoked = peer.host.clone().map(|host| Signal::new(chain.api.revocations.clone().until_revoked(host)));
-    let streams = Streams::new(chain.porch.inside.clone());
+    let streams = Streams::new(chain.preauth.main_runtime.clone());
     let mut builder = Builder::new(streams.clone());
     let client = caller.clone();
     let idle_timer = IdleTimer::new(move || client.is_known());
@@ -265,7 +265,7 @@ async fn connection(
         }
         // Boxed, so that a watch does not keep the memory of its request.
         Box::pin(async move {
-            preauth::let_in().await;
+            preauth::wait_for_main_runtime().await;
             if let Some(refusal) = daemon::framing::refusal(&request) {
                 return Ok(refusal.map(reply::at_once));
             }
@@ -295,7 +295,7 @@ async fn connection(
             let mut response = Box::pin(chain.serve(request, caller.clone(), certificate, received)).await;
             browser_headers.add(response.headers_mut(), origin);
             if response.status() == http::StatusCode::UNAUTHORIZED && !caller.is_known() {
-                Box::pin(chain.porch.before_refusing(caller.address)).await;
+                Box::pin(chain.preauth.before_refusing(caller.address)).await;
             }
             if is_http2 {
                 hpack::exclude_unique_values(response.headers_mut(), jiff::Timestamp::now());
@@ -309,8 +309,8 @@ async fn connection(
         .timer(CoarseTimer)
         .max_concurrent_streams(max_streams)
         .max_header_list_size(MAX_HEADERS)
-        .max_pending_accept_reset_streams(MAX_GIVEN_UP)
-        .max_local_error_reset_streams(MAX_GIVEN_UP)
+        .max_pending_accept_reset_streams(MAX_PENDING_RESETS)
+        .max_local_error_reset_streams(MAX_PENDING_RESETS)
         .keep_alive_interval(KEEP_ALIVE_INTERVAL);
     let stream = Revocable::new(Batched::new(stream), revoked);
     let connection = builder.serve_connection_with_upgrades(TokioIo::new(stream), service);

@@ -169,7 +169,7 @@ impl Future for Driver {
         while has_more {
             has_more = this.poll_watches(deadline);
             this.inbox.0.lock().is_connection_woken = false;
-            // Polled even if it was not woken, because `preauth::let_in` registers no waker.
+            // Polled even if it was not woken, because `preauth::wait_for_main_runtime` registers no waker.
             if this.connection.poll_unpin(&mut Context::from_waker(&this.waker)).is_ready() {
                 return Poll::Ready(());
             }

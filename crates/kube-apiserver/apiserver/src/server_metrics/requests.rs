@@ -95,7 +95,7 @@ pub struct Requests {
     duration: Histograms<8>,
     own_duration: Histograms<7>,
     sizes: Histograms<7>,
-    lasting: Gauges<7>,
+    long_running: Gauges<7>,
     inflight: Gauges<1>,
     deprecated: Gauges<5>,
 }
@@ -121,7 +121,7 @@ impl Requests {
                 joined(SERIES, ["dry_run", "code"]),
             ),
             sizes: histograms(r, "apiserver_response_sizes", "Response size of read requests in bytes", SERIES, BYTES),
-            lasting: plain(
+            long_running: plain(
                 r,
                 "apiserver_longrunning_requests",
                 "Number of open watches, log requests and streams",
@@ -140,7 +140,7 @@ impl Requests {
         self.duration.forget(is_gone);
         self.own_duration.forget(is_gone);
         self.sizes.forget(is_gone);
-        self.lasting.forget(is_gone);
+        self.long_running.forget(is_gone);
         self.deprecated.forget(is_gone);
     }
 
@@ -175,8 +175,8 @@ impl Requests {
     }
 
     /// Counts a long-running request until the guard is dropped.
-    pub fn lasting(&self, series: &Series) -> GaugeGuard {
-        GaugeGuard::new(self.lasting.of(series.and([])))
+    pub fn long_running(&self, series: &Series) -> GaugeGuard {
+        GaugeGuard::new(self.long_running.of(series.and([])))
     }
 }
 

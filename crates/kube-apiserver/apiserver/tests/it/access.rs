@@ -1,4 +1,4 @@
-//! Tokens, access reviews, roles, escalation, impersonation and what a node may do.
+//! Tokens, access reviews, RBAC, escalation, impersonation and node authorization.
 
 use serde_json::{Value, json};
 
@@ -43,12 +43,12 @@ async fn a_token_lives_as_long_as_what_it_is_bound_to() {
     assert_eq!(review["status"]["authenticated"], true);
     c.delete("/api/v1/namespaces/default/pods/p", &json!({})).await;
     assert_eq!(account.post("/apis/authentication.k8s.io/v1/selfsubjectreviews", &json!({})).await.0, 401);
-    // Keys and issuer are there for others to check tokens with.
+    // The keys and the issuer are published, so that other services can verify tokens.
     assert_eq!(h.user("x", None).get("/openid/v1/jwks").await.0, 403);
     assert_eq!(c.get("/openid/v1/jwks").await.1["keys"][0]["kty"], "EC");
 }
 
-/// As the controller manager makes them.
+/// Returns a token like those that the controller manager creates.
 pub fn legacy_token(h: &Harness, account_uid: &str) -> String {
     let claims = json!({
         "iss": "kubernetes/serviceaccount", "sub": "system:serviceaccount:default:default",
@@ -118,7 +118,7 @@ async fn roles_take_effect_at_once_and_are_not_exceeded() {
     waited.await.expect("the binding is seen");
     assert_eq!(jane.get("/api/v1/namespaces/default/secrets").await.0, 403);
 
-    // An administrator of a namespace may hand on what she has, and no more.
+    // A namespace administrator may grant only the permissions that she has.
     let bindings = format!("{RBAC}/namespaces/default/rolebindings");
     c.post(&bindings, &binding("RoleBinding", "jane", "admin", "jane")).await;
     let mine = binding("RoleBinding", "joe", "edit", "joe");
@@ -181,7 +181,7 @@ async fn a_node_keeps_to_itself() {
     let leases = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases";
     assert_eq!(n1.post(leases, &lease("n1")).await.0, 201);
     assert_eq!(n1.post(leases, &lease("n2")).await.0, 403);
-    // What it could become somebody else by.
+    // A node may not obtain another identity in any of these ways.
     let refused = async |answer: (u16, Value), words: &str| {
         assert_eq!(answer.0, 403, "{words}");
         assert!(answer.1["message"].as_str().is_some_and(|message| message.contains(words)), "{}", answer.1);
@@ -192,7 +192,7 @@ async fn a_node_keeps_to_itself() {
     let mut own = pod("own");
     own["spec"]["nodeName"] = "n1".into();
     assert_eq!(c.post("/api/v1/namespaces/default/pods", &own).await.0, 201);
-    // Who has read the pod finds it known to all.
+    // Reading the pod ensures that the caches have it.
     assert_eq!(c.get("/api/v1/namespaces/default/pods/own").await.0, 200);
     refused(n1.post(path, &token).await, "node requested token not bound to a pod").await;
     let role = json!({"metadata": {"labels": {"node-role.kubernetes.io/control-plane": ""}}});
@@ -207,7 +207,7 @@ async fn a_node_keeps_to_itself() {
     refused(c.delete(class, &json!({})).await, "this is a system priority class and cannot be deleted").await;
 }
 
-/// Rights that look like another one's must not stand in for it.
+/// A permission must not grant a similar one.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_verb_grants_no_other() {
     let h = Harness::start().await;
@@ -233,7 +233,7 @@ async fn a_verb_grants_no_other() {
     };
     // A WebSocket is opened with GET.
     check(joe.get("/api/v1/namespaces/default/pods/p/exec?command=id&stdout=true").await, "pods/exec");
-    // PUT makes what is not there.
+    // A PUT creates a missing object.
     let lease = json!({"apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "metadata": {"name": "new"}});
     let path = "/apis/coordination.k8s.io/v1/namespaces/default/leases/new";
     check(joe.put(path, &lease).await, "leases");
@@ -247,7 +247,7 @@ async fn nobody_gains_rights_by_aggregation() {
     let rule = json!({"apiGroups": ["*"], "resources": ["clusterroles"], "verbs": ["list", "patch"]});
     c.post(&roles, &json!({"metadata": {"name": "own"}, "rules": [rule]})).await;
     c.post(&format!("{RBAC}/clusterrolebindings"), &binding("ClusterRoleBinding", "joe", "own", "joe")).await;
-    crate::customs::until(&joe, &roles, 200).await;
+    crate::custom_resources::until(&joe, &roles, 200).await;
     let gather = json!({"aggregationRule": {"clusterRoleSelectors": [{}]}});
     let label = json!({"metadata": {"labels": {"rbac.authorization.k8s.io/aggregate-to-view": "true"}}});
     let more = json!({"rules": [{"apiGroups": [""], "resources": ["secrets"], "verbs": ["get"]}]});

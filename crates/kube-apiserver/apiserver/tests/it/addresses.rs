@@ -1,4 +1,4 @@
-//! Ranges of services, and who has which address.
+//! ServiceCIDRs and the allocation of ClusterIPs.
 
 use serde_json::{Value, json};
 
@@ -26,7 +26,7 @@ async fn every_address_is_an_object() {
     let parent = json!({"resource": "services", "namespace": "default", "name": "a"});
     assert_eq!((code, &object["spec"]["parentRef"]), (200, &parent), "{object}");
 
-    // Taken by someone else.
+    // The address is allocated to another object.
     let other = json!({"apiVersion": "networking.k8s.io/v1", "kind": "IPAddress", "metadata": {"name": "10.96.0.77"},
         "spec": {"parentRef": {"group": "example.com", "resource": "routers", "name": "r"}}});
     let (code, made) = c.post(ADDRESSES, &other).await;
@@ -35,7 +35,7 @@ async fn every_address_is_an_object() {
     let why = "failed to allocate IP 10.96.0.77: provided IP is already allocated";
     assert!(code == 422 && refused["message"].as_str().is_some_and(|m| m.contains(why)), "{refused}");
 
-    // Nothing is left of what was not written.
+    // A rejected Service leaves no IPAddress behind.
     let wrong = json!({"apiVersion": "v1", "kind": "Service", "metadata": {"name": "c"},
         "spec": {"clusterIP": "10.96.0.78", "ports": [{"port": 0}]}});
     assert_eq!(c.post(SERVICES, &wrong).await.0, 422);
@@ -61,7 +61,7 @@ async fn a_range_is_added_while_all_runs() {
     assert_eq!(code, 201, "{made}");
     let (code, made) = c.post(SERVICES, &service("a", "10.200.0.9".into())).await;
     assert_eq!(code, 201, "{made}");
-    // One that is not ready gives none.
+    // A ServiceCIDR that is not ready allocates no addresses.
     let unready = json!({"status": {"conditions": [{"type": "Ready", "status": "False", "reason": "Terminating",
         "message": "m", "lastTransitionTime": "2026-01-02T03:04:05Z"}]}});
     let (code, patched) = c.patch(&format!("{RANGES}/more/status"), "merge", &unready).await;

@@ -1,17 +1,17 @@
-//! Other API servers behind this one.
+//! Aggregated API servers.
 
 use futures::{AsyncBufReadExt as _, StreamExt as _};
 use http::{Method, Request};
 use serde_json::{Value, json};
 
-use crate::customs::{DEFINITIONS, PATIENCE, TABS, conditions, definition, tab, until, until_that};
+use crate::custom_resources::{DEFINITIONS, PATIENCE, TABS, conditions, definition, tab, until, until_that};
 use crate::harness::{Client, Harness};
 use crate::streams;
 
 const SERVICES: &str = "/apis/apiregistration.k8s.io/v1/apiservices";
 const AGGREGATED: &str = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList";
 
-/// Names another server as the one that serves a version, behind a service at this machine.
+/// Registers an APIService for another server, behind a Service on this machine.
 async fn register(front: &Client, group: &str, port: u16, ca_bundle: &str) -> String {
     let service = json!({"apiVersion": "v1", "kind": "Service", "metadata": {"name": "api"},
         "spec": {"type": "ExternalName", "externalName": "localhost"}});
@@ -38,7 +38,7 @@ async fn listed(client: &Client, group: &str) -> Value {
     groups.find(|item| item["metadata"]["name"] == group).map(|item| item["versions"][0].clone()).unwrap_or_default()
 }
 
-/// Two API servers: what the second defines is served through the first, which it believes to ask for others.
+/// Starts two API servers. The first proxies to the second, which trusts it as a front proxy.
 async fn two() -> (Harness, Harness) {
     let front = Harness::start().await;
     let authority = format!("--requestheader-client-ca-file={}", front.dir.path().join("ca.crt").display());
@@ -149,7 +149,7 @@ async fn what_is_served_here_has_api_services() {
     let names: Vec<&str> =
         groups["groups"].as_array().into_iter().flatten().filter_map(|group| group["name"].as_str()).collect();
     assert_eq!(names[..3], ["apiregistration.k8s.io", "apps", "events.k8s.io"]);
-    // One that is taken away comes back, as long as its kind is there.
+    // A deleted APIService is recreated while its CRD exists.
     let uid = custom["metadata"]["uid"].clone();
     assert_eq!(c.delete(&path, &json!({})).await.0, 200);
     until_that(&c, &path, |code, found| code == 200 && found["metadata"]["uid"] != uid).await;

@@ -1,9 +1,9 @@
-//! Server-side apply, and who owns what.
+//! Server-side apply and field ownership.
 
 use http::Method;
 use serde_json::{Value, json};
 
-use crate::customs::{DEFINITIONS, TABS, definition, until};
+use crate::custom_resources::{DEFINITIONS, TABS, definition, until};
 use crate::harness::{Client, Harness, config_map, deployment, pod};
 
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";
@@ -83,7 +83,7 @@ async fn every_writer_owns_what_it_writes() {
     assert_eq!((code, &scale["spec"]["replicas"]), (200, &json!(2)), "{scale}");
     assert_eq!(owned(&c.get(&path).await.1, "me", "scale"), json!({"f:spec": {"f:replicas": {}}}));
 
-    // Owners can be put away, by who knows how; who leaves them out takes nothing away.
+    // A client can clear `managedFields` explicitly, but omitting them changes nothing.
     let reset = json!({"metadata": {"managedFields": [{}]}});
     let (_, bare) = c.patch(&path, "merge", &reset).await;
     assert_eq!(bare["metadata"]["managedFields"], Value::Null, "{bare}");
@@ -198,7 +198,7 @@ async fn what_was_scaled_to_zero_can_be_applied_again() {
     }
 }
 
-/// Two versions, of which the one that is not stored has a field more, with a default.
+/// Returns a CRD with two versions. The one that is not stored has an extra field with a default.
 fn gadgets(map_type: &str) -> Value {
     let version = |name: &str, mut fields: Value| {
         fields["map"] =

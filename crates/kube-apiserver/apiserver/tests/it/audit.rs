@@ -1,12 +1,12 @@
-//! What is written down of requests, in the file and for the webhook.
+//! Audit events, in the log file and at the webhook.
 
 use http::Method;
 use serde_json::{Value, json};
 
 use crate::harness::{Harness, config_map, pod, until};
-use crate::hooks::Hooks;
-use crate::outsider::{Outsider, file};
+use crate::mock_server::{MockServer, file};
 use crate::policies::{about, bind, validate};
+use crate::webhooks::Hooks;
 
 const POLICY: &str = "apiVersion: audit.k8s.io/v1
 kind: Policy
@@ -19,7 +19,7 @@ rules:
 #[tokio::test]
 async fn each_stage_is_written_at_its_level() {
     const MAPS: &str = "/api/v1/namespaces/default/configmaps";
-    let hook = Outsider::start(|_, _, _| json!({})).await;
+    let hook = MockServer::start(|_, _, _| json!({})).await;
     let (policy, log) = (file(&hook.dir, "policy.yaml", POLICY), file(&hook.dir, "audit.log", ""));
     let flags =
         ["--audit-policy-file", &policy, "--audit-log-path", &log, "--audit-webhook-config-file", &hook.kubeconfig];
@@ -192,7 +192,7 @@ async fn events_have_upstreams_fields() {
 
 #[tokio::test]
 async fn a_blocking_webhook_has_the_events_before_the_client_has_its_answer() {
-    let hook = Outsider::start(|_, _, _| json!({})).await;
+    let hook = MockServer::start(|_, _, _| json!({})).await;
     let policy = file(&hook.dir, "policy.yaml", POLICY);
     for mode in ["--audit-webhook-mode=blocking", "--audit-webhook-mode=blocking-strict"] {
         let flags = ["--audit-policy-file", &policy, "--audit-webhook-config-file", &hook.kubeconfig, mode];
@@ -209,7 +209,7 @@ async fn what_a_strict_backend_loses_is_not_done() {
     let nowhere = pki::kubeconfig::render("c", "https://127.0.0.1:1", &h.ca.cert_pem, "u", &h.identity("api", None));
     let (policy, nowhere) = (file(&h.dir, "policy.yaml", POLICY), file(&h.dir, "nowhere.conf", &nowhere));
     for (backend, key, broken) in [("log", "path", "/dev/full"), ("webhook", "config-file", nowhere.as_str())] {
-        // Had the first made the Secret, the second would be in conflict with it.
+        // If the first request had created the Secret, the second would conflict with it.
         for (mode, code) in [("blocking-strict", 500), ("blocking", 201)] {
             let (to, mode) = (format!("--audit-{backend}-{key}={broken}"), format!("--audit-{backend}-mode={mode}"));
             let audited = h.beside(&["--audit-policy-file", &policy, &to, &mode]).await;
@@ -247,7 +247,7 @@ async fn no_spelling_keeps_an_object_out_of_the_log() {
 
 #[tokio::test]
 async fn long_events_lose_their_objects_and_batches_keep_their_size_and_pace() {
-    let hook = Outsider::start(|_, _, _| json!({})).await;
+    let hook = MockServer::start(|_, _, _| json!({})).await;
     let (policy, log) = (file(&hook.dir, "policy.yaml", POLICY), file(&hook.dir, "audit.log", ""));
     let files =
         ["--audit-policy-file", &policy, "--audit-log-path", &log, "--audit-webhook-config-file", &hook.kubeconfig];
@@ -278,7 +278,7 @@ async fn long_events_lose_their_objects_and_batches_keep_their_size_and_pace() {
 #[tokio::test]
 async fn a_request_whose_time_ends_before_it_is_known_whose_it_is_leaves_an_event() {
     let (hook, silent) =
-        (Outsider::start(|_, _, _| json!({})).await, std::net::TcpListener::bind("127.0.0.1:0").expect("a port"));
+        (MockServer::start(|_, _, _| json!({})).await, std::net::TcpListener::bind("127.0.0.1:0").expect("a port"));
     let url = format!("https://{}", silent.local_addr().expect("an address"));
     let nowhere = std::fs::read_to_string(&hook.kubeconfig).expect("a kubeconfig").replace(&hook.url, &url);
     let [policy, log, nowhere] = [("policy.yaml", POLICY), ("audit.log", ""), ("nowhere.conf", &nowhere)]

@@ -1,4 +1,4 @@
-//! Requests for certificates: whose they are, and who may decide.
+//! CertificateSigningRequests: their requester, and who may approve and sign them.
 
 use base64::Engine as _;
 use serde_json::{Value, json};

@@ -1,4 +1,4 @@
-//! Classes of storage, ingresses, devices and priority: who gets which, and what it allows.
+//! StorageClasses, IngressClasses, DeviceClasses and PriorityClasses: their defaults and their effects.
 
 use serde_json::{Value, json};
 
@@ -37,7 +37,7 @@ async fn who_names_no_class_gets_the_default() {
         (class(&made), &made["metadata"]["finalizers"]),
         (json!("fast"), &json!(["kubernetes.io/pvc-protection"]))
     );
-    // No class at all is a class, too.
+    // An empty class name is kept.
     assert_eq!(class(&make(&c, CLAIMS, claim("b", json!(""))).await), "");
 
     let group = "/apis/networking.k8s.io/v1";

@@ -1,4 +1,4 @@
-//! Custom resources whose versions a webhook turns into each other.
+//! Custom resources with a conversion webhook.
 
 use std::time::Duration;
 
@@ -6,15 +6,15 @@ use futures::{AsyncBufReadExt as _, StreamExt as _};
 use http::Request;
 use serde_json::{Value, json};
 
-use crate::customs::{DEFINITIONS, conditions, until_that};
+use crate::custom_resources::{DEFINITIONS, conditions, until_that};
 use crate::harness::{Client, Harness};
-use crate::hooks::Hooks;
-use crate::lenience::apply;
+use crate::lenient_requests::apply;
+use crate::webhooks::Hooks;
 
 const V1: &str = "/apis/net.example.com/v1/namespaces/default/gates";
 const V2: &str = "/apis/net.example.com/v2/namespaces/default/gates";
 
-/// What the webhook answers: v1 has `address: host:port`, v2 the two apart.
+/// Returns the webhook's response. v1 has `address: host:port`, and v2 has separate fields.
 pub fn converted(request: &Value) -> Value {
     let objects = request["objects"].as_array().into_iter().flatten().map(|object| {
         let mut object = object.clone();
@@ -128,7 +128,7 @@ async fn objects_outlive_the_version_they_were_stored_in() {
     let (code, changed) = c.patch(&path, "json", &json!(storage)).await;
     assert_eq!((code, &changed["status"]["storedVersions"]), (200, &json!(["v1", "v2"])), "{changed}");
 
-    // The definition is served some time after it has changed.
+    // A changed CRD takes effect after a delay.
     let mut store = etcd_client::Client::connect([&h.store_url], None).await.expect("the store");
     let stored = async |store: &mut etcd_client::Client, name: &str| -> Value {
         let key = format!("/registry/net.example.com/gates/default/{name}");
@@ -145,7 +145,7 @@ async fn objects_outlive_the_version_they_were_stored_in() {
             assert_eq!(c.delete(&format!("{V2}/{name}"), &json!({})).await.0, 200);
         }
     };
-    tokio::time::timeout(crate::customs::PATIENCE, moved).await.expect("the new version is stored");
+    tokio::time::timeout(crate::custom_resources::PATIENCE, moved).await.expect("the new version is stored");
 
     let watched = Request::get(format!("{V1}?watch=1")).body(Vec::new()).expect("a request");
     let mut lines = Box::pin(c.0.request_stream(watched).await.expect("a stream")).lines();
@@ -154,7 +154,7 @@ async fn objects_outlive_the_version_they_were_stored_in() {
     let (_, both) = c.get(V2).await;
     assert_eq!(specs(&both), [&json!({"host": "a", "port": "1"}), &json!({"host": "n", "port": "0"})], "{both}");
     assert_eq!(stored(&mut store, "a").await["apiVersion"], "net.example.com/v1");
-    // Whoever writes objects back as they are has them stored anew.
+    // Writing an object back unchanged stores it in the new version.
     let (_, a) = c.get(&format!("{V2}/a")).await;
     let (code, a) = c.put(&format!("{V2}/a"), &a).await;
     assert_eq!((code, &stored(&mut store, "a").await["spec"]), (200, &json!({"host": "a", "port": "1"})), "{a}");

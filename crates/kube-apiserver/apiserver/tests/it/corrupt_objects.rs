@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU8, AtomicU16, Ordering};
 
 use serde_json::{Value, json};
 
-use crate::customs::{self, DEFINITIONS, TABS};
+use crate::custom_resources::{self, DEFINITIONS, TABS};
 use crate::encryption::{configure, failing_plugin, with_secret};
 use crate::harness::{Harness, until};
 
@@ -88,13 +88,13 @@ async fn only_an_unreadable_object_is_deleted_unsafely_and_lists_recover() {
 async fn a_custom_resource_is_deleted_unsafely_but_no_pod_is_evicted_so() {
     let server = Harness::with_flags(&[AT_1_37]).await;
     let (admin, plain) = (server.admin(), unsafe_with(json!({})));
-    admin.post(DEFINITIONS, &customs::definition()).await;
-    customs::until(&admin, TABS, 200).await;
+    admin.post(DEFINITIONS, &custom_resources::definition()).await;
+    custom_resources::until(&admin, TABS, 200).await;
     let mut store = etcd_client::Client::connect([&server.store_url], None).await.expect("the store");
     store.put("/registry/stable.example.com/crontabs/default/a", "{", None).await.expect("written");
-    assert_eq!(customs::until(&admin, TABS, 500).await["reason"], "StorageReadError");
+    assert_eq!(custom_resources::until(&admin, TABS, 500).await["reason"], "StorageReadError");
     assert_eq!(admin.delete(&format!("{}/a", TABS.replace("/v1/", "/v1beta1/")), &plain).await.0, 200);
-    assert_eq!(customs::until(&admin, TABS, 200).await["items"], json!([]));
+    assert_eq!(custom_resources::until(&admin, TABS, 200).await["items"], json!([]));
 
     let eviction = json!({"metadata": {"name": "a"}, "deleteOptions": plain});
     assert_eq!(admin.post("/api/v1/namespaces/default/pods/a/eviction", &eviction).await.0, 422);

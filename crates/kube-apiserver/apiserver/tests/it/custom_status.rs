@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::customs::{DEFINITIONS, TABS, definition, tab, until, until_that};
+use crate::custom_resources::{DEFINITIONS, TABS, definition, tab, until, until_that};
 use crate::harness::{Client, Harness};
 
 /// Defines CronTabs with these fields in their schema, and creates one.

@@ -14,7 +14,7 @@ use tokio::net::{TcpListener, TcpStream, UnixListener};
 
 use crate::grpc::{self, Call};
 use crate::harness::{Harness, config_map, pod, until};
-use crate::outsider::{Outsider, file};
+use crate::mock_server::{MockServer, file};
 
 /// Connection state of a mock proxy.
 #[derive(Default)]
@@ -156,11 +156,11 @@ async fn each_network_is_reached_only_through_its_proxy() {
     let head = "\u{feff}apiVersion: apiserver.k8s.io/v1beta1\r\nkind: EgressSelectorConfiguration\r\n";
     let egress = file(&h.dir, "egress.yaml", &format!("{head}egressSelections: {selections}\r\n"));
     let status = json!({"status": {"authenticated": true, "user": {"username": "ann"}, "allowed": true}});
-    let fixed = async |answer: Value| Outsider::start(move |_, _, _| answer.clone()).await;
+    let fixed = async |answer: Value| MockServer::start(move |_, _, _| answer.clone()).await;
     let (authn, authz) = (fixed(status.clone()).await, fixed(status).await);
     let (audit, collector, down) = (fixed(Value::Null).await, fixed(Value::Null).await, fixed(Value::Null).await);
     let kubelet = fixed("x".repeat(300_000).into()).await;
-    let issuer = Outsider::start(|url, _, _| json!({"issuer": url, "jwks_uri": url, "keys": []})).await;
+    let issuer = MockServer::start(|url, _, _| json!({"issuer": url, "jwks_uri": url, "keys": []})).await;
     let jwt = json!({
         "issuer": {"url": issuer.url, "audiences": ["k"], "certificateAuthority": issuer.ca, "egressSelectorType": "cluster"},
         "claimMappings": {"username": {"claim": "sub", "prefix": ""}},
@@ -206,7 +206,7 @@ async fn each_network_is_reached_only_through_its_proxy() {
     until("the spans are sent through the proxy", async || control.has_dialed(&collector.url)).await;
 }
 
-async fn check_kubelet(h: &Harness, cluster: &Proxy, kubelet: &Outsider) {
+async fn check_kubelet(h: &Harness, cluster: &Proxy, kubelet: &MockServer) {
     const LOG: &str = "/api/v1/namespaces/default/pods/p/log";
     let status = json!({
         "addresses": [{"type": "InternalIP", "address": "127.0.0.1"}],
@@ -225,7 +225,7 @@ async fn check_kubelet(h: &Harness, cluster: &Proxy, kubelet: &Outsider) {
 }
 
 async fn check_admission(h: &Harness, cluster: &Proxy, control: &Proxy) {
-    let (admin, webhook) = (h.admin(), Outsider::admission_webhook().await);
+    let (admin, webhook) = (h.admin(), MockServer::admission_webhook().await);
     let service = json!({"metadata": {"name": "s"}, "spec": {"type": "ExternalName", "externalName": "localhost"}});
     assert_eq!(admin.post("/api/v1/namespaces/default/services", &service).await.0, 201);
     let behind_service = format!("localhost:{}", port(&webhook.url));

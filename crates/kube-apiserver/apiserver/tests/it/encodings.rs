@@ -1,4 +1,4 @@
-//! Protobuf answers say what JSON answers say.
+//! Protobuf responses have the same content as JSON responses.
 
 use futures::{AsyncRead, AsyncReadExt as _};
 use http::{Method, Request};
@@ -6,7 +6,7 @@ use kube::client::Body;
 use schema::Schemas;
 use serde_json::{Value, json};
 
-use crate::customs::{DEFINITIONS, TABS, definition, until_that};
+use crate::custom_resources::{DEFINITIONS, TABS, definition, until_that};
 use crate::harness::{Client, Harness, config_map, pod};
 
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";
@@ -52,7 +52,7 @@ pub async fn raw(c: &Client, path: &str, accept: &str) -> (u16, String, Vec<u8>)
     (parts.status.as_u16(), kind, bytes.to_vec())
 }
 
-/// Without its kind, and what protobuf cannot tell from nothing.
+/// Removes the kind, and the values that protobuf cannot distinguish from absent ones.
 fn bare(mut value: Value) -> Value {
     for field in ["kind", "apiVersion"] {
         value.as_object_mut().expect("an object").remove(field);
@@ -67,7 +67,7 @@ fn bare(mut value: Value) -> Value {
             _ => {}
         }
     }
-    // What is owned is not stripped: its leaves are empty objects.
+    // `managedFields` are not stripped, because their leaves are empty objects.
     let owners = value["metadata"]["managedFields"].take();
     strip(&mut value);
     value["metadata"]["managedFields"] = owners;
@@ -92,7 +92,7 @@ async fn protobuf_answers_say_what_json_answers_say() {
     assert_eq!(items.len(), 2);
     assert_eq!(bare(items[0].clone()), bare(expected));
 
-    // A refusal is encoded, too; what has no message comes as JSON.
+    // Errors are encoded too. Types without a protobuf message are sent as JSON.
     let (code, kind, bytes) = raw(&c, &format!("{PODS}/none"), &both).await;
     assert_eq!((code, kind.as_str()), (404, PROTOBUF));
     assert_eq!(opened(&bytes)["reason"], "NotFound");

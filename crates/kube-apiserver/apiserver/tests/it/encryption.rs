@@ -1,4 +1,4 @@
-//! What the store holds of a Secret, as keys and providers change.
+//! The stored form of a Secret while encryption keys and providers change.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
@@ -13,7 +13,7 @@ use tempfile::TempDir;
 
 use crate::harness::{Harness, config_map, until};
 use crate::metrics::sum;
-use crate::outsider::file;
+use crate::mock_server::file;
 
 const SECRETS: &str = "/api/v1/namespaces/default/secrets";
 const SECRET: &str = "/api/v1/namespaces/default/secrets/s";
@@ -72,7 +72,7 @@ async fn a_rewrite_moves_a_secret_to_the_first_provider() {
         assert!(sum(&h.admin(), "apiserver_storage_transformation_operations_total", &written).await >= 1.0);
         before = provider;
     }
-    // It must not say that there are none.
+    // The list must fail rather than be empty.
     let (code, status) = h.beside(&[]).await.admin().get(&format!("{SECRETS}?resourceVersion=0")).await;
     assert!([500, 503].contains(&code), "{status}");
 }

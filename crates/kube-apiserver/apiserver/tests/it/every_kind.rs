@@ -51,7 +51,7 @@ impl<'a> Walk<'a> {
 
     async fn dry(&self) {
         let (deadline, path) = (Instant::now() + PATIENCE, format!("{}?dryRun=All", self.list));
-        // The APIService of the group that a definition brought goes a little after it.
+        // The APIService of a CRD's group is deleted shortly after the CRD.
         while self.c.get(&self.one).await.0 != 404 {
             assert!(Instant::now() < deadline, "{} is there already", self.one);
         }
@@ -59,7 +59,7 @@ impl<'a> Walk<'a> {
         self.expect("get of nothing", self.c.get(&self.one), 404).await;
     }
 
-    /// Whoever else writes to it may come between.
+    /// Retries, because other writers may update the object concurrently.
     async fn update(&self) {
         let deadline = Instant::now() + PATIENCE;
         loop {
@@ -158,7 +158,7 @@ impl<'a> Walk<'a> {
         assert_eq!(events.text().await, format!("MODIFIED {}", self.name));
     }
 
-    /// Finalizers are taken off, as their controllers would.
+    /// Removes finalizers, as their controllers would.
     async fn gone(&self) {
         let deadline = Instant::now() + PATIENCE;
         loop {
@@ -171,7 +171,7 @@ impl<'a> Walk<'a> {
                 left["spec"]["finalizers"] = json!([]);
                 self.c.put(&format!("{}/finalize", self.one), &left).await;
             }
-            // Those of definitions are taken off by the server.
+            // The server removes the finalizers of CRDs.
             if left["metadata"]["finalizers"].is_array() && self.row.group != "apiextensions.k8s.io" {
                 self.c.patch(&self.one, "merge", &json!({"metadata": {"finalizers": null}})).await;
             }

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use crate::grpc::{self, Call};
 use crate::harness::{Harness, pod, until};
-use crate::outsider::file;
+use crate::mock_server::file;
 
 const TOKEN: &str = "/api/v1/namespaces/default/serviceaccounts/default/token";
 const MAX_SECONDS: i64 = 7200;

@@ -7,7 +7,7 @@ use http::Method;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use crate::harness::{Harness, until};
-use crate::outsider::file;
+use crate::mock_server::file;
 
 #[test]
 fn every_upstream_flag_is_known_and_accepts_its_default() {

@@ -1,4 +1,4 @@
-//! Priority and fairness: what a request is taken for, and the objects that say so.
+//! API Priority and Fairness: the classification of requests, and its configuration objects.
 
 use http::Method;
 use serde_json::{Value, json};
@@ -6,7 +6,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio_rustls::client::TlsStream;
 
-use crate::customs::{until, until_that};
+use crate::custom_resources::{until, until_that};
 use crate::harness::{Harness, config_map};
 
 const SCHEMAS: &str = "/apis/flowcontrol.apiserver.k8s.io/v1/flowschemas";
@@ -39,7 +39,7 @@ async fn requests_are_classified_by_objects() {
     assert_eq!(header("x-kubernetes-pf-flowschema-uid"), uid(&schema));
     assert_eq!(header("x-kubernetes-pf-prioritylevel-uid"), uid(&level));
 
-    // Without its level a schema leaves its requests to the next one.
+    // A FlowSchema whose level is missing is skipped.
     c.delete(&format!("{LEVELS}/mine"), &json!({})).await;
     until_that(&c, &path, |_, s| s["status"]["conditions"][0]["status"] == "True").await;
     let (_, headers, _) = ann.exchange(Method::GET, "/version", &[], Vec::new()).await;
@@ -81,7 +81,7 @@ async fn a_list_that_is_not_read_has_its_seat_until_its_time_is_up() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn so_has_the_initial_state_of_a_watch() {
-    // Its reader is let go at about the same time: the answer may be whole or not.
+    // The response is aborted at about the same time, so it may or may not be complete.
     drop(stall("watch=1&timeoutSeconds=1").await);
 }
 
@@ -115,7 +115,7 @@ async fn writes_that_wait_for_a_hung_webhook_release_their_seats() {
     }
 }
 
-/// Fills a level with answers that nobody reads, waits until it has room again, and reads the first.
+/// Fills a level with responses that are not read, waits until it has a free seat again, and reads the first.
 async fn stall(query: &str) -> kube::Result<bytes::Bytes> {
     let h = Harness::with_flags(&["--request-timeout=12s"]).await;
     let (c, maps) = (h.admin(), "/api/v1/namespaces/default/configmaps");
@@ -162,7 +162,7 @@ const HEADERS: u8 = 1;
 const RESET: u8 = 3;
 const SETTINGS: u8 = 4;
 
-/// Asks over a connection whose streams have a window of one byte.
+/// Sends a request over a connection whose streams have a window of one byte.
 async fn ask_without_room(h: &Harness, path: &str, user: &str) -> TlsStream<TcpStream> {
     // A length as HPACK has it (RFC 7541, section 5.1), then the text.
     let text = |text: &str| {
@@ -191,7 +191,7 @@ async fn until_frame(connection: &mut TlsStream<TcpStream>, kind: u8) {
             connection.read_exact(&mut payload).await.expect("all of it");
         }
     };
-    tokio::time::timeout(crate::customs::PATIENCE, read).await.expect("such a frame");
+    tokio::time::timeout(crate::custom_resources::PATIENCE, read).await.expect("such a frame");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -205,7 +205,7 @@ async fn what_is_not_read_is_taken_back_and_a_refusal_keeps_no_seat() {
     until_that(&c, &format!("{SCHEMAS}/global-default"), |_, s| s["status"]["conditions"][0]["status"] == "False")
         .await;
     let seats = async || crate::metrics::sum(&c, "apiserver_flowcontrol_current_executing_seats", "").await;
-    // The refusal repeats the name, with each byte as six.
+    // The error repeats the name, with six bytes for each of its bytes.
     for (user, name, held) in [("ann", "m".to_owned(), 1.0), ("eve", "%01".repeat(4000), 0.0)] {
         let mut connection = ask_without_room(&h, &format!("{maps}/{name}?timeout=6s"), user).await;
         until_frame(&mut connection, HEADERS).await;

@@ -1,5 +1,5 @@
-//! Nonsense of every kind, sent to the server itself: it answers each with a Status that blames the client, and serves on.
-//! `COXSWAIN_REQUESTS` says how many requests, `COXSWAIN_SEED` which.
+//! Sends malformed requests of every kind. The server must answer each with a client error and keep serving.
+//! `COXSWAIN_REQUESTS` sets the number of requests, and `COXSWAIN_SEED` selects them.
 
 use http::Method;
 use rand::rngs::StdRng;
@@ -7,7 +7,7 @@ use rand::seq::IteratorRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 use serde_json::{Value, json};
 
-use crate::customs::{DEFINITIONS, definition};
+use crate::custom_resources::{DEFINITIONS, definition};
 use crate::harness::{Client, Harness, config_map, deployment, pod};
 
 const REQUESTS: u64 = 1_500;
@@ -17,7 +17,7 @@ const DEPLOYMENTS: &str = "/apis/apps/v1/namespaces/default/deployments";
 const JSON: &str = "application/json";
 const YAML: &str = "application/yaml";
 const PROTOBUF: &str = "application/vnd.kubernetes.protobuf";
-/// What people and programs get wrong, and what is meant to hurt.
+/// Common mistakes, and deliberately harmful input.
 const PIECES: [&str; 22] = [
     "null",
     "{}",
@@ -43,11 +43,11 @@ const PIECES: [&str; 22] = [
     "\u{feff}",
 ];
 
-/// Whatever comes, it is the client's fault or none.
+/// Sends a request, and checks that it succeeds or fails with a client error.
 async fn ask(c: &Client, what: &str, method: Method, path: &str, content_type: &str, body: Vec<u8>) {
     let shown = String::from_utf8_lossy(&body[..body.len().min(600)]).into_owned();
     let (code, answer) = c.send(method, path, content_type, body).await;
-    // Valid by chance, malformed, or about an object or a right that is not there.
+    // The request is valid by chance, is malformed, or names a missing object or permission.
     assert!(matches!(code, 200 | 201 | 400 | 422 | 403 | 404 | 409), "{what} {path}: {code} {answer}\n{shown}");
     let told = code < 300 || (answer["kind"] == "Status" && answer["code"] == code);
     assert!(told, "{what} {path}: {code} {answer}\n{shown}");
@@ -71,7 +71,7 @@ fn mutated(rng: &mut StdRng, mut bytes: Vec<u8>) -> Vec<u8> {
     bytes
 }
 
-/// One part of a value, or itself.
+/// Returns a random part of a value, or the value itself.
 fn somewhere<'a>(rng: &mut StdRng, value: &'a mut Value) -> &'a mut Value {
     let deeper = rng.random_ratio(9, 10) && *value != json!({}) && *value != json!([]);
     let part = match (deeper, value) {
@@ -82,7 +82,8 @@ fn somewhere<'a>(rng: &mut StdRng, value: &'a mut Value) -> &'a mut Value {
     somewhere(rng, part.expect("it is not empty"))
 }
 
-/// Still JSON, and so it gets past the parser: a part is replaced by another, by an odd value, or has its text broken.
+/// Replaces a part by another part, an odd value or corrupted text. The result is still JSON, so it gets past the
+/// parser.
 fn reshaped(rng: &mut StdRng, mut value: Value) -> Value {
     let other = somewhere(rng, &mut value).clone();
     let part = somewhere(rng, &mut value);
@@ -106,7 +107,7 @@ async fn message(c: &Client, path: &str, object: &Value) -> Vec<u8> {
     bytes
 }
 
-/// Requests that are right, to be made wrong: method, path, media type, body.
+/// Returns valid requests to corrupt: method, path, media type and body.
 async fn subjects(c: &Client) -> Vec<(Method, String, &'static str, Vec<u8>)> {
     c.post(DEPLOYMENTS, &deployment("patched")).await;
     let strategic = json!({"metadata": {"$deleteFromPrimitiveList/finalizers": ["a"]}, "spec": {
@@ -262,7 +263,7 @@ async fn many_faults_below_a_long_key_have_a_short_answer() {
     let mut config = pod("a");
     let env: Value = (0..1000).map(|n| json!({"name": format!("e{n}"), "x": 1})).collect();
     config["spec"]["containers"] = json!([{"name": "c".repeat(100_000), "env": env}]);
-    let applied = crate::lenience::apply(&c, &format!("{PODS}/a"), &config).await;
+    let applied = crate::lenient_requests::apply(&c, &format!("{PODS}/a"), &config).await;
     config["spec"]["containers"] = vec![json!({}); 10_000].into();
     c.post("/api/v1/namespaces/default/serviceaccounts", &json!({"metadata": {"name": "default"}})).await;
     for ((code, answer), expected) in [(applied, 400), (c.post(PODS, &config).await, 422)] {

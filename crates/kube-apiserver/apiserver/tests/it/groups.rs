@@ -1,4 +1,4 @@
-//! Groups of pods are there only where they have been switched on.
+//! PodGroups exist only if their feature gate is on.
 
 use serde_json::{Value, json};
 

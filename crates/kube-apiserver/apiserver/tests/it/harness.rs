@@ -1,5 +1,5 @@
-//! A store in a temporary directory, the server in this process, clients with certificates. All of it goes when the
-//! harness is dropped.
+//! A store in a temporary directory, the server in this process, and clients with certificates. Dropping the harness
+//! stops and removes them.
 
 use std::fs;
 use std::net::TcpListener as StdListener;
@@ -24,7 +24,7 @@ use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 
 const START_TIMEOUT: Duration = Duration::from_secs(30);
-/// Of servers: their address, and that of a service in front of them.
+/// The names in the serving certificate: the server's address, and Services in front of it.
 const NAMES: [&str; 3] = ["127.0.0.1", "api.default.svc", "kubernetes.default.svc"];
 
 pub struct Harness {
@@ -36,13 +36,13 @@ pub struct Harness {
     pub api: Arc<apiserver::state::Api>,
     stop: CancellationToken,
     server: JoinHandle<()>,
-    // Last: the server drains before its store goes.
+    // Declared last, so that the server drains before its store stops.
     store: Arc<Process>,
-    /// Where the store takes requests, past the API server.
+    /// The store's URL, for requests that bypass the API server.
     pub store_url: String,
 }
 
-/// Ends when it is dropped.
+/// A child process that is killed on drop.
 pub struct Process(Child);
 
 impl Process {
@@ -74,8 +74,8 @@ impl Drop for Harness {
     }
 }
 
-/// A port that nobody is given twice, from below those that the kernel gives to clients: one of theirs may be taken
-/// before the store has bound it. Other test processes begin elsewhere.
+/// Returns a unique port below the kernel's ephemeral range, where a client could take it before the store binds it.
+/// Other test processes start at other ports.
 pub fn port() -> u16 {
     const PORTS: std::ops::Range<u32> = 12_000..32_000;
     static NEXT: AtomicU32 = AtomicU32::new(0);
@@ -150,13 +150,13 @@ impl Harness {
         this
     }
 
-    /// Another server of the same cluster, which need not be ready.
+    /// Starts another server of the same cluster, without waiting until it is ready.
     pub async fn beside(&self, extra: &[&str]) -> Self {
         let shared = (self.dir.clone(), self.store.clone(), self.store_url.clone());
         Self::serve(shared, self.ca.clone(), self.flags.clone(), extra).await
     }
 
-    /// The program itself, for what it writes to `log`. Clients that are made from now on ask it.
+    /// Runs the server binary, logging to `log`. Clients created afterwards connect to it.
     pub async fn run_program(&mut self, extra: &[&str], log: &Path) -> Process {
         let (port, log) = (port(), fs::File::create(log).expect("a file"));
         let mut command = Command::new(env!("CARGO_BIN_EXE_kube-apiserver"));
@@ -197,7 +197,7 @@ impl Harness {
         assert_eq!(code, 201, "{body}");
     }
 
-    /// Servers beside this one lack the flags that begin so.
+    /// Omits the flags with this prefix from servers that are started later.
     pub fn forget(&mut self, beginning: &str) {
         self.flags.retain(|flag| !flag.starts_with(beginning));
     }
@@ -215,7 +215,7 @@ impl Harness {
         Self { dir, url, authority, ca, flags, api, stop, server, store, store_url }
     }
 
-    /// As SIGTERM does.
+    /// Stops the server as SIGTERM does.
     pub async fn drain(&mut self) {
         self.stop.cancel();
         (&mut self.server).await.expect("it does not panic");
@@ -229,10 +229,10 @@ impl Harness {
             }
         };
         tokio::time::timeout(START_TIMEOUT, ready).await.expect("the server becomes ready");
-        // Pods need the account that the controller manager would make.
+        // Pods need the ServiceAccount that the controller manager would create.
         let account = json!({"apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": "default"}});
         let made = async {
-            // The server makes the namespace in its own time.
+            // The server creates the namespace asynchronously.
             while !matches!(client.post("/api/v1/namespaces/default/serviceaccounts", &account).await.0, 201 | 409) {
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
@@ -257,13 +257,13 @@ impl Harness {
         self.url.rsplit(':').next().and_then(|port| port.parse().ok()).expect("the URL ends with a port")
     }
 
-    /// The authority of the server's certificate, as configurations have it.
+    /// Returns the server's CA as a `caBundle`.
     pub fn ca_bundle(&self) -> String {
         base64::Engine::encode(&base64::prelude::BASE64_STANDARD, &self.ca.cert_pem)
     }
 
-    /// An administrator of another cluster, which had the same address.
-    pub fn stranger(&self) -> Client {
+    /// Returns an administrator of another cluster that had the same address.
+    pub fn foreign_admin(&self) -> Client {
         let ca = Authority::create("kubernetes", Timestamp::now()).expect("an authority");
         let authority = Authority::load(&ca).expect("its own");
         self.certified(
@@ -271,8 +271,8 @@ impl Harness {
         )
     }
 
-    /// Whose certificate was good, long ago.
-    pub fn veteran(&self) -> Client {
+    /// Returns a client whose certificate has long expired.
+    pub fn expired_client(&self) -> Client {
         let then = "2001-01-01T00:00:00Z".parse().expect("a time");
         self.certified(&self.authority.issue(&Leaf::client("admin", Some("system:masters")), then).expect("a leaf"))
     }
@@ -286,7 +286,7 @@ impl Harness {
         })
     }
 
-    /// What signs service account tokens.
+    /// Returns the key that signs ServiceAccount tokens.
     pub fn signing_key(&self) -> Vec<u8> {
         fs::read(self.dir.path().join("sa.key")).expect("the key was written at the start")
     }
@@ -318,7 +318,7 @@ impl Harness {
     }
 }
 
-/// Fails when it is not so in time.
+/// Waits until a condition holds, and panics after a timeout.
 pub async fn until(what: &str, mut is_so: impl AsyncFnMut() -> bool) {
     let awaited = async {
         while !is_so().await {

@@ -7,10 +7,10 @@ use etcd_client::{GetOptions, KeyValue};
 use rand::prelude::*;
 use serde_json::{Value, json};
 
-use crate::customs;
+use crate::custom_resources;
 use crate::harness::{Client, Harness, config_map, deployment, until};
 use crate::metrics::sum;
-use crate::outsider::file;
+use crate::mock_server::file;
 
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";
 
@@ -93,10 +93,10 @@ async fn changes_survive_restart_and_compaction_and_all_servers_agree() {
     let expected = ["Earliest creator 1", "Updated ann 2", "Updated ann 3", "Updated scaler 4", "Deleted null 4"];
     assert_eq!(summary(&a, &web, "/spec/replicas").await, expected);
 
-    create(&a, "/apis/apiextensions.k8s.io/v1/customresourcedefinitions", customs::definition()).await;
+    create(&a, "/apis/apiextensions.k8s.io/v1/customresourcedefinitions", custom_resources::definition()).await;
     let tabs = "/apis/stable.example.com/v1/namespaces/default/crontabs";
-    tokio::join!(customs::until(&a, tabs, 200), customs::until(&b, tabs, 200));
-    let tab = create(&a, tabs, customs::tab("t", json!({"cron": "a"}))).await;
+    tokio::join!(custom_resources::until(&a, tabs, 200), custom_resources::until(&b, tabs, 200));
+    let tab = create(&a, tabs, custom_resources::tab("t", json!({"cron": "a"}))).await;
     patch(&a, &tab, "bob", json!({"spec": {"cron": "b"}})).await;
     until("it is stored without a read", async || object_segments(&first, "stable.example.com").await > 0).await;
     for c in [&a, &b] {

@@ -1,4 +1,4 @@
-//! Users and rights that others vouch for: bootstrap tokens, issuers, webhooks.
+//! External authentication and authorization: bootstrap tokens, JWT issuers and webhooks.
 
 use std::sync::Arc;
 
@@ -10,12 +10,12 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use crate::harness::{self, Client, Harness, config_map, until};
-use crate::outsider::{Outsider, file};
+use crate::mock_server::{MockServer, file};
 
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";
 const SECRETS: &str = "/api/v1/namespaces/kube-system/secrets";
 
-/// Name and groups, or the code.
+/// Returns the client's user name and groups, or the error code.
 async fn who(c: &Client) -> String {
     match c.post("/apis/authentication.k8s.io/v1/selfsubjectreviews", &json!({})).await {
         (201, review) => {
@@ -70,7 +70,7 @@ async fn an_issuer_names_users_and_changes_its_keys() {
     let (first, second, now) = (Key::new("1"), Key::new("1"), Timestamp::now().as_second());
     let keys = Arc::new(Mutex::new(vec![json!({"kty": "unheard of"}), first.public()]));
     let served = keys.clone();
-    let issuer = Outsider::start(move |url, path, _| match path {
+    let issuer = MockServer::start(move |url, path, _| match path {
         "/.well-known/openid-configuration" => json!({"issuer": url, "jwks_uri": format!("{url}/keys")}),
         _ => json!({"keys": *served.lock()}),
     })
@@ -148,7 +148,7 @@ async fn an_issuer_names_users_and_changes_its_keys() {
 
 #[tokio::test]
 async fn a_webhook_knows_tokens_and_is_never_shown_ours() {
-    let hook = Outsider::start(|_, _, review| {
+    let hook = MockServer::start(|_, _, review| {
         json!({"status": {"authenticated": review["spec"]["token"] == "sesame", "user": {"username": "ali", "groups": ["g"]}}})
     })
     .await;
@@ -179,7 +179,7 @@ async fn a_webhook_knows_tokens_and_is_never_shown_ours() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_webhook_decides_in_its_place_in_the_chain() {
-    let hook = Outsider::start(|_, _, review| match review["spec"]["user"].as_str() {
+    let hook = MockServer::start(|_, _, review| match review["spec"]["user"].as_str() {
         Some("friend") => json!({"status": {"allowed": true}}),
         Some("foe") => json!({"status": {"allowed": false, "denied": true, "reason": "not you"}}),
         Some("neutral") => json!({"status": {"allowed": false}}),
@@ -211,7 +211,7 @@ async fn a_webhook_decides_in_its_place_in_the_chain() {
     let review = json!({"spec": {"user": "foe", "resourceAttributes": {"verb": "get", "resource": "pods"}}});
     let (_, review) = h.admin().post("/apis/authorization.k8s.io/v1/subjectaccessreviews", &review).await;
     assert_eq!(review["status"], json!({"allowed": false, "denied": true, "reason": "not you"}));
-    // To apply what is not there takes `create`, which is asked in the midst of the write.
+    // Applying a missing object needs `create`, which is checked during the write.
     let body = config_map("m", json!({})).to_string().into_bytes();
     let friend = h.user("friend", friend);
     assert_eq!(
@@ -231,7 +231,7 @@ async fn a_webhook_decides_in_its_place_in_the_chain() {
 async fn answers_of_a_webhook_go_with_its_configuration_and_need_not_be_kept() {
     let allows = Arc::new(Mutex::new(true));
     let seen = allows.clone();
-    let hook = Outsider::start(move |_, _, _| json!({"status": {"allowed": *seen.lock()}})).await;
+    let hook = MockServer::start(move |_, _, _| json!({"status": {"allowed": *seen.lock()}})).await;
     let configure = |keeps_yes: bool| {
         let webhook = json!({
             "timeout": "10s", "subjectAccessReviewVersion": "v1", "failurePolicy": "Deny",

@@ -6,7 +6,7 @@ use etcd_client::Permission;
 use serde_json::{Value, json};
 
 use crate::harness::{self, Harness, config_map, until};
-use crate::outsider::file;
+use crate::mock_server::file;
 
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";
 

@@ -76,7 +76,7 @@ async fn the_commands_people_type() {
     assert!(changed.as_ref().is_err_and(|diff| diff.contains("-      - image: nginx:2")), "{changed:?}");
 }
 
-/// As a cluster of v1.36 lists them that has nothing but what comes with it.
+/// The resources of a new v1.36 cluster.
 const RESOURCES: &str = "apiservices.apiregistration.k8s.io bindings certificatesigningrequests.certificates.k8s.io \
     clusterrolebindings.rbac.authorization.k8s.io clusterroles.rbac.authorization.k8s.io componentstatuses configmaps \
     controllerrevisions.apps cronjobs.batch csidrivers.storage.k8s.io csinodes.storage.k8s.io \

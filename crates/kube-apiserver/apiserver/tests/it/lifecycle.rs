@@ -1,4 +1,4 @@
-//! What happens to an object after it was made, in sequences that controllers go through.
+//! Sequences of writes that controllers make to an object after its creation.
 
 use serde_json::{Value, json};
 

@@ -1,4 +1,4 @@
-//! LimitRanges: defaults and bounds for what is made in a namespace.
+//! LimitRanges: defaults and limits for new objects in a namespace.
 
 use serde_json::{Value, json};
 
@@ -58,7 +58,7 @@ async fn a_limit_range_gives_defaults_and_bounds() {
     assert_eq!((code, refused["message"].as_str()), (403, Some(why)));
     assert_eq!(c.post(CLAIMS, &claim("1Gi")).await.0, 201);
 
-    // A change of the range counts from the next pod on.
+    // A change of the LimitRange applies to the next pod.
     let looser = json!([{"op": "replace", "path": "/spec/limits/0/min/cpu", "value": "5m"}]);
     assert_eq!(c.patch(&format!("{RANGES}/limits"), "json", &looser).await.0, 200);
     assert_eq!(c.post(PODS, &asking("small", json!({"requests": {"cpu": "10m"}}))).await.0, 201);

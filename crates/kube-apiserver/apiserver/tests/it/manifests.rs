@@ -8,10 +8,10 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::harness::{Client, Harness, config_map, until};
-use crate::hooks::Hooks;
 use crate::metrics::sum;
-use crate::outsider::file;
+use crate::mock_server::file;
 use crate::policies::{about, bind, validate};
+use crate::webhooks::Hooks;
 
 const GROUP: &str = "/apis/admissionregistration.k8s.io/v1";
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";

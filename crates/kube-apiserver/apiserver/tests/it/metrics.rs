@@ -1,4 +1,4 @@
-//! What the server counts, as dashboards and alerts for upstream's ask for it.
+//! The server's metrics, as the dashboards and alerts for upstream query them.
 
 use http::{Method, Request};
 use serde_json::json;

@@ -1,4 +1,4 @@
-//! In the place of upstream's server: on its store, with its keys and its flags.
+//! Replacing upstream's server, with its store, its keys and its flags.
 
 use std::process::Command;
 

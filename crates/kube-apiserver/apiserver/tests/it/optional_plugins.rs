@@ -1,9 +1,9 @@
-//! What is off unless it is asked for, with the settings that the package brings.
+//! The admission plugins that are off by default, with the packaged configuration.
 
 use serde_json::{Value, json};
 
 use crate::harness::{Harness, pod};
-use crate::outsider::{Outsider, file};
+use crate::mock_server::{MockServer, file};
 
 const PODS: &str = "/api/v1/namespaces/default/pods";
 
@@ -55,7 +55,7 @@ async fn they_refuse_only_where_they_are_on() {
 /// The expected responses are those of upstream v1.34, with the same flags and image policy.
 #[tokio::test]
 async fn responses_match_upstream() {
-    let backend = Outsider::start(|_, _, review| {
+    let backend = MockServer::start(|_, _, review| {
         let spec = review["spec"].to_string();
         json!({"status": {"allowed": !spec.contains("denied"), "reason": spec}})
     })
@@ -91,7 +91,7 @@ async fn responses_match_upstream() {
 
 #[tokio::test]
 async fn default_allow_decides_when_the_image_policy_backend_fails() {
-    let (plain, backend) = (Harness::start().await, Outsider::start(|_, _, _| json!("broken")).await);
+    let (plain, backend) = (Harness::start().await, MockServer::start(|_, _, _| json!("broken")).await);
     let enable = "--enable-admission-plugins=ImagePolicyWebhook,PodNodeSelector,PodTolerationRestriction";
     let flag = |text: &str| format!("--admission-control-config-file={}", file(&backend.dir, "admission.yaml", text));
     for (allow, code) in [(false, 403), (true, 201)] {

@@ -10,11 +10,11 @@ use parking_lot::Mutex;
 use serde_json::json;
 
 use crate::harness::{Harness, config_map};
-use crate::outsider::{Outsider, file};
+use crate::mock_server::{MockServer, file};
 
 #[tokio::test]
 async fn the_path_of_an_admission_webhook_is_cleaned() {
-    let hook = Outsider::start(|_, path, review| {
+    let hook = MockServer::start(|_, path, review| {
         let response = json!({"uid": review["request"]["uid"], "allowed": false, "status": {"message": path}});
         json!({"apiVersion": "admission.k8s.io/v1", "kind": "AdmissionReview", "response": response})
     })
@@ -34,7 +34,7 @@ async fn the_path_of_an_admission_webhook_is_cleaned() {
 
 #[tokio::test]
 async fn a_token_review_is_retried_but_not_sent_to_another_host() {
-    let other = Outsider::start(|_, _, _| json!({})).await;
+    let other = MockServer::start(|_, _, _| json!({})).await;
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let url = format!("http://{}//review/", listener.local_addr().expect("bound"));
     let (statuses, location) = (Arc::new(Mutex::new([500_u16, 200, 307].into_iter())), other.url.clone());

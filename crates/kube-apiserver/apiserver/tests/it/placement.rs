@@ -1,4 +1,4 @@
-//! What a pod gets from its node, and what it may ask of it.
+//! The labels that a pod gets from its node, and the resizes that the node allows.
 
 use serde_json::{Value, json};
 
@@ -17,7 +17,7 @@ fn binding(pod: &str, labels: &Value) -> Value {
     json!({"metadata": {"name": pod, "labels": labels}, "target": {"kind": "Node", "name": "n"}})
 }
 
-/// The labels of a pod that is made on a node, and of one that is bound to it.
+/// Returns the labels of a pod that is created on a node, and of one that is bound to it.
 async fn labels_on_a_node(flags: &[&str]) -> [Value; 2] {
     let h = Harness::with_flags(flags).await;
     let c = h.admin();
@@ -71,7 +71,7 @@ async fn pods_of_a_namespace_that_goes_are_neither_bound_nor_evicted() {
     }
 }
 
-/// The pod `p` on the node `n`, which has two processors.
+/// Creates the pod `p` on the node `n`, which has two CPUs.
 async fn sized_pod(c: &Client) {
     let status = json!({"allocatable": {"cpu": "2", "memory": "1Gi"}});
     make(c, "/api/v1/nodes", &json!({"metadata": {"name": "n"}, "status": status})).await;
@@ -84,7 +84,7 @@ fn cpu(list: &str, amount: &str) -> Value {
     json!({list: [{"name": list[..1], "resources": {"requests": {"cpu": amount}}}]})
 }
 
-/// `refusal` is empty for none.
+/// `refusal` is the expected error, or empty for success.
 async fn check_resize(c: &Client, spec: Value, refusal: &str) -> Value {
     let (code, answer) = c.patch(&format!("{PODS}/p/resize"), "strategic-merge", &json!({"spec": spec})).await;
     assert_eq!(code, if refusal.is_empty() { 200 } else { 403 }, "{answer}");

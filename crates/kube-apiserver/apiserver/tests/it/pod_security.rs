@@ -1,4 +1,4 @@
-//! The Pod Security Standards, as a namespace's labels ask for them.
+//! The Pod Security Standards that a namespace's labels select.
 
 use http::Method;
 use serde_json::{Value, json};
@@ -22,7 +22,7 @@ async fn pods_meet_the_standard_of_their_namespace() {
     let dir = tempfile::tempdir().expect("a directory");
     let settings = include_str!("../../../../../deploy/kubeadm/admission.yaml")
         .replace("[kube-system]", "[kube-system], runtimeClasses: [vm]");
-    let settings = crate::outsider::file(&dir, "admission.yaml", &settings);
+    let settings = crate::mock_server::file(&dir, "admission.yaml", &settings);
     let h = Harness::with_flags(&[&format!("--admission-control-config-file={settings}")]).await;
     let c = h.admin();
     let (code, refused) = c.post(NAMESPACES, &namespace(json!({"pod-security.kubernetes.io/enforce": "tight"}))).await;
@@ -56,7 +56,7 @@ async fn pods_meet_the_standard_of_their_namespace() {
     open["spec"]["runtimeClassName"] = "vm".into();
     assert_eq!(c.post(&pods, &open).await.0, 201);
 
-    // Those that are there stay.
+    // Existing pods are not removed.
     let stricter = json!({"metadata": {"labels": {"pod-security.kubernetes.io/enforce": "restricted"}}});
     let (code, told) = warnings(&c, Method::PATCH, &format!("{NAMESPACES}/strict"), &stricter).await;
     let existing =

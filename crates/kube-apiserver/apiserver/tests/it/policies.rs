@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::customs::{DEFINITIONS, definition, until};
+use crate::custom_resources::{DEFINITIONS, definition, until};
 use crate::harness::{Client, Harness, config_map, deployment};
 
 const GROUP: &str = "/apis/admissionregistration.k8s.io/v1";
@@ -92,7 +92,7 @@ async fn a_policy_has_parameters() {
     assert_eq!(c.post(secrets, &secret("a-x")).await.0, 201);
     assert_eq!(c.post(secrets, &secret("b-x")).await.0, 403);
 
-    // Whoever may write policies, but not read secrets, does not read them by a policy either.
+    // A user who may write policies but not read Secrets cannot read them through a policy.
     let rules = json!([{"verbs": ["*"], "apiGroups": ["admissionregistration.k8s.io"], "resources": ["*"]}]);
     let role = json!({"apiVersion": "rbac.authorization.k8s.io/v1", "kind": "ClusterRole", "metadata": {"name": "author"},
         "rules": rules});
@@ -260,7 +260,7 @@ async fn an_audit_annotation_without_a_value_is_a_failure() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_policy_holds_when_its_version_is_no_longer_served() {
     let h = Harness::start().await;
-    let (c, beta) = (h.admin(), crate::customs::TABS.replace("/v1/", "/v1beta1/"));
+    let (c, beta) = (h.admin(), crate::custom_resources::TABS.replace("/v1/", "/v1beta1/"));
     let mut retired = definition();
     retired["spec"]["versions"][1]["served"] = false.into();
     assert_eq!(c.post(DEFINITIONS, &retired).await.0, 201);

@@ -4,9 +4,9 @@ use http::Method;
 use serde_json::{Value, json};
 
 use crate::access::binding;
-use crate::customs::{DEFINITIONS, TABS, definition, tab, until};
+use crate::custom_resources::{DEFINITIONS, TABS, definition, tab, until};
 use crate::harness::{Client, Harness, config_map, deployment, pod};
-use crate::outsider::{Outsider, file};
+use crate::mock_server::{MockServer, file};
 use crate::policies::{about, bind, make, validate};
 
 const CORE: &str = "/api/v1/namespaces/default";
@@ -42,8 +42,8 @@ async fn grant(h: &Harness, user: &str, mut rules: Vec<Value>) {
 }
 
 /// Registers a validating webhook that allows everything, and returns it.
-async fn observe(c: &Client, operations: &[&str], resources: &[&str]) -> Outsider {
-    let hook = Outsider::admission_webhook().await;
+async fn observe(c: &Client, operations: &[&str], resources: &[&str]) -> MockServer {
+    let hook = MockServer::admission_webhook().await;
     let ca = base64::Engine::encode(&base64::prelude::BASE64_STANDARD, &hook.ca);
     let webhook = json!({
         "name": "observe.example.com", "clientConfig": {"url": hook.url, "caBundle": ca},
@@ -56,7 +56,7 @@ async fn observe(c: &Client, operations: &[&str], resources: &[&str]) -> Outside
 }
 
 /// Returns the last body that a webhook received.
-fn last(hook: &Outsider) -> Value {
+fn last(hook: &MockServer) -> Value {
     hook.asked.lock().pop().expect("the webhook was called")
 }
 
@@ -153,7 +153,7 @@ async fn objects_that_are_not_stored_have_managed_fields_in_admission() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn authorizers_see_versions_selectors_and_wildcards() {
-    let hook = Outsider::start(|_, _, review| match review["spec"]["resourceAttributes"]["resource"].as_str() {
+    let hook = MockServer::start(|_, _, review| match review["spec"]["resourceAttributes"]["resource"].as_str() {
         Some("broken") => json!("nonsense"),
         _ => json!({"status": {"allowed": false}}),
     })

@@ -1,4 +1,4 @@
-//! Quotas hold, whoever writes at the same time. The controller's part, the first status, is played by the tests.
+//! Quotas hold under concurrent writes. The tests write the initial status in place of the controller.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -38,7 +38,7 @@ async fn creations_at_the_same_time_do_not_exceed_a_quota() {
     let (room, more) = (ROOM.to_string(), (ROOM + 5).to_string());
     quota(&c, "all", json!({"pods": more, "count/pods": more}), json!({"pods": "0", "count/pods": "0"})).await;
     quota(&c, "few", json!({"pods": room}), json!({"pods": "0"})).await;
-    // Somebody else changes the quotas all the while.
+    // Another client keeps changing the quotas.
     let done = AtomicBool::new(false);
     let other = async {
         let mut round = 0_u32;
@@ -63,7 +63,7 @@ async fn creations_at_the_same_time_do_not_exceed_a_quota() {
     let full = answers.iter().filter(|(_, s)| s["message"].as_str().is_some_and(|m| m.ends_with(&why))).count();
     assert_eq!((made, full), (ROOM, CLIENTS - ROOM), "{answers:?}");
     assert_eq!(used(&c, "few").await, json!({"pods": room}));
-    // What another quota refused is not charged to this one.
+    // Writes that another quota rejected are not charged to this one.
     assert_eq!(used(&c, "all").await, json!({"pods": room, "count/pods": room}));
 }
 
@@ -78,7 +78,7 @@ async fn every_kind_of_object_counts() {
     let (dry, map) = (format!("{MAPS}?dryRun=All"), |name: &str| config_map(name, json!({})));
     assert_eq!(c.post(&dry, &map("a")).await.0, 201);
     assert_eq!(c.post(MAPS, &map("a")).await.0, 201);
-    // One that is not made after all costs nothing.
+    // A failed create uses no quota.
     assert_eq!(c.post(MAPS, &map("a")).await.0, 409);
     assert_eq!(used(&c, "q").await["count/configmaps"], "1");
     assert_eq!(c.post(MAPS, &map("b")).await.0, 201);
@@ -92,7 +92,7 @@ async fn every_kind_of_object_counts() {
                count/deployments.apps=1, limited: count/deployments.apps=1";
     refused(c.post(DEPLOYMENTS, &deployment("b")).await, why);
 
-    // A change counts for what it adds.
+    // An update is charged for what it adds.
     let service = json!({
         "apiVersion": "v1", "kind": "Service", "metadata": {"name": "s"}, "spec": {"ports": [{"port": 80}]},
     });

@@ -9,7 +9,7 @@ use serde_json::{Map, Value, json};
 
 use crate::encryption::{configure, plugin};
 use crate::harness::Harness;
-use crate::outsider::file;
+use crate::mock_server::file;
 
 const KEYS: &str = include_str!("../../../../../tests/released-keys/keys.json");
 const STORE: &str = include_str!("../../../../../tests/released-keys/store.json");

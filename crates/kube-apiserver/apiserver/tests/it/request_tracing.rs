@@ -14,7 +14,7 @@ use serde_json::json;
 
 use crate::grpc::{self, Call};
 use crate::harness::{Client, Harness, Process, config_map};
-use crate::outsider::{Outsider, file};
+use crate::mock_server::{MockServer, file};
 
 const CREATE: &str = "POST /api/v1/namespaces/{:namespace}/configmaps";
 
@@ -55,7 +55,7 @@ async fn create(client: Client, id: u8) -> u16 {
 
 #[tokio::test]
 async fn requests_are_sampled_by_rate_or_by_a_privileged_caller() {
-    let (mut h, webhook) = (Harness::start().await, Outsider::admission_webhook().await);
+    let (mut h, webhook) = (Harness::start().await, MockServer::admission_webhook().await);
     let ca = base64::prelude::BASE64_STANDARD.encode(&webhook.ca);
     h.validate_config_maps("traced", json!({"url": webhook.url, "caBundle": ca})).await;
     let collected = Arc::<Mutex<Vec<Span>>>::default();

@@ -9,7 +9,7 @@ use tokio::sync::watch;
 
 use crate::harness::{self, Client, Harness, Process, config_map, until};
 use crate::lease_move::{self, GUARD};
-use crate::outsider::file;
+use crate::mock_server::file;
 use crate::watches::Events;
 
 const EVENTS: &str = "/api/v1/namespaces/default/events";
@@ -271,7 +271,7 @@ async fn a_delayed_create_cannot_enter_a_namespace_that_was_emptied() {
         assert_eq!(count(&h.admin(), &LEASES.replace("default", "n")).await, Some(2));
     }
     assert_eq!(keys(&store.url, "leases-namespace-fence").await[0].version(), 1);
-    assert!(matches!(create(&leases, "late").await, Ok(Written::Clash(None))));
+    assert!(matches!(create(&leases, "late").await, Ok(Written::Conflict(None))));
     assert!(!matches!(create(&stale_leases, "late").await, Ok(Written::At(_))));
     assert_eq!(keys(&store.url, "leases/n/").await.len(), 2);
     assert_eq!(h.admin().post(LEASES, &named("a")).await.0, 201, "other namespaces stay open");

@@ -1,4 +1,4 @@
-//! Connections: which certificate and which TLS, and how they end.
+//! Connections: certificates, TLS settings and shutdown.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::client::TlsStream;
 
 use crate::harness::{Harness, config_map, until};
-use crate::outsider::file;
+use crate::mock_server::file;
 
 async fn connect(h: &Harness, ca: &Path, name: &'static str, newest: &str) -> Option<TlsStream<TcpStream>> {
     let policy = Policy::new("", newest, []).expect("a version");

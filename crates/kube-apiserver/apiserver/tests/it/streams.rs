@@ -1,5 +1,5 @@
-//! Logs and upgraded streams, passed through to a kubelet: here a TLS server that answers a log with the path it was
-//! asked for, and an upgrade by sending back what it gets.
+//! Logs and upgraded streams, proxied to a mock kubelet. It answers a log request with its path, and echoes an upgraded
+//! stream.
 
 use std::sync::Arc;
 
@@ -45,7 +45,7 @@ pub async fn kubelet(h: &Harness) -> u16 {
 
 async fn answer(mut request: Request<Incoming>) -> Result<Response<Full<Bytes>>, std::convert::Infallible> {
     let asked = request.uri().to_string();
-    // As another API server it has nothing to list, and no OpenAPI but v2.
+    // As an aggregated API server, it has no resources and only OpenAPI v2.
     let things = json!({"get": {"responses": {"200": {"schema": {"$ref": "#/definitions/Thing"}}}}});
     let body = match request.uri().path() {
         "/openapi/v2" => {
@@ -88,12 +88,12 @@ async fn running_pod(h: &Harness, name: &str, port: u16) {
     assert_eq!(code, 201, "{status}");
 }
 
-/// A connection of the administrator's.
+/// Opens a connection as the administrator.
 async fn connect(h: &Harness) -> TlsStream<TcpStream> {
     connect_as(h, &[]).await
 }
 
-/// The same for one of these protocols.
+/// Like [`connect`], offering these ALPN protocols.
 pub async fn connect_as(h: &Harness, protocols: &[&str]) -> TlsStream<TcpStream> {
     connect_with(h, &h.identity("admin", Some("system:masters")), protocols).await
 }
@@ -121,7 +121,7 @@ async fn code_of_upgrade(h: &Harness, path: &str, headers: &str) -> String {
     String::from_utf8_lossy(&start).replace("HTTP/1.1 ", "")
 }
 
-/// Opens a stream; the other end says first what it was asked, and then repeats what it is told.
+/// Opens a stream. The other end first sends the request that it got, and then echoes its input.
 pub async fn upgraded(h: &Harness, path: &str, asked: &str) {
     let mut stream = connect(h).await;
     let request = format!("POST {path} HTTP/1.1\r\nHost: x\r\nConnection: Upgrade\r\nUpgrade: SPDY/3.1\r\n\r\n");

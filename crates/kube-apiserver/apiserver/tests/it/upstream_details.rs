@@ -3,7 +3,7 @@
 use http::Method;
 use serde_json::json;
 
-use crate::customs::{DEFINITIONS, definition, until};
+use crate::custom_resources::{DEFINITIONS, definition, until};
 use crate::harness::{Harness, config_map, deployment};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -36,7 +36,7 @@ async fn deleting_all_priority_classes_keeps_the_system_classes() {
     assert_eq!(c.get(path).await.1["items"].as_array().map(Vec::len), Some(2));
 }
 
-/// Upstream does not serve it. Releases did, so clusters can have such objects.
+/// Upstream does not serve such a CRD, but earlier releases did, so clusters can have its objects.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_crd_is_served_in_a_built_in_group_version() {
     let h = Harness::start().await;

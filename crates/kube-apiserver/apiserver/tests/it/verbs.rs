@@ -86,7 +86,7 @@ async fn patches_and_scale() {
     let (code, scale) = c.patch(&format!("{path}/scale"), "merge", &json!({"spec": {"replicas": 6}})).await;
     assert_eq!((code, &scale["spec"]["replicas"], &scale["status"]["selector"]), (200, &json!(6), &json!("app=web")));
     assert_eq!(c.get(&path).await.1["spec"]["replicas"], 6);
-    // A mistyped number must not come to count as none.
+    // A number of the wrong type must not be read as absent.
     for wrong in [json!("4"), json!(1.5), json!(true)] {
         let (code, refused) = c.patch(&format!("{path}/scale"), "merge", &json!({"spec": {"replicas": wrong}})).await;
         assert_eq!((code, &refused["reason"]), (422, &json!("Invalid")), "{refused}");
@@ -173,7 +173,7 @@ async fn deletion_waits_for_grace_and_finalizers() {
     assert_eq!(shorter["metadata"]["deletionGracePeriodSeconds"], 5);
     let mut events = crate::watches::Events::open(&c, &format!("{PODS}?watch=1")).await;
     c.delete(&format!("{PODS}/b"), &json!({"gracePeriodSeconds": 0})).await;
-    // Its kubelet is told that no time is left.
+    // Its kubelet sees a grace period of zero.
     for expected in ["ADDED b", "MODIFIED b", "DELETED b"] {
         assert_eq!(events.text().await, expected);
     }
@@ -243,7 +243,7 @@ async fn lists_in_pages_tables_and_selections() {
     assert_eq!((code, names(&c.get(MAPS).await.1)), (200, vec!["m0".into(), "m1".into(), "m2".into()]));
 }
 
-/// Who names a version may lose to others, and must win now and then.
+/// A writer that specifies a resourceVersion may lose to others, but must not be starved.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn writers_of_a_version_get_through_among_those_of_none() {
     const WANTED: u64 = 5;

@@ -6,7 +6,7 @@ use http::{Method, Request};
 use http_body_util::BodyExt as _;
 use serde_json::{Value, json};
 
-use crate::customs::{self, DEFINITIONS, TABS};
+use crate::custom_resources::{self, DEFINITIONS, TABS};
 use crate::harness::{Harness, config_map, deployment, pod};
 
 const PODS: &str = "/api/v1/namespaces/default/pods";
@@ -135,8 +135,8 @@ async fn only_a_watch_list_is_compressed() {
     for (server, query, encoding) in [(&old, WATCH_LIST, "gzip"), (&new, "", "gzip"), (&new, WATCH_LIST, "identity")] {
         assert_eq!(watch(server, query, encoding).await.headers().get("content-encoding"), None, "{query} {encoding}");
     }
-    new.admin().post(DEFINITIONS, &customs::definition()).await;
-    customs::until(&new.admin(), TABS, 200).await;
+    new.admin().post(DEFINITIONS, &custom_resources::definition()).await;
+    custom_resources::until(&new.admin(), TABS, 200).await;
     let (path, gzip) = (format!("{TABS}?watch=1&timeoutSeconds=1&{WATCH_LIST}"), [("accept-encoding", "gzip")]);
     assert_eq!(new.admin().exchange(Method::GET, &path, &gzip, Vec::new()).await.1["content-encoding"], "gzip");
 

@@ -54,7 +54,7 @@ async fn events_are_the_same_in_both_groups() {
     assert_eq!((code, &put["series"]["count"]), (200, &json!(3)), "{put}");
     assert_eq!(c.get(&format!("{CORE}/a")).await.1["series"]["count"], 3);
 
-    // The older rules hold for those who write the older version.
+    // Writes through the older version are validated by its rules.
     let mut bad = event("b");
     bad["action"] = json!("");
     assert_eq!(c.post(EVENTS, &bad).await.0, 422);
@@ -86,7 +86,7 @@ async fn autoscalers_are_the_same_in_both_versions() {
     assert_eq!(code, 200, "{changed}");
     let (_, first) = c.get(&format!("{FIRST}/a")).await;
     assert_eq!(first["status"]["currentCPUUtilizationPercentage"], 70, "{first}");
-    // What the first version cannot say outlasts a change by it.
+    // Fields that v1 cannot express survive an update through v1.
     let behavior = json!({"spec": {"behavior": {"scaleDown": {"stabilizationWindowSeconds": 7}}}});
     c.patch(&format!("{SECOND}/a"), "merge", &behavior).await;
     let (code, patched) = c.patch(&format!("{FIRST}/a"), "merge", &json!({"spec": {"maxReplicas": 4}})).await;
@@ -98,7 +98,7 @@ async fn autoscalers_are_the_same_in_both_versions() {
         (&json!(4), &json!(7))
     );
     assert_eq!(second["metadata"]["annotations"], Value::Null, "{second}");
-    // Checked as it is kept.
+    // The object is validated in its storage version.
     let (code, refused) = c.patch(&format!("{FIRST}/a"), "merge", &json!({"spec": {"maxReplicas": 0}})).await;
     assert!(code == 422 && refused["message"].as_str().is_some_and(|m| m.contains("spec.maxReplicas")), "{refused}");
 }

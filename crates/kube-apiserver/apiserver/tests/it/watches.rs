@@ -97,7 +97,7 @@ async fn bookmarks_initial_events_timeouts_and_old_versions() {
     let bookmark = events.next().await.expect("a bookmark");
     assert_eq!(bookmark["type"], "BOOKMARK");
     assert_eq!(bookmark["object"]["metadata"]["annotations"]["k8s.io/initial-events-end"], "true");
-    // At its end a watch says how far it came.
+    // A watch ends with a bookmark.
     while let Some(event) = events.next().await {
         assert_eq!(event["type"], "BOOKMARK");
     }
@@ -111,7 +111,7 @@ async fn a_version_that_is_no_longer_kept_is_gone() {
     let c = h.admin();
     let (_, first) = c.post(MAPS, &config_map("a", json!({}))).await;
     let from = first["metadata"]["resourceVersion"].as_str().expect("a version").to_owned();
-    // More than the cache keeps, by count and by weight.
+    // More than the cache keeps, by count and by size.
     for i in 0..110 {
         let text = char::from(b'a' + i % 26).to_string().repeat(100_000);
         assert_eq!(c.put(&format!("{MAPS}/a"), &config_map("a", json!({"k": text}))).await.0, 200);
@@ -149,7 +149,7 @@ async fn an_expired_page_says_how_to_go_on() {
     }
     let (_, first) = c.get(&format!("{MAPS}?limit=1")).await;
     let token = first["metadata"]["continue"].as_str().expect("more").to_owned();
-    // Though nothing of its own resource has changed.
+    // The bookmark advances although its own resource has not changed.
     let (_, later) = c.post("/api/v1/namespaces", &json!({"metadata": {"name": "later"}})).await;
     let newest = later["metadata"]["resourceVersion"].as_str().and_then(|v| v.parse().ok()).expect("a version");
     let mut store = etcd_client::Client::connect([&h.store_url], None).await.expect("the store");
@@ -194,7 +194,8 @@ async fn a_server_that_lags_has_the_next_page_from_the_store() {
         h.admin().post(MAPS, &config_map(name, json!({}))).await;
     }
     let mut store = etcd_client::Client::connect([&h.store_url], None).await.expect("the store");
-    // The caches hear nothing of a write outside their prefix, unless somebody waits for them; now and then the server itself does.
+    // The caches do not see a write outside their prefix unless a request waits for them, which the server itself does
+    // periodically.
     until("a page comes before its revision", async || {
         let ahead = store.put("/elsewhere", "", None).await.expect("written").header().expect("a header").revision();
         let token = json!({"v": "meta.k8s.io/v1", "rv": ahead, "start": "a\0"}).to_string();
@@ -235,11 +236,11 @@ async fn a_watcher_that_does_not_read_is_let_go() {
     };
     let _unread = Events::open(&watcher, &format!("{MAPS}?watch=1")).await;
     assert!(is_watched(&c.get("/metrics").await.1));
-    // More than the sockets between them hold.
+    // More than the socket buffers hold.
     for n in 0..16 {
         c.post(MAPS, &config_map(&format!("m{n}"), json!({"k": "v".repeat(1_000_000)}))).await;
     }
-    crate::customs::until_that(&c, "/metrics", |_, metrics| !is_watched(metrics)).await;
+    crate::custom_resources::until_that(&c, "/metrics", |_, metrics| !is_watched(metrics)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,4 +1,4 @@
-//! What the server tells of itself.
+//! `/statusz` and `/flagz`.
 
 use http::Method;
 use serde_json::json;
@@ -29,7 +29,8 @@ async fn a_server_says_that_it_is_there_and_that_its_range_serves() {
     let h = Harness::start().await;
     let c = h.admin();
     let leases = "/apis/coordination.k8s.io/v1/leases?labelSelector=apiserver.kubernetes.io/identity=kube-apiserver";
-    crate::customs::until_that(&c, leases, |_, list| list["items"][0]["spec"]["leaseDurationSeconds"] == 3600).await;
+    crate::custom_resources::until_that(&c, leases, |_, list| list["items"][0]["spec"]["leaseDurationSeconds"] == 3600)
+        .await;
     let (_, range) = c.get("/apis/networking.k8s.io/v1/servicecidrs/kubernetes").await;
     assert_eq!(range["status"]["conditions"][0]["status"], "True", "{range}");
 }

@@ -35,7 +35,7 @@ impl Strategy for Rules {
     }
 
     fn prepare_update(&self, new: &mut APIService, old: &APIService, ctx: &Context) {
-        super::keep_other_half!(new, old, ctx);
+        super::reset_spec_or_status!(new, old, ctx);
         super::keep_metadata(&mut new.metadata, &old.metadata, ctx);
     }
 

@@ -34,7 +34,7 @@ impl Strategy for Rules {
     }
 
     fn prepare_update(&self, new: &mut CronJob, old: &CronJob, ctx: &Context) {
-        super::keep_other_half!(new, old, ctx);
+        super::reset_spec_or_status!(new, old, ctx);
     }
 
     fn validate_create(&self, object: &CronJob, _ctx: &Context) -> ErrorList {

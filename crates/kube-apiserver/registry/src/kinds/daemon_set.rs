@@ -3,7 +3,7 @@
 use k8s_openapi::api::apps::v1::{DaemonSet, DaemonSetSpec, DaemonSetStatus, DaemonSetUpdateStrategy};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
-use super::keep_other_half;
+use super::reset_spec_or_status;
 use crate::defaults::{fill, fill_text, template};
 use crate::strategy::{Context, Strategy};
 use crate::validation::{
@@ -46,7 +46,7 @@ impl Strategy for Rules {
     }
 
     fn prepare_update(&self, new: &mut DaemonSet, old: &DaemonSet, ctx: &Context) {
-        keep_other_half!(new, old, ctx);
+        reset_spec_or_status!(new, old, ctx);
         let template = |set: &DaemonSet| set.spec.as_ref().map(|spec| spec.template.clone());
         let annotation = |set: &DaemonSet| template_generation(set).parse::<i64>().ok();
         // A value that is not a number is left for validation to reject, unless it was already stored.

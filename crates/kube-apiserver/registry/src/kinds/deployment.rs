@@ -2,7 +2,7 @@
 
 use k8s_openapi::api::apps::v1::{Deployment, DeploymentSpec, DeploymentStatus, DeploymentStrategy};
 
-use super::keep_other_half;
+use super::reset_spec_or_status;
 use crate::defaults::{fill, fill_text, percent, template};
 use crate::strategy::{Context, Strategy};
 use crate::validation::{
@@ -16,7 +16,7 @@ impl Strategy for Rules {
     type Object = Deployment;
 
     const PREPARE_KEEPS_SPEC: bool = true;
-    const STATUS_APART: bool = true;
+    const INDEPENDENT_STATUS: bool = true;
     const PREPARES_WITHOUT_SPEC: bool = true;
     const STATUS_NEEDS_SPEC: bool = false;
 
@@ -47,7 +47,7 @@ impl Strategy for Rules {
     }
 
     fn prepare_update(&self, new: &mut Deployment, old: &Deployment, ctx: &Context) {
-        keep_other_half!(new, old, ctx);
+        reset_spec_or_status!(new, old, ctx);
         if ctx.status {
             new.metadata.labels.clone_from(&old.metadata.labels);
         }

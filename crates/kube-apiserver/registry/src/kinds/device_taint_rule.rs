@@ -27,7 +27,7 @@ impl Strategy for Rules {
     }
 
     fn prepare_update(&self, new: &mut DeviceTaintRule, old: &DeviceTaintRule, ctx: &Context) {
-        super::keep_other_half!(new, old, ctx);
+        super::reset_spec_or_status!(new, old, ctx);
         super::keep_metadata(&mut new.metadata, &old.metadata, ctx);
         let (taint, before) = (&mut new.spec.taint, &old.spec.taint);
         // `tolerationSeconds` counts from the time at which the effect was set.

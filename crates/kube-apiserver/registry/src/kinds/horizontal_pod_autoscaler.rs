@@ -6,7 +6,7 @@ use k8s_openapi::api::autoscaling::v2::{
     HorizontalPodAutoscalerSpec, HorizontalPodAutoscalerStatus, MetricSpec, MetricTarget, ResourceMetricSource,
 };
 
-use super::keep_other_half;
+use super::reset_spec_or_status;
 use crate::defaults::fill;
 use crate::ratchet::Ratchet;
 use crate::strategy::{Context, Erased, Strategy};
@@ -45,7 +45,7 @@ impl Strategy for Rules {
     }
 
     fn prepare_update(&self, new: &mut HorizontalPodAutoscaler, old: &HorizontalPodAutoscaler, ctx: &Context) {
-        keep_other_half!(new, old, ctx);
+        reset_spec_or_status!(new, old, ctx);
     }
 
     fn validate_create(&self, object: &HorizontalPodAutoscaler, _ctx: &Context) -> ErrorList {

@@ -4,10 +4,10 @@ use k8s_openapi::api::networking::v1::{
     HTTPIngressPath, Ingress, IngressBackend, IngressLoadBalancerStatus, IngressSpec, IngressStatus,
 };
 
-use super::keep_other_half;
+use super::reset_spec_or_status;
 use crate::strategy::{Context, Strategy};
 use crate::validation::{
-    Error, ErrorList, Path, balancer, each, items, json, maybe_name, names, port, reference, required_name, spec,
+    Error, ErrorList, Path, each, items, json, load_balancer, maybe_name, names, port, reference, required_name, spec,
     status, text,
 };
 use crate::warnings;
@@ -34,7 +34,7 @@ impl Strategy for Rules {
     }
 
     fn prepare_update(&self, new: &mut Ingress, old: &Ingress, ctx: &Context) {
-        keep_other_half!(new, old, ctx);
+        reset_spec_or_status!(new, old, ctx);
     }
 
     fn validate_create(&self, object: &Ingress, _ctx: &Context) -> ErrorList {
@@ -55,7 +55,7 @@ impl Strategy for Rules {
             validate(&new.spec.clone().unwrap_or_default(), &mut errs);
         } else if let Some(of) = new.status.as_ref().and_then(|s| s.load_balancer.as_ref()) {
             for (path, point) in items(&of.ingress, &status().child("loadBalancer.ingress")) {
-                balancer::address(text(&point.ip), text(&point.hostname), &path, &mut errs);
+                load_balancer::address(text(&point.ip), text(&point.hostname), &path, &mut errs);
             }
         }
         errs

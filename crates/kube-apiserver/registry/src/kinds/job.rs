@@ -5,7 +5,7 @@ use k8s_openapi::api::batch::v1::{Job, JobSpec, JobStatus};
 use k8s_openapi::api::core::v1::{Affinity, PodSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
-use super::keep_other_half;
+use super::reset_spec_or_status;
 use crate::defaults::{fill, fill_text, template};
 use crate::strategy::{Context, Strategy};
 use crate::validation::{
@@ -20,7 +20,7 @@ const NAME_LABEL: &str = "batch.kubernetes.io/job-name";
 const OLD_NAME_LABEL: &str = "job-name";
 const MAX_INDEXED: i32 = 100_000;
 /// The limit on parallelism and on failed indexes, for a Job with more than `MAX_INDEXED` completions.
-const MAX_SCATTERED: i32 = 10_000;
+const MAX_PARALLEL_INDEXES: i32 = 10_000;
 const MAX_MANAGER_BYTES: usize = 63;
 
 pub struct Rules;
@@ -52,7 +52,7 @@ impl Strategy for Rules {
     }
 
     fn prepare_update(&self, new: &mut Job, old: &Job, ctx: &Context) {
-        keep_other_half!(new, old, ctx);
+        reset_spec_or_status!(new, old, ctx);
     }
 
     fn validate_create(&self, object: &Job, _ctx: &Context) -> ErrorList {
@@ -105,7 +105,7 @@ pub(super) fn spec_warnings(of: &ObjectMeta, job: Option<&JobSpec>, path: &Path)
     let is_large = job.is_some_and(|job| {
         text(&job.completion_mode) == "Indexed"
             && job.completions > Some(MAX_INDEXED)
-            && job.parallelism > Some(MAX_SCATTERED)
+            && job.parallelism > Some(MAX_PARALLEL_INDEXES)
     });
     let mut found = warnings::workload(of, job.map(|job| &job.template), &path.child("template"));
     found.extend(is_large.then(|| format!("{path}: {advice}")));
@@ -260,7 +260,7 @@ fn failed_indexes(job: &JobSpec, path: &Path, errs: &mut ErrorList) {
 
 /// Limits large indexed Jobs. The status lists the finished indexes, and must fit into the object however fragmented
 /// they are.
-fn scattered(job: &JobSpec, path: &Path, errs: &mut ErrorList) {
+fn large_indexed_job(job: &JobSpec, path: &Path, errs: &mut ErrorList) {
     if job.completions <= Some(MAX_INDEXED) || job.backoff_limit_per_index.is_none() {
         return;
     }
@@ -269,11 +269,11 @@ fn scattered(job: &JobSpec, path: &Path, errs: &mut ErrorList) {
         errs.push(Error::required(&path.child("maxFailedIndexes"), &detail));
     }
     let detail = format!(
-        "must be less than or equal to {MAX_SCATTERED} when completions are above {MAX_INDEXED} and used with backoff \
+        "must be less than or equal to {MAX_PARALLEL_INDEXES} when completions are above {MAX_INDEXED} and used with backoff \
          limit per index"
     );
     for (count, field) in [(job.parallelism, "parallelism"), (job.max_failed_indexes, "maxFailedIndexes")] {
-        if count > Some(MAX_SCATTERED) {
+        if count > Some(MAX_PARALLEL_INDEXES) {
             errs.push(Error::invalid(&path.child(field), count, &detail));
         }
     }
@@ -294,7 +294,7 @@ fn indexes(job: &JobSpec, path: &Path, errs: &mut ErrorList) {
             let detail = format!("must be less than or equal to {MAX_INDEXED} when completion mode is Indexed");
             errs.push(Error::invalid(&path.child("parallelism"), n, &detail));
         }
-        scattered(job, path, errs);
+        large_indexed_job(job, path, errs);
     } else if job.completion_mode.is_none() || mode == "NonIndexed" {
         for (limit, field) in
             [(job.backoff_limit_per_index, "backoffLimitPerIndex"), (job.max_failed_indexes, "maxFailedIndexes")]
@@ -336,7 +336,7 @@ fn pod_template(now: &JobSpec, old: &Job, errs: &mut ErrorList) {
         for (new, old) in new.containers.iter_mut().zip(&old.containers).chain(init) {
             new.resources.clone_from(&old.resources);
         }
-        if among_pods(new) == among_pods(old) {
+        if inter_pod_affinity(new) == inter_pod_affinity(old) {
             new.affinity.clone_from(&old.affinity);
         }
         new.node_selector.clone_from(&old.node_selector);
@@ -344,13 +344,13 @@ fn pod_template(now: &JobSpec, old: &Job, errs: &mut ErrorList) {
         new.scheduling_gates.clone_from(&old.scheduling_gates);
         template.metadata.clone_from(&was.template.metadata);
     }
-    template.spec.iter_mut().zip(&was.template.spec).for_each(|(new, old)| pod_update::respell(new, old));
+    template.spec.iter_mut().zip(&was.template.spec).for_each(|(new, old)| pod_update::restore_notation(new, old));
     if template != was.template {
         immutable(&now.template, &was.template, &spec().child("template"), errs);
     }
 }
 
 /// Returns the pod affinity and anti-affinity, which stay immutable even while suspended.
-fn among_pods(pod: &PodSpec) -> Affinity {
+fn inter_pod_affinity(pod: &PodSpec) -> Affinity {
     Affinity { node_affinity: None, ..pod.affinity.clone().unwrap_or_default() }
 }

@@ -143,7 +143,7 @@ fn variant(features: Features, row: &Row) -> &'static dyn Erased {
 }
 
 /// A write to the main resource keeps the status, one to `/status` keeps the spec.
-macro_rules! keep_other_half {
+macro_rules! reset_spec_or_status {
     ($new:expr, $old:expr, $ctx:expr) => {
         if $ctx.status {
             $new.spec.clone_from(&$old.spec);
@@ -152,15 +152,15 @@ macro_rules! keep_other_half {
         }
     };
 }
-pub(crate) use keep_other_half;
+pub(crate) use reset_spec_or_status;
 
-/// Returns whether `keep_other_half` would change nothing.
-macro_rules! has_other_half {
+/// Returns whether `reset_spec_or_status` would change nothing.
+macro_rules! keeps_spec_or_status {
     ($new:expr, $old:expr, $ctx:expr) => {
         if $ctx.status { $new.spec == $old.spec } else { $new.status == $old.status }
     };
 }
-pub(crate) use has_other_half;
+pub(crate) use keeps_spec_or_status;
 
 /// Restores the metadata in a status write, for kinds where permission to write the status must not allow relabeling
 /// the object or having it garbage collected.
@@ -189,7 +189,7 @@ mod tests {
     #[test]
     fn a_status_that_is_apart_keeps_the_old_spec_and_is_checked_against_it() {
         let pods: &dyn Erased = &Ratchet(pod::Rules);
-        assert!(pods.is_status_apart());
+        assert!(pods.has_independent_status());
         let now = jiff::Timestamp::UNIX_EPOCH;
         let ctx = Context { now, namespace: "a".into(), seed: 0, status: true, approval: false };
         let spec = |claim: &str| json!({"containers": [{"name": "a"}], "resourceClaims": [{"name": claim}]});

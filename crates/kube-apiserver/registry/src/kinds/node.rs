@@ -3,7 +3,7 @@
 use k8s_openapi::api::core::v1::{Node, NodeSpec, NodeStatus};
 use serde_json::{Map, Value};
 
-use super::{has_other_half, keep_other_half};
+use super::{keeps_spec_or_status, reset_spec_or_status};
 use crate::defaults::round;
 use crate::strategy::{Context, Strategy};
 use crate::validation::{
@@ -37,7 +37,7 @@ impl Strategy for Rules {
     fn is_prepared(&self, new: &Node, old: Option<&Node>, ctx: &Context) -> bool {
         new.spec.iter().all(|spec| spec.config_source.is_none())
             && new.status.iter().all(|status| status.config.is_none())
-            && old.is_none_or(|old| has_other_half!(new, old, ctx))
+            && old.is_none_or(|old| keeps_spec_or_status!(new, old, ctx))
     }
 
     fn prepare_create(&self, object: &mut Node, _ctx: &Context) {
@@ -45,7 +45,7 @@ impl Strategy for Rules {
     }
 
     fn prepare_update(&self, new: &mut Node, old: &Node, ctx: &Context) {
-        keep_other_half!(new, old, ctx);
+        reset_spec_or_status!(new, old, ctx);
         drop_config_source(new);
     }
 
@@ -88,7 +88,7 @@ fn drop_config_source(node: &mut Node) {
 }
 
 /// Validates the `preferAvoidPods` annotation. No scheduler uses it any more, but its format is still checked.
-fn avoided(json: &str, errs: &mut ErrorList) {
+fn avoid_pods(json: &str, errs: &mut ErrorList) {
     let path = Path::new("metadata.annotations");
     let read = serde_json::from_str::<Option<Map<String, Value>>>(if json.is_empty() { "null" } else { json });
     let all = match read {
@@ -119,7 +119,7 @@ fn annotations(object: &Node, errs: &mut ErrorList) {
         );
     }
     if let Some(json) = object.metadata.annotations.as_ref().and_then(|all| all.get(AVOIDED)) {
-        avoided(json, errs);
+        avoid_pods(json, errs);
     }
 }
 

@@ -5,13 +5,13 @@ use k8s_openapi::api::core::v1::{
     CSIPersistentVolumeSource, PersistentVolume, PersistentVolumeSpec, PersistentVolumeStatus, VolumeNodeAffinity,
 };
 
-use super::keep_other_half;
+use super::reset_spec_or_status;
 use crate::defaults::{fill, fill_text, round};
 use crate::strategy::{Context, Strategy};
 use crate::validation::volume_claim::{access_modes, positive};
 use crate::validation::{
-    Error, ErrorList, Path, absent_or_one_of, items, json, maybe_name, maybe_one_of, names, reference, required,
-    resources, selector, shown, spec, text, volume, volume_driver,
+    Error, ErrorList, Path, absent_or_one_of, json, maybe_name, maybe_one_of, names, reference, required, selector,
+    shown, spec, text, volume, volume_driver,
 };
 use crate::warnings::{self, OLD_NODE_LABELS};
 
@@ -51,7 +51,7 @@ impl Strategy for Rules {
     }
 
     fn prepare_update(&self, new: &mut PersistentVolume, old: &PersistentVolume, ctx: &Context) {
-        keep_other_half!(new, old, ctx);
+        reset_spec_or_status!(new, old, ctx);
         let (Some(now), Some(was)) = (&mut new.status, &old.status) else { return };
         // A transition time that the client sets is kept.
         if now.last_phase_transition_time.is_none() {
@@ -111,7 +111,7 @@ impl Strategy for Rules {
         if let Some(nodes) = s.node_affinity.as_ref().and_then(|of| of.required.as_ref()) {
             warnings::node_terms(&nodes.node_selector_terms, &spec().child("nodeAffinity.required"), &mut found);
         }
-        found.extend(warnings::gone_drivers!(s, spec()));
+        found.extend(warnings::removed_drivers!(s, spec()));
         found
     }
 }

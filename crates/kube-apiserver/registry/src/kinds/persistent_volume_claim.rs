@@ -3,7 +3,7 @@
 use api::volumes::OLD_CLASS;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, PersistentVolumeClaimSpec, PersistentVolumeClaimStatus};
 
-use super::{has_other_half, keep_other_half};
+use super::{keeps_spec_or_status, reset_spec_or_status};
 use crate::defaults::{fill_text, round, volume};
 use crate::strategy::{Context, Strategy};
 use crate::validation::resources::{Amount, ResourceList};
@@ -41,7 +41,7 @@ impl Strategy for Rules {
     fn is_prepared(&self, new: &PersistentVolumeClaim, old: Option<&PersistentVolumeClaim>, ctx: &Context) -> bool {
         let pending = || PersistentVolumeClaimStatus { phase: Some("Pending".to_owned()), ..Default::default() };
         new.spec.as_ref().is_some_and(|spec| spec.data_source.is_none() && spec.data_source_ref.is_none())
-            && old.map_or_else(|| new.status == Some(pending()), |old| has_other_half!(new, old, ctx))
+            && old.map_or_else(|| new.status == Some(pending()), |old| keeps_spec_or_status!(new, old, ctx))
     }
 
     fn prepare_create(&self, object: &mut PersistentVolumeClaim, _ctx: &Context) {
@@ -52,7 +52,7 @@ impl Strategy for Rules {
 
     fn prepare_update(&self, new: &mut PersistentVolumeClaim, old: &PersistentVolumeClaim, ctx: &Context) {
         settle_source(new.spec.get_or_insert_default(), old.spec.as_ref());
-        keep_other_half!(new, old, ctx);
+        reset_spec_or_status!(new, old, ctx);
     }
 
     fn validate_create(&self, object: &PersistentVolumeClaim, _ctx: &Context) -> ErrorList {
@@ -107,8 +107,8 @@ fn settle_source(spec: &mut PersistentVolumeClaimSpec, old: Option<&PersistentVo
 fn masked(new: &PersistentVolumeClaimSpec, old: &PersistentVolumeClaimSpec, bound: bool) -> PersistentVolumeClaimSpec {
     let mut spec = new.clone();
     if let (Some(now), Some(was)) = (&mut spec.resources, &old.resources) {
-        resources::respell_list(&mut now.requests, &was.requests);
-        resources::respell_list(&mut now.limits, &was.limits);
+        resources::restore_list_notation(&mut now.requests, &was.requests);
+        resources::restore_list_notation(&mut now.limits, &was.limits);
     }
     if text(&old.volume_name).is_empty() {
         spec.volume_name.clone_from(&old.volume_name);

@@ -20,7 +20,7 @@ pub struct Rules;
 impl Strategy for Rules {
     type Object = Pod;
 
-    const STATUS_APART: bool = true;
+    const INDEPENDENT_STATUS: bool = true;
     const PREPARES_WITHOUT_SPEC: bool = true;
 
     fn default(&self, object: &mut Pod) {

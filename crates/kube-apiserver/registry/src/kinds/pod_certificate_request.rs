@@ -14,7 +14,7 @@ use pki::pod_key::{PublicKey, Refusal};
 use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::GeneralName;
 
-use super::{keep_metadata, keep_other_half};
+use super::{keep_metadata, reset_spec_or_status};
 use crate::strategy::{Context, Strategy};
 use crate::validation::certificate::{MIN_LIFETIME_SECONDS, max_lifetime_seconds, parse, user_annotations};
 use crate::validation::{
@@ -50,7 +50,7 @@ impl Strategy for Rules {
     }
 
     fn prepare_update(&self, new: &mut PodCertificateRequest, old: &PodCertificateRequest, ctx: &Context) {
-        keep_other_half!(new, old, ctx);
+        reset_spec_or_status!(new, old, ctx);
         keep_metadata(&mut new.metadata, &old.metadata, ctx);
         // A v1 client cannot send back the fields that only v1beta1 has.
         if new.spec.pkix_public_key.is_none() && new.spec.proof_of_possession.is_none() {

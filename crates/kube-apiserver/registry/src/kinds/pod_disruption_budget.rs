@@ -2,7 +2,7 @@
 
 use k8s_openapi::api::policy::v1::{PodDisruptionBudget, PodDisruptionBudgetSpec, PodDisruptionBudgetStatus};
 
-use super::keep_other_half;
+use super::reset_spec_or_status;
 use crate::strategy::{Context, Strategy};
 use crate::validation::{
     ErrorList, absent_or_one_of, condition, maybe_non_negative, rolling, selector, shown, spec, status,
@@ -27,7 +27,7 @@ impl Strategy for Rules {
     }
 
     fn prepare_update(&self, new: &mut PodDisruptionBudget, old: &PodDisruptionBudget, ctx: &Context) {
-        keep_other_half!(new, old, ctx);
+        reset_spec_or_status!(new, old, ctx);
     }
 
     fn validate_create(&self, object: &PodDisruptionBudget, _ctx: &Context) -> ErrorList {

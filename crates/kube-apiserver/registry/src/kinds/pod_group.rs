@@ -3,7 +3,7 @@
 use k8s_openapi::api::scheduling::v1alpha2::{PodGroup, PodGroupSchedulingPolicy, PodGroupTemplateReference};
 use serde_json::Value;
 
-use super::{keep_metadata, keep_other_half};
+use super::{keep_metadata, reset_spec_or_status};
 use crate::strategy::{Context, Strategy};
 use crate::validation::{Error, ErrorList, Path, condition, immutable, names, required_name, spec, status};
 
@@ -30,7 +30,7 @@ impl Strategy for Rules {
     }
 
     fn prepare_update(&self, new: &mut PodGroup, old: &PodGroup, ctx: &Context) {
-        keep_other_half!(new, old, ctx);
+        reset_spec_or_status!(new, old, ctx);
         keep_metadata(&mut new.metadata, &old.metadata, ctx);
     }
 

@@ -2,7 +2,7 @@
 
 use k8s_openapi::api::apps::v1::{ReplicaSet, ReplicaSetSpec, ReplicaSetStatus};
 
-use super::keep_other_half;
+use super::reset_spec_or_status;
 use crate::defaults::{fill, template};
 use crate::strategy::{Context, Strategy};
 use crate::validation::{Error, ErrorList, Path, maybe_non_negative, spec, status, template as check};
@@ -14,7 +14,7 @@ impl Strategy for Rules {
     type Object = ReplicaSet;
 
     const PREPARE_KEEPS_SPEC: bool = true;
-    const STATUS_APART: bool = true;
+    const INDEPENDENT_STATUS: bool = true;
     const PREPARES_WITHOUT_SPEC: bool = true;
     const STATUS_NEEDS_SPEC: bool = false;
 
@@ -34,7 +34,7 @@ impl Strategy for Rules {
     }
 
     fn prepare_update(&self, new: &mut ReplicaSet, old: &ReplicaSet, ctx: &Context) {
-        keep_other_half!(new, old, ctx);
+        reset_spec_or_status!(new, old, ctx);
     }
 
     fn validate_create(&self, object: &ReplicaSet, _ctx: &Context) -> ErrorList {

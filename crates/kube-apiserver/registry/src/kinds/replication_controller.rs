@@ -3,7 +3,7 @@
 use k8s_openapi::api::core::v1::{PodTemplateSpec, ReplicationController, ReplicationControllerSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 
-use super::keep_other_half;
+use super::reset_spec_or_status;
 use crate::defaults::{fill, template};
 use crate::strategy::{Context, Strategy};
 use crate::validation::{Error, ErrorList, maybe_non_negative, non_negative, spec, status, template as check};
@@ -38,7 +38,7 @@ impl Strategy for Rules {
     }
 
     fn prepare_update(&self, new: &mut ReplicationController, old: &ReplicationController, ctx: &Context) {
-        keep_other_half!(new, old, ctx);
+        reset_spec_or_status!(new, old, ctx);
     }
 
     fn validate_create(&self, object: &ReplicationController, _ctx: &Context) -> ErrorList {

@@ -30,10 +30,10 @@ impl Strategy for Rules {
     }
 
     fn prepare_update(&self, new: &mut ResourceClaim, old: &ResourceClaim, ctx: &Context) {
-        super::keep_other_half!(new, old, ctx);
+        super::reset_spec_or_status!(new, old, ctx);
         super::keep_metadata(&mut new.metadata, &old.metadata, ctx);
         if ctx.status {
-            forget_returned(new, old);
+            drop_deallocated_statuses(new, old);
         }
     }
 
@@ -55,7 +55,7 @@ impl Strategy for Rules {
 }
 
 /// Drops the statuses of devices that are no longer allocated.
-fn forget_returned(new: &mut ResourceClaim, old: &ResourceClaim) {
+fn drop_deallocated_statuses(new: &mut ResourceClaim, old: &ResourceClaim) {
     let kept = allocated(new);
     let returned: BTreeSet<_> = allocated(old).difference(&kept).cloned().collect();
     let Some(status) = &mut new.status else { return };

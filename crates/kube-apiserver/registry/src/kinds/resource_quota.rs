@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use k8s_openapi::api::core::v1::{ResourceQuota, ResourceQuotaSpec, ResourceQuotaStatus};
 
-use super::keep_other_half;
+use super::reset_spec_or_status;
 use crate::defaults::round;
 use crate::strategy::{Context, Strategy};
 use crate::validation::resources::{self, ResourceList};
@@ -42,7 +42,7 @@ impl Strategy for Rules {
     }
 
     fn prepare_update(&self, new: &mut ResourceQuota, old: &ResourceQuota, ctx: &Context) {
-        keep_other_half!(new, old, ctx);
+        reset_spec_or_status!(new, old, ctx);
     }
 
     fn validate_create(&self, object: &ResourceQuota, _ctx: &Context) -> ErrorList {

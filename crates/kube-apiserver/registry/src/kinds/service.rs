@@ -12,10 +12,10 @@ use k8s_openapi::api::core::v1::{
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use serde_json::Value;
 
-use super::keep_other_half;
+use super::reset_spec_or_status;
 use crate::defaults::{fill, fill_text};
 use crate::strategy::{Changed, Context, Strategy};
-use crate::validation::{Error, ErrorList, balancer, items, spec, status, text};
+use crate::validation::{Error, ErrorList, items, load_balancer, spec, status, text};
 use crate::warnings;
 
 const CLIENT_IP_SECONDS: i32 = 3 * 60 * 60;
@@ -70,17 +70,17 @@ impl Strategy for Rules {
     fn prepare_create(&self, object: &mut Service, _ctx: &Context) {
         let empty = LoadBalancerStatus::default();
         object.status = Some(ServiceStatus { load_balancer: Some(empty), ..ServiceStatus::default() });
-        one_ip_first(object.spec.get_or_insert_with(ServiceSpec::default), None);
+        sync_cluster_ips(object.spec.get_or_insert_with(ServiceSpec::default), None);
     }
 
     fn prepare_update(&self, new: &mut Service, old: &Service, ctx: &Context) {
-        keep_other_half!(new, old, ctx);
+        reset_spec_or_status!(new, old, ctx);
         if !ctx.status && !is_balanced(new) {
             new.status.get_or_insert_default().load_balancer = Some(LoadBalancerStatus::default());
         }
         let (Some(new), Some(old)) = (&mut new.spec, &old.spec) else { return };
         if !ctx.status {
-            one_ip_first(new, Some(old));
+            sync_cluster_ips(new, Some(old));
             keep_allocated(new, old);
             drop_unneeded(new, old);
         }
@@ -100,13 +100,13 @@ impl Strategy for Rules {
                 let why = "may only be used when `spec.type` is 'LoadBalancer'";
                 return ErrorList::from_iter([Error::forbidden(&status().child("loadBalancer.ingress"), why)]);
             }
-            new.status.iter().for_each(|of| balancer::reported(of, &mut errs));
+            new.status.iter().for_each(|of| load_balancer::reported(of, &mut errs));
             return errs;
         }
         check::validate(new, &mut errs);
         if let (Some(new), Some(old)) = (&new.spec, &old.spec) {
             check::kept_ips(new, old, &mut errs);
-            balancer::kept(new, old, &mut errs);
+            load_balancer::kept(new, old, &mut errs);
         }
         errs
     }
@@ -217,7 +217,7 @@ fn ips(s: &ServiceSpec) -> &[String] {
 }
 
 /// Keeps `clusterIPs` consistent with `clusterIP`, its first item, for clients that know only that field.
-fn one_ip_first(new: &mut ServiceSpec, old: Option<&ServiceSpec>) {
+fn sync_cluster_ips(new: &mut ServiceSpec, old: Option<&ServiceSpec>) {
     let ip = text(&new.cluster_ip).to_owned();
     let Some(old) = old else {
         if !ip.is_empty() && ips(new).is_empty() {

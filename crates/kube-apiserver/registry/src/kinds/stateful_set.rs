@@ -10,7 +10,7 @@ use k8s_openapi::api::core::v1::{
     PersistentVolumeClaim, PersistentVolumeClaimStatus, PersistentVolumeClaimVolumeSource, PodTemplateSpec, Volume,
 };
 
-use super::keep_other_half;
+use super::reset_spec_or_status;
 use crate::amounts::Amounts;
 use crate::defaults::{fill, fill_text, template, volume};
 use crate::strategy::{Context, Strategy};
@@ -64,7 +64,7 @@ impl Strategy for Rules {
     }
 
     fn prepare_update(&self, new: &mut StatefulSet, old: &StatefulSet, ctx: &Context) {
-        keep_other_half!(new, old, ctx);
+        reset_spec_or_status!(new, old, ctx);
     }
 
     fn validate_create(&self, object: &StatefulSet, _ctx: &Context) -> ErrorList {
@@ -124,8 +124,8 @@ fn claims_as_written(new: &StatefulSetSpec, old: &StatefulSetSpec) -> Option<Vec
         let (Some(now), Some(was)) = (&mut now.spec, &was.spec) else { continue };
         volume::data_sources_as_before(now, was);
         let (Some(now), Some(was)) = (&mut now.resources, &was.resources) else { continue };
-        resources::respell_list(&mut now.requests, &was.requests);
-        resources::respell_list(&mut now.limits, &was.limits);
+        resources::restore_list_notation(&mut now.requests, &was.requests);
+        resources::restore_list_notation(&mut now.limits, &was.limits);
         let [size, old_size] = [&now.requests, &was.requests].map(|list| Amounts::of(list.as_ref()).get("storage"));
         if size > old_size
             && let Some(before) = was.requests.as_ref().and_then(|list| list.get("storage"))

@@ -176,21 +176,21 @@ pub fn warnings(
     standard: Standard,
     pods: impl IntoIterator<Item = Pod>,
 ) -> Vec<String> {
-    let mut falling_short: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    let mut violating: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for pod in pods {
         let Some(spec) = &pod.spec else { continue };
         let findings = check(standard.at(server), &pod.metadata, spec);
         if !findings.is_empty() {
             let reasons: Vec<&str> = findings.iter().map(|finding| finding.reason).collect();
-            falling_short.entry(reasons.join(", ")).or_default().push(text(&pod.metadata.name).to_owned());
+            violating.entry(reasons.join(", ")).or_default().push(text(&pod.metadata.name).to_owned());
         }
     }
     let mut out = Vec::new();
-    if !falling_short.is_empty() {
+    if !violating.is_empty() {
         let whose = format!("existing pods in namespace {namespace:?}");
         out.push(format!("{whose} violate the new PodSecurity enforce level \"{standard}\""));
     }
-    let mut each: Vec<String> = falling_short.into_iter().map(|(reasons, names)| named(&names, &reasons)).collect();
+    let mut each: Vec<String> = violating.into_iter().map(|(reasons, names)| named(&names, &reasons)).collect();
     each.sort();
     out.extend(each);
     out

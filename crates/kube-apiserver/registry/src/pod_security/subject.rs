@@ -56,7 +56,7 @@ impl<'a> Subject<'a> {
     }
 
     /// Returns whether the pod runs in a user namespace.
-    pub fn has_own_users(&self) -> bool {
+    pub fn has_user_namespace(&self) -> bool {
         self.spec.host_users == Some(false)
     }
 

@@ -51,7 +51,7 @@ pub(super) fn prepare_update<S: Strategy>(
     if is_prepared::<S>(decoded) {
         return Ok(());
     }
-    let status_only = S::STATUS_APART && ctx.status;
+    let status_only = S::INDEPENDENT_STATUS && ctx.status;
     let reused = reuse(rules, tree, !status_only, decoded)?;
     let keeps_spec = S::PREPARE_KEEPS_SPEC && reused.is_some() && decoded.changed <= Changed::Metadata;
     let mut spec = None;
@@ -89,7 +89,7 @@ pub(super) fn check<S: Strategy>(
     ctx: &Context,
     decoded: &mut Decoded,
 ) -> Result<(ErrorList, Vec<String>), Error> {
-    let with_spec = !(S::STATUS_APART && ctx.status);
+    let with_spec = !(S::INDEPENDENT_STATUS && ctx.status);
     let mut new =
         reuse(rules, tree, with_spec, decoded)?.map_or_else(|| decode_new::<S>(tree, with_spec, decoded), Ok)?;
     let mut old = old.map(|old| stored(rules, old, with_spec || S::STATUS_NEEDS_SPEC, ctx, decoded)).transpose()?;
@@ -114,7 +114,7 @@ fn is_prepared<S: Strategy>(decoded: &Decoded) -> bool {
 }
 
 fn prepares_with_spec<S: Strategy>(ctx: &Context) -> bool {
-    if ctx.status { !S::STATUS_APART } else { !S::PREPARES_WITHOUT_SPEC }
+    if ctx.status { !S::INDEPENDENT_STATUS } else { !S::PREPARES_WITHOUT_SPEC }
 }
 
 fn take_spec(tree: &mut Value) -> Option<Value> {
@@ -136,7 +136,7 @@ fn reuse<S: Strategy>(
     }
     if changed > Changed::Nothing {
         let Some(metadata) = rules.metadata_mut(&mut object) else { return Ok(None) };
-        *metadata = decode::unowned_metadata(&tree["metadata"])?;
+        *metadata = decode::metadata_without_managed_fields(&tree["metadata"])?;
         decoded.conversions.partial += 1;
     }
     Ok(Some(object))
@@ -180,7 +180,7 @@ fn decode_old<S: Strategy>(tree: &Value, with_spec: bool, decoded: &mut Decoded)
 }
 
 fn boxed<S: Strategy>(tree: &Value, with_spec: bool) -> Result<Box<S::Object>, Error> {
-    Ok(Box::new(if with_spec { decode::unowned(tree)? } else { decode::without_spec(tree)? }))
+    Ok(Box::new(if with_spec { decode::without_managed_fields(tree)? } else { decode::without_spec(tree)? }))
 }
 
 /// Keeps an object that already matches its tree for the next step.

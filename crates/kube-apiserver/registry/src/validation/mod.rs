@@ -5,7 +5,6 @@
 
 pub mod admission;
 pub mod affinity;
-pub mod balancer;
 pub(crate) mod certificate;
 pub mod condition;
 pub mod container;
@@ -16,6 +15,7 @@ mod diff;
 pub mod env;
 pub mod job_policy;
 pub mod job_status;
+pub mod load_balancer;
 pub mod metric;
 pub mod names;
 pub mod pod_annotations;

@@ -3,7 +3,7 @@
 use std::cell::LazyCell;
 use std::collections::BTreeSet;
 
-use k8s_openapi::api::core::v1::{AppArmorProfile, PodSpec, SeccompProfile};
+use k8s_openapi::api::core::v1::{PodSpec, SeccompProfile};
 use serde_json::{Map, Value};
 
 use super::selector::Labels;

@@ -64,14 +64,14 @@ fn containers(field: &str, new: &[Container], old: &[Container], spec: &Path, er
         resized(new, old, &path.child("resources"), errs);
         if field == "initContainers" {
             init_container(new, old, &path, errs);
-        } else if put_back(new, old) != put_back(old, old) {
+        } else if with_old_resources(new, old) != with_old_resources(old, old) {
             errs.push(Error::forbidden(spec, "only cpu and memory resources are mutable"));
         }
     }
 }
 
 fn init_container(new: &Container, old: &Container, path: &Path, errs: &mut ErrorList) {
-    if put_back(new, old) != put_back(old, old) {
+    if with_old_resources(new, old) != with_old_resources(old, old) {
         errs.push(Error::forbidden(path, "only cpu and memory resources for init or sidecar containers are mutable"));
     }
     // Pods that were made before 1.36 may have such a policy.
@@ -98,7 +98,7 @@ fn resized(new: &Container, old: &Container, path: &Path, errs: &mut ErrorList) 
 }
 
 /// Returns the new container with the old CPU and memory.
-fn put_back(new: &Container, old: &Container) -> Container {
+fn with_old_resources(new: &Container, old: &Container) -> Container {
     let list = |new: Option<&ResourceList>, old: Option<&ResourceList>| {
         let others = new.into_iter().flatten().filter(|(name, _)| !RESIZABLE.contains(&name.as_str()));
         let kept = old.into_iter().flatten().filter(|(name, _)| RESIZABLE.contains(&name.as_str()));
@@ -111,7 +111,7 @@ fn put_back(new: &Container, old: &Container) -> Container {
         requests: list(now.and_then(|r| r.requests.as_ref()), before.and_then(|r| r.requests.as_ref())),
         claims: now.and_then(|r| r.claims.clone()),
     };
-    resources::respell_all(Some(&mut resources), before);
+    resources::restore_all_notations(Some(&mut resources), before);
     Container { resources: Some(resources), ..new.clone() }
 }
 

@@ -90,7 +90,7 @@ fn gates(new: &PodSpec, old: &PodSpec, path: &Path, errs: &mut ErrorList) {
 /// Returns the new spec with the allowed changes undone. Any remaining difference is forbidden.
 fn masked(new: &PodSpec, old: &PodSpec) -> PodSpec {
     let mut spec = new.clone();
-    respell(&mut spec, old);
+    restore_notation(&mut spec, old);
     let images = |new: &mut [Container], old: &[Container]| {
         for (new, old) in new.iter_mut().zip(old) {
             new.image.clone_from(&old.image);
@@ -116,16 +116,16 @@ fn masked(new: &PodSpec, old: &PodSpec) -> PodSpec {
 }
 
 /// Restores the old notation of values that are equal but written differently.
-pub(crate) fn respell(new: &mut PodSpec, old: &PodSpec) {
+pub(crate) fn restore_notation(new: &mut PodSpec, old: &PodSpec) {
     let containers = new.containers.iter_mut().chain(new.init_containers.iter_mut().flatten());
     for (new, old) in containers.zip(old.containers.iter().chain(old.init_containers.iter().flatten())) {
-        resources::respell_all(new.resources.as_mut(), old.resources.as_ref());
+        resources::restore_all_notations(new.resources.as_mut(), old.resources.as_ref());
     }
-    resources::respell_all(new.resources.as_mut(), old.resources.as_ref());
-    resources::respell_list(&mut new.overhead, &old.overhead);
+    resources::restore_all_notations(new.resources.as_mut(), old.resources.as_ref());
+    resources::restore_list_notation(&mut new.overhead, &old.overhead);
     for (new, old) in new.volumes.iter_mut().flatten().zip(old.volumes.iter().flatten()) {
         if let (Some(now), Some(was)) = (&mut new.empty_dir, &old.empty_dir) {
-            resources::respell(now.size_limit.as_mut(), was.size_limit.as_ref());
+            resources::restore_notation(now.size_limit.as_mut(), was.size_limit.as_ref());
         }
         if let (Some(now), Some(was)) = (&mut new.ephemeral, &old.ephemeral)
             && let (Some(now), Some(was)) = (&mut now.volume_claim_template, &was.volume_claim_template)
@@ -210,7 +210,7 @@ pub fn status_update(new: &Pod, old: &Pod, errs: &mut ErrorList) {
 /// A container that has terminated and may not restart cannot be reported as running again.
 fn restarts(now: &PodStatus, before: &PodStatus, spec: &PodSpec, path: &Path, errs: &mut ErrorList) {
     let mut check = |field: &str, now: &Option<Vec<ContainerStatus>>, before: &Option<Vec<ContainerStatus>>, specs| {
-        let ended = ended_for_good(before, spec, specs);
+        let ended = permanently_terminated(before, spec, specs);
         for (path, now) in items(now, &path.child(field)).filter(|(_, now)| exit_code(now).is_none()) {
             if ended.contains(now.name.as_str()) {
                 errs.push(Error::forbidden(&path.child("state"), "may not be transitioned to non-terminated state"));
@@ -230,7 +230,7 @@ fn exit_code(of: &ContainerStatus) -> Option<i32> {
 /// Returns the names of the terminated containers that may not restart. The first status of a name counts.
 ///
 /// `specs` is `None` for ephemeral containers, which run once.
-fn ended_for_good<'a>(
+fn permanently_terminated<'a>(
     statuses: &'a Option<Vec<ContainerStatus>>,
     pod: &PodSpec,
     specs: Option<&[Container]>,

@@ -52,22 +52,22 @@ pub(crate) fn value(text: &str) -> Option<Amount> {
 }
 
 /// Restores the old notation of an equal quantity, so that `1Ki` to `1024` is not a change.
-pub(super) fn respell(new: Option<&mut Quantity>, old: Option<&Quantity>) {
+pub(super) fn restore_notation(new: Option<&mut Quantity>, old: Option<&Quantity>) {
     if let Some((new, old)) = new.zip(old).filter(|(new, old)| value(&new.0) == value(&old.0)) {
         new.clone_from(old);
     }
 }
 
-pub(crate) fn respell_list(new: &mut Option<ResourceList>, old: &Option<ResourceList>) {
+pub(crate) fn restore_list_notation(new: &mut Option<ResourceList>, old: &Option<ResourceList>) {
     for (name, amount) in new.iter_mut().flatten() {
-        respell(Some(amount), old.as_ref().and_then(|old| old.get(name)));
+        restore_notation(Some(amount), old.as_ref().and_then(|old| old.get(name)));
     }
 }
 
-pub(super) fn respell_all(new: Option<&mut ResourceRequirements>, old: Option<&ResourceRequirements>) {
+pub(super) fn restore_all_notations(new: Option<&mut ResourceRequirements>, old: Option<&ResourceRequirements>) {
     let Some((new, old)) = new.zip(old) else { return };
-    respell_list(&mut new.limits, &old.limits);
-    respell_list(&mut new.requests, &old.requests);
+    restore_list_notation(&mut new.limits, &old.limits);
+    restore_list_notation(&mut new.requests, &old.requests);
 }
 
 /// Returns whether a resource is defined by Kubernetes: it has no domain, or one under `kubernetes.io`.

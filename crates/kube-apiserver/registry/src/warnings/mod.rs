@@ -13,11 +13,11 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use crate::validation::{items, names, pod_annotations, text};
 pub(crate) use placement::OLD_NODE_LABELS;
 pub use placement::{node_terms, old_node_key, old_node_label};
-pub(crate) use volume::gone_drivers;
+pub(crate) use volume::removed_drivers;
 pub use volume::{claim, superseded};
 
 /// The most warnings about pairs of items, whose number can grow quadratically.
-const MAX_TOLD: usize = 16;
+const MAX_PAIR_WARNINGS: usize = 16;
 /// More warnings than a response can carry.
 const MAX_PORT_ADVICE: usize = 256;
 const OLD_ANNOTATIONS: [(&str, &str); 2] = [
@@ -194,7 +194,7 @@ fn ports(spec: &PodSpec, path: &Path, found: &mut Vec<String>) {
                 .iter()
                 .filter_map(|(other, q)| Some(format!("{at}: {} port definition with {other}", clash(p, q)?)));
             found.extend(told.take(MAX_PORT_ADVICE.saturating_sub(found.len())));
-            earlier.extend((earlier.len() < MAX_TOLD).then(|| (at.clone(), p)));
+            earlier.extend((earlier.len() < MAX_PAIR_WARNINGS).then(|| (at.clone(), p)));
             let first = by_name.entry(&p.name).or_insert_with(|| at.clone());
             if p.name.is_some() && *first != at {
                 let effect = format!("services and probes that select ports by name will use {first}");

@@ -11,7 +11,7 @@ use crate::validation::{items, text};
 const MAX_FILES: usize = 256;
 
 /// Returns the warnings about removed drivers in `$source`, a pod's volume or a PersistentVolume's spec.
-macro_rules! gone_drivers {
+macro_rules! removed_drivers {
     ($source:expr, $path:expr) => {
         [
             ($source.photon_persistent_disk.is_some(), "photonPersistentDisk", "v1.11", "v1.16"),
@@ -28,7 +28,7 @@ macro_rules! gone_drivers {
         .map(|(_, field, since, until)| format!("{}.{field}: deprecated in {since}, non-functional in {until}+", $path))
     };
 }
-pub(crate) use gone_drivers;
+pub(crate) use removed_drivers;
 
 pub fn claim(spec: &PersistentVolumeClaimSpec, path: &Path) -> Vec<String> {
     let lists = spec.resources.iter().flat_map(|of| [(&of.requests, "requests"), (&of.limits, "limits")]);
@@ -50,7 +50,7 @@ pub(super) fn pod_spec(spec: &PodSpec, path: &Path, found: &mut Vec<String>) {
         if volume.git_repo.is_some() {
             found.push(format!("{path}.gitRepo: deprecated in v1.11, and disabled by default in v1.33+"));
         }
-        found.extend(gone_drivers!(volume, path));
+        found.extend(removed_drivers!(volume, path));
         files(volume, found);
     }
 }
@@ -127,5 +127,5 @@ fn overlaps<'s, 'a>(sources: &'s [Source<'a>]) -> Vec<[(&'a str, &'s Source<'a>)
     let pairs = all.iter().enumerate().flat_map(|(at, later)| all[..at].iter().map(|earlier| [*later, *earlier]));
     let overlapping = pairs.filter(|[(one, _), (other, _)]| is_in(one, other) || is_in(other, one));
     let short = |(path, source): (&'a str, &'s Source<'a>)| (api::field::shortened(path), source);
-    overlapping.take(super::MAX_TOLD).map(|pair| pair.map(short)).collect()
+    overlapping.take(super::MAX_PAIR_WARNINGS).map(|pair| pair.map(short)).collect()
 }

@@ -1,4 +1,4 @@
-//! CertificateSigningRequest: what may be asked, and who may decide when.
+//! CertificateSigningRequest: valid requests, and the order of approval and signing.
 
 use serde_json::{Value, json};
 
@@ -73,7 +73,7 @@ fn only_those_who_approve_decide() {
     let errors = rules.validate_update(&new, &old, &approval).expect("decodes").to_string();
     assert!(errors.contains("status.conditions[1].status: Unsupported value: \"False\""), "{errors}");
     assert!(errors.contains("\"Denied\": Approved and Denied conditions are mutually exclusive"), "{errors}");
-    // What is asked stays.
+    // The spec is immutable.
     check_update(KIND, asked.clone(), with(asked, "/spec/signerName", json!("other.com/signer")), "");
 }
 

@@ -1,4 +1,4 @@
-//! Devices: their classes, claims for them, and what drivers offer.
+//! DeviceClasses, ResourceClaims and ResourceSlices.
 
 use serde_json::{Value, json};
 

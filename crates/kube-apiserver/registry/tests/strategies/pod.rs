@@ -1,4 +1,4 @@
-//! Pod: what is filled in, what its spec may not say.
+//! The defaults and validation of pods.
 
 use serde_json::{Value, json};
 

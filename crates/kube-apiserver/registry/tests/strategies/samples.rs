@@ -178,7 +178,7 @@ fn others() -> Vec<Sample> {
     ]
 }
 
-/// The only kinds whose names say something.
+/// Returns a valid name. Only these kinds derive meaning from theirs.
 pub fn name(kind: &str) -> &'static str {
     match kind {
         "IPAddress" => "10.0.0.1",

@@ -1,4 +1,4 @@
-//! PersistentVolume, PersistentVolumeClaim, classes, and what drivers say of themselves.
+//! PersistentVolumes, PVCs, storage classes and the CSI kinds.
 
 use serde_json::{Value, json};
 

@@ -1,4 +1,4 @@
-//! One `check` per question a test asks.
+//! Helpers that run a strategy and check its result.
 
 use registry::{Context, Erased};
 use serde_json::{Map, Value};
@@ -21,7 +21,7 @@ pub fn approval_context() -> Context {
     Context { approval: true, ..status_context() }
 }
 
-/// By kind; the core group's when several have one of that name.
+/// Returns the strategy of a kind, preferring the core group if several have that name.
 pub fn rules(kind: &str) -> &'static dyn Erased {
     rules_of(registry::TABLE.iter().find(|row| row.kind == kind).expect("the kind has a row"))
 }
@@ -67,14 +67,14 @@ pub fn defaulted(kind: &str, mut object: Value) -> Value {
     object
 }
 
-/// As the server would hold it just before the write.
+/// Returns the object as the server would hold it just before the write.
 pub fn prepared(kind: &str, object: Value) -> Value {
     let mut object = defaulted(kind, object);
     rules(kind).prepare_create(&mut object, &context()).expect("decodes");
     object
 }
 
-/// What creating the object is refused with; empty when it is not.
+/// Checks the errors of a create. `expected` is empty for success.
 pub fn check(kind: &str, object: Value, expected: &str) {
     let object = prepared(kind, object);
     let errors = rules(kind).validate_create(&object, &context()).expect("decodes");
@@ -82,12 +82,12 @@ pub fn check(kind: &str, object: Value, expected: &str) {
     assert_eq!(found, expected, "{object:#}");
 }
 
-/// What the update is refused with.
+/// Checks the errors of an update.
 pub fn check_update(kind: &str, old: Value, new: Value, expected: &str) {
     refused(kind, old, new, &context(), expected);
 }
 
-/// The same for a write to `/status`.
+/// Checks the errors of a write to `/status`.
 pub fn check_status(kind: &str, old: Value, new: Value, expected: &str) {
     refused(kind, old, new, &status_context(), expected);
 }
@@ -101,7 +101,7 @@ pub fn refused(kind: &str, old: Value, new: Value, ctx: &Context, expected: &str
     assert_eq!(found.split("\n@@").next(), Some(expected));
 }
 
-/// The new object after the strategy has put back what the write may not change.
+/// Returns the new object after the strategy has restored the fields that the write may not change.
 pub fn updated(kind: &str, old: &Value, new: Value, status: bool) -> Value {
     let mut new = defaulted(kind, new);
     let ctx = if status { status_context() } else { context() };

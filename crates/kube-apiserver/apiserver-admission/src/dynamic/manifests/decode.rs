@@ -15,7 +15,7 @@ use serde_json::Value;
 
 use super::files::File;
 use crate::config::PluginName;
-use crate::dynamic::policy::{Binding, Bound, Mutation, Sort, Validation};
+use crate::dynamic::policy::{Binding, Bound, Mutation, PolicyKind, Validation};
 use crate::dynamic::registration::{STATIC_SUFFIX, log_ineffective_rules};
 
 /// The kinds that one plugin loads.
@@ -108,7 +108,7 @@ impl<'a> Loader<'a> {
     }
 
     /// Returns the policies that have a binding.
-    fn policies<R: Sort>(self) -> anyhow::Result<Vec<Bound<R>>> {
+    fn policies<R: PolicyKind>(self) -> anyhow::Result<Vec<Bound<R>>> {
         let mut bound: BTreeMap<String, Vec<Binding>> = BTreeMap::new();
         for (name, (path, binding)) in self.bindings {
             let (policy, binding) = R::binding(serde_json::from_value(binding).with_context(|| loading(path))?);
@@ -145,7 +145,7 @@ fn items(list: &Value) -> anyhow::Result<&[Value]> {
 
 /// Returns the object with its defaults, if it passes the API's validation and the restrictions on manifests.
 fn validated(kind: &Kind, given: &Value) -> anyhow::Result<Value> {
-    let (mut object, _) = kind.form().decode_value(given, FieldValidation::Strict)?;
+    let (mut object, _) = kind.object_schema().decode_value(given, FieldValidation::Strict)?;
     kind.strategy.default(&mut object)?;
     let metadata = Option::<ObjectMeta>::deserialize(&object["metadata"])?.unwrap_or_default();
     ensure!(meta::name(&object).ends_with(STATIC_SUFFIX), "must have a name ending with {STATIC_SUFFIX:?}");

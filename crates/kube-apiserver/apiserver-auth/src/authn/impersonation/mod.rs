@@ -79,7 +79,7 @@ async fn allows(
 async fn ask(authorizer: &Authorizer, metrics: &AuthMetrics, mode: Mode, user: &User, asked: &Attributes) -> Decision {
     let begun = Instant::now();
     let decision = authorizer.ask(user, asked).await;
-    metrics.impersonation_questions.note(mode.label(), decision.allowed, begun);
+    metrics.impersonation_checks.note(mode.label(), decision.allowed, begun);
     decision
 }
 

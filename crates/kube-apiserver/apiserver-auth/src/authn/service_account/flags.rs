@@ -9,7 +9,7 @@ use daemon::flags::BooleanArg as _;
 use gosyntax::duration::parse as duration;
 
 /// The lifetime that the ServiceAccount admission plugin requests for every pod. It identifies those tokens (KEP-1205).
-const OF_EVERY_POD_SECONDS: i64 = 3607;
+const POD_TOKEN_SECONDS: i64 = 3607;
 const EXTENDED_SECONDS: i64 = 365 * 24 * 3600;
 /// The shortest lifetime that a TokenRequest can ask for.
 const MIN_SECONDS: i64 = 600;
@@ -67,7 +67,7 @@ impl Flags {
 
     /// Returns the real lifetime of a pod's API token, if it is longer than the one reported to the kubelet.
     pub fn extended_seconds(&self, granted: i64) -> Option<i64> {
-        (self.extends && granted == OF_EVERY_POD_SECONDS).then_some(self.extension_seconds)
+        (self.extends && granted == POD_TOKEN_SECONDS).then_some(self.extension_seconds)
     }
 }
 

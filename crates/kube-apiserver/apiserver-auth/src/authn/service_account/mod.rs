@@ -92,13 +92,13 @@ enum Signer {
 /// The public keys and the tokens verified with them. Replacing both together revokes the tokens of a removed key.
 struct KeySet {
     verifying: Vec<VerifyingKey>,
-    known: Known<Claims>,
-    known_legacy: Known<legacy_token::Claims>,
+    known: VerifiedTokens<Claims>,
+    known_legacy: VerifiedTokens<legacy_token::Claims>,
 }
 
 impl KeySet {
     fn new(verifying: Vec<VerifyingKey>) -> Self {
-        Self { verifying, known: Known::new(), known_legacy: Known::new() }
+        Self { verifying, known: VerifiedTokens::new(), known_legacy: VerifiedTokens::new() }
     }
 
     fn published(&self) -> impl Iterator<Item = &VerifyingKey> {
@@ -154,9 +154,9 @@ struct RegisteredClaims {
 
 /// Caches the claims of tokens with verified signatures. Verification costs more than most requests, and clients reuse
 /// their tokens.
-struct Known<C>(Mutex<HashMap<[u8; 32], C>>);
+struct VerifiedTokens<C>(Mutex<HashMap<[u8; 32], C>>);
 
-impl<C: Clone> Known<C> {
+impl<C: Clone> VerifiedTokens<C> {
     fn new() -> Self {
         Self(Mutex::new(HashMap::new()))
     }
@@ -514,7 +514,7 @@ mod tests {
 
     #[test]
     fn a_signature_is_verified_once_and_a_refusal_is_not_kept() {
-        let known = Known::new();
+        let known = VerifiedTokens::new();
         assert!(known.get_or("a", || Err(Error::Foreign)).is_err());
         assert_eq!(known.get_or("a", || Ok(1)).expect("verified"), 1);
         assert_eq!(known.get_or("a", || unreachable!("it is known")).expect("known"), 1);

@@ -179,7 +179,7 @@ pub fn repair(api: &dyn WriteContext) -> BoxFuture<'_, Result<(), ApiError>> {
         // Objects are decoded one at a time, because a decoded one is many times its cached size.
         let mut held: BTreeMap<IpAddr, Arc<Entry>> = BTreeMap::new();
         // Skip the repair while a Service is unreadable, so that it keeps its address.
-        let Ok(services) = api.cached("services/specs").whole("") else { return Ok(()) };
+        let Ok(services) = api.cached("services/specs").in_namespace_checked("") else { return Ok(()) };
         for service in services {
             held.extend(of(&service.value()).into_iter().map(|address| (address, service.clone())));
         }

@@ -43,8 +43,8 @@ struct Key {
 }
 
 impl Key {
-    async fn write(&self, over: u64) -> Result<Written, Error> {
-        self.store.put(&self.name, over.into(), self.own.as_bytes(), None).await
+    async fn write(&self, precondition: u64) -> Result<Written, Error> {
+        self.store.put(&self.name, precondition.into(), self.own.as_bytes(), None).await
     }
 
     async fn take(&self, wanted: &Sender<()>) -> Result<u64, Error> {
@@ -52,8 +52,8 @@ impl Key {
         while !wanted.is_closed() {
             match self.write(if since.elapsed() > LONGEST { holder } else { 0 }).await? {
                 Written::At(revision) => return Ok(revision),
-                Written::Clash(Some(other)) if other.revision == holder => {}
-                Written::Clash(other) => (holder, since) = (other.map_or(0, |other| other.revision), Instant::now()),
+                Written::Conflict(Some(other)) if other.revision == holder => {}
+                Written::Conflict(other) => (holder, since) = (other.map_or(0, |other| other.revision), Instant::now()),
             }
             tokio::time::sleep(ASK_AGAIN).await;
         }

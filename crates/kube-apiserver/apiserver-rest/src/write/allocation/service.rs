@@ -52,13 +52,13 @@ pub struct Allocated {
     dry_run: bool,
     ports: Arc<Vec<u32>>,
     ports_given_up: Vec<u32>,
-    turn: Option<(NodePortLock, OwnedMutexGuard<Ports>)>,
+    store_lock: Option<(NodePortLock, OwnedMutexGuard<Ports>)>,
 }
 
 impl Allocated {
     /// Releases what the Service no longer uses, depending on whether it was written.
     pub async fn settle(mut self, api: &dyn WriteContext, service: &Value, outcome: Result<bool, &ApiError>) {
-        self.turn = None;
+        self.store_lock = None;
         if !self.dry_run {
             let unused: &[u32] = if outcome == Ok(true) { &self.ports_given_up } else { &self.ports };
             shared_ports::release(api, unused).await;
@@ -213,14 +213,14 @@ impl ServiceAllocator {
             return Ok(());
         }
         let mut ports = self.ports.clone().lock_owned().await;
-        let turn = Box::pin(self.lock(api)).await?;
+        let store_lock = Box::pin(self.lock(api)).await?;
         let taken = Box::pin(self.reserve_ports(api, &mut ports, before, service, allocated.dry_run)).await?;
         allocated.ports = Arc::new(taken);
         let is_needed = !allocated.ports.is_empty();
         ports.pending.push(Arc::downgrade(&allocated.ports));
         // Hold the locks until the write ends only if there are other servers, which cannot see the pending ports.
         // Otherwise no request should wait for this write's webhooks.
-        allocated.turn = turn.filter(|_| is_needed).map(|turn| (turn, ports));
+        allocated.store_lock = store_lock.filter(|_| is_needed).map(|store_lock| (store_lock, ports));
         Ok(())
     }
 }

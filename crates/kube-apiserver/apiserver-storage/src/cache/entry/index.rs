@@ -50,7 +50,7 @@ impl Index {
             labels: self.labels.clone(),
             fields: values.collect(),
             body,
-            renewed: false,
+            is_outdated: false,
             forms: Forms { small: self.forms.clone().into(), ..Forms::default() },
         }
     }

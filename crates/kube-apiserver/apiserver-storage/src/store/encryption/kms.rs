@@ -16,7 +16,7 @@ use zeroize::Zeroizing;
 use super::cipher::{Cipher, random};
 
 /// How often the plugin's key ID is polled, and how long the last result stays valid. Both are upstream's values.
-const ASK_AGAIN: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_secs(60);
 const VALID_FOR: Duration = Duration::from_secs(180);
 /// The polling interval after a failure.
 const RETRY: Duration = Duration::from_secs(5);
@@ -99,15 +99,15 @@ pub struct Kms {
     /// The current seed, encrypted and plain, and when the plugin last confirmed its key ID.
     current: Mutex<Option<(Wrapped, Seed, Instant)>>,
     /// Held while the plugin is called. Only callers without a valid seed wait for it.
-    asking: tokio::sync::Mutex<Asking>,
+    poll_state: tokio::sync::Mutex<PollState>,
     /// The error of the last attempt to encrypt, if it failed.
-    trouble: Mutex<Option<String>>,
+    last_error: Mutex<Option<String>>,
     /// Decrypted seeds, by their ciphertext.
     seeds: Mutex<HashMap<Vec<u8>, Seed>>,
 }
 
-struct Asking {
-    ask_at: Instant,
+struct PollState {
+    poll_at: Instant,
     failure: String,
 }
 
@@ -120,10 +120,16 @@ impl Kms {
             async move { tokio::net::UnixStream::connect(socket).await.map(TokioIo::new) }
         });
         let channel = Endpoint::from_static("http://localhost").connect_with_connector_lazy(dial);
-        let asking = Asking { ask_at: Instant::now(), failure: String::new() }.into();
-        let trouble = Mutex::new(Some("the KMS plugin has not responded yet".to_owned()));
-        let this =
-            Arc::new(Self { channel, timeout, asking, trouble, current: Mutex::default(), seeds: Mutex::default() });
+        let poll_state = PollState { poll_at: Instant::now(), failure: String::new() }.into();
+        let last_error = Mutex::new(Some("the KMS plugin has not responded yet".to_owned()));
+        let this = Arc::new(Self {
+            channel,
+            timeout,
+            poll_state,
+            last_error,
+            current: Mutex::default(),
+            seeds: Mutex::default(),
+        });
         let weak = Arc::downgrade(&this);
         // Poll in the background: plugins do not announce key rotation, and requests must not wait for the poll.
         tokio::spawn(async move {
@@ -141,12 +147,12 @@ impl Kms {
     /// Polls the plugin if a poll is due. [`Kms::health`] reports the same result afterwards.
     pub async fn check(&self) -> Result<(), String> {
         let tried = self.ask().await.map(drop);
-        *self.trouble.lock() = tried.clone().err();
+        *self.last_error.lock() = tried.clone().err();
         tried
     }
 
     pub fn health(&self) -> Result<(), String> {
-        self.trouble.lock().clone().map_or(Ok(()), Err)
+        self.last_error.lock().clone().map_or(Ok(()), Err)
     }
 
     pub async fn seal(&self, store_key: &str, plain: &[u8]) -> Result<Vec<u8>, String> {
@@ -213,13 +219,13 @@ impl Kms {
 
     /// Polls the plugin if a poll is due, and returns the current seed.
     async fn ask(&self) -> Result<(Wrapped, Seed), String> {
-        let mut asking = self.asking.lock().await;
-        if Instant::now() >= asking.ask_at {
+        let mut poll_state = self.poll_state.lock().await;
+        if Instant::now() >= poll_state.poll_at {
             let refreshed = self.refresh().await;
-            asking.ask_at = Instant::now() + if refreshed.is_ok() { ASK_AGAIN } else { RETRY };
-            asking.failure = refreshed.err().unwrap_or_default();
+            poll_state.poll_at = Instant::now() + if refreshed.is_ok() { POLL_INTERVAL } else { RETRY };
+            poll_state.failure = refreshed.err().unwrap_or_default();
         }
-        self.valid().ok_or_else(|| asking.failure.clone())
+        self.valid().ok_or_else(|| poll_state.failure.clone())
     }
 
     async fn refresh(&self) -> Result<(), String> {
@@ -307,7 +313,7 @@ mod tests {
     #[tokio::test]
     async fn only_a_write_without_a_seed_waits_for_the_plugin() {
         let kms = Kms::new("/nowhere", RETRY);
-        let _unanswered = kms.asking.lock().await;
+        let _unanswered = kms.poll_state.lock().await;
         assert_eq!(kms.seal("key", b"plain").now_or_never(), None);
         *kms.current.lock() = Some((Wrapped::default(), kms.remember(&[], vec![0; SEED]), Instant::now()));
         assert!(matches!(kms.seal("key", b"plain").now_or_never(), Some(Ok(_))));

@@ -10,8 +10,8 @@ use super::{
     OLD_HINTS, TOPOLOGY_MODE, externally_accessible, ips, is_headless, needs_cluster_ip, needs_health_check_port,
 };
 use crate::validation::{
-    Error, ErrorList, Path, absent_or_one_of, balancer, each, forbid_set, items, json as shown, names, one_of, port,
-    port_or_name, selector, spec, supported, text,
+    Error, ErrorList, Path, absent_or_one_of, each, forbid_set, items, json as shown, load_balancer, names, one_of,
+    port, port_or_name, selector, spec, supported, text,
 };
 
 const TYPES: [&str; 4] = ["ClusterIP", "ExternalName", "LoadBalancer", "NodePort"];
@@ -38,9 +38,9 @@ pub(super) fn validate(object: &Service, errs: &mut ErrorList) {
     if needs_cluster_ip(s) {
         cluster_ips(s, &at, errs);
     }
-    balancer::asked(s, errs);
+    load_balancer::asked(s, errs);
     if let Some(all) = &object.metadata.annotations {
-        balancer::annotated_ranges(all, s, errs);
+        load_balancer::annotated_ranges(all, s, errs);
         if let Some(mode) = all.get(TOPOLOGY_MODE).filter(|mode| all.get(OLD_HINTS).is_some_and(|old| old != *mode)) {
             let detail = format!("must match annotations[{OLD_HINTS}] when both are specified");
             errs.push(Error::invalid(&Path::new("metadata.annotations").key(TOPOLOGY_MODE), mode.as_str(), &detail));

@@ -22,5 +22,5 @@ pub fn check(pod: &Subject<'_>) -> Option<Finding> {
 
 /// A pod in a user namespace is exempt, because its root user is unprivileged on the host.
 pub fn check_host_users(pod: &Subject<'_>) -> Option<Finding> {
-    if pod.has_own_users() { None } else { check(pod) }
+    if pod.has_user_namespace() { None } else { check(pod) }
 }

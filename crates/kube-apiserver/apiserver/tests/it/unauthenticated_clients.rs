@@ -1,4 +1,4 @@
-//! What is no client: whatever it sends is refused or bounded, and a client is served meanwhile.
+//! Malformed and unauthenticated connections are rejected or bounded, while a valid client is still served.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use tokio_rustls::client::TlsStream;
 
 use crate::harness::Harness;
 
-/// The server gives half a head 30 s, on threads whose clock a test cannot move.
+/// The server waits 30 s for an incomplete header, on threads whose clock a test cannot advance.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 async fn tcp(h: &Harness) -> TcpStream {
@@ -21,7 +21,7 @@ async fn tls(h: &Harness, name: &'static str) -> std::io::Result<TlsStream<TcpSt
     tokio_rustls::TlsConnector::from(Arc::new(config)).connect(name.try_into().expect("a name"), tcp(h).await).await
 }
 
-/// All that comes back until the server closes the connection, which it must.
+/// Returns everything received until the server closes the connection, which it must do.
 async fn answer(mut stream: impl AsyncRead + AsyncWrite + Unpin, sent: &[u8]) -> String {
     let mut all = Vec::new();
     let exchange = async {
@@ -43,9 +43,12 @@ async fn nothing_is_said_without_tls_of_today_and_a_certificate_that_holds() {
     let for_serving = h.authority.issue(&pki::Leaf::server("admin", vec!["a".into()]), jiff::Timestamp::now());
     let tomorrow =
         h.authority.issue(&pki::Leaf::client("admin", None), jiff::Timestamp::now() + Duration::from_secs(86_400));
-    for c in
-        [h.stranger(), h.veteran(), h.certified(&for_serving.expect("a leaf")), h.certified(&tomorrow.expect("a leaf"))]
-    {
+    for c in [
+        h.foreign_admin(),
+        h.expired_client(),
+        h.certified(&for_serving.expect("a leaf")),
+        h.certified(&tomorrow.expect("a leaf")),
+    ] {
         assert_eq!(c.get("/version").await.0, 401);
     }
 }

@@ -5,7 +5,7 @@ use schema::{Custom, DecodeError, FieldValidation, Gvk, Node, Schemas};
 use serde_json::Value;
 
 #[derive(Clone, Copy)]
-pub struct Form<'a> {
+pub struct ObjectSchema<'a> {
     pub row: &'a Resource,
     model: Model<'a>,
 }
@@ -18,7 +18,7 @@ enum Model<'a> {
     Free,
 }
 
-impl<'a> Form<'a> {
+impl<'a> ObjectSchema<'a> {
     pub fn builtin(row: &'a Resource) -> Self {
         let node = Schemas::builtin().kind(&row.group, &row.version, &row.kind);
         Self { row, model: node.map_or(Model::Free, Model::Typed) }

@@ -8,29 +8,29 @@ use schema::{Node, Object, Schemas};
 use crate::tags;
 
 #[derive(Default)]
-pub struct Form {
+pub struct Layout {
     /// The fields of a message by their numbers.
     pub parts: Vec<(u32, Part)>,
     /// The location of each member of the object in the message.
-    places: Vec<Option<Place>>,
+    places: Vec<Option<Location>>,
 }
 
 #[derive(Clone)]
-pub struct Place {
+pub struct Location {
     /// The field numbers of the embedded structs that contain it, outermost first.
     pub within: Vec<u32>,
     pub number: u32,
-    form: OnceLock<&'static Form>,
+    layout: OnceLock<&'static Layout>,
 }
 
-impl Place {
+impl Location {
     fn new(within: Vec<u32>, number: u32) -> Self {
-        Self { within, number, form: OnceLock::new() }
+        Self { within, number, layout: OnceLock::new() }
     }
 
-    /// Returns [`Form::within`] for the type of this member, and caches it.
-    pub fn form(&self, node: &Node) -> &'static Form {
-        self.form.get_or_init(|| Form::within(node))
+    /// Returns [`Layout::within`] for the type of this member, and caches it.
+    pub fn layout(&self, node: &Node) -> &'static Layout {
+        self.layout.get_or_init(|| Layout::within(node))
     }
 }
 
@@ -38,10 +38,10 @@ pub enum Part {
     /// The index of a field of the object.
     Member(usize),
     /// A struct that Go embeds, whose fields belong to the outer object in JSON.
-    Embedded(Form),
+    Embedded(Layout),
 }
 
-impl Form {
+impl Layout {
     fn new(message: &str, object: &Object) -> Self {
         let part = |tag: &tags::Tag| {
             let member = object.fields.iter().position(|field| field.name.eq_ignore_ascii_case(tag.name));
@@ -52,13 +52,13 @@ impl Form {
         let mut places = vec![None; object.fields.len()];
         for (number, part) in &parts {
             match part {
-                Part::Member(at) => places[*at] = Some(Place::new(Vec::new(), *number)),
-                Part::Embedded(form) => {
+                Part::Member(at) => places[*at] = Some(Location::new(Vec::new(), *number)),
+                Part::Embedded(layout) => {
                     for (at, place) in
-                        form.places.iter().enumerate().filter_map(|(at, place)| Some((at, place.as_ref()?)))
+                        layout.places.iter().enumerate().filter_map(|(at, place)| Some((at, place.as_ref()?)))
                     {
                         let within = std::iter::once(*number).chain(place.within.iter().copied()).collect();
-                        places[at].get_or_insert(Place::new(within, place.number));
+                        places[at].get_or_insert(Location::new(within, place.number));
                     }
                 }
             }
@@ -67,13 +67,13 @@ impl Form {
     }
 
     /// Returns where the object's field with this index is written.
-    pub fn place(&self, at: usize) -> Option<&Place> {
+    pub fn place(&self, at: usize) -> Option<&Location> {
         self.places[at].as_ref()
     }
 
     /// Returns the layout of the type that the node refers to. It is empty if the type has no message.
     pub fn of(node: &Node) -> &'static Self {
-        static NONE: Form = Form { parts: Vec::new(), places: Vec::new() };
+        static NONE: Layout = Layout { parts: Vec::new(), places: Vec::new() };
         let mut name = None;
         let mut node = node;
         while let Some(definition) = node.definition() {
@@ -93,14 +93,14 @@ impl Form {
     }
 }
 
-fn forms() -> &'static HashMap<&'static str, Form> {
-    static FORMS: OnceLock<HashMap<&'static str, Form>> = OnceLock::new();
+fn forms() -> &'static HashMap<&'static str, Layout> {
+    static FORMS: OnceLock<HashMap<&'static str, Layout>> = OnceLock::new();
     FORMS.get_or_init(|| {
-        let form = |definition: &'static schema::Definition| {
+        let layout = |definition: &'static schema::Definition| {
             let object = definition.node().object()?;
-            Some((&*definition.name, Form::new(&message(&definition.name), object)))
+            Some((&*definition.name, Layout::new(&message(&definition.name), object)))
         };
-        Schemas::builtin().definitions().filter_map(|definition| form(definition)).collect()
+        Schemas::builtin().definitions().filter_map(|definition| layout(definition)).collect()
     })
 }
 

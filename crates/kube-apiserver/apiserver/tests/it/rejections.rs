@@ -1,4 +1,4 @@
-//! Bad input, each with upstream's code, reason and words.
+//! Invalid input gets upstream's code, reason and message.
 
 use http::Method;
 use serde_json::{Value, json};
@@ -151,8 +151,8 @@ async fn objects(c: &Client) {
 
 async fn users(h: &Harness) {
     check(h.bearer("nonsense").get(PODS).await, (401, "Unauthorized", "Unauthorized"));
-    check(h.stranger().get(PODS).await, (401, "Unauthorized", "Unauthorized"));
-    check(h.veteran().get(PODS).await, (401, "Unauthorized", "Unauthorized"));
+    check(h.foreign_admin().get(PODS).await, (401, "Unauthorized", "Unauthorized"));
+    check(h.expired_client().get(PODS).await, (401, "Unauthorized", "Unauthorized"));
     check(
         h.nobody().get(PODS).await,
         (
@@ -178,7 +178,7 @@ async fn users(h: &Harness) {
     assert_eq!(h.nobody().get("/healthz").await.0, 200);
 }
 
-/// Rights held in a namespace must not reach what belongs to no namespace.
+/// Namespaced permissions must not give access to cluster-scoped resources.
 async fn routes(c: &Client) {
     for path in ["nodes", "nodes/n1", "nodes/n1/status", "nodes/n1/proxy/pods", "clusterroles", "priorityclasses/a"] {
         let (code, _) = c.get(&format!("/api/v1/namespaces/default/{path}")).await;

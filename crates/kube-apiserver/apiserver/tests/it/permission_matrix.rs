@@ -1,5 +1,4 @@
-//! Every role that a cluster begins with, every group of the system's, and a node: against every row of the resource table,
-//! verb by verb.
+//! Checks every built-in role, every system group and a node against every verb of every resource.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +12,7 @@ use crate::harness::Harness;
 const RBAC: &str = "/apis/rbac.authorization.k8s.io/v1";
 const VERBS: [&str; 8] = ["get", "list", "watch", "create", "update", "patch", "delete", "deletecollection"];
 
-/// A namespace that has no roles of its own, and a name that no role has.
+/// A namespace that has no roles of its own, and a name that no role mentions.
 const ELSEWHERE: (&str, &str) = ("elsewhere", "x");
 /// What kubeadm's roles name, and what the node `n` owns.
 const NAMED: [(&str, &str); 4] = [
@@ -44,7 +43,7 @@ fn user(name: &str, group: &str) -> User {
     User { name: name.to_owned(), groups: vec![group.to_owned(), "system:authenticated".to_owned()], ..User::default() }
 }
 
-/// By the documentation of RBAC, and with nothing of the server's.
+/// Evaluates a role as the RBAC documentation describes, without using the server's code.
 fn says(role: &Value, asked: &Attributes) -> bool {
     let resource = format!("{}/{}", asked.resource, asked.subresource);
     let has = |list: &Value, word: &str| {
@@ -127,7 +126,7 @@ async fn each_role_of_a_namespace_grants_what_it_says_and_only_there() {
     }
 }
 
-/// Nothing is changed by it: it is a dry run, in a namespace that is not there.
+/// Returns a request that changes nothing: it is a dry run in a namespace that does not exist.
 fn request(asked: &Attributes) -> (Method, String) {
     let root = if asked.group.is_empty() { "api".to_owned() } else { format!("apis/{}", asked.group) };
     let within = if asked.namespace.is_empty() { "" } else { "namespaces/elsewhere/" };
@@ -171,7 +170,7 @@ async fn with_roles_of_kubeadm() -> Harness {
         let within = object["metadata"]["namespace"].as_str().map(|name| format!("namespaces/{name}/"));
         let kind = object["kind"].as_str().expect("a kind").to_lowercase();
         let path = format!("{RBAC}/{}{kind}s", within.unwrap_or_default());
-        // The server makes its namespaces in its own time.
+        // The server creates its namespaces asynchronously.
         crate::harness::until(&path, async || c.post(&path, &object).await.0 == 201).await;
     }
     h.api.caches.fresh().await.expect("the store");
@@ -197,7 +196,7 @@ fn reach(may: impl Fn(&Attributes) -> bool) -> String {
     Vec::from_iter(reached.iter().map(|(resource, verbs)| format!("{resource}:{}", verbs.join(",")))).join(" ")
 }
 
-/// Of all who have authenticated.
+/// The permissions of all authenticated users.
 const REVIEWS: &str = "selfsubjectaccessreviews:create selfsubjectreviews:create selfsubjectrulesreviews:create";
 const JOINING: &str = "certificatesigningrequests:get,list,watch,create configmaps@kubeadm-config:get nodes:get secrets@kubeadm-certs:get";
 /// Admission limits a node's writes to its own objects. Events are in two API groups.
@@ -233,7 +232,7 @@ async fn groups_and_nodes_reach_what_they_should_and_nothing_else() {
     }
 }
 
-/// One that refuses everything, and cannot be reached, is not asked about itself.
+/// An unreachable webhook that matches everything is not called for its own deletion.
 #[tokio::test]
 async fn a_webhook_locks_nobody_out_of_removing_it() {
     const HOOKS: &str = "/apis/admissionregistration.k8s.io/v1/validatingwebhookconfigurations";

@@ -1,4 +1,4 @@
-//! Requests that are not quite proper, answered as upstream answers them: clients have come to count on it.
+//! Slightly invalid requests get upstream's responses, because clients rely on them.
 
 use http::Method;
 use serde_json::{Value, json};

@@ -139,7 +139,7 @@ async fn node_ports_are_shared_with_upstream_through_its_bitmap() {
     assert_eq!(bitmap().await, "Aw==", "0b0011");
 }
 
-/// What the store tells the second server of that binding comes late.
+/// The store's watch event for the binding reaches the second server late.
 #[tokio::test]
 async fn a_right_that_one_server_has_taken_away_is_gone_at_the_other() {
     const MAPS: &str = "/api/v1/namespaces/default/configmaps";

@@ -1,4 +1,4 @@
-//! Kinds that are defined while the server runs.
+//! CRDs and custom resources.
 
 use std::time::Duration;
 
@@ -47,12 +47,12 @@ pub fn tab(name: &str, spec: Value) -> Value {
     json!({"apiVersion": "stable.example.com/v1", "kind": "CronTab", "metadata": {"name": name}, "spec": spec})
 }
 
-/// Asks again until the answer has this code.
+/// Repeats a GET until the response has this code.
 pub async fn until(client: &Client, path: &str, wanted: u16) -> Value {
     until_that(client, path, |code, _| code == wanted).await
 }
 
-/// Asks again until the answer is as wanted.
+/// Repeats a GET until `wanted` accepts the response.
 pub async fn until_that(client: &Client, path: &str, wanted: impl Fn(u16, &Value) -> bool) -> Value {
     let asked = async {
         loop {
@@ -70,7 +70,7 @@ async fn defined() -> (Harness, Client) {
     let c = h.admin();
     let (code, made) = c.post(DEFINITIONS, &definition()).await;
     assert_eq!((code, &made["status"]["storedVersions"]), (201, &json!(["v1"])), "{made}");
-    // Served first, told to be established after.
+    // The kind is served before the CRD is marked as established.
     let path = format!("{DEFINITIONS}/crontabs.stable.example.com");
     until_that(&c, &path, |_, found| conditions(found).contains(&("Established", "True"))).await;
     (h, c)
@@ -171,7 +171,7 @@ async fn a_definition_goes_after_its_objects() {
     until(&c, &path, 404).await;
     until(&c, TABS, 404).await;
     assert_eq!(c.get("/apis/stable.example.com").await.0, 404);
-    // The watch tells all and ends.
+    // The watch delivers all events and then ends.
     let seen = async {
         let mut seen = Vec::new();
         while let Some(Ok(line)) = lines.next().await {

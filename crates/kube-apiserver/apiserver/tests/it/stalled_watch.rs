@@ -1,4 +1,4 @@
-//! A store that answers questions while its watch brings nothing.
+//! A store that answers requests while its watch is stalled.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -10,11 +10,11 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
 use crate::harness::{config_map, until};
+use crate::lost_responses::behind;
 use crate::separate_stores::etcd;
-use crate::unheard::behind;
 
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";
-/// A watch that is to tell of an object with this name says nothing any more, until it is heard again.
+/// A watch stalls at the event of an object with this name, until the test resumes it.
 const MARK: &str = "unheard-of";
 
 /// Relays an HTTP/2 connection. `keep` gets the header and payload of each frame from the store, and may edit the payload.

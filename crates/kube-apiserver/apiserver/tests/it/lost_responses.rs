@@ -1,4 +1,4 @@
-//! Writes that the store takes, and answers too late.
+//! Writes that the store applies, but answers too late.
 
 use std::time::Duration;
 
@@ -9,10 +9,10 @@ use tokio::net::{TcpListener, TcpStream};
 use crate::harness::Harness;
 
 const MARK: &str = "example.com/unheard";
-/// More than the server's patience.
+/// Longer than the server's deadline for store requests.
 const DELAY: Duration = Duration::from_secs(11);
 
-/// Passes all on, but stands still for a while after the first write that has the mark.
+/// Relays a connection, but pauses after the first write that contains the mark.
 async fn relay(mut server: TcpStream, store: String) -> std::io::Result<()> {
     let (mut store, mut asked, mut answered) = (TcpStream::connect(store).await?, vec![0; 1 << 16], vec![0; 1 << 16]);
     let mut delay = Some(DELAY);
@@ -73,7 +73,7 @@ async fn a_service_keeps_its_address_and_its_port() {
     assert_eq!([make("b", "10.96.0.50", 30_051).await, make("c", "10.96.0.51", 30_050).await], [422; 2]);
 }
 
-/// The pool lets go of a connection 90 s after its last request, as it does here when the client is dropped.
+/// The pool drops a connection 90 s after its last request. Dropping the client has the same effect here.
 #[tokio::test]
 async fn a_client_with_one_old_watch_notices_that_its_server_is_silent() {
     let (h, listener) = (Harness::start().await, TcpListener::bind("127.0.0.1:0").await.expect("a port"));

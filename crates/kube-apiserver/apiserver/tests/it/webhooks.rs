@@ -1,4 +1,4 @@
-//! Admission webhooks, asked over HTTPS.
+//! Admission webhooks, called over HTTPS.
 
 use std::sync::{Arc, LazyLock};
 
@@ -18,21 +18,21 @@ use tokio::task::JoinHandle;
 
 use crate::conversions;
 use crate::harness::{Client, Harness, config_map, deployment, pod};
-use crate::outsider::file;
+use crate::mock_server::file;
 
 const MUTATING: &str = "/apis/admissionregistration.k8s.io/v1/mutatingwebhookconfigurations";
 const VALIDATING: &str = "/apis/admissionregistration.k8s.io/v1/validatingwebhookconfigurations";
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";
 const PODS: &str = "/api/v1/namespaces/default/pods";
 
-/// Between the one test that uses `/held` and its webhook.
+/// Synchronizes the one test that uses `/held` with its webhook.
 static HELD: LazyLock<Barrier> = LazyLock::new(|| Barrier::new(2));
 
 /// The first name that `/first-name` saw. It answers after the barrier.
 static FIRST_NAME: tokio::sync::SetOnce<Value> = tokio::sync::SetOnce::const_new();
 static NAME_TAKEN: LazyLock<Barrier> = LazyLock::new(|| Barrier::new(2));
 
-/// A webhook server whose answers depend on the path, and what it was asked.
+/// A webhook server whose responses depend on the path. It records its requests.
 pub struct Hooks {
     port: u16,
     pub ca: String,
@@ -63,7 +63,7 @@ async fn answer(path: &str, request: &Value) -> Value {
             json!({"allowed": true})
         }
         "/held" => {
-            // Once when it has been asked, and once when it may answer.
+            // Wait once when the request has arrived, and once until it may respond.
             HELD.wait().await;
             HELD.wait().await;
             json!({"allowed": true})
@@ -73,7 +73,7 @@ async fn answer(path: &str, request: &Value) -> Value {
             json!({"allowed": true})
         }
         "/one" => patch(&json!([data("one")])),
-        // Only what the first has done is added to.
+        // These patch only an object that an earlier webhook has changed.
         "/two" if seen("one") => patch(&json!([data("two")])),
         "/again" if seen("two") => patch(&json!([data("again")])),
         "/sidecar" => {
@@ -244,7 +244,7 @@ async fn webhooks_refuse() {
         assert_eq!(crate::metrics::sum(&c, &name, &format!("{own} operation=DELETE {labels}")).await, 1.0, "{name}");
     }
 
-    // Nobody is locked out of the configuration itself.
+    // The webhook cannot block the deletion of its own configuration.
     assert_eq!(c.delete(&format!("{VALIDATING}/deny"), &json!({})).await.0, 200);
     assert_eq!(c.post(MAPS, &config_map("a", json!({}))).await.0, 201);
     assert!(*hooks.connections.lock() <= 2, "connections are kept");

@@ -1,4 +1,4 @@
-//! A server that the API server's flags name, and the files that they name.
+//! A mock HTTPS server for the webhooks and issuers that flags name, and helpers for their files.
 
 use std::sync::Arc;
 
@@ -13,15 +13,15 @@ use pki::{Authority, Leaf};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-/// A file is replaced whole; returns its path.
+/// Replaces a file atomically, and returns its path.
 pub fn file(dir: &TempDir, name: &str, text: &str) -> String {
     let (path, draft) = (dir.path().join(name), dir.path().join("draft"));
     std::fs::write(&draft, text).and_then(|()| std::fs::rename(&draft, &path)).expect("a file");
     path.display().to_string()
 }
 
-/// Ends with the runtime.
-pub struct Outsider {
+/// Stops with the runtime.
+pub struct MockServer {
     pub dir: TempDir,
     pub url: String,
     pub ca: String,
@@ -31,7 +31,7 @@ pub struct Outsider {
     pub last_headers: Arc<Mutex<http::HeaderMap>>,
 }
 
-impl Outsider {
+impl MockServer {
     /// Starts an admission webhook that allows everything.
     pub async fn admission_webhook() -> Self {
         Self::start(|_, _, review| {

@@ -1,4 +1,4 @@
-//! Rights that hold for a part of a request only.
+//! Permissions that cover only a part of a request.
 
 use serde_json::{Value, json};
 
@@ -13,7 +13,7 @@ async fn grant(c: &Client, user: &str, verb: &str, resource: &str, names: &[&str
     grant_by(c, ("ClusterRoleBinding", "clusterrolebindings"), user, verb, resource, names).await;
 }
 
-/// The same by a binding of this kind, at this path.
+/// Like [`grant`], with a binding of this kind at this path.
 async fn grant_by(c: &Client, (kind, path): (&str, &str), user: &str, verb: &str, resource: &str, names: &[&str]) {
     let (group, resource) = resource.split_once('/').expect("a group");
     let rule = json!({"verbs": [verb], "apiGroups": [group], "resources": [resource], "resourceNames": names});
@@ -22,7 +22,7 @@ async fn grant_by(c: &Client, (kind, path): (&str, &str), user: &str, verb: &str
     let name = role["metadata"]["name"].as_str().expect("a name");
     let bindings = format!("{RBAC}/{path}");
     assert_eq!(c.post(&bindings, &binding(kind, name, name, user)).await.0, 201);
-    // A list waits for the caches, by which rights are given.
+    // A list waits for the caches, from which requests are authorized.
     assert_eq!(c.get(&bindings).await.0, 200);
 }
 
@@ -117,7 +117,7 @@ async fn an_agent_acts_as_its_own_node() {
 const IN_DEFAULT: (&str, &str) = ("RoleBinding", "namespaces/default/rolebindings");
 const NOT_HELD: &str = "is attempting to grant RBAC permissions not currently held";
 
-fn almighty(name: &str) -> Value {
+fn all_permissions(name: &str) -> Value {
     json!({"metadata": {"name": name}, "rules": [{"verbs": ["*"], "apiGroups": ["*"], "resources": ["*"]}]})
 }
 
@@ -129,7 +129,7 @@ async fn bind_hands_out_one_role_in_one_namespace() {
         let binding = json!({"metadata": {"name": "b"}, "roleRef": {"kind": kind, "name": role}});
         who.post(&format!("{RBAC}/{path}"), &binding).await
     };
-    check(c.post(&roles, &almighty("cluster-admin")).await, 201, "");
+    check(c.post(&roles, &all_permissions("cluster-admin")).await, 201, "");
     grant(&c, "jane", "create", "rbac.authorization.k8s.io/*", &[]).await;
     check(bind(&jane, IN_DEFAULT.1, "ClusterRole", "cluster-admin").await, 403, NOT_HELD);
     for user in ["jane", "joe"] {
@@ -140,7 +140,7 @@ async fn bind_hands_out_one_role_in_one_namespace() {
     check(bind(&jane, IN_DEFAULT.1, "Role", "cluster-admin").await, 403, NOT_HELD);
     check(bind(&jane, "namespaces/kube-system/rolebindings", "ClusterRole", "cluster-admin").await, 403, NOT_HELD);
     check(bind(&jane, "clusterrolebindings", "ClusterRole", "cluster-admin").await, 403, NOT_HELD);
-    check(jane.post(&roles, &almighty("r")).await, 403, NOT_HELD);
+    check(jane.post(&roles, &all_permissions("r")).await, 403, NOT_HELD);
     check(bind(&h.user("joe", None), IN_DEFAULT.1, "ClusterRole", "cluster-admin").await, 403, "cannot create");
     check(bind(&jane, IN_DEFAULT.1, "ClusterRole", "cluster-admin").await, 201, "");
 }
@@ -154,16 +154,16 @@ async fn escalate_widens_roles_and_binds_none() {
     }
     grant_by(&c, IN_DEFAULT, "jane", "escalate", "rbac.authorization.k8s.io/roles", &["r"]).await;
     // A request to create has no name that a rule could match.
-    check(jane.post(&roles, &almighty("r")).await, 403, NOT_HELD);
+    check(jane.post(&roles, &all_permissions("r")).await, 403, NOT_HELD);
     for (name, code, words) in [("r", 200, ""), ("other", 403, NOT_HELD)] {
         check(jane.post(&roles, &json!({"metadata": {"name": name}})).await, 201, "");
-        check(jane.patch(&format!("{roles}/{name}"), "merge", &almighty(name)).await, code, words);
+        check(jane.patch(&format!("{roles}/{name}"), "merge", &all_permissions(name)).await, code, words);
     }
     grant_by(&c, IN_DEFAULT, "jane", "escalate", "rbac.authorization.k8s.io/*", &[]).await;
-    check(jane.post(&roles, &almighty("new")).await, 201, "");
-    check(jane.put(&format!("{roles}/new"), &almighty("new")).await, 403, "cannot update");
+    check(jane.post(&roles, &all_permissions("new")).await, 201, "");
+    check(jane.put(&format!("{roles}/new"), &all_permissions("new")).await, 403, "cannot update");
     for beyond in ["namespaces/kube-system/roles", "clusterroles"] {
-        check(jane.post(&format!("{RBAC}/{beyond}"), &almighty("new")).await, 403, NOT_HELD);
+        check(jane.post(&format!("{RBAC}/{beyond}"), &all_permissions("new")).await, 403, NOT_HELD);
     }
     let own = binding(IN_DEFAULT.0, "b", "cluster-admin", "jane");
     check(jane.post(&format!("{RBAC}/{}", IN_DEFAULT.1), &own).await, 403, NOT_HELD);

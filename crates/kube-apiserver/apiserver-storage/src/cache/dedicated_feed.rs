@@ -11,7 +11,7 @@ use futures::{StreamExt as _, stream};
 
 use super::feed::{Feed, Phase};
 use super::loader::Loader;
-use super::reconnect::{Backoff, Patience};
+use super::reconnect::{Backoff, IdleTimeout};
 use super::relay::Relay;
 use super::resource_store::Class;
 use super::{Cache, Observer, RawChange};
@@ -23,7 +23,7 @@ use crate::store::{Change, Changes, Error, Store, WatchEnd};
 /// compaction.
 const FRESH_CHECK: Duration = Duration::from_secs(10);
 
-pub(super) struct SideFeed {
+pub(super) struct DedicatedFeed {
     pub class: Class,
     pub cache: Arc<Cache>,
     pub feed: Arc<Feed>,
@@ -37,7 +37,7 @@ pub(super) struct SideFeed {
     user: Option<LeaseUser>,
 }
 
-impl SideFeed {
+impl DedicatedFeed {
     pub fn new(class: Class, cache: Arc<Cache>, feed: Feed, store: &Store) -> Self {
         Self {
             prefix: format!("{}/{}/", store.prefix(), cache.kind.storage_path),
@@ -57,7 +57,7 @@ impl SideFeed {
 
     /// Runs until it is dropped.
     pub async fn run(&self, main: &Store, core: &Feed, observer: &OnceLock<Observer>) -> Infallible {
-        let (mut backoff, mut patience) = (Backoff::default(), Patience::default());
+        let (mut backoff, mut idle_timeout) = (Backoff::default(), IdleTimeout::default());
         let resource = &self.cache.kind.storage_path;
         let mut needs_relist = false;
         loop {
@@ -78,7 +78,7 @@ impl SideFeed {
                 // meanwhile, and its revision does not show that once it has passed the old one.
                 needs_relist = !self.feed.is_relayed();
                 tokio::select! {
-                    Err(end) = Box::pin(self.follow(observer, &mut backoff, &mut patience)) => Err(end),
+                    Err(end) = Box::pin(self.follow(observer, &mut backoff, &mut idle_timeout)) => Err(end),
                     never = self.check_freshness(), if !self.feed.is_relayed() => match never {},
                     () = Box::pin(self.detect_other_copy(main)) => Err(WatchEnd::Behind),
                 }
@@ -178,11 +178,11 @@ impl SideFeed {
         &self,
         observer: &OnceLock<Observer>,
         backoff: &mut Backoff,
-        patience: &mut Patience,
+        idle_timeout: &mut IdleTimeout,
     ) -> Result<Infallible, WatchEnd> {
         let Self { feed, store, .. } = self;
         let mut watch = if feed.is_relayed() { None } else { Some(self.open_watch().await?) };
-        let mut stalled = pin!(feed.stay_stalled(patience.of_watch_from(feed.revision())));
+        let mut stalled = pin!(feed.stay_stalled(idle_timeout.of_watch_from(feed.revision())));
         let mut decryptable = pin!(stream::repeat(()).then(|()| store.next_decryptable()));
         loop {
             tokio::select! {
