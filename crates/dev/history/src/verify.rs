@@ -4,7 +4,7 @@ use crate::explain;
 use crate::history::{History, Writer};
 use crate::index::Index;
 use crate::kv::{Event, KeyValue, Text};
-use crate::operation::{Answer, Request};
+use crate::operation::Request;
 use crate::placed::Placed;
 use crate::state::State;
 use crate::violation::{Kind, Violation};
