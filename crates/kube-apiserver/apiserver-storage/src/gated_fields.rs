@@ -32,11 +32,6 @@ pub struct GatedFields {
 }
 
 impl GatedFields {
-    /// Copies the fields whose gates are off in 1.36 out of an object of a built-in kind.
-    pub fn of(row: &Resource, object: &Value) -> Self {
-        Self::with(Features::DEFAULT, row, object)
-    }
-
     /// Copies the fields whose gates are off out of an object of a built-in kind.
     pub fn with(features: Features, row: &Resource, object: &Value) -> Self {
         let (template, patterns): (_, &[&str]) = match (&*row.group, &*row.kind) {

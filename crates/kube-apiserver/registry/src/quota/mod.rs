@@ -231,7 +231,7 @@ pub fn add(quota: &mut ResourceQuota, added: &Amounts) {
 }
 
 /// Reverts [`add`].
-pub fn give_back(quota: &mut ResourceQuota, added: &Amounts) {
+pub fn refund(quota: &mut ResourceQuota, added: &Amounts) {
     let used = &mut quota.status.get_or_insert_default().used;
     let mut rest = Amounts::of(used.as_ref());
     rest.subtract(added);

@@ -168,7 +168,7 @@ fn what_was_charged_is_given_back() {
     one.set_count("pods", 1);
     add(&mut quota, &one);
     assert_eq!(serde_json::to_value(&quota.status).expect("writes")["used"], json!({"pods": "2"}));
-    give_back(&mut quota, &one);
+    refund(&mut quota, &one);
     assert_eq!(serde_json::to_value(&quota.status).expect("writes")["used"], json!({"pods": "1"}));
 }
 
