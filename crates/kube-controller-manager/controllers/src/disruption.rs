@@ -161,7 +161,7 @@ fn build(
     let allowed = if counts.expected <= 0 { 0 } else { (healthy - counts.desired).max(0) };
     let fields = if allowed > 0 { ["True", "SufficientPods", ""] } else { ["False", "InsufficientPods", ""] };
     PodDisruptionBudgetStatus {
-        conditions: Some(conditions(budget, event_lines, now)),
+        conditions: Some(conditions(budget, fields, now)),
         current_healthy: Some(healthy),
         desired_healthy: Some(counts.desired),
         disrupted_pods: (!disrupted.is_empty()).then_some(disrupted),

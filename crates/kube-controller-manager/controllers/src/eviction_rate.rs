@@ -107,10 +107,10 @@ mod tests {
     const RATES: Rates = Rates { normal: 0.1, secondary: 0.01, unhealthy: 0.55, large: 50 };
 
     #[test]
-    fn the_more_are_silent_the_fewer_are_given_up() {
+    fn the_eviction_rate_falls_as_more_nodes_are_not_ready() {
         let check = |ready, not_ready, expected: f64| {
             let rate = RATES.of(Zone { ready, not_ready });
-            assert!((rate - expected).abs() < f64::EPSILON, "{ready} ready, {silent} silent: {rate}");
+            assert!((rate - expected).abs() < f64::EPSILON, "{ready} ready, {not_ready} not ready: {rate}");
         };
         check(3, 0, 0.1);
         check(1, 2, 0.1);

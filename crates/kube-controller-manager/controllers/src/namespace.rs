@@ -160,10 +160,13 @@ mod tests {
             ),
         ] {
             let written = status(&run(Value::Null, &findings)).expect("written");
-            let problems =
-                written["conditions"].as_array().into_iter().flatten().filter(|written| written["status"] == "True");
+            let problems = written["conditions"]
+                .as_array()
+                .into_iter()
+                .flatten()
+                .filter(|condition| condition["status"] == "True");
             assert_eq!(Vec::from_iter(problems.map(|problem| &problem["reason"])), [reason]);
-            assert_eq!(run(event_lines, &findings).ops, []);
+            assert_eq!(run(written, &findings).ops, []);
         }
         let last = run(Value::Null, &DeletionResult::default());
         assert_eq!(Vec::from_iter(last.ops.iter().map(line)), ["update namespaces/n/finalize"]);

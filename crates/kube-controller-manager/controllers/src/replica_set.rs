@@ -89,6 +89,7 @@ mod tests {
     use crate::replication_controller;
     use crate::testing::{at, event_lines, object, status, writes};
     use crate::testing::{rejected, workload};
+    use jiff::Timestamp;
     use serde_json::{Value, json};
 
     fn set(replicas: i32) -> ReplicaSet {

@@ -34,7 +34,7 @@ pub struct ResultCache {
 
 impl std::fmt::Debug for ResultCache {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Memory").field("classes", &self.classes.0.len()).finish_non_exhaustive()
+        f.debug_struct("ResultCache").field("classes", &self.classes.0.len()).finish_non_exhaustive()
     }
 }
 

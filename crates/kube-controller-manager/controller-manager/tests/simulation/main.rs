@@ -140,7 +140,7 @@ fn all_scenes() {
         Err((seed, what)) => panic!("{}: {what}\nreplay with COXSWAIN_SEED={seed}", Scenario::of(seed).name),
     };
     // Bypasses the test harness's output capture.
-    writeln!(std::io::stderr(), "{count} seeds: {figures:?}").expect("standard error is open");
+    writeln!(std::io::stderr(), "{count} seeds: {counters:?}").expect("standard error is open");
     if count >= SAMPLE {
         let missing: Vec<_> = MUST_HAPPEN.into_iter().filter(|what| !counters.contains_key(*what)).collect();
         assert!(missing.is_empty(), "never happened: {missing:?}");

@@ -149,7 +149,7 @@ impl<'a> HpaSync<'a> {
             last_transition_time: Some(since.unwrap_or_else(|| time(self.now))),
         };
         match conditions.iter_mut().find(|condition| condition.type_ == kind) {
-            Some(condition) => *condition = event_lines,
+            Some(condition) => *condition = new_condition,
             None => conditions.push(new_condition),
         }
     }

@@ -58,12 +58,13 @@ mod tests {
             json!({"metadata": {"annotations": {key: value, "cause": version}}, "spec": spec})
         };
         let sets = ["1", "2", "3"].map(|number| Arc::new(object(with(REVISION, number, number))));
-        let changed = asked(&object(with(ROLLBACK_TO, "0", "new")), &sets).and_then(|op| op.events.success);
+        let changed =
+            requested_rollback(&object(with(ROLLBACK_TO, "0", "new")), &sets).and_then(|op| op.events.success);
         assert!(changed.expect("an event").message.ends_with("revision 3"));
         for (to, version, reason) in
             [("0", "2", ""), ("1", "1", ""), ("3", "3", "TemplateUnchanged"), ("7", "3", "RevisionNotFound")]
         {
-            let op = asked(&object(with(ROLLBACK_TO, to, "3")), &sets).expect("a write");
+            let op = requested_rollback(&object(with(ROLLBACK_TO, to, "3")), &sets).expect("a write");
             let Verb::Update { object, .. } = op.verb else { panic!("an update") };
             assert_eq!(object["spec"]["template"]["metadata"]["labels"]["v"], version);
             assert_eq!(object["metadata"]["annotations"], json!({"cause": version}));

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use api::volumes::{
     BOUND, BY_CONTROLLER, DEFAULT_MARKS, NO_PROVISIONER, OLD_CLASS, SELECTED_NODE, candidates, claim_ref, class_of,
-    is_promised, misfit, selected_node, volume_name,
+    is_promised, mismatch, selected_node, volume_name,
 };
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod};
 use k8s_openapi::api::storage::v1::StorageClass;
@@ -82,7 +82,7 @@ fn bind_named(claim: &PersistentVolumeClaim, volume: Option<&Arc<PersistentVolum
     }
     set_phase(claim, "Pending", plan);
     let going = volume.deleting().then(|| format!("the volume is marked for deletion {:?}", volume.name()));
-    match (claim_ref(volume), going.as_deref().or_else(|| misfit(volume, claim))) {
+    match (claim_ref(volume), going.as_deref().or_else(|| mismatch(volume, claim))) {
         (None, None) => bind(claim, volume, plan),
         (None, Some(why)) => {
             let message = format!("Cannot bind to requested volume {:?}: {why}", volume.name());
@@ -268,9 +268,9 @@ mod tests {
     fn check(claim: &PersistentVolumeClaim, volumes: &[Arc<PersistentVolume>], ops: &[&str], events: &[&str]) {
         let plan = plan(claim, &Observed { volumes, class: None, classes: &[], node: None, users: &[] }, false);
         assert_eq!(plan.ops.iter().map(line).collect::<Vec<_>>(), ops);
-        let said: Vec<String> =
+        let reasons: Vec<String> =
             event_lines(&plan).iter().map(|e| e.split(':').next().unwrap_or_default().to_owned()).collect();
-        assert_eq!(event_lines, events);
+        assert_eq!(reasons, events);
     }
 
     #[test]

@@ -7,6 +7,9 @@ use scheduling::{NodeInfo, PodInfo};
 use serde_json::{Value, json};
 
 use super::*;
+use crate::devices::ClaimWriteResult;
+use crate::extender::nodes::Choice;
+use crate::report::Report;
 use crate::testing::{on, pod};
 
 mod extension_points;

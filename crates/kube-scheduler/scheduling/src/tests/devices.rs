@@ -6,7 +6,7 @@ use api::devices::results;
 use k8s_openapi::api::resource::v1::{AllocationResult, ResourceClaim, ResourceSlice};
 use serde_json::{Value, json};
 
-use crate::devices::{BINDING_TIMEOUT, Step, extended_status, steps, steps_within};
+use crate::devices::{BINDING_TIMEOUT, Step, extended_status, steps};
 use crate::key::Key;
 use crate::node::NodeInfo;
 use crate::plugins::testing::{cluster, scores, verdicts};
@@ -425,7 +425,7 @@ fn the_binding_timeout_is_configurable() {
     let now = "2026-01-01T00:00:30Z".parse().expect("a time");
     for (seconds, is_late) in [(30, true), (31, false)] {
         let timeout = std::time::Duration::from_secs(seconds);
-        let steps = steps_within(&fixture.0.devices, &user("c"), &fixture.0.nodes()[0], 1, timeout, now);
+        let steps = steps(&fixture.0.devices, &user("c"), &fixture.0.nodes()[0], 1, timeout, now);
         assert_eq!(matches!(steps.as_deref(), Ok([Step::Release(_)])), is_late);
     }
 }

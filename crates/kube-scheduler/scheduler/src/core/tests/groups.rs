@@ -1,6 +1,8 @@
 use scheduling::post_filter::Nomination;
 
 use super::*;
+use crate::extender::nodes::FilterRequest;
+use crate::extender::victims::Victims;
 
 fn fixture(nodes: &[&str], min_count: usize) -> Fixture {
     let mut fixture = Fixture::new(nodes);
