@@ -41,18 +41,18 @@ pub async fn run(api: Arc<dyn AggregationContext>, remote: Arc<Remote>) {
     loop {
         services.borrow_and_update();
         slices.borrow_and_update();
-        let check_endpoints = check_endpoints(&*api, &remote);
+        let endpoints = check_endpoints(&*api, &remote);
         // Changes of other Services wake this task too.
-        if last.as_ref() != Some(&check_endpoints) || Instant::now() >= due {
-            let (finding, has_answered) = match &check_endpoints.0 {
+        if last.as_ref() != Some(&endpoints) || Instant::now() >= due {
+            let (finding, has_answered) = match &endpoints.0 {
                 Some(service_failure) => (silent(&remote, service_failure.clone()), false),
                 None => ask(&*api, &remote).await,
             };
-            let pause = if has_answered || check_endpoints.0.is_some() { INTERVAL } else { retry };
+            let pause = if has_answered || endpoints.0.is_some() { INTERVAL } else { retry };
             retry = if has_answered { RETRY } else { (retry * 2).min(INTERVAL) };
             due = Instant::now() + pause;
-            last = Some(check_endpoints);
-            if let Err(error) = with_condition(&*api, &remote, &finding).await {
+            last = Some(endpoints);
+            if let Err(error) = write_condition(&*api, &remote, &finding).await {
                 tracing::warn!(name = remote.name, %error, "failed to update the Available condition of APIService");
                 due = Instant::now() + RETRY;
             }
@@ -225,7 +225,11 @@ async fn get(
     Ok((head.status, body.to_bytes()))
 }
 
-async fn with_condition(api: &dyn AggregationContext, remote: &Remote, finding: &Finding) -> Result<(), api::ApiError> {
+async fn write_condition(
+    api: &dyn AggregationContext,
+    remote: &Remote,
+    finding: &Finding,
+) -> Result<(), api::ApiError> {
     let object = api.cached(PATH).get(&remote.name).map(|entry| entry.value());
     if object.is_none_or(|object| availability::has_condition(&object, finding)) {
         return Ok(());

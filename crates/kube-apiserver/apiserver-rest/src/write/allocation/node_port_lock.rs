@@ -43,8 +43,8 @@ struct Key {
 }
 
 impl Key {
-    async fn write(&self, precondition: u64) -> Result<Written, Error> {
-        self.store.put(&self.name, precondition.into(), self.own.as_bytes(), None).await
+    async fn write(&self, revision: u64) -> Result<Written, Error> {
+        self.store.put(&self.name, revision.into(), self.own.as_bytes(), None).await
     }
 
     async fn take(&self, wanted: &Sender<()>) -> Result<u64, Error> {
