@@ -162,7 +162,7 @@ fn node(shared: &Shared, change: &Change<Watched<Node>>) {
     let (old, new) = states(change);
     let room = new.and_then(|node| node.1.as_ref());
     if old.and_then(|node| node.1.as_ref()) != room {
-        let (reports, name) = (&mut core.snapshot.csi.local_capacity, key(change).1);
+        let (reports, name) = (&mut core.snapshot.csi.local_room, key(change).1);
         reports.remove(&name);
         reports.extend(room.map(|room| (name, room.clone())));
         core.volumes_changed(|_| (), now());

@@ -45,7 +45,7 @@ pub struct Csi {
     pub available: HashMap<Key, i64>,
     /// Each node's room for limited volumes.
     #[serde(default)]
-    pub local_capacity: HashMap<Box<str>, local_volumes::limited::Report>,
+    pub local_room: HashMap<Box<str>, local_volumes::limited::Report>,
 }
 
 impl Csi {

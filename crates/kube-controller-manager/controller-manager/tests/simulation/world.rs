@@ -8,7 +8,7 @@ use std::time::Duration;
 use api::meta;
 use clap::Parser;
 use controller_manager::flags::{Args, Flags};
-use controller_manager::manager::{self, Manager};
+use controller_manager::manager::Manager;
 use daemon::CancellationToken;
 use daemon::health::Health;
 use parking_lot::Mutex;

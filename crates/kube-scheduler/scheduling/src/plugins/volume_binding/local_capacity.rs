@@ -48,7 +48,7 @@ impl<'a> LocalCapacity<'a> {
             let sum: &mut u64 = promised.entry((node, dir)).or_default();
             *sum = sum.saturating_add(bytes);
         }
-        Some(Self { reports: &snapshot.csi.local_capacity, wanted, promised })
+        Some(Self { reports: &snapshot.csi.local_room, wanted, promised })
     }
 
     /// `is_new` is false for a PVC that gets an existing PV on this node.
@@ -86,7 +86,7 @@ mod tests {
         let mut snapshot = cluster(["a", "b", "c"].map(|name| node(name, json!({}))), []);
         for (node, gib) in [("a", 3u64), ("b", 5)] {
             let report = from_value(json!({"directories": {"/v": gib << 30}})).expect("a report");
-            snapshot.csi.local_capacity.insert(node.into(), report);
+            snapshot.csi.local_room.insert(node.into(), report);
         }
         let class = json!({"provisioner": limited::PROVISIONER, "volumeBindingMode": "WaitForFirstConsumer",
             "parameters": {"path": "/v"}});
