@@ -164,8 +164,8 @@ async fn a_deleted_target_has_an_undo_for_the_same_cluster() {
 
 #[tokio::test]
 async fn a_forbidden_namespace_is_not_missing() {
-    assert!(why::missing_namespace(&Server(|_| (404, Value::Null)), "n").await.is_some());
-    assert!(why::missing_namespace(&Server(|_| (403, Value::Null)), "n").await.is_none());
+    assert!(crate::why::missing_namespace(&Server(|_| (404, Value::Null)), "n").await.is_some());
+    assert!(crate::why::missing_namespace(&Server(|_| (403, Value::Null)), "n").await.is_none());
 }
 
 #[tokio::test]

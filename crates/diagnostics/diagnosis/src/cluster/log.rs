@@ -14,7 +14,6 @@ const MIN_REPEATS: usize = 3;
 
 /// The kind of failure that a line describes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[expect(missing_docs, reason = "`FAILURES` defines each")]
 pub enum Failure {
     Forbidden,
     PortInUse,
@@ -109,7 +108,6 @@ const CLIENT_ERRORS: [&str; 3] = ["code 404", "directory index", "directory), cl
 
 /// The log level of a line, or the one that its words suggest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[expect(missing_docs, reason = "these are the usual log levels")]
 pub enum Severity {
     Warning,
     Error,

@@ -1,7 +1,5 @@
 //! The built-in and Gateway API kinds that checks read.
 
-#![expect(missing_docs, reason = "each constant is named after its kind")]
-
 use super::Kind;
 
 const fn v1(group: &'static str, kind: &'static str, plural: &'static str) -> Kind<'static> {
