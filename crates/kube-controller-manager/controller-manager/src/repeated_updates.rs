@@ -66,7 +66,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn only_the_same_update_of_what_it_has_left_is_left_out() {
+    async fn only_a_repeated_update_of_its_own_result_is_suppressed() {
         for (version, changes, expected) in [
             (2, json!({}), 0),
             (3, json!({}), 1),

@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_owner_is_absent_by_the_code_of_the_answer_and_not_by_its_words() {
+    async fn an_owner_is_absent_by_status_code_and_not_by_message() {
         let service = tower::service_fn(|request: http::Request<Body>| {
             let failure = |code: u16| (code, json!({"kind": "Status", "code": code, "message": "webhook not found"}));
             let (code, body) = match request.uri().path() {

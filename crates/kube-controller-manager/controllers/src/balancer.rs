@@ -295,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_service_asks_for() {
+    fn a_service_can_request_an_address() {
         let reserved = || Reserved::new();
         check(&[service("a", json!({"loadBalancerIP": "10.0.0.2"}), &[])], &mut reserved(), Some(&["10.0.0.2"]));
         for asked in ["10.0.0.9", "here"] {
@@ -342,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn who_answers_for_local_traffic_has_an_endpoint() {
+    fn the_announcing_node_for_local_traffic_has_an_endpoint() {
         let nodes = ["a", "b", "c"].map(|name| node(name, "True", json!({})));
         let of = service("s", json!({"externalTrafficPolicy": "Local"}), &[]);
         let endpoint = |node: &str, ready: bool| json!({"addresses": ["10.1.1.1"], "nodeName": node, "conditions": {"ready": ready}});
@@ -375,7 +375,7 @@ mod tests {
     }
 
     #[test]
-    fn who_answers_can_carry_the_traffic() {
+    fn the_announcing_node_can_carry_the_traffic() {
         let (of, nodes) = (service("s", json!({}), &[]), [node("a", "True", json!({}))]);
         assert_eq!(announcing_node(&of, &"fd00::1".parse().expect("an address"), &nodes, &[]), None);
         let conditions = ["Ready", "NetworkUnavailable"].map(|kind| json!({"type": kind, "status": "True"}));

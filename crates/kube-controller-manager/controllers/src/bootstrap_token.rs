@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_expired_goes() {
+    fn expired_tokens_are_deleted() {
         let check = |expiration: &str, deleted: bool, after: Option<u64>| {
             let plan = clean(&token("abcdef", &[("expiration", expiration)]), at(100));
             let lines: Vec<_> = plan.ops.iter().map(line).collect();

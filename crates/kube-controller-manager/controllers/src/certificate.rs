@@ -299,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_done_goes() {
+    fn finished_csrs_are_deleted() {
         let check = |conditions: Value, hours: i64, goes: bool| {
             let plan = clean(&request("x", "", conditions), at(hours * 3600));
             assert_eq!(plan.ops.iter().map(line).any(|op| op == "delete certificatesigningrequests/r"), goes);

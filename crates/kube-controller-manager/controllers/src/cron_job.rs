@@ -405,7 +405,7 @@ mod tests {
     }
 
     #[test]
-    fn nonsense_is_said() {
+    fn an_invalid_schedule_or_time_zone_emits_an_event() {
         let plan = run(json!({"schedule": "x"}), &[], "2026-01-01T00:10:00Z");
         assert!(event_lines(&plan)[0].starts_with("UnparseableSchedule: unparseable schedule: \"x\" : "));
         let plan = run(json!({"timeZone": "Mars"}), &[], "2026-01-01T00:10:00Z");
@@ -434,7 +434,7 @@ mod tests {
     }
 
     #[test]
-    fn a_period_does_not_begin_anew_with_a_look() {
+    fn a_sync_does_not_restart_an_interval_schedule() {
         for now in ["2026-01-01T01:04:00Z", "2026-01-01T02:04:00Z"] {
             let plan = run(json!({"schedule": "@every 1h"}), &[], now);
             assert_eq!(plan.requeue_after.map(|after| after.as_secs()), Some(60));

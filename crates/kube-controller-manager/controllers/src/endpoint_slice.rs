@@ -517,7 +517,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_says_when_that_happened_which_it_is_for() {
+    fn a_write_records_its_trigger_time() {
         let mut service = service(json!({}));
         service.metadata.creation_timestamp = Some(crate::meta::time(crate::testing::at(60)));
         let mut slices = Vec::new();

@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_mirrored() {
+    fn only_eligible_endpoints_are_mirrored() {
         let check = |metadata: Value, selector: Value, expected: bool| {
             let plan = run(&endpoints(metadata.clone(), both()), &service(selector.clone()), &[]);
             assert_eq!(!plan.ops.is_empty(), expected, "{metadata} {selector}");

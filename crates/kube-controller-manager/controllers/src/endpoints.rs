@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn too_many_are_cut_off_and_said() {
+    fn excess_addresses_are_truncated_and_annotated() {
         let pods: Vec<Arc<Pod>> =
             (0..1001).map(|n| pod(&format!("p{n}"), &format!("10.0.{}.{}", n / 256, n % 256), true)).collect();
         let service = service();
@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_says_when_that_happened_which_it_is_for() {
+    fn a_write_records_its_trigger_time() {
         let mut service = service();
         service.metadata.creation_timestamp = Some(crate::meta::time(crate::testing::at(60)));
         let mut current: Option<Endpoints> = None;

@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_to_fall_silent_waits_for_the_others() {
+    fn the_first_eviction_in_a_zone_is_delayed() {
         let mut limiter = EvictionLimiter::new(Duration::from_secs(8));
         let later = |seconds| EvictionPermit::Later(Some(Duration::from_secs(seconds)));
         assert_eq!(limiter.take("a", "n1", 0.1, at(0)), later(10));

@@ -358,7 +358,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_deleted_owner_leaves_goes_if_it_is_still_as_it_was_seen() {
+    fn dependents_of_a_deleted_owner_are_deleted_if_unchanged() {
         let mut graph = Graph::default();
         let owners = json!([{"apiVersion": "v1", "kind": "X", "name": "o", "uid": "o"}]);
         let (own, foreign) = (node("d", Some("ns"), owners.clone()), node("c", None, owners));

@@ -209,7 +209,7 @@ mod tests {
     use crate::testing::object;
 
     #[test]
-    fn what_there_is_is_counted() {
+    fn existing_objects_are_counted() {
         let node = |ready: &str| json!({"spec": {"podCIDR": "10.0.1.0/24"}, "status": {"conditions": [{"type": "Ready", "status": ready}]}});
         let slice = json!({"metadata": {"labels": {MANAGED_BY: SLICED}}, "addressType": "IPv4", "endpoints": [{"addresses": []}]});
         let observed = Observed {

@@ -141,7 +141,7 @@ mod tests {
     use crate::testing::{at, line, object, status};
 
     #[test]
-    fn what_remains_is_said_once_and_nothing_lets_it_go() {
+    fn remaining_content_is_reported_once_and_an_empty_namespace_is_finalized() {
         let run = |status: Value, findings: &DeletionResult| {
             let namespace = json!({"metadata": {"name": "n"}, "spec": {"finalizers": [FINALIZER]}, "status": status});
             plan(&object(namespace), findings, at(0))
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_others_hold_first_says_that_it_is_empty() {
+    fn a_namespace_with_other_finalizers_first_reports_that_it_is_empty() {
         for mut held in [
             json!({"metadata": {"name": "n", "finalizers": ["x.io/f"]}, "spec": {"finalizers": [FINALIZER]}}),
             json!({"metadata": {"name": "n"}, "spec": {"finalizers": [FINALIZER, "x.io/f"]}}),

@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn an_exhausted_pool_is_said_aloud() {
+    fn an_exhausted_pool_emits_an_event() {
         let mut reserved = Reserved::new();
         let full: Vec<Arc<Node>> = std::iter::once(node("new", None))
             .chain((0..3).map(|n| node(&format!("n{n}"), Some(&format!("10.244.{n}.0/24")))))

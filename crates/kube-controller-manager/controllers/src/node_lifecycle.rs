@@ -325,7 +325,7 @@ mod tests {
     }
 
     #[test]
-    fn a_silent_node_is_marked_and_its_pods_with_it() {
+    fn an_unreachable_node_and_its_pods_are_marked() {
         check(&node("True", json!([])), 990, EvictionPermit::Now, &[]);
         check(&node("True", json!([])), 950, EvictionPermit::Now, &["update nodes/n/status", "patch pods/p/status"]);
     }
@@ -372,7 +372,7 @@ mod tests {
     }
 
     #[test]
-    fn an_excluded_node_says_nothing_of_its_zone() {
+    fn an_excluded_node_does_not_count_for_its_zone() {
         let count = |nodes: &[(&str, &str)]| {
             let labelled = |(ready, label): &(&str, &str)| {
                 let mut node = node(ready, json!([]));

@@ -109,7 +109,7 @@ mod tests {
     use crate::testing::{at, line, object};
 
     #[test]
-    fn who_is_cleared_away() {
+    fn which_pods_are_collected() {
         // A node that is `late` has not been missing for long.
         let node = |name: &str| match name {
             "well" => Some(Arc::default()),

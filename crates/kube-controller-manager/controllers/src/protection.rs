@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn a_class_of_attributes_is_held_by_whoever_names_it() {
+    fn a_referenced_attributes_class_is_protected() {
         let class: VolumeAttributesClass =
             object(json!({"metadata": going("kubernetes.io/vac-protection"), "driverName": "d"}));
         let freed = ["update volumeattributesclasses/x"];

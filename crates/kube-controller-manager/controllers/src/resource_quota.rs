@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn what_there_is_is_counted() {
+    fn existing_objects_are_counted() {
         check(
             json!({"hard": {"pods": "5", "count/pods": "5", "requests.cpu": "2", "services.nodeports": "1", "secrets": "9"}}),
             json!({"pods": "4"}),
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_known_stays() {
+    fn unknown_usage_keeps_its_recorded_value() {
         let spec = || json!({"hard": {"count/widgets.example.com": "5"}});
         check(spec(), json!({"count/widgets.example.com": "2"}), json!({"count/widgets.example.com": "2"}));
         check(spec(), json!({}), json!({}));

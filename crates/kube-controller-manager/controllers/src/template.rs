@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_selector_says_something() {
+    fn an_empty_selector_is_significant() {
         let spread = |constraint: Value| json!({"topologySpreadConstraints": [constraint]});
         check(spread(json!({"labelSelector": {}})), spread(json!({})), false);
     }

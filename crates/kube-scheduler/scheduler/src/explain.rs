@@ -141,7 +141,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn groups_and_extenders_are_told_of() {
+    fn groups_and_extenders_are_mentioned() {
         let mut config = Config::load(None, Features::DEFAULT).expect("the defaults");
         let said = json!({"type": "PodScheduled", "status": "False", "message": "no"});
         let mut pod = PodInfo::new(&from_value(json!({"status": {"conditions": [said]}})).expect("a pod"));

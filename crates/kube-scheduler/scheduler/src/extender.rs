@@ -383,7 +383,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_refusal_is_told_by_its_code() {
+    async fn a_refusal_is_recognized_by_its_code() {
         let refuse = |_| async { http::Response::builder().status(500).body(kube::client::Body::from(b"{}".to_vec())) };
         let config = ExtenderConfig { url_prefix: "http://e/".into(), ..ExtenderConfig::default() };
         let answer = post(&config, &Client::new(tower::service_fn(refuse), "default"), "filter", &json!({})).await;

@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn the_same_is_not_said_twice() {
+    fn an_unchanged_condition_is_not_patched() {
         let now: Timestamp = "2026-01-01T00:00:00Z".parse().expect("a time");
         let patch = waiting_patch(&report(PodInfo::default(), Nomination::Keep), now).expect("something new");
         assert_eq!(patch["conditions"][0]["lastTransitionTime"], "2026-01-01T00:00:00Z");

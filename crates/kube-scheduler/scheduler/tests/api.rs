@@ -212,7 +212,7 @@ const PODS: &str = "/api/v1/namespaces/default/pods";
 const EVENTS: &str = "POST /api/v1/namespaces/default/events";
 
 #[tokio::test]
-async fn a_pod_is_bound_and_told_so() {
+async fn a_pod_is_bound_and_gets_an_event() {
     let api = Api::default();
     api.put("nodes", node("node-1", "1"));
     let running = start(&api).await;
@@ -227,7 +227,7 @@ async fn a_pod_is_bound_and_told_so() {
 }
 
 #[tokio::test]
-async fn a_pod_that_fits_nowhere_is_told_why_and_bound_when_it_fits() {
+async fn an_unschedulable_pod_gets_a_reason_and_is_bound_when_it_fits() {
     let api = Api::default();
     api.put("nodes", node("small", "50m"));
     api.put("pods", pod("x", "100m", 0));
@@ -326,7 +326,7 @@ fn asks(url: &str) -> ExtenderConfig {
 }
 
 #[tokio::test]
-async fn an_extender_has_a_say() {
+async fn an_extender_affects_the_decision() {
     let api = Api::default();
     ["a", "b", "c"].iter().for_each(|name| api.put("nodes", node(name, "1")));
     let scores = json!([{"Host": "a", "Score": 1}, {"Host": "b", "Score": 9}, {"Host": "c", "Score": 10}]);
@@ -383,7 +383,7 @@ async fn a_single_node_is_not_prioritized() {
 }
 
 #[tokio::test]
-async fn a_failed_binding_is_told_in_the_binders_words_and_ends_the_nomination() {
+async fn a_failed_binding_reports_the_binders_error_and_clears_the_nomination() {
     let api = Api::default();
     api.put("nodes", node("n", "1"));
     let config = json!({"urlPrefix": extender(json!({"bind": {"Error": "busy"}})).await, "bindVerb": "bind"});

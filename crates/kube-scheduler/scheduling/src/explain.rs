@@ -202,7 +202,7 @@ mod tests {
     use crate::testing::{node, pod, sized};
 
     #[test]
-    fn every_objection_is_told() {
+    fn every_rejection_is_reported() {
         let full = json!({"spec": {"unschedulable": true}, "status": {"allocatable": {"cpu": "1", "memory": "1Gi", "pods": "110"}}});
         let snapshot =
             cluster([node("a", full), node("b", json!({})), node("c", json!({}))], [("b", sized("x", 1000, 0))]);
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn preemption_is_told_node_by_node() {
+    fn preemption_is_explained_per_node() {
         let pods = [("a", sized("mid", 3500, 3)), ("b", sized("low", 3500, 1)), ("c", sized("high", 3500, 9))];
         let mut snapshot = cluster(["a", "b", "c"].map(|name| node(name, json!({}))), pods);
         let mut pod = sized("p", 2000, 5);
@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn what_holds_a_pod_back_everywhere() {
+    fn reasons_that_apply_to_all_nodes() {
         let gated = pod("p", json!({"spec": {"schedulingGates": [{"name": "later"}]}}));
         let explained = explain(&Profile::default(), &cluster([node("a", json!({}))], []), &gated, None);
         assert_eq!(explained.anywhere[0].0, "SchedulingGates");

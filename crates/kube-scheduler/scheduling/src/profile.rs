@@ -267,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn a_point_has_the_last_word() {
+    fn an_extension_point_overrides_multi_point() {
         let mut config = ProfileConfig::default();
         config.multi_point.enabled = vec![("NodeAffinity".into(), Some(5))];
         assert_eq!(filters(&config), filters(&ProfileConfig::default()));

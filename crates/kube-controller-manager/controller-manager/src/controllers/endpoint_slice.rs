@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stamp_on_a_slice_wakes_nobody() {
+    fn a_metadata_change_on_a_slice_does_not_queue_its_service() {
         let mut old = EndpointSlice::default();
         old.metadata.labels =
             Some([(MANAGED_BY.into(), CONTROLLER.into()), (SERVICE_NAME.into(), "web".into())].into());

@@ -111,7 +111,7 @@ fn guards_look_at_what_is_there() {
 }
 
 #[tokio::test]
-async fn a_refusal_aside_spares_only_its_own_object_and_what_needs_it() {
+async fn a_refused_independent_write_skips_only_its_object_and_dependents() {
     let (executor, log) = executor(1, 403);
     let target = |name: &str| Target { kind: controllers::Kind::of::<Pod>(), namespace: None, name: name.into() };
     let patch = |name| Op::patch(target(name), controllers::plan::PatchType::Merge, json!({}));
@@ -211,7 +211,7 @@ async fn a_plan_may_go_on_after_a_denial_and_yet_end_with_a_conflict() {
 }
 
 #[test]
-fn a_refusal_is_judged_by_code_and_causes_whatever_its_words() {
+fn a_refusal_is_classified_by_code_and_causes_and_not_by_message() {
     let judged = |status: Value| {
         let status: kube::core::Status = serde_json::from_value(status).expect("a Status");
         let Err(error) = refused(&Op::create(&Pod::default()), String::new(), &status) else { panic!("it is refused") };

@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn who_says_nothing_makes_it_less_extreme() {
+    fn missing_metrics_dampen_scaling() {
         // Usage is three times the target, but only one of the two pods has metrics.
         check(2, &[share(Some(3.0), true), share(None, true)], 3);
         check(2, &[share(Some(1.5), true), share(None, true)], 2);

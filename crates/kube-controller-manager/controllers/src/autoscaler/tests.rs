@@ -140,7 +140,7 @@ fn metrics_that_others_serve() {
 }
 
 #[test]
-fn a_metric_that_nobody_serves_is_said() {
+fn an_unserved_metric_is_reported() {
     let custom = CustomMetrics::from([(0, Err("the server could not find the requested resource".to_owned()))]);
     let metric = json!({"type": "External", "external": {"target": {"type": "Value", "value": "5"}, "metric": {"name": "depth"}}});
     let blind = run_with(json!({"metrics": [metric]}), 2, Ok(Usage::new()), &custom);
@@ -165,7 +165,7 @@ fn a_pod_requests_what_all_that_keeps_running_does() {
 }
 
 #[test]
-fn what_keeps_it_from_scaling_is_said() {
+fn the_reason_for_not_scaling_is_reported() {
     let busy = |change| run_changed(json!({}), 2, Ok(usage(&[0.1, 0.1])), &CustomMetrics::new(), change);
     let refused = busy(|observed| observed.update_error = Some("denied"));
     assert_eq!((refused.replicas, &condition(&refused, "AbleToScale")["reason"]), (None, &json!("FailedUpdateScale")));
@@ -175,7 +175,7 @@ fn what_keeps_it_from_scaling_is_said() {
 }
 
 #[test]
-fn a_metric_that_fails_keeps_its_place_and_is_told() {
+fn a_failed_metric_keeps_its_position_and_is_reported() {
     let target = json!({"type": "Utilization", "averageUtilization": 50});
     let metrics = json!([
         {"type": "ContainerResource", "containerResource": {"name": "cpu", "container": "none", "target": target}},
@@ -209,7 +209,7 @@ fn external(name: &str, average: &str) -> Value {
 }
 
 #[test]
-fn what_others_serve_is_whole_thousandths() {
+fn custom_metrics_are_whole_milli_values() {
     let custom = CustomMetrics::from([(0, Ok(Values::One(2100)))]);
     let decision = run_with(json!({"metrics": [external("q", "300m")]}), 9, Ok(Usage::new()), &custom);
     assert_eq!(decision.replicas, Some(7));
@@ -264,7 +264,7 @@ fn of_metrics_that_agree_the_first_is_named() {
 }
 
 #[test]
-fn what_was_not_worked_out_is_not_shown() {
+fn metrics_that_were_not_computed_are_not_in_the_status() {
     let off = run(json!({}), 0, Ok(Usage::new()));
     assert!(status(&off.plan).expect("a status")["currentMetrics"].is_null());
     let confused =

@@ -52,7 +52,7 @@ mod tests {
     use crate::testing::object;
 
     #[test]
-    fn the_annotation_goes_whatever_comes_of_it() {
+    fn the_rollback_annotation_is_always_removed() {
         let with = |key: &str, value: &str, version: &str| {
             let spec = json!({"selector": {}, "template": {"metadata": {"labels": {"v": version}}}});
             json!({"metadata": {"annotations": {key: value, "cause": version}}, "spec": spec})

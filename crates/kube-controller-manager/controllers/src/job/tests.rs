@@ -195,7 +195,7 @@ fn a_long_name_gives_way_to_the_index() {
 }
 
 #[test]
-fn a_pod_is_released_when_its_very_job_has_gone() {
+fn a_pod_is_released_when_its_job_uid_is_gone() {
     let is_released = |owner: Option<&str>, known: Option<Job>| {
         let mut pod = (*pod("a", "Running", true)).clone();
         let owners = |uid| {

@@ -124,7 +124,7 @@ mod tests {
     use crate::testing::{event_lines, line, object};
 
     #[test]
-    fn who_makes_a_volume() {
+    fn the_class_selects_the_provisioner() {
         let claim: PersistentVolumeClaim = object(json!({"metadata": {"name": "x", "namespace": "ns", "uid": "u"},
             "spec": {"resources": {"requests": {"storage": "1Gi"}}}}));
         let check = |provisioner: &str, node: Option<&Node>, ops: &[&str], event: &str| {
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn a_claim_that_has_asked_already_says_whom_it_waits_for() {
+    fn a_waiting_claim_names_its_provisioner() {
         let annotations = BTreeMap::from(PROVISIONER_ANNOTATIONS.map(|name| (name, "example.com/p")));
         let mut made = Plan::default();
         request_external(&object(json!({"metadata": {"annotations": annotations}})), "example.com/p", &mut made);

@@ -159,7 +159,7 @@ fn a_pod_that_was_bound_counts_until_it_is_deleted() {
 }
 
 #[test]
-fn what_happens_wakes_only_whom_it_can_help() {
+fn an_event_requeues_only_pods_that_it_can_help() {
     let mut fixture = Fixture::new(&[]);
     fixture.pod(&pod("a", 600, 0));
     assert_eq!(fixture.report().message, "no nodes available to schedule pods");
@@ -344,7 +344,7 @@ fn a_pod_whose_devices_cannot_be_written_gives_its_room_back() {
 }
 
 #[test]
-fn a_pod_that_is_told_to_go_while_it_is_being_bound_is_not_tried_again() {
+fn a_pod_deleted_during_binding_is_not_retried() {
     let mut fixture = Fixture::new(&["n"]);
     fixture.pod(&pod("a", 600, 0));
     let binding = fixture.binding();

@@ -135,7 +135,7 @@ fn a_device_is_given_once_and_again_when_it_is_back() {
 }
 
 #[test]
-fn what_is_wrong_with_a_claim_is_said() {
+fn an_invalid_claim_is_reported() {
     let mut fixture = Fixture::new(json!([gpu("x", 0)]));
     fixture.check(only(json!({"deviceClassName": "tpu"})), "request r: device class tpu does not exist");
     let failed = "request r: selector #0: CEL runtime error: no such key: model";
@@ -249,7 +249,7 @@ fn an_allocation_reaches_as_far_as_its_devices() {
 }
 
 #[test]
-fn a_search_without_end_is_given_up() {
+fn an_endless_search_is_aborted() {
     let mut fixture = Fixture::new((0..31).map(|n| gpu(&format!("x{n}"), 0)).collect());
     let halves = json!({"requests": [ask("r", json!({"count": 16})), ask("s", json!({"count": 16}))]});
     fixture.check(halves, "timed out trying to allocate devices");
@@ -333,7 +333,7 @@ fn a_pod_lets_go_of_a_claim_that_is_deleted() {
 }
 
 #[test]
-fn a_record_knows_who_has_which() {
+fn a_record_includes_device_allocations() {
     let mut fixture = Fixture::new(json!([gpu("x", 0)]));
     fixture.claim("mine", only(json!({})), Value::Null);
     assert!(crate::record::tests::replayed(&fixture.0, &user("mine")).contains("goes to a"));

@@ -282,7 +282,7 @@ fn a_failed_detachment_does_not_hold_up_the_list() {
 }
 
 #[test]
-fn a_twin_that_nobody_uses_has_no_say() {
+fn an_unused_pv_with_the_same_handle_is_ignored() {
     let twin = World { mode: "ReadOnlyMany", ..world(&[], json!({})) }.volume("twin").expect("there");
     let once = world(&["a", "b"], json!({}));
     let users = [once.pods_on("a"), once.pods_on("b")].concat();

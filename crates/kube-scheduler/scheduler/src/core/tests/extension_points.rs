@@ -113,7 +113,7 @@ async fn a_pod_passes_the_points_in_their_order() {
 }
 
 #[test]
-fn what_is_reserved_in_vain_is_given_back() {
+fn a_failed_reservation_is_unreserved() {
     let mut fixture = fixture();
     for (name, expected) in [
         ("fails", r#"running Reserve plugin "Own": out of stock"#),

@@ -347,7 +347,7 @@ fn a_member_that_has_gone_counts_with_those_it_was_seated_with_but_not_with_its_
 }
 
 #[test]
-fn a_group_is_told_when_enough_are_bound_and_until_it_has_heard() {
+fn the_group_status_is_written_at_quorum_and_retried() {
     let mut fixture = fixture(&["a", "b"], 2);
     ["x", "y"].iter().for_each(|name| fixture.pod(&member(name, 600)));
     for binding in grouping(&mut fixture).0 {

@@ -75,7 +75,7 @@ fn a_node_that_the_provisioner_gives_back_is_chosen_anew() {
 }
 
 #[test]
-fn a_volume_that_does_not_come_is_told_of() {
+fn a_volume_that_is_not_provisioned_is_reported() {
     let mut fixture = fixture();
     replica(&mut fixture, "x");
     let node = selected_node(&mut fixture);
@@ -144,7 +144,7 @@ fn a_pod_whose_claim_is_gone_or_cannot_be_written_lets_go() {
 }
 
 #[test]
-fn a_hold_ends_with_its_node() {
+fn a_reservation_ends_when_its_node_is_deleted() {
     let mut fixture = fixture();
     replica(&mut fixture, "x");
     let node = selected_node(&mut fixture);
