@@ -284,7 +284,7 @@ async fn watch_store(api: Arc<Api>, started: Arc<Checks>) {
         || async { api.store.probe(timeout).await.err().inspect(|_| api.caches.clear_stall()).map(|e| e.to_string()) };
     tokio::select! {
         () = api.stop.cancelled() => {}
-        never = ask(probe, &started.store) => match never {},
+        never = probe_forever(probe, &started.store) => match never {},
         never = keep_fresh(&api.caches) => match never {},
     }
 }
@@ -307,7 +307,7 @@ async fn free_patterns() {
 }
 
 /// Probes the store, at short intervals while it is down, so that its start or recovery is noticed at once.
-async fn ask<F>(probe: impl Fn() -> F, known: &Mutex<Option<String>>) -> Infallible
+async fn probe_forever<F>(probe: impl Fn() -> F, known: &Mutex<Option<String>>) -> Infallible
 where
     F: Future<Output = Option<String>>,
 {
@@ -341,7 +341,7 @@ mod tests {
             }
         };
         tokio::select! {
-            never = ask(probe, &known) => match never {},
+            never = probe_forever(probe, &known) => match never {},
             () = seen => {}
         }
         assert!(begun.elapsed() < STORE_CHECK, "{:?}", begun.elapsed());

@@ -129,16 +129,16 @@ impl Startup {
         // `ready` is polled last, after every controller has started.
         tokio::join!(
             biased;
-            crd::keep(api.clone(), served, stop.clone()),
-            flow_control::keep(&*api, &api.flow, stop.clone()),
-            aggregation::keep(api.clone(), stop.clone()),
-            authentication::keep(&*api, &api.config.client_ca, api.config.front_proxies.as_ref(), stop.clone()),
-            control_plane::keep(&*api, api.leaving.clone()),
-            identity_lease::keep(&*api, stop.clone()),
-            legacy_tokens::keep(&*api),
+            crd::run(api.clone(), served, stop.clone()),
+            flow_control::run(&*api, &api.flow, stop.clone()),
+            aggregation::run(api.clone(), stop.clone()),
+            authentication::run(&*api, &api.config.client_ca, api.config.front_proxies.as_ref(), stop.clone()),
+            control_plane::run(&*api, api.leaving.clone()),
+            identity_lease::run(&*api, stop.clone()),
+            legacy_tokens::run(&*api),
             stop.run_until_cancelled(api.config.peers.run(&*api, api.peers.as_ref(), api.advertised())),
             control_plane::repair_addresses(&*api, stop.clone()),
-            control_plane::keep_node_ports(&*api, stop.clone()),
+            control_plane::repair_node_ports(&*api, stop.clone()),
             stop.run_until_cancelled(ready),
         );
     }

@@ -18,7 +18,7 @@ const NAME: &str = "extension-apiserver-authentication";
 const RETRY: Duration = Duration::from_secs(1);
 
 /// Reconciles the ConfigMap when the CAs change or it is deleted.
-pub async fn keep(api: &dyn WriteContext, client_ca: &Path, rules: Option<&Rules>, stop: CancellationToken) {
+pub async fn run(api: &dyn WriteContext, client_ca: &Path, rules: Option<&Rules>, stop: CancellationToken) {
     let (maps, key) = (api.cached("configmaps"), format!("{NAMESPACE}/{NAME}"));
     let files = [Some(client_ca), rules.map(|rules| rules.ca.as_path())];
     let mut files = Watch::new(files.into_iter().flatten())

@@ -61,7 +61,7 @@ pub trait AggregationContext: WriteContext {
 }
 
 /// Runs until stopped.
-pub async fn keep(api: Arc<dyn AggregationContext>, stop: CancellationToken) {
+pub async fn run(api: Arc<dyn AggregationContext>, stop: CancellationToken) {
     let (mut services, mut definitions) = (api.cached(PATH).subscribe(), api.cached(crd::PATH).subscribe());
     let builtin = local::of_builtin(&api.builtin().table.group_versions());
     let mut keeper = Controller {

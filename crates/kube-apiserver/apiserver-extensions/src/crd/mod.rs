@@ -50,7 +50,7 @@ pub trait CrdContext: WriteContext {
 }
 
 /// Runs until stopped. Signals `served` once all CRDs that existed at the start are served.
-pub async fn keep(api: Arc<dyn CrdContext>, served: oneshot::Sender<()>, stop: CancellationToken) {
+pub async fn run(api: Arc<dyn CrdContext>, served: oneshot::Sender<()>, stop: CancellationToken) {
     let mut changed = api.cached(PATH).subscribe();
     let mut keeper = Controller {
         api,

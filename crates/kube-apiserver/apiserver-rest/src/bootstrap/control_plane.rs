@@ -137,12 +137,12 @@ pub async fn repair_addresses(api: &dyn ControlPlaneContext, stop: CancellationT
 }
 
 /// Repairs the node port bitmap that upstream's API servers use, if the store has one, until `stop` is cancelled.
-pub async fn keep_node_ports(api: &dyn ControlPlaneContext, stop: CancellationToken) {
+pub async fn repair_node_ports(api: &dyn ControlPlaneContext, stop: CancellationToken) {
     stop.run_until_cancelled(shared_ports::repair(api)).await;
 }
 
 /// Reconciles the `kubernetes` Service and its endpoints, and recreates the bootstrap objects if they are deleted.
-pub async fn keep(api: &dyn ControlPlaneContext, stop: CancellationToken) {
+pub async fn run(api: &dyn ControlPlaneContext, stop: CancellationToken) {
     let kept = async {
         loop {
             tokio::time::sleep(INTERVAL).await;

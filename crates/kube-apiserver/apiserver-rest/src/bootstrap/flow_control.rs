@@ -47,7 +47,7 @@ async fn ensure(api: &dyn WriteContext, plural: &str, wanted: Value) -> Result<(
 }
 
 /// Runs until stopped.
-pub async fn keep(api: &dyn WriteContext, flow: &Flow, stop: CancellationToken) {
+pub async fn run(api: &dyn WriteContext, flow: &Flow, stop: CancellationToken) {
     let (mut schemas, mut levels) = (api.cached(SCHEMAS).subscribe(), api.cached(LEVELS).subscribe());
     loop {
         schemas.borrow_and_update();

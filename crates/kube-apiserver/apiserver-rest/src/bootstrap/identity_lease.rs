@@ -18,7 +18,7 @@ const LIFE_SECONDS: i64 = 3600;
 const RENEWAL: Duration = Duration::from_secs(60);
 
 /// Renews this server's Lease, and deletes those of servers that have stopped.
-pub async fn keep(api: &dyn WriteContext, stop: CancellationToken) {
+pub async fn run(api: &dyn WriteContext, stop: CancellationToken) {
     let host = host();
     let holder = format!("{}_{}", name(&host), uuid::Uuid::new_v4());
     loop {

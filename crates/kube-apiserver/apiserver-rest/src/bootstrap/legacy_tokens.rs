@@ -17,9 +17,9 @@ const TRACKING: &str = "kube-apiserver-legacy-service-account-token-tracking";
 const RETRY: Duration = Duration::from_secs(5);
 
 /// Runs until the server stops.
-pub fn keep(api: &dyn RestContext) -> BoxFuture<'_, ()> {
+pub fn run(api: &dyn RestContext) -> BoxFuture<'_, ()> {
     Box::pin(async move {
-        let both = futures::future::join(keep_start_date(api), label_secrets(api, api.tokens().legacy_uses()));
+        let both = futures::future::join(maintain_start_date(api), label_secrets(api, api.tokens().legacy_uses()));
         api.stop().run_until_cancelled(both).await;
     })
 }
@@ -29,7 +29,7 @@ fn today() -> String {
 }
 
 /// Keeps the ConfigMap with the date on which tracking began. Tracking restarts if the date is lost.
-async fn keep_start_date(api: &dyn WriteContext) {
+async fn maintain_start_date(api: &dyn WriteContext) {
     let (maps, key) = (api.cached("configmaps"), format!("{NAMESPACE}/{TRACKING}"));
     let is_valid =
         |map: &Value| map["data"]["since"].as_str().is_some_and(|it| it.parse::<jiff::civil::Date>().is_ok());

@@ -249,7 +249,7 @@ async fn a_delayed_create_cannot_enter_a_namespace_that_was_emptied() {
     let leases = h.api.caches.resource(h.api.kind("coordination.k8s.io", "v1", "leases"));
     let create = async |leases: &ResourceStore, name: &str| {
         let lease = json!({"kind": "Lease", "apiVersion": "coordination.k8s.io/v1", "metadata": {"name": name}});
-        let over = Precondition { at: 0, beside: Some(("/registry/namespaces/n", admitted_at)) };
+        let over = Precondition { at: 0, guard: Some(("/registry/namespaces/n", admitted_at)) };
         leases.put(&leases.key("n", name), over, lease.to_string().as_bytes(), None).await
     };
     assert_eq!(h.admin().patch(NAMESPACE, "merge", &json!({"metadata": {"labels": {"a": "b"}}})).await.0, 200);
