@@ -185,7 +185,7 @@ impl<'a> Transaction<'a> {
             let grant = Box::pin(grant(pool, need, affinity)).await?;
             pool.free.retain(|id| !grant.ids.contains(id));
             pool.reusable.retain(|id| !grant.ids.contains(id));
-            pool.reusable.extend(grant.ids.iter().filter(|_| need.is_passing).cloned());
+            pool.reusable.extend(grant.ids.iter().filter(|_| need.is_init).cloned());
             self.grants.push(grant);
         }
         Ok(())

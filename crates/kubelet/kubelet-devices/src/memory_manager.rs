@@ -54,8 +54,7 @@ pub(crate) fn capacity(settings: &Settings, nodes: &BTreeMap<u32, Node>) -> anyh
     let config = &settings.config;
     let bytes = |text: &String| quantity::value(&Quantity(text.clone())).unsigned_abs();
     let mut capacity: Capacity = nodes.iter().map(|(id, node)| (*id, node.memory.clone())).collect();
-    let threshold =
-        settings.eviction.allocated(Signal::MemoryAvailable, capacity.values().flat_map(Amounts::values).sum());
+    let threshold = settings.eviction.kept(Signal::MemoryAvailable, capacity.values().flat_map(Amounts::values).sum());
     let daemons = [&config.kube_reserved, &config.system_reserved].into_iter().filter_map(|list| list.get(MEMORY));
     let expected = daemons.map(bytes).fold(threshold, u64::saturating_add);
     let mut total = 0;

@@ -18,7 +18,7 @@ dependencies! {
 }
 
 /// Observes the signals. Returns the node's pressure conditions, and the thresholds that require evictions.
-pub async fn observe(deps: &dyn PressureDeps) -> (Vec<Pressure>, Vec<Crossed>) {
+pub async fn look(deps: &dyn PressureDeps) -> (Vec<Pressure>, Vec<Crossed>) {
     let levels = levels(deps).await;
     let transition = deps.settings().config.eviction_pressure_transition_period;
     deps.pressure().lock().observe(&deps.settings().eviction, &levels, transition, Timestamp::now())

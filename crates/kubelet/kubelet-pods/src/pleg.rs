@@ -110,7 +110,7 @@ async fn listen(deps: &Arc<dyn PlegDeps>, pods: &Arc<Pods>, source: Source) -> D
     let mut has_spoken = source == Source::Containerd;
     while let Some(event) = stream.next().await {
         has_spoken = true;
-        tokio::spawn(settle(deps.clone(), pods.clone(), event));
+        tokio::spawn(wake_after_exit(deps.clone(), pods.clone(), event));
     }
     if has_spoken { RECONNECT } else { RELIST }
 }
@@ -126,7 +126,7 @@ async fn relist_without_events(cri: &cri::Client, metrics: &Metrics, pods: &Pods
 }
 
 /// Waits until CRI agrees that the container has ended, then wakes its pod.
-async fn sync_qos_cgroups(deps: Arc<dyn PlegDeps>, pods: Arc<Pods>, event: Event) {
+async fn wake_after_exit(deps: Arc<dyn PlegDeps>, pods: Arc<Pods>, event: Event) {
     let (Event::Exited { id } | Event::OutOfMemory { id }) = &event;
     if matches!(event, Event::OutOfMemory { .. }) {
         log_oom_kill(&*deps, &pods, id);

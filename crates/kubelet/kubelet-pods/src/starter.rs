@@ -316,7 +316,7 @@ impl Starter {
     }
 
     async fn isolation(&self) -> Result<Isolation, String> {
-        if !Isolation::is_asked(&self.pod) {
+        if !Isolation::is_requested(&self.pod) {
             return Ok(Isolation::default());
         }
         Isolation::new(&*self.deps, &self.pod, &self.runtime_handler().await?).await

@@ -197,7 +197,7 @@ fn normalized(value: Value) -> Value {
             .filter(|(_, v)| !empty(v))
             .collect::<serde_json::Map<_, _>>()
             .into(),
-        Value::Array(list) => list.into_iter().map(settled).collect(),
+        Value::Array(list) => list.into_iter().map(normalized).collect(),
         Value::String(text) => match text.parse::<jiff::Timestamp>() {
             Ok(time) => jiff::Timestamp::from_second(time.as_second()).unwrap_or(time).to_string().into(),
             Err(_) => text.into(),

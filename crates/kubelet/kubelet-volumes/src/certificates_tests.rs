@@ -103,7 +103,7 @@ impl Fixture {
         };
         let (objects, downward) = (ObjectCache::new(None), DownwardValues::default());
         let payload = projection::payload(&objects, &self.tokens, &pod, "v", &volume, &downward, Some(&setup)).await?;
-        atomic_writer::write(self.dir.path(), &payload.files, None).expect("writable");
+        atomic_writer::write(self.dir.path(), &payload.files, None, &[]).expect("writable");
         Ok(payload.files.into_iter().map(|(path, file)| (path, String::from_utf8(file.data).expect("text"))).collect())
     }
 

@@ -17,7 +17,7 @@ const HOST_PATH_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(5)
 
 /// Creates a directory, and returns whether it already existed. An existing one is not accessed, because it may be the
 /// mount point of a hung or dead file system.
-pub(crate) fn create_or_exists(path: &Path) -> Result<bool> {
+pub(crate) fn ensure_dir(path: &Path) -> Result<bool> {
     match path.parent().map_or(Ok(()), std::fs::create_dir_all).and_then(|()| std::fs::create_dir(path)) {
         Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => Ok(true),
         made => made.map(|()| false).map_err(describe(path)),
@@ -67,7 +67,7 @@ pub(crate) fn empty_dir(
     let ready = meta.join("ready");
     let medium = source.medium.as_deref().unwrap_or_default();
     // A memory-backed volume is lost when the node reboots.
-    let standing = || if medium.is_empty() { create_or_exists(path) } else { is_mount(path) };
+    let standing = || if medium.is_empty() { ensure_dir(path) } else { is_mount(path) };
     if ready.exists() && standing()? {
         return Ok(());
     }

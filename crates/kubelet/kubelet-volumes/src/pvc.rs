@@ -12,7 +12,6 @@ use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod, V
 use kube::api::Api;
 use kubelet_common::blocking;
 use kubelet_common::checkpoint::{self, Checkpoint};
-use kubelet_common::events::Events;
 use kubelet_common::interrupt::{self, interruptible};
 use kubelet_common::keyed_mutex::KeyedMutex;
 use kubelet_common::object_cache;

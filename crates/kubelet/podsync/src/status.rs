@@ -18,7 +18,7 @@ use crate::probe::Outcome;
 use crate::reason::Reason;
 use crate::restart::{self, RestartAll};
 use crate::runtime::{Container, Exit, State};
-use crate::{lost_containers, qos, resize, resources, shutdown};
+use crate::{lost_containers, qos, resources, shutdown};
 
 /// The total size of a pod's termination messages, which is divided equally among its containers.
 const MESSAGE_BYTES: usize = 12 << 10;

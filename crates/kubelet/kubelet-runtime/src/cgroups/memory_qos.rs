@@ -104,8 +104,7 @@ mod tests {
                 .unified
                 .remove("memory.high")
         };
-        let mut throttling = Policy::default();
-        throttling.throttling_factor = Some(0.5);
+        let throttling = Policy { throttling_factor: Some(0.5), ..Policy::default() };
         assert_eq!(high(Hierarchy::Unified, Some(throttling)).as_deref(), Some("500"));
         assert_eq!(high(Hierarchy::Unified, Some(Policy::default())).as_deref(), Some("max"));
         assert_eq!(high(Hierarchy::Unified, None), None);

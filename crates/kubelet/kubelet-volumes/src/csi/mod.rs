@@ -30,7 +30,7 @@ use kubelet_devices::plugins::{CsiDriver, HasPlugins, NodeCapability, Plugins, c
 use podsync::pod as spec;
 use serde::{Deserialize, Serialize};
 
-use crate::directory::create_or_exists;
+use crate::directory::ensure_dir;
 use crate::mounts::{describe, file_system, is_mount};
 use crate::token::HasTokens;
 use crate::volume::{Result, VolumePath};
@@ -299,7 +299,7 @@ async fn stage(
     of: &NodePublishVolumeRequest,
 ) -> Result<()> {
     let Some(staging) = &held.staging else { return Ok(()) };
-    create_or_exists(staging)?;
+    ensure_dir(staging)?;
     let asked = NodeStageVolumeRequest {
         volume_id: held.handle.clone(),
         publish_context: of.publish_context.clone(),

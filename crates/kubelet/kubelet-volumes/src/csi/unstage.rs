@@ -7,7 +7,7 @@ use kubelet_config::settings::Settings;
 use kubelet_devices::plugins::wire::csi::NodeUnstageVolumeRequest;
 use kubelet_devices::plugins::{Plugins, call};
 
-use super::{CALL_TIMEOUT, CsiDeps, Result, VolumeState, clear, driver, source, text, undone};
+use super::{CALL_TIMEOUT, CsiDeps, Result, VolumeState, clear, driver, ignore_not_found, source, text};
 use crate::mounts::{describe, mounts_below};
 
 fn dir(settings: &Settings) -> PathBuf {
@@ -30,7 +30,7 @@ pub(super) async fn unstage_or_defer(settings: &Settings, plugins: &Plugins, hel
         let request =
             NodeUnstageVolumeRequest { volume_id: held.handle.clone(), staging_target_path: text(Some(staging)) };
         let mut client = driver(plugins, &held.driver)?.client.clone();
-        undone(call(CALL_TIMEOUT, client.node_unstage_volume(request)).await)?;
+        ignore_not_found(call(CALL_TIMEOUT, client.node_unstage_volume(request)).await)?;
         clear(staging)
     };
     match attempt.await {

@@ -73,13 +73,6 @@ impl Reclaimer<'_> {
         futures::future::join(self.keep_listing(node), self.keep_polling()).await;
     }
 
-    /// Does one round of [`Self::run`].
-    pub async fn run_once(&self) -> Result<()> {
-        self.load().await?;
-        self.poll(&mut BTreeMap::new()).await;
-        self.publish(&self.list(), &self.measure(None).await).await.map(drop)
-    }
-
     async fn load(&self) -> Result<()> {
         let (records, node) = (self.records(), self.settings.node_name.clone());
         records.migrate(&node)?;
