@@ -186,7 +186,8 @@ impl Entry {
         }
     }
 
-    /// Returns whether a container of this pod runs, or its state is not known yet. `preemptor` is woken once none runs.
+    /// Returns whether a container of this pod runs, or its state is not known yet. `preemptor` is woken once none
+    /// runs.
     pub fn blocks(&self, preemptor: &Arc<Entry>) -> bool {
         self.preemptors.lock().insert(preemptor.uid.clone(), Arc::downgrade(preemptor));
         !self.first_sync.is_cancelled() || self.view.lock().runtime.any_running()

@@ -75,7 +75,8 @@ impl GracePeriod {
     }
 }
 
-/// Runs the preStop hook and stops the container, continuing from the step in `lifecycle`. The caller can shorten `grace`.
+/// Runs the preStop hook and stops the container, continuing from the step in `lifecycle`. The caller can shorten
+/// `grace`.
 pub(crate) async fn run(
     deps: &dyn KillerDeps,
     pod: &Pod,

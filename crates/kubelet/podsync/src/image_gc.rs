@@ -46,7 +46,7 @@ impl ImageRecords {
         }
     }
 
-    /// Returns the images to remove, in order, to free `bytes_to_free` bytes. Images in use at the last observation are kept.
+    /// Returns the images to remove, in order, to free `wanted` bytes. Images in use at the last observation are kept.
     pub fn choose<'a>(&self, images: &'a [Image], wanted: u64, ages: Ages, now: Timestamp) -> Vec<&'a Image> {
         let older = |since: Timestamp, age: Duration| {
             now.duration_since(since) >= SignedDuration::try_from(age).unwrap_or(SignedDuration::MAX)

@@ -51,8 +51,8 @@ pub fn may_restart_all(pod: &Pod) -> bool {
     with_rules(pod).next().is_some()
 }
 
-/// Returns the restart round of a new instance: the time of the last [`RestartAll`], or the epoch before the first. `None` if
-/// the pod has no `RestartAllContainers` rule.
+/// Returns the restart round of a new instance: the time of the last [`RestartAll`], or the epoch before the first.
+/// `None` if the pod has no `RestartAllContainers` rule.
 pub fn round(pod: &Pod, runtime: &PodRuntime) -> Option<Timestamp> {
     may_restart_all(pod).then(|| RestartAll::of(pod, runtime).map_or(Timestamp::UNIX_EPOCH, |restart| restart.at))
 }
