@@ -21,7 +21,7 @@ fn rule(spec: &Spec, code: i32) -> Option<&ContainerRestartRule> {
     })
 }
 
-/// Returns whether a container that exited with `effective_exit_code` is restarted.
+/// Returns whether a container that exited with `code` is restarted.
 pub fn should_restart(pod: &Pod, spec: &Spec, code: i32) -> bool {
     let is_through = || code == 0 && is_plain_init(pod, spec);
     match rule(spec, code) {
