@@ -17,7 +17,7 @@ const STEP_LIMIT: Duration = Duration::from_secs(20);
 /// The same for repetitions, for which nobody waits.
 const RETRY_LIMIT: Duration = Duration::from_secs(600);
 const RETRY_FIRST: Duration = Duration::from_secs(2);
-const RETRY_MOST: Duration = Duration::from_secs(30);
+const RETRY_MAX: Duration = Duration::from_secs(30);
 
 pub fn is_pending(cluster: &Cluster) -> bool {
     cluster.dir.join(MARKER).exists()
@@ -83,7 +83,7 @@ pub fn watch(cluster: &Cluster, log: fn(&str)) {
             if !message.is_empty() && message != logged {
                 log(&message);
             }
-            delay = if is_pending(&cluster) { RETRY_MOST.min(delay * 2) } else { RETRY_FIRST };
+            delay = if is_pending(&cluster) { RETRY_MAX.min(delay * 2) } else { RETRY_FIRST };
             logged = message;
         }
     });

@@ -77,7 +77,7 @@ fn watch(host: Arc<dyn Host>) -> Receiver<()> {
 }
 
 fn start_step() -> anyhow::Result<()> {
-    system::forget_starts(&[STEP_UNIT]);
+    system::reset_start_limit(&[STEP_UNIT]);
     systemctl("start", &[STEP_UNIT]).map(drop)
 }
 

@@ -193,7 +193,7 @@ pub fn ensure_authorities(
 }
 
 /// As upstream's commands name a certificate, by its path below the directory.
-pub fn spoken(path: &str) -> String {
+pub fn upstream_name(path: &str) -> String {
     path.replace('/', "-")
 }
 

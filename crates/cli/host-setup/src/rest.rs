@@ -122,7 +122,7 @@ impl Api {
     }
 
     /// Of a server that is not known yet: it is told nothing, and what it says must be verified.
-    pub fn stranger(server: &str) -> anyhow::Result<Self> {
+    pub fn anonymous(server: &str) -> anyhow::Result<Self> {
         let (_within, mut config) = (RUNTIME.enter(), client::kube::Config::new(server.parse()?));
         // With none given it would want the system's authorities, of which a bare host has none.
         (config.accept_invalid_certs, config.root_cert) = (true, Some(Vec::new()));

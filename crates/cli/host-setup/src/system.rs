@@ -38,7 +38,7 @@ pub fn systemctl(command: &str, units: &[&str]) -> anyhow::Result<String> {
 }
 
 /// So that the next start is not refused as one too many. A unit that is not loaded has nothing to forget, and says so.
-pub fn forget_starts(units: &[&str]) {
+pub fn reset_start_limit(units: &[&str]) {
     let _ = systemctl("reset-failed", units);
 }
 

@@ -1,11 +1,23 @@
-//! Changes this node's addresses. The crate `node-address` decides when, and rewrites the files.
+//! Detects and applies a change of this node's IP addresses.
+//!
+//! [`plan`] decides which [`Moves`] a node makes, from its interfaces and its [`Record`]. They are applied to the text of
+//! the installed configuration, so they also work for releases whose flags this program cannot generate.
+
+mod decision;
+mod interfaces;
+mod moves;
+mod record;
 
 use std::net::IpAddr;
 use std::path::Path;
 
 use anyhow::Context as _;
-use node_address::{Moves, Node, Record, Request, Role};
 
+pub use self::decision::Request;
+use self::decision::{Node, Role};
+pub use self::interfaces::watch;
+pub use self::moves::Moves;
+pub use self::record::Record;
 use crate::config::Host;
 use crate::members::{self, Members};
 use crate::shared::{self, Shared};
@@ -24,7 +36,7 @@ pub fn plan(host: &Host, request: Request<'_>) -> anyhow::Result<(Moves, Host)> 
         [host.endpoint(&servers)].into_iter().chain(servers.values().map(|at| at.to_string())).collect();
     let others = servers.iter().filter(|(name, _)| *name != host.name());
     node.reserved = others.map(|(_, at)| at.ip()).chain(host.virtual_ip()).collect();
-    let moves = node_address::plan(&node, request)?;
+    let moves = decision::decide(&node, request, &interfaces::assigned()?, |former| interfaces::detect(&node, former))?;
     if moves.is_empty() {
         return Ok((moves, host.clone()));
     }

@@ -29,7 +29,7 @@ const STEP_LIMIT: Duration = Duration::from_secs(20);
 /// The same for a new cluster, which has no webhooks, and for repetitions, for which nobody waits.
 const LONG_LIMIT: Duration = Duration::from_secs(600);
 const RETRY_FIRST: Duration = Duration::from_secs(2);
-const RETRY_MOST: Duration = Duration::from_secs(30);
+const RETRY_MAX: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
 #[serde(tag = "write", rename_all = "camelCase", rename_all_fields = "camelCase")]
@@ -82,7 +82,7 @@ impl Write {
     fn make(&self, api: &Api, host: &Host) -> anyhow::Result<()> {
         match self {
             Self::RestoredConfig { backup_epoch } if shared::epoch(api)? != *backup_epoch => Ok(()),
-            Self::RestoredConfig { .. } => shared::found(api, host),
+            Self::RestoredConfig { .. } => shared::initialize(api, host),
             Self::Config => shared::finish_upload(api),
             Self::ConfigFormat => shared::upgrade_format(api),
             Self::ServerAddress => shared::set_server(api, host.name(), Some(host.address())),
@@ -92,19 +92,19 @@ impl Write {
     }
 
     /// Makes the write, or defers it if it is refused. Other errors are retried until `patience` is over.
-    pub fn make_or_defer(self, host: &Host, patience: Duration) -> anyhow::Result<()> {
-        self.clone().defer_if_refused(host, patience, &|api| self.make(api, host))
+    pub fn make_or_defer(self, host: &Host, timeout: Duration) -> anyhow::Result<()> {
+        self.clone().defer_if_refused(host, timeout, &|api| self.make(api, host))
     }
 
     /// Runs `work`, and defers this write, which completes it, if that is refused.
     pub fn defer_if_refused(
         self,
         host: &Host,
-        patience: Duration,
+        timeout: Duration,
         work: &dyn Fn(&Api) -> anyhow::Result<()>,
     ) -> anyhow::Result<()> {
         let limit = if matches!(self, Self::Addons(options) if options.is_new) { LONG_LIMIT } else { STEP_LIMIT };
-        let refused = system::until(patience, || Refused::catch(work(&host.api()?.with_write_limit(limit))))?;
+        let refused = system::until(timeout, || Refused::catch(work(&host.api()?.with_write_limit(limit))))?;
         let Some(refused) = refused else { return files::remove(self.path()) };
         eprintln!(
             "warning: could not update {}: {refused}\nkube-certs repeats this update until admission accepts it, \
@@ -168,7 +168,7 @@ pub fn spawn(host: Host) -> SyncSender<()> {
                     tracing::warn!(error = errors.join("; "), "a deferred update failed, will retry");
                 }
                 std::thread::sleep(delay);
-                (delay, logged) = (RETRY_MOST.min(delay * 2), errors);
+                (delay, logged) = (RETRY_MAX.min(delay * 2), errors);
             }
         }
     });

@@ -1,10 +1,22 @@
-//! The preflight checks and those of `kubeadm doctor`, each with its fix. One check is one row.
+//! The preflight checks and those of `kubeadm doctor`, each with its fix. One check is one row. All calls block.
+//!
+//! - [`runner`] runs checks in parallel within a time limit, and prints their [`finding`]s.
+//! - [`probe`] starts pods, and tests DNS, a Service and the pod network from one of them.
+//! - [`cluster`] reports the faults that `coxswain why` finds in the cluster itself.
 
+mod cluster;
 mod credentials;
+mod disk;
+pub mod dns;
+mod finding;
 pub mod kernel;
 mod network;
 mod peers;
+mod probe;
+mod proxies;
+mod runner;
 mod server_flags;
+mod tcp;
 
 use std::collections::BTreeSet;
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -13,13 +25,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
-use health_check::finding::Finding;
-use health_check::runner::{self, Show};
-use health_check::{cluster, disk, probe};
 use host_setup::rest::{Api, has_condition};
 use host_setup::{files, system};
 
+use self::finding::Finding;
 pub use self::peers::store;
+use self::runner::Show;
 use crate::config::Host;
 use crate::health::Health;
 use crate::release::state::State;
@@ -475,7 +486,7 @@ pub fn health(host: &Host) -> anyhow::Result<String> {
         let health = Health::of(daemon, host)?;
         let url = health.url(health.address(&system::arguments(daemon.name)?)?);
         let error =
-            Api::stranger(&url).and_then(|server| server.with_timeout(REQUEST_TIMEOUT).get(health.path)).err()?;
+            Api::anonymous(&url).and_then(|server| server.with_timeout(REQUEST_TIMEOUT).get(health.path)).err()?;
         Some(format!("{}: {}", daemon.name, one_line(&format!("{error:#}"))))
     };
     none_of(system::in_parallel(daemons::of(host), fault).into_iter().flatten(), "the daemons that run are healthy")

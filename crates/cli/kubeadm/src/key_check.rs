@@ -9,7 +9,7 @@ use host_setup::{certs, files};
 use serde_json::Value;
 
 use crate::config::Host;
-use crate::{paths, sealed};
+use crate::paths;
 
 /// Lists the damaged keys that kubeadm cannot regenerate.
 pub fn damaged_keys(host: &Host) -> Vec<String> {

@@ -16,9 +16,9 @@ use crate::shared::{self, Shared};
 use crate::{addons, fence, node_addresses, revocation};
 
 /// For the store to change its members.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// Long enough for an election.
-const CHECK_PATIENCE: Duration = Duration::from_secs(10);
+const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A control plane that stays.
 pub struct Heir {
@@ -41,29 +41,29 @@ impl Heir {
     }
 
     fn server(&self, name: &str) -> anyhow::Result<Option<SocketAddr>> {
-        Ok(until(PATIENCE, || Shared::fetch(&self.api))?.servers.remove(name))
+        Ok(until(TIMEOUT, || Shared::fetch(&self.api))?.servers.remove(name))
     }
 
     fn succeed(&self, host: &Host, name: &str) -> anyhow::Result<()> {
         if host.cluster.control_plane_endpoint.is_empty() {
             let server = format!("https://{}", host.virtual_endpoint().unwrap_or(self.at));
-            until(PATIENCE, || self.api.apply(&addons::cluster_info(&server, &Shared::fetch(&self.api)?.bundle)))?;
+            until(TIMEOUT, || self.api.apply(&addons::cluster_info(&server, &Shared::fetch(&self.api)?.bundle)))?;
         }
-        until(PATIENCE, || shared::set_server(&self.api, name, None))
+        until(TIMEOUT, || shared::set_server(&self.api, name, None))
     }
 }
 
 /// Removes the host with this name and revokes its certificates, even if its Node was already deleted.
 pub fn remove(host: &Host, name: &str) -> anyhow::Result<()> {
-    let heir = Heir::of(host, name)?;
-    let was_member = host.has_store() && until(PATIENCE, || others(name)?.remove(name))?;
-    let was_server = heir.server(name)?.is_some();
+    let remaining = Heir::of(host, name)?;
+    let was_member = host.has_store() && until(TIMEOUT, || others(name)?.remove(name))?;
+    let was_server = remaining.server(name)?.is_some();
     if was_server {
-        heir.succeed(host, name)?;
+        remaining.succeed(host, name)?;
     }
-    until(PATIENCE, || revocation::begin(&heir.api, name))?;
-    let was_node = heir.api.delete(&format!("/api/v1/nodes/{name}"))?;
-    revocation::finish(&heir.api, host, name)?;
+    until(TIMEOUT, || revocation::begin(&remaining.api, name))?;
+    let was_node = remaining.api.delete(&format!("/api/v1/nodes/{name}"))?;
+    revocation::finish(&remaining.api, host, name)?;
     ensure!(was_member || was_server || was_node, "node {name} not found; any certificates for that name are revoked");
     if was_member || was_server {
         eprintln!(
@@ -86,7 +86,7 @@ pub fn can_leave(host: &Host) -> anyhow::Result<bool> {
         }
         Heir::of(host, host.name()).map(drop)
     };
-    let Err(error) = until(CHECK_PATIENCE, check) else { return Ok(true) };
+    let Err(error) = until(CHECK_TIMEOUT, check) else { return Ok(true) };
     let is_down = others().is_ok_and(|others| match host.has_store() {
         true => quorum::is_out_of_reach(others.chain([host.address()]).map(|server| server.ip())),
         false => !in_parallel(others, quorum::accepts).contains(&true),
@@ -103,24 +103,24 @@ pub fn can_leave(host: &Host) -> anyhow::Result<bool> {
 /// This host, by its address. It may have been taken for gone, and its name given to another, which stays.
 pub fn leave(host: &Host) -> anyhow::Result<()> {
     let (name, path) = (host.name(), format!("/api/v1/nodes/{}", host.name()));
-    let heir = Heir::of(host, name)?;
+    let remaining = Heir::of(host, name)?;
     if host.has_store() {
-        until(PATIENCE, || others(name)?.leave(host))?;
+        until(TIMEOUT, || others(name)?.leave(host))?;
     }
-    let server = heir.server(name)?;
+    let server = remaining.server(name)?;
     if server == Some(host.address()) {
-        heir.succeed(host, name)?;
+        remaining.succeed(host, name)?;
     }
-    let node = until(PATIENCE, || heir.api.find(&path))?.unwrap_or_default();
-    if let Some(other) = namesake(host, server, &node) {
+    let node = until(TIMEOUT, || remaining.api.find(&path))?.unwrap_or_default();
+    if let Some(other) = other_host_with_name(host, server, &node) {
         eprintln!("warning: node {name} now belongs to the host at {other} and was not removed from the cluster");
         return Ok(());
     }
-    heir.api.delete(&path).map(drop)
+    remaining.api.delete(&path).map(drop)
 }
 
 /// The list of servers counts first: the kubelets of both write their addresses into the Node.
-fn namesake(host: &Host, server: Option<SocketAddr>, node: &Value) -> Option<IpAddr> {
+fn other_host_with_name(host: &Host, server: Option<SocketAddr>, node: &Value) -> Option<IpAddr> {
     if let Some(server) = server {
         return (server != host.address()).then(|| server.ip());
     }
@@ -139,10 +139,10 @@ mod tests {
         let host = crate::config::tests::host(true);
         let (own, other) = (host.address(), SocketAddr::from(([192, 0, 2, 201], 6443)));
         let node = |at: SocketAddr| json!({"status": {"addresses": [{"type": "InternalIP", "address": at.ip()}]}});
-        assert_eq!(namesake(&host, Some(other), &node(own)), Some(other.ip()));
-        assert_eq!(namesake(&host, None, &node(other)), Some(other.ip()));
+        assert_eq!(other_host_with_name(&host, Some(other), &node(own)), Some(other.ip()));
+        assert_eq!(other_host_with_name(&host, None, &node(other)), Some(other.ip()));
         for (server, node) in [(Some(own), node(other)), (None, node(own)), (None, Value::Null)] {
-            assert_eq!(namesake(&host, server, &node), None, "{server:?}, {node}");
+            assert_eq!(other_host_with_name(&host, server, &node), None, "{server:?}, {node}");
         }
     }
 }

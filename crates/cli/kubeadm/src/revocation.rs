@@ -77,7 +77,7 @@ pub fn begin(api: &Api, name: &str) -> anyhow::Result<()> {
             api.delete(&format!("{SIGNING_REQUESTS}/{}", request["metadata"]["name"].as_str().unwrap_or_default()))?;
         }
     }
-    wake_keepers(api)
+    wake_kube_certs(api)
 }
 
 /// Writes the final cutoff after the Node is deleted, and returns once newly issued certificates are accepted.
@@ -87,7 +87,7 @@ pub fn finish(api: &Api, host: &Host, name: &str) -> anyhow::Result<()> {
     until(TIMEOUT, || write_cutoff(api, name, cutoff))?;
     let wait = (cutoff + MARGIN).duration_since(Timestamp::now() + behind);
     std::thread::sleep(Duration::try_from(wait).unwrap_or_default().min(TIMEOUT));
-    until(TIMEOUT, || wake_keepers(api))
+    until(TIMEOUT, || wake_kube_certs(api))
 }
 
 fn write_cutoff(api: &Api, name: &str, cutoff: Timestamp) -> anyhow::Result<()> {
@@ -121,7 +121,7 @@ fn clock_offsets(api: &Api, host: &Host) -> anyhow::Result<(SignedDuration, Sign
 }
 
 /// Makes `kube-certs` on every host publish its keys, and replace any that were revoked before it could.
-fn wake_keepers(api: &Api) -> anyhow::Result<()> {
+fn wake_kube_certs(api: &Api) -> anyhow::Result<()> {
     let annotations = json!({"coxswain.io/last-revocation": Timestamp::now()});
     api.merge(shared::PATH, &json!({"metadata": {"annotations": annotations}})).map(drop)
 }

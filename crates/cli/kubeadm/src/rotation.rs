@@ -27,8 +27,8 @@ const BUNDLE: &str = "pki/ca.crt";
 const KEY: &str = "pki/ca.key";
 const NEXT_KEY: &str = "next.key";
 /// For all hosts to follow.
-const USUAL: Duration = Duration::from_secs(15);
-const PATIENCE: Duration = Duration::from_secs(180);
+const USUAL_DURATION: Duration = Duration::from_secs(15);
+const TIMEOUT: Duration = Duration::from_secs(180);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Stage {
@@ -50,13 +50,13 @@ impl Stage {
     }
 }
 
-fn seal() -> anyhow::Result<String> {
+fn encryption_key() -> anyhow::Result<String> {
     files::text(paths::etc("pki/sa.key"))
 }
 
 /// What control planes are to have; nothing before the first rotation.
 pub fn published(api: &Api) -> anyhow::Result<Option<Files>> {
-    api.find(&format!("{SECRETS}/{SECRET}"))?.map(|secret| sealed::open(&secret, &seal()?)).transpose()
+    api.find(&format!("{SECRETS}/{SECRET}"))?.map(|secret| sealed::open(&secret, &encryption_key()?)).transpose()
 }
 
 /// A stage that has been reached changes nothing.
@@ -131,16 +131,16 @@ pub fn run(host: &Host, stage: Stage, dry_run: bool) -> anyhow::Result<()> {
     }
     if after != before {
         api.delete(&format!("{SECRETS}/{}", token::CERTS))?;
-        api.apply(&sealed::secret(SECRET, &after, &seal()?))?;
+        api.apply(&sealed::secret(SECRET, &after, &encryption_key()?))?;
     }
-    system::until(PATIENCE, || {
+    system::until(TIMEOUT, || {
         let api = host.api()?;
         addons::apply(&api, host, &after[BUNDLE], false)?;
         api.merge(shared::PATH, &json!({"data": {"ca.crt": after[BUNDLE]}}))
     })?;
-    if let Err(late) = system::until(USUAL, || all_follow(host, &after[BUNDLE])) {
+    if let Err(late) = system::until(USUAL_DURATION, || all_follow(host, &after[BUNDLE])) {
         println!("[rotate-ca] still waiting: {}", late.root_cause());
-        system::until(PATIENCE, || all_follow(host, &after[BUNDLE]))?;
+        system::until(TIMEOUT, || all_follow(host, &after[BUNDLE]))?;
     }
     if matches!(stage, Stage::Finish) {
         println!("[rotate-ca] take a new backup: older backups use the old CA, which nodes no longer trust");

@@ -197,7 +197,7 @@ pub fn after_take_back(api: &Api, release: Option<&str>) -> anyhow::Result<Strin
 }
 
 /// Of a cluster whose one control plane is this host.
-pub fn found(api: &Api, host: &Host) -> anyhow::Result<()> {
+pub fn initialize(api: &Api, host: &Host) -> anyhow::Result<()> {
     let mut data = version_move::stored::with(configuration(host), host.kubernetes_versions.api_server);
     data["ca.crt"] = files::text(paths::CA)?.into();
     data["epoch"] = jiff::Timestamp::now().to_string().into();

@@ -12,10 +12,10 @@ use host_setup::system::{self, systemctl, until};
 use host_setup::{cni, dns_pods, files, monitoring, registries, security};
 use jiff::Timestamp;
 
+use crate::certs_daemon::renew;
 use crate::config::{self, Host, Timeouts};
 use crate::deferred::Write;
 use crate::doctor::{self, When};
-use crate::keeper::renew;
 use crate::members::{self, Members};
 use crate::paths;
 use crate::release::{self, Release};
@@ -60,7 +60,7 @@ pub enum Step {
     CheckMembers,
     AwaitNode,
     /// With whether to do so over what there is.
-    FoundCluster(bool),
+    InitCluster(bool),
     UploadConfig,
     UpgradeConfigFormat,
     /// With the release that is left.
@@ -139,7 +139,7 @@ impl std::fmt::Display for Step {
             Self::AwaitApi => write!(f, "wait for the store and this node's API server to be ready"),
             Self::CheckMembers => write!(f, "check the health of all store members"),
             Self::AwaitNode => write!(f, "wait for the components to be healthy and the node to be Ready"),
-            Self::FoundCluster(_) | Self::UploadConfig => {
+            Self::InitCluster(_) | Self::UploadConfig => {
                 write!(f, "upload the configuration to ConfigMap kube-system/kubeadm-config")
             }
             Self::UpgradeConfigFormat => write!(f, "update the format of ConfigMap kube-system/kubeadm-config"),
@@ -257,11 +257,11 @@ impl Step {
                  check with --skip-phases preflight",
             ),
             Self::AwaitNode => await_node(host, timeouts.kubelet_health_check.unsigned_abs()),
-            Self::FoundCluster(true) => {
+            Self::InitCluster(true) => {
                 let backup_epoch = until(patience, || shared::epoch(&host.api()?))?;
                 Write::RestoredConfig { backup_epoch }.make_or_defer(host, patience)
             }
-            Self::FoundCluster(false) => asked(&|api| found_cluster(api, host)),
+            Self::InitCluster(false) => asked(&|api| init_cluster(api, host)),
             Self::UploadConfig => Write::Config.defer_if_refused(host, patience, &|api| shared::upload(api, host)),
             Self::UpgradeConfigFormat => Write::ConfigFormat.make_or_defer(host, patience),
             Self::CleanUpAfter(daemon) => clean_up(daemon),
@@ -336,12 +336,12 @@ fn found_store(host: &Host) -> anyhow::Result<()> {
 }
 
 /// Uploads the configuration and the defaults of a new cluster. An existing cluster keeps its own.
-fn found_cluster(api: &Api, host: &Host) -> anyhow::Result<()> {
+fn init_cluster(api: &Api, host: &Host) -> anyhow::Result<()> {
     if api.find(shared::PATH)?.is_some() {
         return Ok(());
     }
     backup::schedule::set_cluster_default(api, true)?;
-    shared::found(api, host)
+    shared::initialize(api, host)
 }
 
 fn make_authorities(host: &Host) -> anyhow::Result<()> {
@@ -393,13 +393,13 @@ fn start(units: &[&str]) -> anyhow::Result<()> {
     // kube-podnet may not load it, and says so if it is missing.
     let _ = system::run("modprobe", &["br_netfilter"]);
     std::fs::create_dir_all(paths::etc("manifests"))?;
-    system::forget_starts(units);
+    system::reset_start_limit(units);
     systemctl("enable --now --no-block", units).map(drop)
 }
 
 /// systemd would wait for ever for a store without a quorum.
 fn restart(unit: &str) -> anyhow::Result<()> {
-    system::forget_starts(&[unit]);
+    system::reset_start_limit(&[unit]);
     let restarted = system::run("timeout", &[PATIENCE.as_secs().to_string().as_str(), "systemctl", "restart", unit]);
     let log = || system::run("journalctl", &["--lines=8", "--output=cat", "--unit", unit]).unwrap_or_default();
     restarted.map(drop).map_err(|_| anyhow::anyhow!("{unit} failed to start:\n{}", log().trim_end()))

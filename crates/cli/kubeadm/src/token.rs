@@ -15,7 +15,7 @@ use crate::{sealed, shared};
 
 pub const CERTS: &str = "kubeadm-certs";
 /// As upstream.
-const CERTS_LIFE: SignedDuration = SignedDuration::from_hours(2);
+const CERTS_TTL: SignedDuration = SignedDuration::from_hours(2);
 const GROUP: &str = "system:bootstrappers:kubeadm:default-node-token";
 const LETTERS: &[u8] = b"abcdefghijklmnopqrstuvwxyz0123456789";
 
@@ -81,7 +81,7 @@ impl Token {
     /// The cluster at `host:port`, verified, as this token's user.
     pub fn discover(&self, endpoint: &str, pins: &[String]) -> anyhow::Result<Kubeconfig> {
         let server = format!("https://{endpoint}");
-        let trusted = self.trusted(&Api::stranger(&server)?.get(CLUSTER_INFO)?, pins)?;
+        let trusted = self.trusted(&Api::anonymous(&server)?.get(CLUSTER_INFO)?, pins)?;
         Ok(Kubeconfig { token: Some(self.text()), ..Kubeconfig::of(server.parse()?, Some(trusted.as_bytes()), None)? })
     }
 
@@ -143,7 +143,7 @@ impl Grant {
 /// For control planes that join. It goes with a token that is good for nothing but to expire.
 pub fn upload_certs(api: &Api, host: &Host, key: &str) -> anyhow::Result<()> {
     let description = "Proxy for managing TTL for the kubeadm-certs secret".to_owned();
-    let timer = BootstrapToken { description, ttl: CERTS_LIFE, usages: Vec::new(), ..Default::default() };
+    let timer = BootstrapToken { description, ttl: CERTS_TTL, usages: Vec::new(), ..Default::default() };
     let owner = api.apply(&Grant::new(&timer, Timestamp::now())?.secret())?["metadata"].take();
     let mut secret = sealed::secret(CERTS, &sealed::own(host)?, key);
     secret["metadata"]["ownerReferences"] =

@@ -25,7 +25,7 @@ const FAILED: &str = "failed: ";
 const REGISTRATION: Duration = Duration::from_secs(60);
 const WATCH_AGAIN: Duration = Duration::from_secs(5);
 const RETRY_FIRST: Duration = Duration::from_secs(2);
-const RETRY_MOST: Duration = Duration::from_secs(300);
+const RETRY_MAX: Duration = Duration::from_secs(300);
 
 /// Stores the settings, replacing any earlier ones.
 pub fn upload(api: &Api, settings: &Settings) -> anyhow::Result<()> {
@@ -125,7 +125,7 @@ pub fn follow(connect: impl Fn() -> anyhow::Result<Api> + Send + Sync + 'static)
                 let error = format!("{error:#}");
                 tracing::warn!(target: "kubeadm::registries", error, "failed to apply registry settings, will retry");
                 let _ = woken.recv_timeout(retry);
-                retry = RETRY_MOST.min(retry * 2);
+                retry = RETRY_MAX.min(retry * 2);
             }
         }
     });

@@ -199,7 +199,7 @@ fn restart_if_pending(socket: &str) -> anyhow::Result<()> {
     if !Path::new(RESTART_PENDING).exists() {
         return Ok(());
     }
-    system::forget_starts(&["containerd"]);
+    system::reset_start_limit(&["containerd"]);
     system::systemctl("restart", &["containerd"])?;
     system::until(RESTART_DEADLINE, || system::runtime_version(socket))?;
     files::remove(RESTART_PENDING)

@@ -43,7 +43,7 @@ pub fn run(host: &Host) -> anyhow::Result<()> {
         Err(error) => Status { error: Some(format!("{error:#}")), ..Status::read(&series) },
     };
     outcome.and(status.write(&series))?;
-    system::forget_starts(&[schedule::SERVICE]);
+    system::reset_start_limit(&[schedule::SERVICE]);
     Ok(())
 }
 

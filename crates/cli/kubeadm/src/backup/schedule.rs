@@ -68,7 +68,7 @@ pub fn take_first(host: &Host) -> anyhow::Result<()> {
 pub fn disable() -> anyhow::Result<()> {
     systemctl("disable --now", &[TIMER])?;
     systemctl("stop", &[SERVICE])?;
-    system::forget_starts(&[SERVICE]);
+    system::reset_start_limit(&[SERVICE]);
     // Forgets the last run, so that a later cluster does not start by catching up. Fails if there was none.
     let _ = systemctl("clean --what=state", &[TIMER]);
     Ok(())

@@ -2,12 +2,11 @@
 
 use std::net::IpAddr;
 
-use anyhow::Context as _;
 use clap::Args;
 use host_setup::firewall;
 use host_setup::system::{systemctl, until};
-use node_address::{Record, Request};
 
+use crate::address_change::{Record, Request};
 use crate::config::{Host, Timeouts};
 use crate::daemons::{self, KEEPER};
 use crate::plan::Plan;

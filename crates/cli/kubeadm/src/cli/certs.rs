@@ -10,8 +10,8 @@ use pki::layout::Ca;
 use serde_json::{Value, json};
 
 use super::output::{self, Output};
+use crate::certs_daemon::{self, renew};
 use crate::config::{Host, Purpose, Servers};
-use crate::keeper::{self, renew};
 use crate::rotation::{self, Stage};
 use crate::shared::Shared;
 use crate::{paths, sa_rotation, sealed};
@@ -83,7 +83,7 @@ impl Certs {
         match self {
             Self::CheckExpiration { dirs, output } => print_expirations(&dirs.dirs(), &output, Timestamp::now())?,
             Self::Renew { name, dry_run } => renew_now(&Host::current()?, &name, dry_run)?,
-            Self::Keep => keeper::run(Host::current()?)?,
+            Self::Keep => certs_daemon::run(Host::current()?)?,
             Self::RotateCa { stage, dry_run } => {
                 let host = Host::control_plane()?;
                 sa_rotation::check_settled(&host)?;

@@ -94,10 +94,10 @@ impl Join {
     }
 
     /// The cluster, verified, and who this host is there until it has certificates.
-    fn discover(&self, patience: Duration) -> anyhow::Result<Kubeconfig> {
+    fn discover(&self, timeout: Duration) -> anyhow::Result<Kubeconfig> {
         let mut found = match &self.discovery_file {
             Some(file) => by_file(file)?,
-            None => self.by_token(patience)?,
+            None => self.by_token(timeout)?,
         };
         if let Some(token) = self.tls_bootstrap_token.as_ref().or(self.token.as_ref()) {
             found.token = Some(token.text());
@@ -109,7 +109,7 @@ impl Join {
         Ok(found)
     }
 
-    fn by_token(&self, patience: Duration) -> anyhow::Result<Kubeconfig> {
+    fn by_token(&self, timeout: Duration) -> anyhow::Result<Kubeconfig> {
         let endpoint =
             self.endpoint.as_deref().context("an API server address (HOST:PORT) or --discovery-file is required")?;
         let token = self
@@ -123,7 +123,7 @@ impl Join {
             "token-based discovery requires --discovery-token-ca-cert-hash or \
              --discovery-token-unsafe-skip-ca-verification"
         );
-        system::until(patience, || token.discover(endpoint, pins))
+        system::until(timeout, || token.discover(endpoint, pins))
             .context("couldn't validate the identity of the API Server")
     }
 

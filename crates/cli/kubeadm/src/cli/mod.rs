@@ -315,7 +315,7 @@ impl Cli {
     pub fn read<T: Into<std::ffi::OsString> + Clone>(words: impl IntoIterator<Item = T>) -> Result<Self, clap::Error> {
         let mut words = Vec::<std::ffi::OsString>::from_iter(words.into_iter().map(Into::into));
         command_first(&mut words);
-        clap::FromArgMatches::from_arg_matches(&as_in_go(Self::command()).try_get_matches_from(words)?)
+        clap::FromArgMatches::from_arg_matches(&with_pflag_rules(Self::command()).try_get_matches_from(words)?)
     }
 }
 
@@ -332,7 +332,7 @@ fn command_first(words: &mut [std::ffi::OsString]) {
 }
 
 /// A switch may be given a value, and the last of two alike counts.
-fn as_in_go(command: clap::Command) -> clap::Command {
+fn with_pflag_rules(command: clap::Command) -> clap::Command {
     let valued = |arg: clap::Arg| match arg.get_action() {
         clap::ArgAction::SetTrue => daemon::flags::optional_value(arg)
             .value_parser(clap::builder::BoolishValueParser::new())
@@ -342,7 +342,7 @@ fn as_in_go(command: clap::Command) -> clap::Command {
             .hide_possible_values(true),
         _ => arg,
     };
-    command.args_override_self(true).mut_args(valued).mut_subcommands(as_in_go)
+    command.args_override_self(true).mut_args(valued).mut_subcommands(with_pflag_rules)
 }
 
 pub fn run(cli: Cli) -> anyhow::Result<()> {

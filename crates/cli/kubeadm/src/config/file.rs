@@ -55,7 +55,7 @@ impl Host {
                 ),
             }
             if any["apiVersion"] == API_VERSION {
-                foreign::judge(&any)?.iter().for_each(|warning| eprintln!("warning: {warning}"));
+                foreign::check_fields(&any)?.iter().for_each(|warning| eprintln!("warning: {warning}"));
             }
             kubernetes_version =
                 any["kubernetesVersion"].as_str().and_then(|it| named(it).ok()?).or(kubernetes_version);

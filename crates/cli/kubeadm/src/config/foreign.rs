@@ -9,9 +9,9 @@ use version_move::choice::requested;
 use crate::paths;
 
 /// A warning, if there is any.
-type Judge = fn(&Value) -> anyhow::Result<Option<&'static str>>;
+type FieldCheck = fn(&Value) -> anyhow::Result<Option<&'static str>>;
 
-const FIELDS: [(&str, Judge); 20] = [
+const FIELDS: [(&str, FieldCheck); 20] = [
     ("kubernetesVersion", |value| requested(Some(value.as_str().unwrap_or_default())).map(|_| None)),
     ("imageRepository", image),
     ("dns.imageTag", image),
@@ -35,7 +35,7 @@ const FIELDS: [(&str, Judge); 20] = [
 ];
 
 /// The warnings.
-pub fn judge(document: &Value) -> anyhow::Result<Vec<String>> {
+pub fn check_fields(document: &Value) -> anyhow::Result<Vec<String>> {
     let mut warnings = Vec::new();
     for (path, judge) in FIELDS {
         let value = path.split('.').fold(document, |within, field| &within[field]);

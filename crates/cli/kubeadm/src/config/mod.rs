@@ -28,7 +28,7 @@ pub use sections::*;
 
 const API_VERSION: &str = "kubeadm.k8s.io/v1beta4";
 /// Of less, too little is left once renewal is due.
-const LEAST_VALIDITY: SignedDuration = SignedDuration::from_secs(30);
+const MIN_VALIDITY: SignedDuration = SignedDuration::from_secs(30);
 
 /// The addresses of the API servers, by the names of their nodes.
 pub type Servers = BTreeMap<String, SocketAddr>;
@@ -110,7 +110,7 @@ impl Host {
             service_subnet.all()[0]
         );
         ensure!(service_subnet.nth(10).is_some(), "serviceSubnet must have at least 10 addresses");
-        let is_long = |period: &String| duration(period).is_ok_and(|period| period >= LEAST_VALIDITY);
+        let is_long = |period: &String| duration(period).is_ok_and(|period| period >= MIN_VALIDITY);
         ensure!(
             cluster.ca_certificate_validity_period.iter().chain([&cluster.certificate_validity_period]).all(is_long),
             "each of certificateValidityPeriod and caCertificateValidityPeriod must be a duration of at least 30s, such as 8760h"

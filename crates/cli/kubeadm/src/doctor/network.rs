@@ -3,10 +3,10 @@
 use std::path::Path;
 
 use anyhow::Context as _;
-use health_check::finding::Finding;
 use host_setup::built_ins::Dns;
 use host_setup::{files, runtime, system};
 
+use super::finding::Finding;
 use super::{none_of, sysctl};
 use crate::config::Host;
 

@@ -5,7 +5,6 @@ use std::net::SocketAddr;
 use std::sync::OnceLock;
 
 use anyhow::{Context as _, bail, ensure};
-use health_check::finding::Finding;
 use host_setup::rest::{Api, has_condition};
 use host_setup::store_client;
 use host_setup::system::in_parallel;
@@ -13,6 +12,7 @@ use jiff::Timestamp;
 use serde_json::Value;
 use store_recovery::health::{self, FOREIGN};
 
+use super::finding::Finding;
 use super::{REQUEST_TIMEOUT, is_served, none_of, one_line};
 use crate::config::Host;
 use crate::shared::{self, Shared};
@@ -28,7 +28,7 @@ const NO_DNS: &str = "does not answer DNS queries over UDP";
 /// Certificates are dated back by five minutes, and tokens allow ten seconds.
 const MAX_SKEW_SECONDS: i64 = 5;
 /// Connections, of which each may take a second to fail.
-const AT_ONCE: usize = 128;
+const MAX_CONCURRENT_CONNECTIONS: usize = 128;
 
 /// Tries once whether the API serves a read from its store, which `/livez` does not show.
 fn connection(host: &Host) -> &'static Result<Api, String> {
@@ -128,7 +128,7 @@ pub fn reach(host: &Host) -> anyhow::Result<String> {
     }
     let test = |(_, at): &(String, SocketAddr)| {
         let domain = &host.cluster.networking.dns_domain;
-        let resolves = |_| health_check::dns::resolve_api(host.address().ip(), *at, domain).is_ok();
+        let resolves = |_| super::dns::resolve_api(host.address().ip(), *at, domain).is_ok();
         if is_served(at) {
             (at.port() == 53 && !(0..2).any(resolves)).then_some(NO_DNS)
         } else {
@@ -136,7 +136,9 @@ pub fn reach(host: &Host) -> anyhow::Result<String> {
         }
     };
     let mut closed: BTreeMap<_, Vec<String>> = BTreeMap::new();
-    for ((name, at), fault) in all.iter().zip(all.chunks(AT_ONCE).flat_map(|some| in_parallel(some, test))) {
+    for ((name, at), fault) in
+        all.iter().zip(all.chunks(MAX_CONCURRENT_CONNECTIONS).flat_map(|some| in_parallel(some, test)))
+    {
         if let Some(fault) = fault {
             closed.entry((name, fault, at.ip())).or_default().push(at.port().to_string());
         }

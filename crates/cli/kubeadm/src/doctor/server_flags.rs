@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use health_check::finding::Finding;
 use host_setup::system::in_parallel;
 
 use super::REQUEST_TIMEOUT;
+use super::finding::Finding;
 use crate::config::Host;
 use crate::shared::Shared;
 

@@ -70,7 +70,7 @@ pub fn follow(api: &Api, host: &Host) -> anyhow::Result<()> {
     system::until(TIMEOUT / 12, || is_loaded(host, host.address(), &rotation))?;
     if rotation.stage != Stage::Trust {
         // It reads the key only at startup, and its controllers hold tokens.
-        system::forget_starts(&["kube-controller-manager"]);
+        system::reset_start_limit(&["kube-controller-manager"]);
         system::systemctl("try-restart", &["kube-controller-manager"])?;
     }
     tracing::info!(stage = ?rotation.stage, "applied ServiceAccount key rotation stage");

@@ -25,7 +25,7 @@ const SILENCE: Duration = Duration::from_secs(30);
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 /// Refusals that pass by themselves, and how long they are retried.
 const TRANSIENT: [&str; 3] = ["a pod still uses", "timed out accessing", "no relationship found"];
-const RETRY_PATIENCE: Duration = Duration::from_secs(60);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 pub struct Kubelets {
@@ -102,7 +102,7 @@ impl Kubelets {
                 serde_json::from_str::<Value>(&text).ok().and_then(|it| Some(it["message"].as_str()?.to_owned()));
             let message = message.unwrap_or(text).replace(char::is_control, " ");
             let is_transient = TRANSIENT.iter().any(|part| message.contains(part));
-            ensure!(is_transient && began.elapsed() < RETRY_PATIENCE, "node {node}: {message}");
+            ensure!(is_transient && began.elapsed() < RETRY_TIMEOUT, "node {node}: {message}");
             sleep(RETRY_INTERVAL).await;
         }
     }

@@ -13,7 +13,7 @@ use super::objects::{self, checkpoint, say};
 use crate::rest::{Api, each, has_condition};
 
 /// How long a pod may take to go after its grace period.
-const STOP_PATIENCE: Duration = Duration::from_secs(120);
+const STOP_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Returns the PVCs that a pod or a template names. Those of its ephemeral volumes end with the pod.
 pub fn claim_names(pod: &Value) -> impl Iterator<Item = &str> {
@@ -118,7 +118,7 @@ pub fn stop(
     }
     pods.iter().try_for_each(|pod| {
         let grace = Duration::from_secs(pod["spec"]["terminationGracePeriodSeconds"].as_u64().unwrap_or_default());
-        objects::wait(grace.saturating_add(STOP_PATIENCE), &format!("pod {} to stop", key(pod)), || {
+        objects::wait(grace.saturating_add(STOP_TIMEOUT), &format!("pod {} to stop", key(pod)), || {
             check_interrupt()?;
             Ok(is_gone(api, pod)?.then_some(()))
         })

@@ -15,7 +15,7 @@ use crate::rest::Api;
 use crate::volumes::VOLUMES;
 
 /// How long the controller manager may take to act.
-pub const CONTROLLER_PATIENCE: Duration = Duration::from_secs(60);
+pub const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(60);
 /// A write is repeated this often if the PV controller changes the PV meanwhile.
 const ATTEMPTS: usize = 10;
 /// Several of these fit in [`moves::TAKEOVER_AFTER`].
@@ -136,7 +136,7 @@ impl Job<'_> {
             checkpoint("target");
         }
         // This also shows that the controller manager runs, which the switch depends on.
-        objects::wait(CONTROLLER_PATIENCE, "kube-controller-manager to see the new PersistentVolume", || {
+        objects::wait(CONTROLLER_TIMEOUT, "kube-controller-manager to see the new PersistentVolume", || {
             Ok((self.api.get(&path)?["status"]["phase"] == "Released").then_some(()))
         })
     }

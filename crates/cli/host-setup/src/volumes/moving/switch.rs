@@ -13,7 +13,7 @@ use super::pods;
 use super::state::{self, Job};
 
 /// Long enough for an API server to restart, and for a ResourceQuota to notice the deleted PVC.
-const PATIENCE: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 /// If a controller keeps recreating the PVC first, its PVC is accepted: it has the data, although it names the old class.
 const MAX_DELETIONS: usize = 5;
 
@@ -22,7 +22,7 @@ pub fn run(job: &Job<'_>) -> anyhow::Result<()> {
     say(&format!("{}: replacing the PVC", job.key));
     supersede(job)?;
     let (mut last_error, mut deletions) = (None, 0);
-    let switched = objects::wait(PATIENCE, "the new PVC to be bound", || {
+    let switched = objects::wait(TIMEOUT, "the new PVC to be bound", || {
         loop {
             let step = advance(job, deletions < MAX_DELETIONS).map_err(|error| {
                 if last_error.is_none() && !state::is_conflict(&error) {
@@ -50,7 +50,7 @@ pub fn run(job: &Job<'_>) -> anyhow::Result<()> {
 fn supersede(job: &Job<'_>) -> anyhow::Result<()> {
     let (node, volume, mut last_error) = (job.source_node(), job.source_name(), None);
     let is_gone = |path: &str| job.api.find(path).is_ok_and(|found| found.is_none());
-    let recorded = objects::wait(PATIENCE, &format!("node {node} to record that its copy is stale"), || {
+    let recorded = objects::wait(TIMEOUT, &format!("node {node} to record that its copy is stale"), || {
         last_error = objects::record(job.api, node, volume).err();
         Ok((last_error.is_none() || is_gone(&format!("/api/v1/nodes/{node}")) || is_gone(&volume_path(volume)))
             .then_some(()))

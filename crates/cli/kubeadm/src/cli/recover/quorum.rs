@@ -101,7 +101,7 @@ fn restart(stopped: Vec<&'static str>, running: Vec<&'static str>, lost: Vec<Str
     let attempt = |step| Step::Try(Box::new(step));
     Plan::default()
         .then("control-plane", [Step::Certificates(None), Step::Start(api), Step::AwaitApi])
-        .then("upload-config", [Step::FoundCluster(true), Step::Addons(false)])
+        .then("upload-config", [Step::InitCluster(true), Step::Addons(false)])
         .then("restart", [Step::Start(writers)].into_iter().chain(running.into_iter().map(Step::Restart)))
         .then("remove-node", lost.into_iter().map(Step::RemoveNode).map(attempt))
         .then("restart", [Step::AwaitNode])

@@ -109,7 +109,7 @@ impl Known<'_> {
             KUBELET_CLIENT => {
                 let node = user("coxswain:expired-node:", "coxswain:expired-nodes").filter(|node| is_for(node))?;
                 let expired = spec["extra"]["coxswain.io/expired-at"][0].as_str()?.parse().ok()?;
-                self.was_away(node, expired).then_some(
+                self.was_offline_since(node, expired).then_some(
                     "Auto approving kubelet client certificate: the last one expired while the node was offline.",
                 )
             }
@@ -118,7 +118,7 @@ impl Known<'_> {
     }
 
     /// A node that has been heard of since then had another certificate, so this one is in other hands.
-    fn was_away(&self, node: &str, expired: i64) -> bool {
+    fn was_offline_since(&self, node: &str, expired: i64) -> bool {
         let is_named = |object: &&Value| object["metadata"]["name"] == node;
         let heard = self
             .leases

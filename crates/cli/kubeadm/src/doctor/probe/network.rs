@@ -13,7 +13,7 @@ use host_setup::system::RUNTIME;
 use nix::sched::{CloneFlags, setns};
 use serde_json::Value;
 
-use crate::tcp::{self, TIMEOUT as ATTEMPT};
+use crate::doctor::tcp::{self, TIMEOUT as ATTEMPT};
 
 const PAUSE: Duration = Duration::from_millis(200);
 /// Nothing listens in a probe pod, so any port does. A test on a real protocol finds more than ICMP would.

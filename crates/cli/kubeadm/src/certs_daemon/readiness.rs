@@ -24,7 +24,7 @@ pub fn probe(host: &Host, known: Arc<Probed>, changed: impl Fn() + Send + 'stati
     std::thread::spawn(move || {
         let (mut failures, mut last) = (0_u32, None);
         loop {
-            let asked = health_check::dns::resolve_api(server.ip(), server, &domain);
+            let asked = crate::doctor::dns::resolve_api(server.ip(), server, &domain);
             failures = if asked.is_ok() { 0 } else { failures.saturating_add(1) };
             let now = match failures {
                 0 if side_port.as_ref().is_some_and(|it| it.refuses("/readyz")) => Some(Readiness::Leaving),
@@ -52,5 +52,5 @@ pub fn probe(host: &Host, known: Arc<Probed>, changed: impl Fn() + Send + 'stati
 
 fn side_port(host: &Host) -> Option<Api> {
     let health = Health::of(daemons::of(host).find(|daemon| daemon.name == "kube-dns")?, host)?;
-    Api::stranger(&health.url(health.usual)).ok()
+    Api::anonymous(&health.url(health.usual)).ok()
 }

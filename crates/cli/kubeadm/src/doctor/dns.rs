@@ -10,7 +10,7 @@ use hickory_proto::rr::{Name, RecordType};
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The DNS name of the API server's Service.
-pub(crate) fn api_name(domain: &str) -> String {
+pub(super) fn api_name(domain: &str) -> String {
     format!("kubernetes.default.svc.{domain}")
 }
 
@@ -35,7 +35,7 @@ pub fn resolve_api(from: IpAddr, server: SocketAddr, domain: &str) -> anyhow::Re
 }
 
 /// Returns the first name server in the text of a `resolv.conf`.
-pub(crate) fn name_server(resolv_conf: &str) -> Option<IpAddr> {
+pub(super) fn name_server(resolv_conf: &str) -> Option<IpAddr> {
     resolv_conf.lines().find_map(|line| {
         let mut words = line.split_whitespace();
         words.next().filter(|key| *key == "nameserver").and(words.next())?.parse().ok()

@@ -10,7 +10,7 @@ use nix::errno::Errno;
 use nix::libc::{RTMGRP_IPV4_IFADDR, RTMGRP_IPV6_IFADDR};
 use nix::sys::socket::{AddressFamily, MsgFlags, NetlinkAddr, SockFlag, SockProtocol, SockType, bind, recv, socket};
 
-use crate::decision::{Node, Role};
+use super::decision::{Node, Role};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Bounds the delay at boot while no API server is reachable.

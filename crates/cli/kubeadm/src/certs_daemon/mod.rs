@@ -32,18 +32,18 @@ use crate::daemons::{self, KEEPER, KEEPER_PORT};
 use crate::shared::{self, Shared};
 use crate::{addons, backup, deferred, paths, rotation, sa_rotation, sealed};
 
-const LOOK_AGAIN: Duration = Duration::from_secs(300);
+const RESYNC_PERIOD: Duration = Duration::from_secs(300);
 const RETRY_FIRST: Duration = Duration::from_millis(500);
-const RETRY_MOST: Duration = Duration::from_secs(30);
+const RETRY_MAX: Duration = Duration::from_secs(30);
 const WATCH_AGAIN: Duration = Duration::from_secs(2);
 const WATCH: &str = "?watch=true&timeoutSeconds=1800";
 
-struct Keeper {
+struct CertsDaemon {
     host: Host,
-    ends: Family<[(&'static str, String); 1], Gauge>,
+    expirations: Family<[(&'static str, String); 1], Gauge>,
     last_backup: Family<[(&'static str, String); 1], Gauge>,
     /// What was last said to be wrong.
-    complaint: String,
+    expiry_warning: String,
     serving: serving::ServingAddresses,
     /// `None` until it is known.
     dns: Arc<addons::Probed>,
@@ -54,59 +54,61 @@ struct Keeper {
 /// Ends with the process only; a file is replaced whole or not at all.
 pub fn run(host: Host) -> anyhow::Result<()> {
     daemon::core_dump::omit_memory();
-    let keeper = Keeper {
+    let certs_daemon = CertsDaemon {
         host,
-        ends: Family::default(),
+        expirations: Family::default(),
         last_backup: Family::default(),
-        complaint: String::new(),
+        expiry_warning: String::new(),
         serving: serving::ServingAddresses::default(),
         dns: Arc::default(),
         handover: serde_json::Value::Null,
     };
     let health = Health::new();
     let help = "Expiration time of each certificate on this host, in seconds since the Unix epoch";
-    health
-        .metrics()
-        .register(|all| all.register("coxswain_certificate_expiration_timestamp_seconds", help, keeper.ends.clone()));
+    health.metrics().register(|all| {
+        all.register("coxswain_certificate_expiration_timestamp_seconds", help, certs_daemon.expirations.clone())
+    });
     let help = "Time of the last successful scheduled backup, or of enabling them, in seconds since the Unix epoch";
     health.metrics().register(|all| {
-        all.register("coxswain_backup_last_success_timestamp_seconds", help, keeper.last_backup.clone())
+        all.register("coxswain_backup_last_success_timestamp_seconds", help, certs_daemon.last_backup.clone())
     });
     // Those that start after this unit find what has expired meanwhile renewed.
-    if keeper.host.is_control_plane {
-        renew::ensure(&keeper.host, &Shared::known_or_none().servers, Renew::Due, None, &mut Vec::new())
+    if certs_daemon.host.is_control_plane {
+        renew::ensure(&certs_daemon.host, &Shared::known_or_none().servers, Renew::Due, None, &mut Vec::new())
             .unwrap_or_else(|error| {
                 tracing::warn!(error = format!("{error:#}"), "failed to renew certificates at startup, will retry")
             });
     }
-    crate::fence::watch(&keeper.host);
+    crate::fence::watch(&certs_daemon.host);
     let listener = RUNTIME.block_on(daemon::health::bind(([127, 0, 0, 1], KEEPER_PORT).into()))?;
     RUNTIME.spawn(daemon::health::serve(listener, None, health, daemon::CancellationToken::new()));
     RUNTIME.block_on(async { daemon::notify::ready() });
     let (wake, woken) = mpsc::sync_channel(1);
-    keeper.watch(&wake);
-    address::watch(keeper.host.clone(), |host, message| Keeper::event(host, "Warning", "NodeAddressLost", message));
-    let host = keeper.host.clone();
+    certs_daemon.watch(&wake);
+    address::watch(certs_daemon.host.clone(), |host, message| {
+        CertsDaemon::event(host, "Warning", "NodeAddressLost", message)
+    });
+    let host = certs_daemon.host.clone();
     host_setup::registries::cluster::follow(move || host.api());
     watch_files(wake)?;
-    keep(keeper, &woken)
+    keep(certs_daemon, &woken)
 }
 
-fn keep(mut keeper: Keeper, woken: &mpsc::Receiver<()>) -> ! {
-    let most = RETRY_MOST.min(keeper.host.validity().unsigned_abs() / 20);
+fn keep(mut certs_daemon: CertsDaemon, woken: &mpsc::Receiver<()>) -> ! {
+    let most = RETRY_MAX.min(certs_daemon.host.validity().unsigned_abs() / 20);
     let (mut retry, mut pause) = (RETRY_FIRST, Duration::ZERO);
-    let deferred = deferred::spawn(keeper.host.clone());
+    let deferred = deferred::spawn(certs_daemon.host.clone());
     loop {
         // A command that defers a write creates a file, which ends the wait below.
         deferred.try_send(()).unwrap_or_default();
         let mut written = Vec::new();
-        let looked = keeper.look(&mut written);
-        let due = keeper.report(&written, looked.as_ref().err());
-        retry = if looked.is_ok() { RETRY_FIRST } else { most.min(retry * 2) };
+        let reconciled = certs_daemon.reconcile(&mut written);
+        let due = certs_daemon.report(&written, reconciled.as_ref().err());
+        retry = if reconciled.is_ok() { RETRY_FIRST } else { most.min(retry * 2) };
         pause = next_pause(pause, &written, due).min(most);
         // A failure may itself be what wakes it: a file that is begun, a request that is made.
-        std::thread::sleep(if looked.is_ok() { pause } else { pause.max(RETRY_FIRST) });
-        let _ = woken.recv_timeout(if looked.is_ok() { due.clamp(RETRY_FIRST, LOOK_AGAIN) } else { retry });
+        std::thread::sleep(if reconciled.is_ok() { pause } else { pause.max(RETRY_FIRST) });
+        let _ = woken.recv_timeout(if reconciled.is_ok() { due.clamp(RETRY_FIRST, RESYNC_PERIOD) } else { retry });
     }
 }
 
@@ -128,7 +130,7 @@ fn watch_files(wake: SyncSender<()>) -> anyhow::Result<()> {
     Ok(())
 }
 
-impl Keeper {
+impl CertsDaemon {
     fn watch(&self, wake: &SyncSender<()>) {
         let named = |list: &str, name: &str| format!("{list}{WATCH}&fieldSelector=metadata.name%3D{name}");
         let mut paths = vec![
@@ -167,21 +169,21 @@ impl Keeper {
 
     /// No part waits for another to succeed: a certificate that has expired keeps a host from hearing of the cluster, and a
     /// cluster that has changed keeps it from renewing.
-    fn look(&mut self, written: &mut Vec<PathBuf>) -> anyhow::Result<()> {
+    fn reconcile(&mut self, written: &mut Vec<PathBuf>) -> anyhow::Result<()> {
         let (host, known) = (&self.host, Shared::known_or_none());
-        let heard = self.hear(&known);
-        let shared = heard.as_ref().unwrap_or(&known);
+        let refreshed = self.refresh_cluster_state(&known);
+        let shared = refreshed.as_ref().unwrap_or(&known);
         // First, so that a renewal keeps the Node's address. If that is refused, the configured one is still renewed.
-        let followed = if heard.is_ok() { self.serving.follow(host, &shared.servers, written) } else { Ok(()) };
+        let followed = if refreshed.is_ok() { self.serving.follow(host, &shared.servers, written) } else { Ok(()) };
         let renewed = renew::ensure(host, &shared.servers, Renew::Due, None, written);
         self.restart(&known, shared)?;
         shared.remember()?;
         let api = host.api()?;
         let received = if host.is_control_plane { backup::handover::follow(&api, &mut self.handover) } else { Ok(()) };
         let serve = || addons::follow_servers(&api, host, &self.dns).and(approve::run(&api, host, &shared.servers));
-        let served = if host.is_control_plane && heard.is_ok() { serve() } else { Ok(()) };
-        let rotated = if host.is_control_plane && heard.is_ok() { sa_rotation::follow(&api, host) } else { Ok(()) };
-        let shared = renewed.and(heard)?;
+        let served = if host.is_control_plane && refreshed.is_ok() { serve() } else { Ok(()) };
+        let rotated = if host.is_control_plane && refreshed.is_ok() { sa_rotation::follow(&api, host) } else { Ok(()) };
+        let shared = renewed.and(refreshed)?;
         self.acknowledge(&api, &shared)
             .and(renew::replace_revoked(&api, host, &shared.servers, written))
             .and(served)
@@ -190,7 +192,7 @@ impl Keeper {
             .and(received)
     }
 
-    fn hear(&self, known: &Shared) -> anyhow::Result<Shared> {
+    fn refresh_cluster_state(&self, known: &Shared) -> anyhow::Result<Shared> {
         let api = self.host.api()?;
         let shared = Shared::fetch(&api).or_else(|error| self.find_restored(known).ok_or(error))?.after(known);
         // Its store stays what it is, whatever has become of another control plane.
@@ -235,7 +237,7 @@ impl Keeper {
             _ => return Ok(()),
         };
         tracing::info!(?units, "restarting units after a cluster restore or CA change");
-        system::forget_starts(&units);
+        system::reset_start_limit(&units);
         system::systemctl("try-restart", &units).map(drop)
     }
 
@@ -252,7 +254,7 @@ impl Keeper {
         let all = Vec::from_iter(certs::each_expiration(&config::dirs()).into_iter().flatten());
         let now = Timestamp::now();
         for one in &all {
-            self.ends.get_or_create(&[("name", one.name.clone())]).set(one.facts.not_after.as_second());
+            self.expirations.get_or_create(&[("name", one.name.clone())]).set(one.facts.not_after.as_second());
         }
         if let Some(time) = backup::schedule::last_success(&self.host) {
             self.last_backup.get_or_create(&[("node", self.host.name().to_owned())]).set(time.as_second());
@@ -272,22 +274,22 @@ impl Keeper {
             tracing::warn!(error = format!("{error:#}"), "failed to sync certificates and cluster state, will retry");
         }
         let late = all.iter().filter(|one| one.facts.renewal_due(now) && (failure.is_some() || one.is_authority()));
-        let complaint =
+        let expiry_warning =
             Vec::from_iter(late.map(|one| format!("certificate {} expires at {}", one.name, one.facts.not_after)))
                 .join(", ");
-        if complaint != self.complaint
-            && (complaint.is_empty() || Self::event(&self.host, "Warning", "CertificateExpiring", &complaint))
+        if expiry_warning != self.expiry_warning
+            && (expiry_warning.is_empty() || Self::event(&self.host, "Warning", "CertificateExpiring", &expiry_warning))
         {
-            self.complaint = complaint;
+            self.expiry_warning = expiry_warning;
         }
         let next = all.iter().map(|one| one.facts.renewal()).filter(|at| *at > now).min();
         let is_missed =
-            all.iter().any(|one| !one.is_authority() && one.facts.renewal_due(now) && self.keeps(&one.name));
-        if is_missed { Duration::ZERO } else { next.map_or(LOOK_AGAIN, |at| at.duration_since(now).unsigned_abs()) }
+            all.iter().any(|one| !one.is_authority() && one.facts.renewal_due(now) && self.manages(&one.name));
+        if is_missed { Duration::ZERO } else { next.map_or(RESYNC_PERIOD, |at| at.duration_since(now).unsigned_abs()) }
     }
 
     /// Others may have put certificates beside ours.
-    fn keeps(&self, name: &str) -> bool {
+    fn manages(&self, name: &str) -> bool {
         let wanted = self.host.wanted(&config::Servers::new());
         wanted.kubeconfigs.iter().any(|one| one.file == name) || wanted.certificates.iter().any(|one| one.path == name)
     }
@@ -314,6 +316,6 @@ mod tests {
     fn renewals_that_do_not_help_become_rarer() {
         let (written, none) = ([PathBuf::from("kubelet.crt")], Duration::ZERO);
         assert_eq!([none, RETRY_FIRST].map(|last| next_pause(last, &written, none)), [RETRY_FIRST, RETRY_FIRST * 2]);
-        assert_eq!([next_pause(RETRY_MOST, &written, LOOK_AGAIN), next_pause(RETRY_MOST, &[], none)], [none; 2]);
+        assert_eq!([next_pause(RETRY_MAX, &written, RESYNC_PERIOD), next_pause(RETRY_MAX, &[], none)], [none; 2]);
     }
 }

@@ -4,8 +4,8 @@ use std::net::IpAddr;
 
 use anyhow::{Context as _, bail, ensure};
 
-use crate::moves::Moves;
-use crate::record::Record;
+use super::moves::Moves;
+use super::record::Record;
 
 /// The node's role, which determines whether its address can change.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -15,7 +15,7 @@ use crate::node_addresses::{PREFERRED_TYPES, preferred};
 
 /// A request that is not approved stays pending, so attempts must become rare.
 const RETRY_FIRST: Duration = Duration::from_secs(5);
-const RETRY_MOST: Duration = Duration::from_secs(600);
+const RETRY_MAX: Duration = Duration::from_secs(600);
 
 #[derive(Default)]
 pub struct ServingAddresses {
@@ -48,7 +48,7 @@ impl ServingAddresses {
             certificate.leaf.names.extend(addresses.iter().map(IpAddr::to_string));
         }
         let renewed = renew::these(host, &wanted, Renew::Due, None, written);
-        let delay = self.failure.as_ref().map_or(RETRY_FIRST, |failure| RETRY_MOST.min(failure.delay * 2));
+        let delay = self.failure.as_ref().map_or(RETRY_FIRST, |failure| RETRY_MAX.min(failure.delay * 2));
         self.failure = renewed.is_err().then(|| Failure { addresses, at: Instant::now(), delay });
         renewed.context(message)
     }

@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 use host_setup::rest::Api;
 use host_setup::system::RUNTIME;
 
-use crate::finding::{Finding, names};
-use crate::proxies;
-use crate::runner::Check;
+use super::finding::{Finding, names};
+use super::proxies;
+use super::runner::Check;
 
 /// `coxswain why -A` shows the others.
 const MAX_FAULTS: usize = 8;

@@ -1,11 +1,11 @@
 //! Notices when the host loses its node address.
 
 use host_setup::system::systemctl;
-use node_address::{Record, Request};
 
+use crate::address_change::{self, Record, Request};
 use crate::config::Host;
 use crate::daemons::KEEPER;
-use crate::{address_change, paths};
+use crate::paths;
 
 /// Returns whether the host has its addresses. If it can follow new ones, restarts this unit, whose `ExecStartPre`
 /// changes the files that this process may not write.
@@ -22,7 +22,7 @@ fn check(host: &Host) -> anyhow::Result<bool> {
 pub fn watch(host: Host, report: fn(&Host, &str) -> bool) {
     std::thread::spawn(move || {
         let mut reported = String::new();
-        let Err(error) = node_address::watch(|| {
+        let Err(error) = address_change::watch(|| {
             let checked = check(&host);
             let message = checked.as_ref().err().map(|error| format!("{error:#}")).unwrap_or_default();
             if message != reported && (message.is_empty() || report(&host, &message)) {

@@ -9,7 +9,7 @@ const MAX_NAMES: usize = 5;
 
 /// Only `Fail` changes the exit code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Status {
+pub(super) enum Status {
     Ok,
     /// The check did not run, so nothing is known.
     Skip,
@@ -20,9 +20,9 @@ pub(crate) enum Status {
 /// One line of the report. A check can return it as its error, to choose its own status and fix.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
-    pub(crate) status: Status,
-    pub(crate) text: String,
-    pub(crate) fix: Option<String>,
+    pub(super) status: Status,
+    pub(super) text: String,
+    pub(super) fix: Option<String>,
 }
 
 impl Finding {
@@ -30,7 +30,7 @@ impl Finding {
         Self { status, text: text.into(), fix: None }
     }
 
-    pub(crate) fn ok(text: impl Into<String>) -> Self {
+    pub(super) fn ok(text: impl Into<String>) -> Self {
         Self::new(Status::Ok, text)
     }
 
@@ -69,12 +69,12 @@ impl Finding {
         words.find_map(|word| names.iter().copied().find(|name| *name == word))
     }
 
-    pub(crate) fn is_problem(&self) -> bool {
+    pub(super) fn is_problem(&self) -> bool {
         matches!(self.status, Status::Warn | Status::Fail)
     }
 
     /// Formats the finding for a terminal. Its text may come from the cluster, so control characters are escaped.
-    pub(crate) fn render(&self, check: &str, usual_fix: &str) -> String {
+    pub(super) fn render(&self, check: &str, usual_fix: &str) -> String {
         let status = match self.status {
             Status::Ok => "ok",
             Status::Skip => "skip",
@@ -96,7 +96,7 @@ impl fmt::Display for Finding {
 impl std::error::Error for Finding {}
 
 /// Joins the first few names, and counts the others.
-pub(crate) fn names(all: &[&str]) -> String {
+pub(super) fn names(all: &[&str]) -> String {
     match all.split_at_checked(MAX_NAMES) {
         Some((first, rest)) if !rest.is_empty() => format!("{} and {} more", first.join(", "), rest.len()),
         _ => all.join(", "),

@@ -20,7 +20,7 @@ use crate::shared::Shared;
 use crate::{paths, revocation};
 
 const KUBELET_KUBECONFIG: &str = "kubelet.conf";
-const PATIENCE: Duration = Duration::from_secs(30);
+const CSR_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Adds the files that it writes to `written`. With `token`, a node without a valid certificate requests one.
 pub fn ensure(
@@ -89,9 +89,9 @@ pub fn these(
         let admins = certs::Wanted { server, kubeconfigs, certificates: Vec::new(), ..wanted.clone() };
         return daemons.ensure(&sign, renew, now, written).and(admins.ensure(&sign, renew, now, written));
     }
-    let ask = |_, leaf: &Leaf| {
+    let request_certificate = |_, leaf: &Leaf| {
         if let Some(token) = token.filter(|_| signer(leaf) == KUBELET_CLIENT) {
-            return ask(&Api::of(token.clone())?, leaf, host.key_algorithm(), false);
+            return request_certificate(&Api::of(token.clone())?, leaf, host.key_algorithm(), false);
         }
         let own = certs::embedded(&files::text(paths::etc(KUBELET_KUBECONFIG))?)
             .context("kubelet.conf has no embedded client certificate")?;
@@ -100,9 +100,9 @@ pub fn these(
             !has_expired || signer(leaf) == KUBELET_CLIENT,
             "the client certificate in kubelet.conf has expired and must be renewed first"
         );
-        ask(&as_node(wanted, &own, has_expired)?, leaf, host.key_algorithm(), has_expired)
+        request_certificate(&as_node(wanted, &own, has_expired)?, leaf, host.key_algorithm(), has_expired)
     };
-    wanted.ensure(&ask, renew, now, written)
+    wanted.ensure(&issue, renew, now, written)
 }
 
 /// With authorities and servers as they are known now, which its kubeconfig may not say yet. Last come the servers at which the cluster
@@ -132,7 +132,12 @@ fn signer(leaf: &Leaf) -> &'static str {
 
 /// The first of the host's authorities must sign, or the host would say that it has followed a rotation too early. Only one whose
 /// certificate `has_expired` takes any of them: it cannot hear which is the first now.
-fn ask(api: &Api, leaf: &Leaf, algorithm: pki::key::Algorithm, has_expired: bool) -> anyhow::Result<Pair> {
+fn request_certificate(
+    api: &Api,
+    leaf: &Leaf,
+    algorithm: pki::key::Algorithm,
+    has_expired: bool,
+) -> anyhow::Result<Pair> {
     let (request, key_pem) = pki::request::make_with(leaf, algorithm)?;
     let usages = ["digital signature", if leaf.usage == Usage::Client { "client auth" } else { "server auth" }];
     let spec = json!({"request": BASE64_STANDARD.encode(request), "signerName": signer(leaf), "usages": usages});
@@ -144,7 +149,7 @@ fn ask(api: &Api, leaf: &Leaf, algorithm: pki::key::Algorithm, has_expired: bool
     }
     let asked = api.post(SIGNING_REQUESTS, &json!({"metadata": metadata, "spec": spec}))?;
     let name = asked["metadata"]["name"].as_str().unwrap_or_default();
-    let status = system::until(PATIENCE, || {
+    let status = system::until(CSR_TIMEOUT, || {
         let mut now = api.get(&format!("{SIGNING_REQUESTS}/{name}"))?;
         let is_over =
             now["status"]["certificate"].is_string() || has_condition(&now, "Denied") || has_condition(&now, "Failed");

@@ -4,7 +4,7 @@ use host_setup::rest::each;
 use serde_json::Value;
 
 use super::pod::NAME_PREFIX;
-use crate::finding::{Finding, names};
+use crate::doctor::finding::{Finding, names};
 
 /// Why the API server did not create a pod.
 #[derive(Clone, Debug, PartialEq, Eq)]

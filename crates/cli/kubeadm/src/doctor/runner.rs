@@ -4,7 +4,7 @@ use std::io::Write;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
-use crate::finding::{Finding, Status};
+use super::finding::{Finding, Status};
 
 /// A named test, with the fix for those of its findings that have none.
 pub struct Check {

@@ -20,9 +20,9 @@ use self::creation::Rejection;
 use self::network::Sandbox;
 use self::pod::{LABEL, State};
 use self::report::Report;
-use crate::dns;
-use crate::finding::Finding;
-use crate::runner::Check;
+use super::dns;
+use super::finding::Finding;
+use super::runner::Check;
 
 /// The parts of the time limit that follow the start of the pods.
 const TRAFFIC: Duration = Duration::from_millis(3500);

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::pod::{MAX_NODES, State};
-use crate::finding::{Finding, names};
+use crate::doctor::finding::{Finding, names};
 
 const NO_POLICY: &str = "pass --namespace with one that has no such policy";
 

@@ -8,8 +8,8 @@ use host_setup::rest::{Api, each, has_condition};
 use host_setup::system::in_parallel;
 use serde_json::Value;
 
-use crate::finding::{Finding, names};
-use crate::tcp::{self, Port};
+use super::finding::{Finding, names};
+use super::tcp::{self, Port};
 
 const PORT: u16 = 10256;
 const TIMEOUT: Duration = Duration::from_secs(4);
@@ -43,7 +43,7 @@ fn endpoint(node: &Value) -> Option<(&str, SocketAddr)> {
 }
 
 fn ask(at: SocketAddr) -> Proxy {
-    let get = || Api::stranger(&format!("http://{at}"))?.with_timeout(TIMEOUT).get("/livez");
+    let get = || Api::anonymous(&format!("http://{at}"))?.with_timeout(TIMEOUT).get("/livez");
     match tcp::probe(at) {
         Ok(Port::Open) if get().is_ok() => Proxy::Healthy,
         Ok(Port::Open) => Proxy::Unhealthy,
