@@ -9,7 +9,7 @@ use std::path::Path;
 use anyhow::Context;
 use serde::Deserialize;
 
-/// Compiled into containerd.
+/// This path is compiled into containerd.
 pub const DIRECTORY: &str = "/var/lib/cni/results";
 
 #[derive(Deserialize)]
@@ -39,7 +39,7 @@ pub fn remove(results: &Path, owner: &Path) -> anyhow::Result<()> {
         Err(error) => return Err(error).with_context(|| format!("cannot read {}", results.display())),
     };
     for path in entries.flatten().map(|entry| entry.path()) {
-        // Another cluster's may go while we look.
+        // Another cluster may delete its file concurrently.
         let Ok(text) = fs::read_to_string(&path) else { continue };
         if is_of(&text, owner) {
             fs::remove_file(&path).with_context(|| format!("cannot remove {}", path.display()))?;

@@ -12,11 +12,11 @@ use crate::config::{BuiltIn, NodeSettings};
 pub use crate::node_layout::Layout;
 use crate::{node_programs, registries};
 
-/// Named by containerd's and every kubelet's own default; ours is imported under this name.
+/// The default sandbox image of containerd and of every kubelet. Our pause image is imported under this name.
 pub const PAUSE_IMAGE: &str = "registry.k8s.io/pause:3.10";
 
-/// The disk is the host's, which many share and nobody gave to the node: how full it is says nothing of the node, and is
-/// no reason to remove images.
+/// Disables disk-based image garbage collection and eviction. The node shares the host's disk, whose usage says nothing
+/// about the node.
 const EVICTION: &str = "imageGCHighThresholdPercent: 100
 evictionHard:
   memory.available: 100Mi

@@ -1,4 +1,4 @@
-//! Writing container images: deterministic layers, configurations and manifests as blobs named by their digest, and
+//! Writes container images: deterministic layers, configurations and manifests as blobs named by their digest, and
 //! archives that `ctr images import` reads.
 
 use std::collections::BTreeMap;
@@ -21,7 +21,7 @@ pub enum Entry {
     Link { path: String, target: String },
 }
 
-/// An image: where it is found, and what is in it.
+/// An image's name and contents.
 #[derive(Clone, Debug)]
 pub struct Image {
     /// Without the registry's host: `library/busybox`.
@@ -87,7 +87,7 @@ impl Store {
         Ok(json!({ "mediaType": media_type, "digest": format!("sha256:{hex}"), "size": data.len() }))
     }
 
-    /// An OCI layout in a tar, `<repository's last part>-<tag>.tar` beside the blobs' directory.
+    /// Writes an OCI layout to `<repository's last part>-<tag>.tar`, next to the directory of blobs.
     fn archive(&self, image: &Image, manifest: &Value, config: &Value, layers: &[Value]) -> anyhow::Result<()> {
         let base = image.repository.rsplit('/').next().unwrap_or_default();
         let path = self.dir.parent().unwrap_or(&self.dir).join(format!("{base}-{}.tar", image.tag));
@@ -135,7 +135,7 @@ fn append(tar: &mut tar::Builder<Vec<u8>>, path: &str, mode: u32, data: &[u8]) -
     tar.append_data(&mut header(mode, data.len()), path, data).with_context(|| format!("cannot pack {path}"))
 }
 
-/// No times and no owners: the same contents make the same digest.
+/// Returns a tar header without times or owners, so that equal contents give an equal digest.
 pub(crate) fn header(mode: u32, size: usize) -> tar::Header {
     let mut header = tar::Header::new_gnu();
     header.set_mode(mode);

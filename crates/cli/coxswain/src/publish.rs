@@ -57,7 +57,7 @@ fn apply(before: &Cluster, after: &Cluster) -> anyhow::Result<()> {
     container_nat::update(&before.settings.ports, after)
 }
 
-/// Has a node's forwarder read the record again, and waits until it has the right sockets.
+/// Makes a node's forwarder reload the record, and waits until it has the right sockets.
 fn reload(before: &Cluster, after: &Cluster, node: &Node) -> anyhow::Result<()> {
     let (forwarder, started) = (units::forwarder(after, node), Instant::now());
     if !forward::is_needed(after, node) {

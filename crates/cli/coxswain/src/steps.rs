@@ -1,4 +1,4 @@
-//! Steps on the terminal: what is being done, for how long, and what went wrong where.
+//! Prints each step on the terminal, with its duration and any failure.
 
 use std::sync::{Mutex, PoisonError, mpsc};
 use std::time::{Duration, Instant};
@@ -8,7 +8,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 use crate::cluster::Cluster;
 use crate::unit;
 
-/// Shows one line per step; remembers how long everything took.
+/// Prints one line per step, and records the elapsed time.
 #[derive(Debug)]
 pub struct Steps {
     started: Instant,
@@ -17,7 +17,7 @@ pub struct Steps {
     plain: bool,
 }
 
-/// A step that failed, with the logs that tell why.
+/// A failed step, with the logs that explain it.
 #[derive(Debug, thiserror::Error)]
 #[error("failed to {step}")]
 pub struct Failed {
@@ -53,7 +53,7 @@ impl Steps {
         self.started.elapsed()
     }
 
-    /// Carries out one step; `units` are the daemons whose logs are shown when it fails.
+    /// Runs one step. `units` are the daemons whose logs are shown if it fails.
     pub fn step<T>(
         &mut self,
         name: &str,
@@ -99,7 +99,7 @@ impl Steps {
             Err(source) => {
                 eprintln!("{prefix} FAIL {name:<44} {seconds:>6.2} s");
                 if crate::interrupt::check().is_ok() {
-                    show_logs(cluster, &to_blame(cluster, units));
+                    show_logs(cluster, &suspect_units(cluster, units));
                 }
                 Err(Failed { step: name.to_owned(), source }.into())
             }
@@ -122,7 +122,7 @@ fn with_reminders<T>(line: &str, work: impl FnOnce() -> T) -> T {
 }
 
 /// Chooses the logs to show: the step's crashed daemons, or else any crashed daemon, or else all of the step's.
-fn to_blame(cluster: &Cluster, units: &[String]) -> Vec<String> {
+fn suspect_units(cluster: &Cluster, units: &[String]) -> Vec<String> {
     let crashed = unit::crashed(cluster);
     let own = Vec::from_iter(units.iter().filter(|unit| crashed.contains(unit)).cloned());
     [own, crashed].into_iter().find(|found| !found.is_empty()).unwrap_or_else(|| units.to_vec())

@@ -1,5 +1,6 @@
-//! What containers leave behind when nobody asks their runtime to clean up: processes, shims with their sockets,
-//! cgroups and mounts. Found by what belongs to the cluster, its directory and its nodes' cgroups, and nothing else.
+//! Removes what containers leave behind when their runtime does not clean up: processes, shims and their sockets,
+//! cgroups and mounts. They are found only through the cluster's directory and its nodes' cgroups, so nothing else is
+//! affected.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -30,7 +31,7 @@ const DAEMONS: [&str; 9] = [
 ];
 const SHIM_SOCKETS: &str = "/run/containerd/s/";
 
-/// Ends every process of the nodes' pods.
+/// Kills every process of the nodes' pods.
 pub fn containers(nodes: &[Node]) -> anyhow::Result<()> {
     terminate(nodes, GRACE).map(drop)
 }
@@ -46,7 +47,8 @@ pub(crate) fn terminate(nodes: &[Node], grace: Duration) -> anyhow::Result<bool>
     end(grace, || roots.iter().flat_map(|root| processes(root)).collect())
 }
 
-/// Ends daemons of the cluster that somebody has started by hand: no record tells of them, their flags do.
+/// Stops daemons of the cluster that were started by hand. They have no PID file, so they are recognized by their
+/// flags.
 pub fn daemons(cluster: &Cluster, grace: Duration) -> anyhow::Result<()> {
     // Not the whole directory: it may also contain the directories of other clusters.
     let own = crate::data_dir::entries(&cluster.dir);
@@ -92,8 +94,8 @@ fn is_daemon_of(arguments: &[String], own: &[PathBuf]) -> bool {
     DAEMONS.contains(&name) && flags.iter().any(value)
 }
 
-/// Ends the shims that serve containerds below the cluster's directory, and removes their sockets: also of those that
-/// are gone, which containerd knows by the hash of its own address and the container's id.
+/// Stops the shims of the cluster's containerds, and removes their sockets. That includes the sockets of dead shims,
+/// whose names are the hash of containerd's address and the container's ID.
 pub fn shims(cluster: &Cluster, nodes: &[Node]) {
     let own = format!("{}/nodes/", cluster.dir.display());
     let mut sockets: Vec<PathBuf> = nodes.iter().flat_map(|node| known_sockets(&node.dir.join("containerd"))).collect();
@@ -109,7 +111,7 @@ pub fn shims(cluster: &Cluster, nodes: &[Node]) {
     for socket in sockets {
         let _ = fs::remove_file(socket);
     }
-    // Made by the first shim of the host; only an empty one can be removed.
+    // The host's first shim creates this directory. It is removed only if it is empty.
     let _ = fs::remove_dir(SHIM_SOCKETS);
 }
 
@@ -193,7 +195,7 @@ fn remove_cgroup(cgroup: &Path) -> anyhow::Result<()> {
         match fs::remove_dir(cgroup) {
             Ok(()) => return Ok(()),
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),
-            // A process that has just ended still counts for a moment.
+            // A process that has just exited stays in its cgroup for a moment.
             Err(_) if started.elapsed() < DEADLINE => std::thread::sleep(POLL),
             Err(error) => return Err(error).with_context(|| format!("cannot remove {}", cgroup.display())),
         }

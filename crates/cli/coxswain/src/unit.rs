@@ -230,7 +230,7 @@ pub(crate) fn listeners(cluster: &Cluster, unit: &str, protocol: Protocol, port:
     tables.iter().flatten().flat_map(|table| table.lines()).filter(is_listener).count()
 }
 
-/// SIGTERM to all, SIGKILL to those that are still there after the deadline.
+/// Sends SIGTERM to the units, and SIGKILL to those that still run after the deadline.
 pub fn stop(cluster: &Cluster, units: &[String], deadline: Duration) {
     let alive = || -> Vec<(&String, i32)> { units.iter().filter_map(|u| Some((u, running(cluster, u)?))).collect() };
     for (_, pid) in alive() {

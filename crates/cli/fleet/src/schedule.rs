@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use crate::order::{Action, Order};
 use crate::report::Phase;
 
-/// The decisions made for one order. They are never taken back.
+/// The decisions made for one order. They are never reverted.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Rollout {

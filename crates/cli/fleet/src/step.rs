@@ -22,7 +22,7 @@ use crate::{drain, package};
 
 const WORK_DIR: &str = "/opt/coxswain/fleet/step";
 const ROLLBACK_BACKUP: &str = "/var/lib/kubeadm/snapshots/before-rollback.tar";
-/// A step that keeps crashing the host must end.
+/// Limits the attempts of a step that keeps crashing the host.
 const MAX_ATTEMPTS: u32 = 3;
 const MAX_MESSAGE_CHARS: usize = 500;
 const RETRY: Duration = Duration::from_secs(2);

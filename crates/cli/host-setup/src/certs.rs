@@ -1,5 +1,5 @@
-//! Carries out the layout's plan: what is missing is made, what is due is renewed, what is there and good is kept.
-//! An authority is never replaced here.
+//! Creates missing certificates and kubeconfigs, renews those that are due, and keeps valid ones. It never replaces a
+//! CA.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
@@ -14,7 +14,7 @@ use pki::{Authority, Facts, Leaf, Pair, inspect};
 
 use crate::files::{self, PRIVATE, PUBLIC, suffixed};
 
-/// Where things go.
+/// The directories of certificates and kubeconfigs.
 #[derive(Clone, Debug)]
 pub struct Dirs {
     /// Certificates and keys: `/etc/kubernetes/pki`.
@@ -23,16 +23,16 @@ pub struct Dirs {
     pub kubeconfigs: PathBuf,
 }
 
-/// When a leaf is made anew although it is there.
+/// When an existing leaf certificate is reissued.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Renew {
-    /// When three fifths of its life are over, or it no longer says what it should.
+    /// When three fifths of its lifetime have passed, or it no longer matches the configuration.
     Due,
     /// On every call.
     Always,
 }
 
-/// What one host is to have.
+/// The certificates and kubeconfigs that one host needs.
 #[derive(Clone, Debug)]
 pub struct Wanted {
     /// The directories of the files.
@@ -41,9 +41,10 @@ pub struct Wanted {
     pub cluster: String,
     /// The API server's URL in kubeconfigs.
     pub server: String,
-    /// API servers that stand in for it.
+    /// Other API servers to fail over to.
     pub others: Vec<SocketAddr>,
-    /// It signs by its own clock, so what is not valid yet was made when that was wrong.
+    /// Whether this host signs its own certificates. If so, one that is not yet valid was issued while its clock was
+    /// wrong.
     pub is_signer: bool,
     /// The kubeconfigs to write.
     pub kubeconfigs: Vec<Kubeconfig>,
@@ -51,7 +52,7 @@ pub struct Wanted {
     pub certificates: Vec<Certificate>,
 }
 
-/// Makes a leaf: with an authority's key, or by asking the cluster.
+/// Issues a leaf certificate, with a CA's key or through a CSR.
 pub type Issue<'a> = &'a dyn Fn(Ca, &Leaf) -> anyhow::Result<Pair>;
 
 impl Wanted {
@@ -68,7 +69,8 @@ impl Wanted {
         }
     }
 
-    /// Adds the files that it writes to `written`. Kubeconfigs come first: with the node's own, the rest is asked for.
+    /// Adds the files that it writes to `written`. Kubeconfigs come first, because the node's own is used to request
+    /// the rest.
     pub fn ensure(
         &self,
         issue: Issue<'_>,
@@ -78,9 +80,9 @@ impl Wanted {
     ) -> anyhow::Result<()> {
         let bundle = |ca: Ca| files::text(suffixed(&self.dirs.certs.join(ca.path()), "crt"));
         let kept = |pair: Option<Pair>, leaf, bundle: &str| {
-            pair.filter(|pair| renew == Renew::Due && good(pair, leaf, bundle, now, self.is_signer))
+            pair.filter(|pair| renew == Renew::Due && is_reusable(pair, leaf, bundle, now, self.is_signer))
         };
-        // One that cannot be renewed does not let the others expire.
+        // A failure to renew one must not let the others expire.
         let mut outcomes = Vec::from_iter(self.kubeconfigs.iter().map(|Kubeconfig { file, leaf }| {
             let (path, bundle) = (self.dirs.kubeconfigs.join(file), bundle(Ca::Cluster)?);
             let pair = match kept(files::salvage(&path)?.and_then(|text| embedded(&text)), leaf, &bundle) {
@@ -101,7 +103,7 @@ impl Wanted {
         }));
         outcomes.extend(self.certificates.iter().map(|Certificate { path, ca, leaf }| {
             let base = self.dirs.certs.join(path);
-            // Without its key it is issued anew, with the names that it had.
+            // If its key is missing, the certificate is reissued with the same SANs.
             let key_pem = files::salvage(&suffixed(&base, "key"))?.unwrap_or_default();
             let old = files::salvage(&suffixed(&base, "crt"))?.map(|cert_pem| Pair { cert_pem, key_pem });
             if kept(old.clone(), leaf, &bundle(*ca)?).is_none() {
@@ -115,18 +117,19 @@ impl Wanted {
     }
 }
 
-/// The one spelling of an address or a DNS name.
+/// Returns the canonical form of an IP address or a DNS name.
 pub fn canonical(name: &str) -> String {
     name.parse::<IpAddr>().map_or_else(|_| name.to_ascii_lowercase(), |address| address.to_string())
 }
 
-/// Whether a certificate for `given` is good for `name`: a wildcard stands for one label.
+/// Whether a certificate for `given` is valid for `name`. A wildcard matches one label.
 pub fn covers(given: &str, name: &str) -> bool {
     let (given, name) = (canonical(given), canonical(name));
     given == name || name.split_once('.').is_some_and(|(_, parent)| given.strip_prefix("*.") == Some(parent))
 }
 
-/// As upstream renews: a name that was added by `init phase certs` is in no configuration.
+/// Keeps the SANs of the old certificate, as upstream does. A name that `init phase certs` added is not in the
+/// configuration.
 fn with_names_of(old: Option<Pair>, leaf: &Leaf) -> Leaf {
     let had = old.and_then(|old| inspect::facts(&old.cert_pem).ok()).into_iter().flat_map(|facts| facts.names);
     let mut seen = BTreeSet::new();
@@ -169,7 +172,7 @@ pub fn authority(certs: &Path, ca: Ca, now: Timestamp) -> anyhow::Result<Authori
     Ok(authority)
 }
 
-/// Those of the authorities that are missing; returns the files written.
+/// Creates the CAs that are missing, and returns the files written.
 pub fn ensure_authorities(
     dirs: &Dirs,
     all: &[Ca],
@@ -192,12 +195,12 @@ pub fn ensure_authorities(
     Ok(written)
 }
 
-/// As upstream's commands name a certificate, by its path below the directory.
+/// Converts a certificate's path below the directory to the name that upstream's commands use.
 pub fn upstream_name(path: &str) -> String {
     path.replace('/', "-")
 }
 
-/// Certificates and service account keys; returns the files written.
+/// Ensures the certificates and ServiceAccount keys, and returns the files written.
 pub fn ensure_certificates(
     dirs: &Dirs,
     cluster: &Cluster,
@@ -211,7 +214,7 @@ pub fn ensure_certificates(
     Ok(written)
 }
 
-/// Kubeconfigs; returns the files written. The certificates must be there.
+/// Ensures the kubeconfigs, and returns the files written. The certificates must exist.
 pub fn ensure_kubeconfigs(
     dirs: &Dirs,
     cluster: &Cluster,
@@ -240,13 +243,13 @@ impl Expiration {
     }
 }
 
-/// Every certificate below the directory and in a kubeconfig, authorities first.
+/// Lists every certificate below the directory and in a kubeconfig, CAs first.
 pub fn expirations(dirs: &Dirs) -> anyhow::Result<Vec<Expiration>> {
     std::fs::read_dir(&dirs.certs).with_context(|| format!("cannot read {}", dirs.certs.display()))?;
     each_expiration(dirs).into_iter().collect()
 }
 
-/// The same, where a file that cannot be read does not hide the others.
+/// Like [`expirations`], with a result for each file, so that an unreadable one does not hide the others.
 pub fn each_expiration(dirs: &Dirs) -> Vec<anyhow::Result<Expiration>> {
     let entries = [dirs.certs.clone(), dirs.certs.join("etcd"), dirs.kubeconfigs.clone()]
         .into_iter()
@@ -271,8 +274,8 @@ fn expiration(dirs: &Dirs, path: &Path) -> anyhow::Result<Option<Expiration>> {
     Ok(Some(Expiration { name: name.display().to_string(), facts }))
 }
 
-/// The first authority of a bundle is the one that signs.
-fn good(pair: &Pair, leaf: &Leaf, bundle: &str, now: Timestamp, is_signer: bool) -> bool {
+/// Whether an existing certificate can be kept. It must be signed by the first CA of the bundle.
+fn is_reusable(pair: &Pair, leaf: &Leaf, bundle: &str, now: Timestamp, is_signer: bool) -> bool {
     let Ok(facts) = inspect::facts(&pair.cert_pem) else { return false };
     let set = |names: &[String]| names.iter().map(|name| canonical(name)).collect::<BTreeSet<_>>();
     facts.common_name == leaf.common_name
@@ -285,7 +288,7 @@ fn good(pair: &Pair, leaf: &Leaf, bundle: &str, now: Timestamp, is_signer: bool)
         && ![&pair.cert_pem, &pair.key_pem].iter().any(|salvaged| salvaged.contains(char::REPLACEMENT_CHARACTER))
 }
 
-/// One that cannot be read here is of no use to the daemons either.
+/// Whether the key matches the certificate. A pair that cannot be parsed here is useless to the daemons too.
 pub fn has_its_key(pair: &Pair) -> bool {
     pki::key::pkcs8(pair.key_pem.as_bytes()).is_ok() && pair.is_matched()
 }
@@ -309,7 +312,8 @@ pub fn service_account_keys(dirs: &Dirs, algorithm: Algorithm, written: &mut Vec
     Ok(())
 }
 
-/// A certificate without its key is a mistake that must not be papered over. A key alone is what an interrupted run leaves.
+/// Reads a certificate and its key. A certificate without its key is an error. A key alone is left by an interrupted
+/// run, and counts as missing.
 pub fn read_pair(base: &Path) -> anyhow::Result<Option<Pair>> {
     let (cert, key) = (suffixed(base, "crt"), suffixed(base, "key"));
     match (files::read(&cert)?, files::read(&key)?) {
@@ -324,7 +328,7 @@ fn write_pair(base: &Path, pair: &Pair) -> anyhow::Result<()> {
     files::write(&suffixed(base, "crt"), &pair.cert_pem, PUBLIC)
 }
 
-/// What a kubeconfig says in base64 under a name.
+/// Returns the decoded value of a base64 field in a kubeconfig.
 pub fn data(kubeconfig: &str, name: &str) -> Option<String> {
     let line =
         daemon::config::lines(kubeconfig).find_map(|line| line.trim().strip_prefix(name)?.strip_prefix("-data: "))?;

@@ -1,4 +1,4 @@
-//! Writing trust to disk: whole files by rename, private ones readable by their owner only.
+//! File helpers. Writes are atomic, and private files are readable only by their owner.
 
 use std::fs;
 use std::io::Write;
@@ -12,7 +12,7 @@ pub const PRIVATE: u32 = 0o600;
 /// Certificates.
 pub const PUBLIC: u32 = 0o644;
 
-/// Writes beside, syncs, renames: nobody ever reads half a file.
+/// Writes a file atomically: to a temporary file that is synced and then renamed.
 pub fn write(path: &Path, contents: &str, mode: u32) -> anyhow::Result<()> {
     write_with(path, mode, |file| Ok(file.write_all(contents.as_bytes())?))
 }
@@ -26,7 +26,7 @@ pub fn write_with(
     let path = std::path::absolute(path)?;
     let (parent, beside) = (path.parent().unwrap_or(&path), suffixed(&path, &format!("{}.new", std::process::id())));
     let inner = || -> anyhow::Result<()> {
-        // The rename would put a file in the place of `/dev/stdout`, whatever that leads to.
+        // The rename would replace a special file such as `/dev/stdout`, wherever that points.
         let is_special = parent == Path::new("/dev") || path.metadata().is_ok_and(|found| !found.is_file());
         anyhow::ensure!(!is_special, "not a regular file");
         fs::create_dir_all(parent)?;
@@ -53,7 +53,7 @@ pub fn private_dir(path: &Path) -> anyhow::Result<()> {
         .with_context(|| format!("cannot create private directory {}", path.display()))
 }
 
-/// Whether it had to be written.
+/// Writes the file unless it already has these contents. Returns whether it was written.
 pub fn ensure(path: &Path, contents: &str, mode: u32) -> anyhow::Result<bool> {
     let differs = salvage(path)?.as_deref() != Some(contents);
     if differs {
@@ -62,14 +62,14 @@ pub fn ensure(path: &Path, contents: &str, mode: u32) -> anyhow::Result<bool> {
     Ok(differs)
 }
 
-/// Not in the place of an extension: names of nodes have dots.
+/// Appends an extension without replacing an existing one, because node names contain dots.
 pub fn suffixed(path: &Path, extension: &str) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(format!(".{extension}"));
     name.into()
 }
 
-/// Of a file that must be there.
+/// Reads a file that must exist.
 pub fn text(path: impl AsRef<Path>) -> anyhow::Result<String> {
     daemon::text::read(&path).with_context(|| format!("cannot read {}", path.as_ref().display()))
 }
@@ -84,13 +84,13 @@ pub fn remove(path: impl AsRef<Path>) -> anyhow::Result<()> {
         anyhow::bail!("cannot remove {}: {} is a mount point", path.display(), point.display());
     }
     match if found.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) } {
-        // A disk of its own is mounted there, and empty now.
+        // The directory is itself a mount point, and has been emptied.
         Err(error) if error.kind() == std::io::ErrorKind::ResourceBusy && is_empty(path) => Ok(()),
         done => done.with_context(|| format!("cannot remove {}", path.display())),
     }
 }
 
-/// Of a directory, which need not be there.
+/// Whether a directory is empty or missing.
 pub fn is_empty(path: impl AsRef<Path>) -> bool {
     !fs::read_dir(path).is_ok_and(|mut all| all.any(|entry| entry.is_ok_and(|entry| entry.file_name() != "lost+found")))
 }
@@ -104,7 +104,7 @@ pub fn read(path: &Path) -> anyhow::Result<Option<String>> {
     }
 }
 
-/// The same of a file that is replaced if it is damaged.
+/// Like [`read`], for a file that the caller replaces if it is damaged.
 pub fn salvage(path: &Path) -> anyhow::Result<Option<String>> {
     read(path).or_else(|error| daemon::text::read_lossy(path).map(Some).or(Err(error)))
 }

@@ -40,7 +40,7 @@ pub fn closed_chains(tool: &str, family: &str) -> Vec<String> {
     of_nft.chain(of_iptables.then(|| format!("FORWARD of {tool}"))).collect()
 }
 
-/// Its policy does not count: the daemons' rules come before that.
+/// The chain's policy is ignored, because the daemons' rules apply before it.
 fn iptables_is_closed(chain: &str) -> bool {
     let rules = chain.lines().filter_map(|line| line.strip_prefix("-A FORWARD "));
     let mut before_ours = rules.take_while(|rule| !rule.ends_with("-j COX-PODNET-FWD") && !rule.contains("-j ACCEPT"));

@@ -18,7 +18,7 @@ const DAEMON_SET: &str = "/apis/apps/v1/namespaces/kube-system/daemonsets/coxswa
 const PART_OF: &str = "app.kubernetes.io/part-of";
 const IS_DEFAULT: &str = "ingressclass.kubernetes.io/is-default-class";
 
-/// Where Traefik runs and is reached, and its image.
+/// Traefik's placement, address and image.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct Settings {

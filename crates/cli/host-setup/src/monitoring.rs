@@ -1,5 +1,5 @@
-//! Pods that stand for the daemons in service discovery. Prometheus charts select the pods of upstream's components by
-//! label, and our daemons are systemd units.
+//! Placeholder pods that represent the daemons in service discovery. Prometheus charts select the pods of upstream's
+//! components by label, but our daemons are systemd units.
 
 use serde_json::{Value, json};
 

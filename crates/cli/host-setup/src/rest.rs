@@ -1,4 +1,4 @@
-//! The API, one request after the other, as JSON.
+//! A blocking API client that exchanges untyped JSON.
 
 mod refusal;
 
@@ -121,10 +121,10 @@ impl Api {
         Self::connect(context)
     }
 
-    /// Of a server that is not known yet: it is told nothing, and what it says must be verified.
+    /// Connects without credentials and without verifying the server, so the caller must verify the responses.
     pub fn anonymous(server: &str) -> anyhow::Result<Self> {
         let (_within, mut config) = (RUNTIME.enter(), client::kube::Config::new(server.parse()?));
-        // With none given it would want the system's authorities, of which a bare host has none.
+        // Without an explicit list, the client would load the system's CAs, which a minimal host lacks.
         (config.accept_invalid_certs, config.root_cert) = (true, Some(Vec::new()));
         Ok(Self::new(config.try_into()?))
     }
@@ -210,7 +210,7 @@ impl Api {
         self.write(Method::PATCH, path, "application/merge-patch+json", patch)
     }
 
-    /// Whether it was there.
+    /// Deletes an object, and returns whether it existed.
     pub fn delete(&self, path: &str) -> anyhow::Result<bool> {
         Ok(self.send(Method::DELETE, path, "application/json", None)?.is_some())
     }
@@ -233,7 +233,7 @@ impl Api {
         self.write(Method::PATCH, &path, "application/apply-patch+yaml", object)
     }
 
-    /// Whether it answers, and with a failure.
+    /// Whether the server responds, and with an error status.
     pub fn refuses(&self, path: &str) -> bool {
         self.exchange(Method::GET, path, "application/json", None).is_ok_and(|answer| answer.status().is_server_error())
     }
@@ -244,14 +244,14 @@ impl Api {
         response.is_ok_and(|response| response.status() == StatusCode::UNAUTHORIZED)
     }
 
-    /// By the server's clock, to the second.
+    /// Returns the time on the server's clock, to the second.
     pub fn time(&self) -> anyhow::Result<Timestamp> {
         let answer = self.exchange(Method::GET, "/livez", "application/json", None)?;
         let date = answer.headers().get(header::DATE).context("the API server response has no Date header")?;
         Ok(jiff::fmt::rfc2822::DateTimeParser::new().parse_timestamp(date.as_bytes())?)
     }
 
-    /// Calls `changed` for whatever a watch brings, until it ends.
+    /// Calls `changed` whenever the watch delivers data, until it ends.
     pub fn watch(&self, path: &str, changed: impl Fn()) -> anyhow::Result<()> {
         RUNTIME.block_on(async {
             let mut answer = self.client.send(Request::get(path).body(Body::empty())?).await?;

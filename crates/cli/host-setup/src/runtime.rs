@@ -1,4 +1,4 @@
-//! The programs that containerd starts for every container. It answers CRI without them, and fails only at the first pod.
+//! Inspects the container runtime, and loads images into it.
 
 use std::io::{self, Read, Write as _};
 use std::path::Path;
@@ -12,7 +12,8 @@ use crate::system::{self, RUNTIME};
 
 const CHUNK_BYTES: usize = 64 << 10;
 
-/// Those of its default runtime. None is missed of a containerd that is no unit, or does not tell its configuration.
+/// Returns the missing programs of containerd's default runtime. containerd serves CRI without them, and fails only at
+/// the first pod. The list is empty if containerd is not a systemd unit, or does not report its configuration.
 pub fn missing_programs(socket: &str) -> anyhow::Result<Vec<String>> {
     let config = configuration(socket)?;
     let Some(dirs) = search_path() else { return Ok(Vec::new()) };
@@ -129,7 +130,7 @@ pub fn explain_disabled_cri(error: anyhow::Error) -> anyhow::Error {
     )
 }
 
-/// Its `PATH`, and its own directory, where it looks for shims, too.
+/// Returns containerd's `PATH` and its own directory, which it also searches for shims.
 fn search_path() -> Option<String> {
     let process = system::process("containerd")?;
     let environment = std::fs::read_to_string(process.join("environ")).ok()?;

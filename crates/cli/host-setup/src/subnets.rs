@@ -1,4 +1,4 @@
-//! A range of addresses, or one of each IP family with the cluster's first family first: `10.96.0.0/12,fd00:10:96::/112`.
+//! One CIDR, or one for each IP family with the primary family first: `10.96.0.0/12,fd00:10:96::/112`.
 
 use std::net::IpAddr;
 
@@ -21,12 +21,12 @@ impl Subnets {
         self.0.iter().any(|subnet| subnet.contains(address))
     }
 
-    /// For each, whether it is of IPv6.
+    /// Returns whether each CIDR is IPv6.
     pub fn families(&self) -> Vec<bool> {
         self.0.iter().map(|subnet| subnet.addr().is_ipv6()).collect()
     }
 
-    /// Of the first range, counted from its network's own address.
+    /// Returns the nth address of the first CIDR, where 0 is the network address.
     pub fn nth(&self, nth: u8) -> Option<IpAddr> {
         let address = match self.0[0].network() {
             IpAddr::V4(first) => IpAddr::V4(first.to_bits().checked_add(nth.into())?.into()),

@@ -1,4 +1,4 @@
-//! What is asked of the host itself: programs, its name and address, time, mounts, and the runtime's pods.
+//! Access to the host: programs, systemd units, the hostname, mounts, and the runtime's pods.
 
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
@@ -14,12 +14,12 @@ use tokio::runtime::{Builder, Runtime};
 
 const POLL: Duration = Duration::from_millis(200);
 
-/// Steps follow each other; only their requests, and the keeper's watches, need a runtime.
+/// Steps run sequentially. Only their requests and the watches of kube-certs need an async runtime.
 pub static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| {
     Builder::new_multi_thread().worker_threads(1).enable_all().build().expect("a thread can be started")
 });
 
-/// What a program prints; its complaint is the error.
+/// Runs a program and returns its output. If it fails, the error has its error output.
 pub fn run(program: &str, args: &[impl AsRef<OsStr>]) -> anyhow::Result<String> {
     tracing::debug!(target: "kubeadm::system", program, "running external command");
     let output = Command::new(program)
@@ -37,7 +37,8 @@ pub fn systemctl(command: &str, units: &[&str]) -> anyhow::Result<String> {
     run("systemctl", &Vec::from_iter(command.split(' ').chain(units.iter().copied())))
 }
 
-/// So that the next start is not refused as one too many. A unit that is not loaded has nothing to forget, and says so.
+/// Resets systemd's start rate limit, so that the next start is not refused. This fails harmlessly for a unit that is
+/// not loaded.
 pub fn reset_start_limit(units: &[&str]) {
     let _ = systemctl("reset-failed", units);
 }
@@ -55,7 +56,7 @@ fn parse_time(shown: &str) -> Option<jiff::Timestamp> {
     format!("{date}T{time}Z").parse().ok()
 }
 
-/// What a unit's program was started with; `None` if it does not run.
+/// Returns the arguments of a unit's process, or `None` if it is not running.
 pub fn arguments(unit: &str) -> Option<Vec<String>> {
     let line = std::fs::read_to_string(process(unit)?.join("cmdline")).ok()?;
     Some(line.split_terminator('\0').map(str::to_owned).collect())
@@ -71,18 +72,18 @@ fn directory_in(parent: &Path, program: &Path) -> Option<String> {
     Some(directory.file_name()?.to_str()?.to_owned())
 }
 
-/// Its directory in `/proc`, which is there only while it runs.
+/// Returns the `/proc` directory of a unit's process, if it is running.
 pub(crate) fn process(unit: &str) -> Option<PathBuf> {
     Some(Path::new("/proc").join(systemctl("show --value --property=MainPID", &[unit]).ok()?.trim()))
 }
 
-/// Tries until it succeeds or the time is up; then the last error counts.
-pub fn until<T>(patience: Duration, mut attempt: impl FnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
+/// Retries until the attempt succeeds or the time is up, and then returns the last error.
+pub fn until<T>(timeout: Duration, mut attempt: impl FnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
     let started = Instant::now();
     loop {
         match attempt() {
-            Err(_) if started.elapsed() < patience => std::thread::sleep(POLL),
-            done => return done.with_context(|| format!("timed out after {} s", patience.as_secs())),
+            Err(_) if started.elapsed() < timeout => std::thread::sleep(POLL),
+            done => return done.with_context(|| format!("timed out after {} s", timeout.as_secs())),
         }
     }
 }
@@ -112,7 +113,8 @@ pub fn runtime_version(socket: &str) -> anyhow::Result<String> {
     })
 }
 
-/// The one image that a node needs. CRI does not tell it; containerd 1 and 2 have a name each for it.
+/// Returns the sandbox image from containerd's configuration, because CRI does not report it. containerd 1 and 2 use
+/// different keys.
 pub(crate) fn sandbox_image() -> anyhow::Result<String> {
     let dump = run("containerd", &["config", "dump"])?;
     let mut settings = dump.lines().filter_map(|line| line.trim().split_once(" = "));
@@ -133,7 +135,7 @@ pub fn pull(socket: &str, image: &str) -> anyhow::Result<()> {
 pub fn remove_pods(socket: &str) -> anyhow::Result<()> {
     RUNTIME.block_on(async {
         let runtime = cri::Client::new(socket)?;
-        // One whose network cannot be taken down does not leave the others running.
+        // A failure to tear down one sandbox's network must not leave the others running.
         let mut outcome = Ok(());
         for pod in runtime.list_pod_sandbox(ListPodSandboxRequest::default()).await?.items {
             let stopped = runtime.stop_pod_sandbox(StopPodSandboxRequest { pod_sandbox_id: pod.id.clone() }).await;
@@ -144,7 +146,7 @@ pub fn remove_pods(socket: &str) -> anyhow::Result<()> {
     })
 }
 
-/// Unmounts everything below a directory, so that it can be removed without what is on volumes.
+/// Unmounts everything below a directory, so that removing it does not delete the data of volumes.
 pub fn unmount_below(directory: &Path) -> anyhow::Result<()> {
     let directory = directory.canonicalize().unwrap_or_else(|_| directory.to_owned());
     let mounted = || mounts_below(&directory);

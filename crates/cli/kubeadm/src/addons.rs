@@ -1,4 +1,4 @@
-//! The objects that a cluster begins with: the manifests of `deploy`, and the public `cluster-info`.
+//! The objects that a new cluster starts with: the manifests in `deploy`, and the public `cluster-info` ConfigMap.
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
@@ -117,7 +117,7 @@ fn sync_ingress(api: &Api, host: &Host, keeps_image: bool) -> anyhow::Result<()>
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Readiness {
     Ready,
-    /// It still answers, and is asked where there is no other.
+    /// The server is shutting down but still serves, so it is used if no endpoint is ready.
     Leaving,
     Down,
 }
@@ -175,7 +175,8 @@ fn sync_monitoring(api: &Api, host: &Host) -> anyhow::Result<()> {
     monitoring::sync(api, |daemon| needs_monitoring_pod(host, daemon, has_dns_pods))
 }
 
-/// `has_dns_pods`: the Service `kube-dns` selects pods. It would select ours too, and they need none.
+/// If `has_dns_pods`, the Service `kube-dns` has a selector. It would also match the monitoring pods for DNS, which are
+/// not needed then.
 fn needs_monitoring_pod(host: &Host, daemon: &str, has_dns_pods: bool) -> bool {
     let cluster = &host.cluster;
     cluster.has_monitoring()

@@ -69,7 +69,7 @@ pub fn write(new: &Host, moves: &Moves, pinned: Vec<IpAddr>) -> anyhow::Result<(
     moves.apply_to_releases(paths::RELEASES.as_ref(), &Path::new(paths::CURRENT).join("host.json"))
 }
 
-/// Updates what the store and the API say about the only control-plane node. Does nothing if that is up to date.
+/// Updates the address of the only control-plane node in the store and the API, unless it is up to date.
 pub fn publish(host: &Host) -> anyhow::Result<()> {
     if host.has_store() {
         Members::of(host)?.update_peer_url(host)?;

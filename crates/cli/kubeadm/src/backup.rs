@@ -1,5 +1,5 @@
-//! A whole cluster as one tar file: a snapshot of the store, the keys without which it is of no use, the administrator's own
-//! files, and the record of the host that it was taken on.
+//! Cluster backups. A backup is a tar file with a snapshot of the store, the keys that are needed to use it, the
+//! administrator's own files, and the configuration of the host that it was taken on.
 
 pub mod handover;
 pub mod job;
@@ -30,12 +30,12 @@ pub const SNAPSHOT: &str = "snapshot.db";
 /// The snapshot of a separate Lease store.
 const LEASES: &str = "leases.db";
 const HOST: &str = "host.json";
-/// Before the absolute path of each of the [`belongings`].
+/// The archive directory that holds the [`belongings`] under their absolute paths.
 const BELONGINGS: &str = "files";
-/// Of those that upgrades take.
+/// How many of the backups that upgrades take are kept.
 const KEPT: usize = 5;
-/// Revisions are raised by so many for each second of the clock: beyond all that a client has seen since the backup, also
-/// in a cluster that was restored from it before. So whoever watches has to list again.
+/// A restore raises the revision by this much for each second of the current time. That exceeds every revision that a
+/// client has seen since the backup, even in a cluster that was restored from it earlier, so all watchers must relist.
 const WRITES_PER_SECOND: i64 = 10_000;
 
 /// Returns by how much to raise the revision of a store that is restored now.
@@ -179,7 +179,7 @@ fn entry<T>(
     inner().with_context(|| format!("cannot read {name} from backup {}", backup.display()))
 }
 
-/// All of it but the snapshot.
+/// Reads the host's configuration and the keys from a backup, but not the snapshot.
 pub fn open(backup: &Path) -> anyhow::Result<(Host, sealed::Files)> {
     let text = |name: &str| {
         let mut text = String::new();
@@ -197,7 +197,7 @@ fn digest(backup: &Path) -> anyhow::Result<String> {
     Ok(hex::encode(sha256(File::open(backup)?)?.as_ref()))
 }
 
-/// Before anything is written. A snapshot ends with the SHA-256 of the rest.
+/// Verifies the snapshot before a restore writes anything. A snapshot ends with the SHA-256 of its contents.
 pub fn check_snapshot(backup: &Path) -> anyhow::Result<()> {
     check_sum(backup, SNAPSHOT)
 }
@@ -229,7 +229,7 @@ pub fn restore_files(backup: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Whether all that this host has of a cluster is what a restore of this very backup has left.
+/// Whether this host's cluster data comes only from an interrupted restore of this same backup.
 pub fn is_half_restored(backup: &Path) -> anyhow::Result<bool> {
     let Some(begun) = files::read(paths::RESTORING.as_ref())? else { return Ok(false) };
     Ok(begun == digest(backup)? && Shared::known()?.servers.len() <= 1)
@@ -291,7 +291,7 @@ fn check_lease_store(host: &Host, backup: &Path, bump: i64) -> anyhow::Result<()
     })
 }
 
-/// Makes the data of a store whose one member is this host, unless that store may have run.
+/// Restores the data of a single-member store on this host, unless that store may already have run.
 pub fn restore_store(host: &Host, backup: &Path) -> anyhow::Result<()> {
     if Path::new(paths::STORE_MEMBERS).exists() && !files::is_empty(paths::STORE) {
         return Ok(());

@@ -17,10 +17,10 @@ use crate::config::{self, Arg, External, Host, PodnetMode};
 use crate::paths::{self, AUDIT_LOG, CURRENT, ENCRYPTION, PKI, RESOLVED, STORE};
 
 pub struct Daemon {
-    /// Of its unit, and of its program.
+    /// The name of its unit and of its program.
     pub name: &'static str,
     runs_on: fn(&Host) -> bool,
-    /// Where it listens; the API server's is the host's to choose.
+    /// The port that it listens on. The API server's comes from the host's configuration.
     port: u16,
     /// kubeadm's flags, and the user's `extraArgs`.
     flags: fn(&Host) -> (Flags, &[Arg]),
@@ -131,7 +131,7 @@ impl Daemon {
     }
 }
 
-/// Go takes a truth as Python writes it, too.
+/// Upstream also accepts booleans as Python spells them, such as `True`.
 fn flag(Arg { name, value }: &Arg) -> String {
     format!("--{name}={}", if value == "True" || value == "False" { value.to_lowercase() } else { value.clone() })
 }
@@ -143,7 +143,7 @@ pub fn settings(host: &Host) -> version_move::Settings {
     version_move::Settings::new(added, host.kubelet.clone())
 }
 
-/// What is in a release beside its programs.
+/// Returns the files of a release, apart from its programs.
 pub fn files(host: &Host) -> anyhow::Result<BTreeMap<String, String>> {
     let mut all = BTreeMap::from([
         ("host.json".to_owned(), format!("{:#}\n", json!(host))),
@@ -227,14 +227,14 @@ pub fn kubelet_configuration(host: &Host) -> Value {
         all["resolvConf"] = RESOLVED.into();
     }
     merge(&mut all, &host.kubelet);
-    // That is done by kube-certs.
+    // kube-certs rotates the certificates.
     for field in ["rotateCertificates", "serverTLSBootstrap"] {
         all.as_object_mut().and_then(|fields| fields.remove(field));
     }
     crate::config::shutdown::with_defaults(all)
 }
 
-/// Upstream prints an empty text for what it leaves to kubeadm.
+/// Upstream prints an empty string for fields that kubeadm is to fill in.
 fn merge(ours: &mut Value, given: &Value) {
     match (ours, given) {
         (Value::Object(ours), Value::Object(given)) => {

@@ -26,7 +26,7 @@ pub const FILES: [&str; 6] = [
 ];
 /// The total time for which a step waits for writes, which an unreachable webhook can delay one by one.
 const STEP_LIMIT: Duration = Duration::from_secs(20);
-/// The same for a new cluster, which has no webhooks, and for repetitions, for which nobody waits.
+/// The same limit for a new cluster, which has no webhooks, and for retries in the background.
 const LONG_LIMIT: Duration = Duration::from_secs(600);
 const RETRY_FIRST: Duration = Duration::from_secs(2);
 const RETRY_MAX: Duration = Duration::from_secs(30);
@@ -91,7 +91,7 @@ impl Write {
         }
     }
 
-    /// Makes the write, or defers it if it is refused. Other errors are retried until `patience` is over.
+    /// Makes the write, or defers it if it is refused. Other errors are retried until `timeout`.
     pub fn make_or_defer(self, host: &Host, timeout: Duration) -> anyhow::Result<()> {
         self.clone().defer_if_refused(host, timeout, &|api| self.make(api, host))
     }

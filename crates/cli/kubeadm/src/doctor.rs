@@ -295,7 +295,8 @@ fn host_checks(host: &Arc<Host>, when: When) -> Vec<runner::Check> {
     CHECKS.iter().filter(|check| check.when == when || check.when == When::Always).map(bind).collect()
 }
 
-/// Prints the checks that fail. Those that are `ignored`, or all by `all`, only warn.
+/// Runs the preflight checks, and prints those that fail. Those named in `ignored`, or all of them with `all`, only
+/// warn.
 pub fn preflight(host: &Host, when: When, ignored: &[String]) -> anyhow::Result<()> {
     let is_ignored = |check: &str| ignored.iter().any(|name| is_named(check, name));
     let checks = host_checks(&Arc::new(host.clone()), when);
@@ -334,7 +335,7 @@ fn is_named(check: &str, given: &str) -> bool {
     given == "all" || given == check.to_lowercase() || is_alias
 }
 
-/// `good`, unless there are faults.
+/// Fails with the list of faults, or returns `good` if there are none.
 fn none_of(faults: impl IntoIterator<Item = String>, good: impl Into<String>) -> anyhow::Result<String> {
     let faults = Vec::from_iter(faults);
     if faults.is_empty() { Ok(good.into()) } else { bail!(faults.join("; ")) }
@@ -392,7 +393,7 @@ fn swap(host: &Host) -> anyhow::Result<String> {
     )
 }
 
-/// The kubelet would not start.
+/// Checks the kernel settings without which the kubelet would not start.
 fn kernel(host: &Host) -> anyhow::Result<String> {
     if host.kubelet["protectKernelDefaults"] != true {
         return Ok("skipped: protectKernelDefaults is not enabled".to_owned());
@@ -407,7 +408,7 @@ fn sysctl(key: &str) -> Option<String> {
     files::text(format!("/proc/sys/{}", key.replace('.', "/"))).ok().map(|value| value.trim().to_owned())
 }
 
-/// What runs would miss them at its next start.
+/// Checks that the files that the daemons' flags name exist, because a running daemon needs them at its next start.
 fn named_files(host: &Host) -> anyhow::Result<String> {
     let args = daemons::of(host).map(|daemon| daemon.args(host)).collect::<anyhow::Result<Vec<_>>>()?.concat();
     let is_read = |path: &&str| path.starts_with(paths::ETC) || path.starts_with(paths::CURRENT);
@@ -424,7 +425,7 @@ fn address(host: &Host) -> anyhow::Result<String> {
     none_of(foreign, Vec::from_iter(host.addresses().map(|ip| ip.to_string())).join(", "))
 }
 
-/// Each with the address at which it is reached.
+/// Returns each daemon's name with the addresses at which it listens.
 fn ports(host: &Host) -> Vec<(&'static str, [SocketAddr; 2])> {
     let at = |port| [(host.address().ip(), port).into(), ([127, 0, 0, 1], port).into()];
     let peers = host.has_store().then(|| ("kube-store", at(2380)));
@@ -440,7 +441,7 @@ fn ports(host: &Host) -> Vec<(&'static str, [SocketAddr; 2])> {
 }
 
 fn free_ports(host: &Host) -> anyhow::Result<String> {
-    // DNS leaves the loopback to the host's own resolver.
+    // kube-dns does not listen on loopback, which is left to the host's own resolver.
     let is_taken = |at: &[SocketAddr; 2]| at[..if at[0].port() == 53 { 1 } else { 2 }].iter().any(is_served);
     let taken = ports(host).into_iter().filter(|(_, at)| is_taken(at));
     none_of(taken.map(|(name, at)| format!("port {}, required by {name}, is in use", at[0].port())), "")
@@ -458,7 +459,7 @@ pub fn units(host: &Host) -> anyhow::Result<String> {
     let state = |name| {
         system::systemctl("is-active", &[name])
             .err()
-            .map(|said| format!("{name} is{}", said.to_string().replace("systemctl:", "")))
+            .map(|output| format!("{name} is{}", output.to_string().replace("systemctl:", "")))
     };
     none_of(daemons::of(host).filter_map(|daemon| state(daemon.name)), format!("{} active", daemons::of(host).count()))
 }
@@ -492,10 +493,10 @@ pub fn health(host: &Host) -> anyhow::Result<String> {
     none_of(system::in_parallel(daemons::of(host), fault).into_iter().flatten(), "the daemons that run are healthy")
 }
 
-/// Of a page of health checks, those that have failed.
-fn one_line(said: &str) -> String {
-    let failed = said.lines().filter_map(|line| line.strip_prefix("[-]")).collect::<Vec<_>>().join(", ");
-    if failed.is_empty() { said.replace('\n', " ") } else { failed }
+/// Reduces the output of a health endpoint to the checks that failed.
+fn one_line(output: &str) -> String {
+    let failed = output.lines().filter_map(|line| line.strip_prefix("[-]")).collect::<Vec<_>>().join(", ");
+    if failed.is_empty() { output.replace('\n', " ") } else { failed }
 }
 
 fn listening(host: &Host) -> anyhow::Result<String> {

@@ -1,4 +1,4 @@
-//! `kubeadm explain`: node by node, why a pod can or cannot run there; now, or when it was decided.
+//! `kubeadm explain` shows for each node why a pod can or cannot run there, either now or in a recorded decision.
 
 use std::path::PathBuf;
 

@@ -1,4 +1,5 @@
-//! Where a daemon tells anybody whether it does its work. The store and the API server are asked as by their clients. Pure.
+//! The daemons' unauthenticated health endpoints. The store and the API server are checked through their clients
+//! instead. Pure.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
@@ -12,7 +13,7 @@ pub struct Health {
     scheme: &'static str,
     pub usual: SocketAddr,
     pub path: &'static str,
-    /// What moves it: flags, which come before fields of the daemon's configuration.
+    /// The flags that change the address. They override the `fields` of the daemon's configuration file.
     flags: &'static [&'static str],
     fields: Vec<String>,
 }
@@ -38,17 +39,17 @@ impl Health {
         let text = |field: &&serde_json::Value| {
             field.as_u64().map(|port| port.to_string()).or(field.as_str().map(str::to_owned))
         };
-        let fields = fields.iter().filter_map(text).filter(|said| !said.is_empty()).collect();
+        let fields = fields.iter().filter_map(text).filter(|value| !value.is_empty()).collect();
         Some(Self { scheme, usual: (Ipv4Addr::LOCALHOST, port).into(), path, flags, fields })
     }
 
-    /// For a daemon with these arguments; `None` if they switch it off.
+    /// Returns the endpoint of a daemon with these arguments, or `None` if they disable it.
     pub fn address(&self, args: &[String]) -> Option<SocketAddr> {
         let words = Vec::from_iter(args.iter().flat_map(|arg| arg.splitn(2, '=')));
         let given =
             |flag: &&str| words.windows(2).rfind(|two| two[0].strip_prefix("--") == Some(flag)).map(|two| two[1]);
-        let said = self.fields.iter().map(String::as_str).chain(self.flags.iter().filter_map(given));
-        let mut at = said.fold(self.usual, moved);
+        let value = self.fields.iter().map(String::as_str).chain(self.flags.iter().filter_map(given));
+        let mut at = value.fold(self.usual, with_override);
         if at.ip().is_unspecified() {
             at.set_ip(Ipv4Addr::LOCALHOST.into());
         }
@@ -60,12 +61,12 @@ impl Health {
     }
 }
 
-/// By an address, a port or both. Nothing at all means no port.
-fn moved(at: SocketAddr, said: &str) -> SocketAddr {
-    match (said.parse::<SocketAddr>(), said.parse::<IpAddr>()) {
+/// Overrides the IP address, the port or both. An empty value gives port 0, which disables the endpoint.
+fn with_override(at: SocketAddr, value: &str) -> SocketAddr {
+    match (value.parse::<SocketAddr>(), value.parse::<IpAddr>()) {
         (Ok(both), _) => both,
         (_, Ok(ip)) => (ip, at.port()).into(),
-        _ => (at.ip(), said.rsplit(':').next().and_then(|port| port.parse().ok()).unwrap_or(0)).into(),
+        _ => (at.ip(), value.rsplit(':').next().and_then(|port| port.parse().ok()).unwrap_or(0)).into(),
     }
 }
 

@@ -27,7 +27,8 @@ pub fn unpaired(name: &str) -> Option<String> {
     }
 }
 
-/// A server that has refused the file goes on with keys that may be in its memory only.
+/// Checks that the encryption configuration is valid and loaded. An API server that rejected it keeps using keys that
+/// may exist only in its memory.
 fn encryption(host: &Host) -> anyhow::Result<()> {
     const IN_FORCE: &str = "apiserver_encryption_config_controller_last_config_info{";
     let path = host.api_flag("encryption-provider-config").unwrap_or(paths::ENCRYPTION);
@@ -55,7 +56,7 @@ fn encryption(host: &Host) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// `sa.pub` may have others besides, whose tokens are still believed.
+/// Checks the ServiceAccount key pair. `sa.pub` may hold further keys, whose tokens are still accepted.
 fn account_keys() -> anyhow::Result<()> {
     let public = |name: &'static str| {
         let text = files::read(&Path::new(paths::PKI).join(name))?.with_context(|| format!("{name} is missing"))?;

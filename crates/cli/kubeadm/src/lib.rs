@@ -1,7 +1,7 @@
-//! Founds, joins, upgrades and leaves clusters on hosts with systemd, and keeps their certificates.
+//! Creates, joins, upgrades and resets clusters on hosts with systemd, and renews their certificates.
 //!
-//! A command makes a list of steps (`plan`), which is printed or carried out (`step`); every step may be done again. All
-//! that a host runs, programs and flags, is one directory (`release`). What hosts have in common is in the cluster (`shared`).
+//! A command builds a list of idempotent steps (`plan`), which are printed or run (`step`). The programs and flags that
+//! a host runs are in one directory (`release`). The state that all hosts share is stored in the cluster (`shared`).
 
 mod addons;
 mod address_change;

@@ -1,5 +1,5 @@
-//! The store's members: one on each control plane. A new one is a learner until it has caught up, so a join that fails
-//! costs no quorum.
+//! The store's members, one on each control-plane node. A new member is a learner until it has caught up, so a failed
+//! join does not affect the quorum.
 
 use std::net::IpAddr;
 use std::path::Path;
@@ -32,7 +32,7 @@ impl Members {
         store_client::connect(&url, TlsFiles::new(&ca_file, &cert_file, &key_file))
     }
 
-    /// The store of a control plane's API server.
+    /// Connects to the store that this control-plane node's API server uses.
     pub fn of(host: &Host) -> anyhow::Result<Self> {
         match &host.cluster.etcd.external {
             Some(external) => Self::of_external(external),
@@ -65,7 +65,8 @@ impl Members {
         Ok(within(self.0.member_list())?.members().to_vec())
     }
 
-    /// Returns the members as `--initial-cluster` names them. One at this address that has lost its data is replaced.
+    /// Adds this host as a member, and returns the value of `--initial-cluster`. A member at this address that has lost
+    /// its data is replaced.
     pub fn add(&mut self, host: &Host) -> anyhow::Result<String> {
         let (url, name) = (peer_url(host), host.name());
         let is_here = |member: &Member| is_at(member, host);
@@ -103,12 +104,13 @@ impl Members {
         }
     }
 
-    /// Whether it was a member. One that has never come up has no name, and would keep all others from joining.
+    /// Removes the named member, and any learner that never started: that has no name, and would block all later joins.
+    /// Returns whether a member was removed.
     pub fn remove(&mut self, name: &str) -> anyhow::Result<bool> {
         self.remove_all(|member| member.name() == name || member.is_learner() && member.name().is_empty())
     }
 
-    /// The member at this host's address, if there is one: its name may be another host's by now.
+    /// Removes the member at this host's address, if any. Its name may belong to another host by now.
     pub fn leave(&mut self, host: &Host) -> anyhow::Result<()> {
         self.remove_all(|member| is_at(member, host)).map(drop)
     }
@@ -135,13 +137,14 @@ pub fn has_left(host: &Host) -> bool {
     others(host.name()).and_then(|mut store| store.list()).is_ok_and(|all| all.iter().all(|one| !is_at(one, host)))
 }
 
-/// Tells the store of this host with whom it begins.
+/// Writes the `--initial-cluster` flags of this host's store.
 pub fn begin(members: &str, state: &str) -> anyhow::Result<()> {
     let text = format!("MEMBERS='--initial-cluster={members} --initial-cluster-state={state}'\n");
     files::write(paths::STORE_MEMBERS.as_ref(), &text, PRIVATE)
 }
 
-/// An empty store under the cluster's certificates would tell kubelets that there are no pods.
+/// Sets `--initial-cluster-state=existing`, so that a store that has lost its data does not start a new cluster. An
+/// empty store with the cluster's certificates would tell kubelets that there are no pods.
 pub fn never_found_again() -> anyhow::Result<()> {
     let text = files::text(paths::STORE_MEMBERS)?.replace("state=new", "state=existing");
     files::ensure(paths::STORE_MEMBERS.as_ref(), &text, PRIVATE).map(drop)

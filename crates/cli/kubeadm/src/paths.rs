@@ -1,4 +1,4 @@
-//! Where things are on a host; upstream's places, where it has them.
+//! The paths on a host. They match upstream's wherever those exist.
 
 use std::path::{Path, PathBuf};
 
@@ -7,10 +7,10 @@ pub const PKI: &str = "/etc/kubernetes/pki";
 pub const CA: &str = "/etc/kubernetes/pki/ca.crt";
 pub const ENCRYPTION: &str = "/etc/kubernetes/encryption.yaml";
 pub const AUDIT_LOG: &str = "/var/log/kubernetes/audit.log";
-/// With whom the store began; of no concern once it has data.
 pub const CONTROLLER_MANAGER: &str = "/var/lib/kube-controller-manager";
+/// The store's `--initial-cluster` flags, which have no effect once it has data.
 pub const STORE_MEMBERS: &str = "/etc/kubernetes/kube-store.env";
-/// The digest of the backup whose restore has not come to its end.
+/// The digest of the backup whose restore is unfinished.
 pub const RESTORING: &str = "/etc/kubernetes/restoring";
 /// Exists on a control-plane node whose cluster was recovered without it. The units have a condition on it.
 pub const SUPERSEDED: &str = "/etc/kubernetes/superseded";
@@ -25,14 +25,14 @@ pub const IMAGES: &str = "/var/lib/kubeadm/images";
 /// Downloaded or copied Gateway API CRDs.
 pub const GATEWAY_API: &str = "/var/lib/kubeadm/gateway-api";
 pub const RELEASES: &str = "/opt/coxswain";
-/// The name servers behind systemd-resolved, whose own address is of no use in a pod.
+/// The upstream name servers of systemd-resolved, whose loopback address is unreachable from a pod.
 pub const RESOLVED: &str = "/run/systemd/resolve/resolv.conf";
 /// Which of the node's addresses the user specified. The `reset` of every release removes it with the releases.
 pub const ADDRESSES: &str = "/opt/coxswain/addresses.json";
 /// Links to releases.
 pub const CURRENT: &str = "/opt/coxswain/current";
 pub const PREVIOUS: &str = "/opt/coxswain/previous";
-/// The release that an unfinished upgrade or rollback has come from.
+/// The release that an unfinished upgrade or rollback started from.
 pub const LEFT: &str = "/opt/coxswain/left";
 
 pub fn etc(file: &str) -> PathBuf {

@@ -1,4 +1,4 @@
-//! What each command does, as steps in phases with upstream's names. Pure, but for [`Plan::run`].
+//! The steps of each command, grouped in phases with upstream's names. Pure, except for [`Plan::run`].
 
 use std::path::{Path, PathBuf};
 
@@ -14,7 +14,7 @@ use crate::shared::Shared;
 use crate::step::Step;
 use crate::token::Grant;
 
-/// Phases, some of them `parts/of` others. One that has nothing to do on this host is still known by its name.
+/// A list of phases, with subphases named `phase/part`. A phase without steps on this host is still a valid name.
 #[derive(Default)]
 pub struct Plan(Vec<(&'static str, Vec<Step>)>);
 
@@ -51,7 +51,8 @@ impl Plan {
         Ok(self)
     }
 
-    /// One phase, without its parts if it has steps of its own; `NAME/all` has both. Who starts a unit installs it first.
+    /// Keeps only the named phase. Its subphases are left out if it has steps of its own, unless it is named as
+    /// `NAME/all`. If it starts a unit, the `install` phase is kept too.
     pub fn only(mut self, named: &str) -> anyhow::Result<Self> {
         let is_exact = self.0.iter().any(|(phase, _)| *phase == named);
         let named = named.trim_end_matches("/all");
@@ -85,7 +86,7 @@ impl Plan {
         Ok(())
     }
 
-    /// For a host with a member of the store.
+    /// Adds the steps only if this host runs a member of the store.
     fn store(self, phase: &'static str, host: &Host, steps: impl IntoIterator<Item = Step>) -> Self {
         self.then(phase, steps.into_iter().filter(|_| host.has_store()))
     }
@@ -102,7 +103,8 @@ impl Plan {
         self.then(phase, [Step::Start(units.collect())]).then("wait-control-plane", [Step::AwaitApi])
     }
 
-    /// Whoever has come this far has a store that serves, whatever was skipped.
+    /// Adds a step that uploads to the API. The store must be serving by then, whatever phases were skipped, so it is
+    /// also marked as initialized.
     fn upload(self, phase: &'static str, host: &Host, step: Step) -> Self {
         self.then(phase, [step]).store(phase, host, [Step::NeverFoundAgain])
     }
@@ -192,7 +194,7 @@ impl Plan {
             .then("cleanup", [Step::ScheduleBackups, Step::Remove(vec![paths::RESTORING])])
     }
 
-    /// What comes before anything that runs is touched.
+    /// Plans the part of an upgrade that does not affect running daemons.
     pub fn prepare(host: &Host, release: Option<Release>, snapshot: PathBuf) -> Self {
         Self::default()
             .then("preflight", host.is_control_plane.then_some(Step::AwaitApi))
@@ -202,9 +204,9 @@ impl Plan {
             .images("install")
     }
 
-    /// To a release that is installed: one daemon after the other, the next when the one before serves.
+    /// Switches to an installed release. Each daemon is restarted once the previous one is serving.
     pub fn switch(host: &Host, to: &str, issues_certificates: bool) -> Self {
-        // The keeper starts also when it cannot issue what a new configuration asks for.
+        // kube-certs starts even if it cannot issue the certificates that a new configuration needs.
         let issued = (host.is_control_plane && issues_certificates).then_some(Step::Certificates(None));
         let plan = Self::default()
             .then("switch", [Step::Link(CURRENT, to.to_owned()), Step::Try(Box::new(Step::UpdateFirewall))]);
@@ -253,11 +255,12 @@ impl Plan {
             .then("cleanup", [Step::Prune])
     }
 
-    /// A member that the others have not let go keeps its data: they may need its vote.
+    /// Plans a reset. A member that could not be removed from the store keeps its data, because the others may need its
+    /// vote.
     pub fn reset(host: &Host, is_last: bool, store: Option<PathBuf>, keys: Option<PathBuf>) -> Self {
         let attempt = |step| Step::Try(Box::new(step));
         let leave = (host.is_control_plane && !is_last).then(|| Step::RemoveNode(host.name().to_owned()));
-        // Not the backups: a restore begins with a reset.
+        // Backups are kept, because a restore begins with a reset.
         let [data @ .., releases] = crate::cleanup::DIRECTORIES;
         let remove = [Step::Remove(data.into()), Step::RemoveConfiguration, Step::Remove(vec![releases])];
         Self::default()

@@ -1,5 +1,5 @@
-//! A release is a directory with all that a host runs: programs, flags and configuration. The units start what the link
-//! `current` leads to, so a new package changes nothing by itself, and an upgrade and its way back are one rename each.
+//! A release is a directory with the programs, flags and configuration that a host runs. The units start from the
+//! symlink `current`, so installing a package changes nothing by itself, and an upgrade or rollback is a single rename.
 
 pub mod state;
 
@@ -18,7 +18,7 @@ use crate::paths::{CURRENT, LEFT, PREVIOUS, RELEASES};
 
 #[derive(Clone, Debug)]
 pub struct Release {
-    /// The version of the programs, and a digest of the rest.
+    /// The version of the programs, and a digest of the other files.
     pub name: String,
     /// Where the package has put the programs.
     pub from: PathBuf,
@@ -53,14 +53,14 @@ impl Release {
         Path::new(RELEASES).join(&self.name)
     }
 
-    /// Names of the files that say something else than those that are in use.
+    /// Returns the names of the files that differ from those of the current release.
     pub fn changes(&self) -> Vec<&str> {
         let differs =
             |(name, text): &(&String, &String)| files::text(Path::new(CURRENT).join(name)).ok().as_ref() != Some(text);
         self.files.iter().filter(differs).map(|(name, _)| name.as_str()).collect()
     }
 
-    /// Of those files, the lines and flags that go and that come.
+    /// Returns the lines and flags that are removed from and added to the changed files.
     pub fn differences(&self) -> String {
         let pieces = |text: &str| {
             Vec::from_iter(
@@ -81,7 +81,7 @@ impl Release {
         all
     }
 
-    /// Whole or not at all.
+    /// Installs the release atomically.
     pub fn install(&self) -> anyhow::Result<()> {
         let draft = Path::new(RELEASES).join(".draft");
         if self.path().exists() {
@@ -91,7 +91,7 @@ impl Release {
         self.files.iter().try_for_each(|(name, text)| files::write(&draft.join(name), text, PRIVATE))?;
         for program in &self.programs {
             let (from, to) = (self.from.join(program), draft.join(program));
-            // A package replaces its files and never writes into them.
+            // A hard link is safe, because package managers replace files and never modify them in place.
             let copied = fs::hard_link(&from, &to)
                 .or_else(|_| fs::copy(&from, &to).and_then(|_| fs::File::open(&to)?.sync_all()));
             copied.with_context(|| format!("cannot copy {}", from.display()))?;
@@ -126,7 +126,7 @@ pub fn check_unchanged(name: &str) -> anyhow::Result<()> {
     )
 }
 
-/// The host as a release that is installed has it.
+/// Returns the host's configuration in an installed release.
 pub fn host(name: &str) -> anyhow::Result<Host> {
     let dir = Path::new(RELEASES).join(name);
     Host::of_release(&dir)?.with_context(|| format!("cannot read {}/host.json: it does not exist", dir.display()))

@@ -1,5 +1,5 @@
-//! A host is taken out of the store's members, the API servers and the Nodes. Always by another control plane's hand: this one's
-//! store may be the one that goes.
+//! Removes a host from the store's members, the API servers and the Nodes. The requests always go to another
+//! control-plane node, because this host's store may be the member that is removed.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -15,12 +15,12 @@ use crate::members::others;
 use crate::shared::{self, Shared};
 use crate::{addons, fence, node_addresses, revocation};
 
-/// For the store to change its members.
+/// The time limit for a change of the store's membership.
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// Long enough for an election.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A control plane that stays.
+/// A control-plane node that stays in the cluster.
 pub struct Heir {
     pub api: Api,
     pub at: SocketAddr,
@@ -100,7 +100,8 @@ pub fn can_leave(host: &Host) -> anyhow::Result<bool> {
     ))
 }
 
-/// This host, by its address. It may have been taken for gone, and its name given to another, which stays.
+/// Removes this host, identified by its address. It may already have been removed and its name given to another host,
+/// which must stay.
 pub fn leave(host: &Host) -> anyhow::Result<()> {
     let (name, path) = (host.name(), format!("/api/v1/nodes/{}", host.name()));
     let remaining = Heir::of(host, name)?;
@@ -119,7 +120,8 @@ pub fn leave(host: &Host) -> anyhow::Result<()> {
     remaining.api.delete(&path).map(drop)
 }
 
-/// The list of servers counts first: the kubelets of both write their addresses into the Node.
+/// Returns the address of another host that has this host's name. The list of API servers takes precedence, because
+/// both kubelets write their addresses into the Node.
 fn other_host_with_name(host: &Host, server: Option<SocketAddr>, node: &Value) -> Option<IpAddr> {
     if let Some(server) = server {
         return (server != host.address()).then(|| server.ip());

@@ -1,12 +1,12 @@
-//! A new authority for the cluster, in three stages, each of which every host has followed before the next begins.
+//! Rotates the cluster CA in three stages. Every host applies a stage before the next one starts.
 //!
-//! | after | trusted, the one that signs first |
+//! | after | trusted CAs, the signer first |
 //! |---|---|
 //! | `trust` | old, new |
 //! | `sign` | new, old |
 //! | `finish` | new |
 //!
-//! Control planes take bundle and keys from a Secret that is sealed with the key of service accounts, which only they have.
+//! Control-plane nodes read the bundle and keys from a Secret encrypted with the ServiceAccount key, which only they have.
 
 use std::time::Duration;
 
@@ -21,12 +21,12 @@ use crate::sealed::{self, Files};
 use crate::{addons, paths, shared, token};
 
 const SECRET: &str = "kubeadm-ca";
-/// On a Node: the pins of what its host trusts and is signed by.
+/// The Node annotation with the public key hashes of the CA bundle that the host has applied.
 pub const FOLLOWED: &str = "coxswain.io/authorities";
 const BUNDLE: &str = "pki/ca.crt";
 const KEY: &str = "pki/ca.key";
 const NEXT_KEY: &str = "next.key";
-/// For all hosts to follow.
+/// How long all hosts usually take to apply a stage.
 const USUAL_DURATION: Duration = Duration::from_secs(15);
 const TIMEOUT: Duration = Duration::from_secs(180);
 
@@ -54,12 +54,12 @@ fn encryption_key() -> anyhow::Result<String> {
     files::text(paths::etc("pki/sa.key"))
 }
 
-/// What control planes are to have; nothing before the first rotation.
+/// Returns the CA files that control-plane nodes must have, or `None` before the first rotation.
 pub fn published(api: &Api) -> anyhow::Result<Option<Files>> {
     api.find(&format!("{SECRETS}/{SECRET}"))?.map(|secret| sealed::open(&secret, &encryption_key()?)).transpose()
 }
 
-/// A stage that has been reached changes nothing.
+/// Returns the CA files after a stage. Repeating a stage changes nothing.
 fn next(
     mut state: Files,
     stage: Stage,
@@ -70,7 +70,7 @@ fn next(
     let bundle: Vec<String> = pki::inspect::each(&state[BUNDLE]).map(|pem| format!("{}\n", pem.trim_end())).collect();
     let bundle = match (stage, &bundle[..], state.contains_key(NEXT_KEY)) {
         (Stage::Trust, [old], _) => {
-            // Under the old one's name, clients would try the wrong key.
+            // With the same subject as the old CA, clients would verify against the wrong key.
             let new =
                 pki::Authority::create_with(&format!("kubernetes-{}", now.as_second()), algorithm, lifetime, now)?;
             state.insert(NEXT_KEY.to_owned(), new.key_pem);

@@ -1,4 +1,4 @@
-//! Files in a Secret that only those can read, or have written, who have a key: AES-256-GCM behind its nonce.
+//! Stores files in a Secret, encrypted and authenticated with AES-256-GCM. The nonce precedes the ciphertext.
 
 use std::collections::BTreeMap;
 
@@ -12,14 +12,14 @@ use serde_json::{Value, json};
 use crate::config::Host;
 use crate::paths;
 
-/// Texts by their paths below `/etc/kubernetes`.
+/// File contents by their paths below `/etc/kubernetes`.
 pub type Files = BTreeMap<String, String>;
 
 pub fn new_key() -> String {
     hex::encode(rand::random::<[u8; 32]>())
 }
 
-/// `text` is a key that nobody can guess, not a password.
+/// Derives the AES key. `text` must be a random key, not a password.
 fn key(text: &str) -> LessSafeKey {
     let digest = ring::digest::digest(&ring::digest::SHA256, text.as_bytes());
     LessSafeKey::new(UnboundKey::new(&AES_256_GCM, digest.as_ref()).expect("a digest is as long as a key"))
@@ -48,12 +48,12 @@ pub fn open(secret: &Value, with: &str) -> anyhow::Result<Files> {
     )?)
 }
 
-/// What all control planes have alike.
+/// Reads the files that all control-plane nodes share.
 pub fn own(host: &Host) -> anyhow::Result<Files> {
     host.secrets().iter().map(|name| Ok((name.clone(), files::text(host.locate(&paths::etc(name)))?))).collect()
 }
 
-/// Of the files, those of [`Host::secrets`].
+/// Writes those files that are listed in [`Host::secrets`].
 pub fn write(host: &Host, all: &Files) -> anyhow::Result<()> {
     for (name, text) in host.secrets().iter().filter_map(|name| all.get_key_value(name)) {
         files::ensure(&paths::etc(name), text, if name.ends_with(".crt") { files::PUBLIC } else { PRIVATE })?;

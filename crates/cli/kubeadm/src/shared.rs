@@ -1,5 +1,5 @@
-//! What the hosts of a cluster have in common: the ConfigMap `kube-system/kubeadm-config`, of which each has a copy for
-//! when no API server answers.
+//! The state that all hosts share: the ConfigMap `kube-system/kubeadm-config`. Each host caches it for when no API
+//! server is reachable.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -18,22 +18,22 @@ use crate::paths;
 pub const PATH: &str = "/api/v1/namespaces/kube-system/configmaps/kubeadm-config";
 const KINDS: [&str; 3] = ["ClusterConfiguration", "KubeletConfiguration", "KubeProxyConfiguration"];
 const SERVER: &str = "server.";
-/// Each may cost a worker that has no API server the wait for a connection.
+/// Limits the former servers, because each can cost a worker that has lost its API servers a connection timeout.
 const MAX_FORMER: usize = 6;
 
 #[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
 pub struct Shared {
     pub servers: Servers,
-    /// The cluster's authorities; the first one signs.
+    /// The cluster's CA bundle. The first CA signs.
     pub bundle: String,
-    /// Changes when the cluster is put back to a backup.
+    /// Changes when the cluster is restored from a backup.
     pub epoch: String,
-    /// Servers that this host has known, the last to go first. A backup may be restored at any of them.
+    /// API servers that were removed, most recent first. A backup may be restored at any of them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub former: Vec<SocketAddr>,
 }
 
-fn copy() -> PathBuf {
+fn cache_path() -> PathBuf {
     paths::etc("cluster.json")
 }
 
@@ -51,7 +51,7 @@ impl Shared {
                 servers.insert(name.to_owned(), address.as_str().unwrap_or_default().parse().context(key.clone())?);
             }
         }
-        // A host that took these would never hear of their mend.
+        // A host that accepted such values could not reach the API to learn of their correction.
         anyhow::ensure!(!servers.is_empty(), "ConfigMap kubeadm-config lists no API server");
         pki::inspect::facts(&text("ca.crt")?).context("invalid ca.crt in ConfigMap kubeadm-config")?;
         Ok(Self { servers, bundle: text("ca.crt")?, epoch: text("epoch")?, former: Vec::new() })
@@ -63,19 +63,20 @@ impl Shared {
 
     /// Whether this host has been part of a running cluster since its last reset.
     pub fn is_cached() -> bool {
-        copy().exists()
+        cache_path().exists()
     }
 
-    /// Empty on a host that has heard of no cluster.
+    /// Returns the cached state, which is empty on a host that has never reached a cluster.
     pub fn known() -> anyhow::Result<Self> {
         let read = |text: String| {
             serde_json::from_str(&text)
-                .with_context(|| format!("{} is corrupt; the kube-certs service recreates it", copy().display()))
+                .with_context(|| format!("{} is corrupt; the kube-certs service recreates it", cache_path().display()))
         };
-        files::salvage(&copy())?.map_or_else(|| Ok(Self::default()), read)
+        files::salvage(&cache_path())?.map_or_else(|| Ok(Self::default()), read)
     }
 
-    /// For the keeper alone, which asks the cluster again. Others would act as if there were no servers.
+    /// Treats a corrupt cache as empty. Only kube-certs may use this, because it fetches the state again. Other callers
+    /// would act as if there were no servers.
     pub fn known_or_none() -> Self {
         Self::known()
             .inspect_err(|error| {
@@ -84,32 +85,33 @@ impl Shared {
             .unwrap_or_default()
     }
 
-    /// What a host knows that has known `before`, and hears this.
+    /// Adds the servers of `before` that are no longer listed to `former`.
     pub fn after(self, before: &Self) -> Self {
         let has_gone = |at: &&SocketAddr| self.servers.values().all(|now| now != *at);
         let former = before.servers.values().chain(&before.former).filter(has_gone).take(MAX_FORMER).copied().collect();
         Self { former, ..self }
     }
 
-    /// A control plane that was removed, and has not heard of it, tells of the same cluster or an older one.
+    /// Whether this epoch is newer. A removed control-plane node that is still running reports the same epoch or an
+    /// older one.
     pub fn is_restored_since(&self, before: &Self) -> bool {
-        let founded = |of: &Self| of.epoch.parse::<jiff::Timestamp>().ok();
-        founded(self) > founded(before)
+        let epoch_time = |of: &Self| of.epoch.parse::<jiff::Timestamp>().ok();
+        epoch_time(self) > epoch_time(before)
     }
 
     pub fn remember(&self) -> anyhow::Result<()> {
-        files::ensure(&copy(), &format!("{:#}\n", json!(self)), PRIVATE).map(drop)
+        files::ensure(&cache_path(), &format!("{:#}\n", json!(self)), PRIVATE).map(drop)
     }
 }
 
-/// The SHA-256 of each authority's key.
+/// Returns the SHA-256 of each CA's public key.
 pub fn pins(bundle: &str) -> Vec<String> {
     pki::inspect::each(bundle)
         .filter_map(|pem| Some(format!("sha256:{}", pki::inspect::facts(pem).ok()?.pin)))
         .collect()
 }
 
-/// A host as the cluster's configuration makes it.
+/// Returns the host with the configuration from the ConfigMap.
 pub fn configured(host: &Host, map: &Value) -> anyhow::Result<Host> {
     let text = |key: &str| map["data"][key].as_str().unwrap_or_default();
     let cluster = daemon::config::yaml(text("ClusterConfiguration"))
@@ -130,7 +132,7 @@ fn configuration(host: &Host) -> Value {
         .collect()
 }
 
-/// Of a ConfigMap's data; null for one that it lacks, which is how a patch removes it.
+/// Returns the configuration documents in a ConfigMap's data. A missing one is null, so that a merge patch removes it.
 fn documents(data: &Value) -> Value {
     KINDS.into_iter().map(|kind| (kind, data[kind].as_str().map(stored::upgrade))).collect()
 }
@@ -141,7 +143,7 @@ pub fn upgrade_format(api: &Api) -> anyhow::Result<()> {
     replace_documents(api, &map, documents(&map["data"]))
 }
 
-/// Where a host notes what it has replaced when it came to run a release, and by what.
+/// Returns the path of the file that records the configuration documents before and after a release's change.
 pub fn note(release: &str) -> PathBuf {
     Path::new(paths::RELEASES).join(release).join("replaced.json")
 }
@@ -196,7 +198,7 @@ pub fn after_take_back(api: &Api, release: Option<&str>) -> anyhow::Result<Strin
     Ok(Vec::from_iter(KINDS.iter().filter_map(|kind| data[kind].as_str())).join("\n---\n"))
 }
 
-/// Of a cluster whose one control plane is this host.
+/// Writes the ConfigMap with a new epoch, and with this host as the only control-plane node.
 pub fn initialize(api: &Api, host: &Host) -> anyhow::Result<()> {
     let mut data = version_move::stored::with(configuration(host), host.kubernetes_versions.api_server);
     data["ca.crt"] = files::text(paths::CA)?.into();
@@ -209,7 +211,7 @@ pub fn initialize(api: &Api, host: &Host) -> anyhow::Result<()> {
     }
 }
 
-/// `None` takes it off the list.
+/// Sets the address of a node's API server, or removes it if `address` is `None`.
 pub fn set_server(api: &Api, name: &str, address: Option<SocketAddr>) -> anyhow::Result<()> {
     api.merge(PATH, &json!({"data": {format!("{SERVER}{name}"): address}})).map(drop)
 }

@@ -1,4 +1,4 @@
-//! One thing that is done to a host or its cluster. Done a second time, a step finds its work done.
+//! The steps that change a host or its cluster. Every step is idempotent.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -23,7 +23,7 @@ use crate::shared::{self, Shared};
 use crate::token::{self, Grant};
 use crate::{addons, address_change, backup, cleanup, daemons, fence, images, removal, sealed, virtual_ip};
 
-/// For a daemon to restart, and for the store to change its members.
+/// The time limit for a daemon's restart, and for a change of the store's membership.
 const PATIENCE: Duration = Duration::from_secs(120);
 const CSR_RETRY: Duration = Duration::from_secs(3);
 
@@ -59,13 +59,13 @@ pub enum Step {
     AwaitApi,
     CheckMembers,
     AwaitNode,
-    /// With whether to do so over what there is.
+    /// Uploads the configuration of a new cluster. Holds whether to replace an existing one, as a restore does.
     InitCluster(bool),
     UploadConfig,
     UpgradeConfigFormat,
-    /// With the release that is left.
+    /// Reverts the configuration change of the named release.
     TakeBackConfig(String),
-    /// With whether the cluster is new.
+    /// Applies the add-ons. Holds whether the cluster is new.
     Addons(bool),
     Announce,
     MarkNode,
@@ -103,7 +103,7 @@ pub enum Step {
     WithdrawPool(Vec<String>),
     RemoveWireguard,
     Remove(Vec<&'static str>),
-    /// What goes wrong is told, and the rest is done.
+    /// Runs a step whose failure is reported, but does not stop the plan.
     Try(Box<Step>),
 }
 
@@ -369,7 +369,7 @@ fn make_encryption_key() -> anyhow::Result<()> {
     security::create_encryption_config(paths::ENCRYPTION.as_ref())
 }
 
-/// New keys would not open what another cluster has left there.
+/// Checks that external etcd is reachable, and holds no cluster whose data new encryption keys could not decrypt.
 fn reach_store(host: &Host) -> anyhow::Result<()> {
     let prefix = host.api_flag("etcd-prefix").unwrap_or("registry").trim_matches('/');
     let is_used = Members::of(host)?.has(&format!("/{prefix}/namespaces/kube-system"))?;
@@ -385,19 +385,19 @@ fn add_member(host: &Host) -> anyhow::Result<()> {
     if files::read(paths::STORE_MEMBERS.as_ref())?.is_some() && !files::is_empty(paths::STORE) {
         return Ok(());
     }
-    // The store takes no member while another one is only just there.
+    // The store refuses a new member shortly after another one has joined.
     members::begin(&until(PATIENCE / 4, || members::others(host.name())?.add(host))?, "existing")
 }
 
 fn start(units: &[&str]) -> anyhow::Result<()> {
-    // kube-podnet may not load it, and says so if it is missing.
+    // kube-podnet is not allowed to load this module, and reports if it is missing.
     let _ = system::run("modprobe", &["br_netfilter"]);
     std::fs::create_dir_all(paths::etc("manifests"))?;
     system::reset_start_limit(units);
     systemctl("enable --now --no-block", units).map(drop)
 }
 
-/// systemd would wait for ever for a store without a quorum.
+/// Restarts a unit with a time limit, because systemd would wait forever for a store without a quorum.
 fn restart(unit: &str) -> anyhow::Result<()> {
     system::reset_start_limit(&[unit]);
     let restarted = system::run("timeout", &[PATIENCE.as_secs().to_string().as_str(), "systemctl", "restart", unit]);
@@ -452,7 +452,7 @@ fn works(host: &Host) -> anyhow::Result<()> {
         host.api()?.get(&format!("/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases/{}", host.name()))?;
     let heard: Timestamp = lease["spec"]["renewTime"].as_str().unwrap_or_default().parse()?;
     ensure!(heard >= started, "the kubelet has not renewed its node Lease since it started");
-    // Another network's plugin can only be installed afterwards.
+    // Another CNI plugin can only be installed afterwards.
     if !host.cluster.podnet.is_off() {
         doctor::node(host)?;
     }

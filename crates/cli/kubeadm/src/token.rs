@@ -14,7 +14,7 @@ use crate::config::{BootstrapToken, Host};
 use crate::{sealed, shared};
 
 pub const CERTS: &str = "kubeadm-certs";
-/// As upstream.
+/// The same as upstream's.
 const CERTS_TTL: SignedDuration = SignedDuration::from_hours(2);
 const GROUP: &str = "system:bootstrappers:kubeadm:default-node-token";
 const LETTERS: &[u8] = b"abcdefghijklmnopqrstuvwxyz0123456789";
@@ -54,7 +54,8 @@ impl Token {
         format!("{}.{}", self.id, self.secret)
     }
 
-    /// The authorities that `cluster-info` names, if this token has signed it: those with one of the pins, if any are given.
+    /// Returns the CAs in `cluster-info` if this token has signed it. If pins are given, returns only the CAs that
+    /// match one.
     fn trusted(&self, info: &Value, pins: &[String]) -> anyhow::Result<String> {
         let (kubeconfig, id) = (info["data"]["kubeconfig"].as_str().unwrap_or_default(), &self.id);
         let signature = info["data"][format!("jws-kubeconfig-{id}")].as_str();
@@ -78,7 +79,7 @@ impl Token {
         Ok(trusted)
     }
 
-    /// The cluster at `host:port`, verified, as this token's user.
+    /// Verifies the cluster at `host:port`, and returns a kubeconfig that authenticates with this token.
     pub fn discover(&self, endpoint: &str, pins: &[String]) -> anyhow::Result<Kubeconfig> {
         let server = format!("https://{endpoint}");
         let trusted = self.trusted(&Api::anonymous(&server)?.get(CLUSTER_INFO)?, pins)?;
@@ -91,7 +92,7 @@ impl Token {
     }
 }
 
-/// A token with what it is good for, checked.
+/// A bootstrap token with its validated settings.
 #[derive(Clone)]
 pub struct Grant {
     pub token: Token,
@@ -140,7 +141,8 @@ impl Grant {
     }
 }
 
-/// For control planes that join. It goes with a token that is good for nothing but to expire.
+/// Uploads the encrypted certificates for joining control-plane nodes. The Secret is owned by a token without usages,
+/// so it is deleted when that token expires.
 pub fn upload_certs(api: &Api, host: &Host, key: &str) -> anyhow::Result<()> {
     let description = "Proxy for managing TTL for the kubeadm-certs secret".to_owned();
     let timer = BootstrapToken { description, ttl: CERTS_TTL, usages: Vec::new(), ..Default::default() };

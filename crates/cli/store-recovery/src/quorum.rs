@@ -1,4 +1,4 @@
-//! Decides whether a member may force a quorum, and whether it can leave without costing the others theirs.
+//! Decides whether a member may force a quorum, and whether the others keep their quorum if it leaves.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};

@@ -153,7 +153,7 @@ impl Rebuild {
             format!("--listen-peer-urls=https://{peers}"),
             format!("--peer-cert-file={}", tls_file("peer.crt")),
             format!("--peer-key-file={}", tls_file("peer.key")),
-            // This certificate has signed no other, so the copy cannot exchange messages with any member.
+            // This certificate is not the issuer of any other, so the copy cannot exchange messages with any member.
             format!("--peer-trusted-ca-file={}", tls_file("peer.crt")),
             "--peer-client-cert-auth=true".to_owned(),
         ]);

@@ -213,7 +213,7 @@ impl<'a> Move<'a> {
                  cancel the move with `kubeadm upgrade apply` and the earlier version"
             )));
         }
-        // The next host decides by this.
+        // Other hosts read the reported version to decide whether they may switch.
         let reported = system::until(REPORT_TIMEOUT, || {
             let (_, version) =
                 order::kubelet(&host.connect(None)?.get(&format!("/api/v1/nodes/{}", host.node_name()))?);

@@ -47,7 +47,7 @@ impl Change {
         Survey::new(self).finish()
     }
 
-    /// Reads the cluster through an API server at the version that is left. Changes nothing.
+    /// Reads the cluster through an API server that still runs the old version. Changes nothing.
     pub fn check(&self, api: &Api) -> anyhow::Result<Report> {
         let mut survey = Survey::new(self);
         if self.turns_off(Gate::ManifestBasedAdmissionControlConfig) {

@@ -139,7 +139,7 @@ fn document<T: DeserializeOwned>(text: &str) -> anyhow::Result<Option<T>> {
     Ok(documents.pop())
 }
 
-/// Has a daemon parse one flag, without starting it. Preflight reports a daemon that is missing.
+/// Runs a daemon to parse one flag, without starting it. Preflight reports a daemon that is missing.
 fn check_flag(program: &str, flag: &str) -> Result<(), String> {
     let run =
         |dir: std::path::PathBuf| std::process::Command::new(dir.join(program)).args([flag, "--version"]).output();

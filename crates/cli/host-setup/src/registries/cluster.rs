@@ -23,7 +23,7 @@ const PENDING: &str = "pending";
 const FAILED: &str = "failed: ";
 /// How long a new node may take to register.
 const REGISTRATION: Duration = Duration::from_secs(60);
-const WATCH_AGAIN: Duration = Duration::from_secs(5);
+const WATCH_RETRY_DELAY: Duration = Duration::from_secs(5);
 const RETRY_FIRST: Duration = Duration::from_secs(2);
 const RETRY_MAX: Duration = Duration::from_secs(300);
 
@@ -111,7 +111,7 @@ pub fn follow(connect: impl Fn() -> anyhow::Result<Api> + Send + Sync + 'static)
             if let Err(error) = watcher().and_then(|api| api.watch(&path, || wake.try_send(()).unwrap_or_default())) {
                 tracing::debug!(target: "kubeadm::registries", %error, "registry settings watch failed, will retry");
             }
-            std::thread::sleep(WATCH_AGAIN);
+            std::thread::sleep(WATCH_RETRY_DELAY);
         }
     });
     let run = move || match fetch(&connect()?)? {

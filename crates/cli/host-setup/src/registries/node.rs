@@ -22,7 +22,8 @@ use crate::system;
 /// The unit that applies the settings. `kube-certs` starts it, because its own sandbox excludes containerd.
 pub(super) const UNIT: &str = "kube-registries";
 const CONFIG: &str = "/etc/containerd/config.toml";
-/// Beside the real file, because imports are relative to its directory. Their patterns usually end in `.toml`.
+/// A copy for validation. It is next to the real file, because imports are relative to its directory, and it does not
+/// end in `.toml`, which their patterns usually match.
 const TRIAL_CONFIG: &str = "/etc/containerd/config.toml.kubeadm-trial";
 const USUAL_HOSTS_DIR: &str = "/etc/containerd/certs.d";
 /// Holds only kubeadm's files. It is created first and removed last, so it exists while any setting is applied.
@@ -105,7 +106,7 @@ pub(super) fn apply(socket: &str, settings: &Settings) -> anyhow::Result<String>
 
 /// Removes kubeadm's registry settings from this host, if it has any.
 pub fn remove(socket: &str) -> anyhow::Result<()> {
-    // It could apply them again. An earlier release's package has no such unit.
+    // Stop the unit, which could apply the settings again. An earlier release's package has no such unit.
     let _ = system::systemctl("stop", &[UNIT]);
     let _lock = lock()?;
     undo(socket)

@@ -40,7 +40,7 @@ pub struct Node {
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub enum Request<'a> {
-    /// Nobody: only a worker's detected addresses are replaced, once the host no longer has them.
+    /// kube-certs, on its own. Only a worker's detected addresses are replaced, once the host no longer has them.
     Automatic(Option<&'a Record>),
     /// The operator, who may specify addresses. Other addresses are replaced if the host no longer has them.
     Command(&'a [IpAddr]),

@@ -1,5 +1,4 @@
-//! Which requests of nodes a control plane approves, beside those that the controller manager does
-//! (docs/design/security.md).
+//! Approves the CSRs of nodes that the controller manager does not approve. See `docs/design/security.md`.
 
 use std::net::IpAddr;
 
@@ -21,16 +20,16 @@ pub const KUBELET_SERVING: &str = "kubernetes.io/kubelet-serving";
 pub const CURRENT_CERTIFICATE: &str = "coxswain.io/current-certificate";
 const NODES: &str = "system:nodes";
 const NODE: &str = "system:node:";
-/// Each is looked for among those of all nodes.
+/// Limits the SANs of a request, because each is compared with the names of all nodes.
 const MAX_NAMES: usize = 32;
 
 struct Known<'a> {
     host: &'a Host,
     servers: &'a Servers,
-    /// The names in the API server's certificate, of which some may be in no configuration.
+    /// The SANs of the API server's certificate, which may include some that are not in the configuration.
     served: Vec<String>,
     nodes: Vec<Value>,
-    /// Of nodes.
+    /// The Leases in `kube-node-lease`.
     leases: Vec<Value>,
     services: Vec<Value>,
     service_cidrs: Vec<IpNet>,
@@ -58,7 +57,7 @@ pub fn run(api: &Api, host: &Host, servers: &Servers) -> anyhow::Result<()> {
         let name = request["metadata"]["name"].as_str().unwrap_or_default();
         match api.put(&format!("{SIGNING_REQUESTS}/{name}/approval"), &request) {
             Ok(_) => tracing::info!(name, why, "approved CertificateSigningRequest"),
-            // Mostly because another control plane was faster; if not, the next look finds it again.
+            // Usually another control-plane node approved it first. Otherwise the next reconcile retries.
             Err(error) => tracing::debug!(name, %error, "failed to approve CertificateSigningRequest"),
         }
     }
@@ -117,7 +116,8 @@ impl Known<'_> {
         }
     }
 
-    /// A node that has been heard of since then had another certificate, so this one is in other hands.
+    /// Whether the node has not renewed its Lease since its certificate expired. If it has, it uses another
+    /// certificate, so somebody else is presenting this one.
     fn was_offline_since(&self, node: &str, expired: i64) -> bool {
         let is_named = |object: &&Value| object["metadata"]["name"] == node;
         let heard = self
@@ -192,7 +192,8 @@ mod tests {
 
     use super::*;
 
-    /// `user` is in the group that goes with its name, and any certificate of its has expired at second 100.
+    /// Checks a request from `user`, who is in the group that matches its name, and whose certificates expired at
+    /// second 100.
     fn check(user: &str, signer: &str, leaf: &Leaf, expected: bool) {
         check_renewal(user, signer, leaf, ("", ""), expected);
     }

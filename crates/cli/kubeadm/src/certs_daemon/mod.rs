@@ -1,9 +1,13 @@
-//! `kubeadm certs keep`, the unit `kube-certs`: renews the certificates of its host before two thirds of their life are over,
-//! and follows the cluster's authorities and API servers. The daemons only read files, and read them again when they change.
-//! On a control plane it also keeps the endpoints of DNS and metrics, and probes its host's kube-dns (`readiness`).
-//! It repeats the writes that admission refused during a command (`deferred`), and takes over the backups of a node that is reset.
+//! `kubeadm certs keep`, which the unit `kube-certs` runs. It renews the host's certificates before two thirds of their
+//! lifetime have passed, and tracks the cluster's CAs and API servers. The other daemons only read the files, and
+//! reload them when they change.
 //!
-//! It looks when a watch brings something, when its files change, when a certificate is due, and every few minutes, since clocks are set.
+//! On a control-plane node, it also maintains the endpoints of DNS and metrics, and probes the host's kube-dns
+//! (`readiness`). It retries the writes that admission refused during a command (`deferred`), and takes over the
+//! backups of a node that is reset.
+//!
+//! It reconciles on watch events, when its files change, when a certificate is due, and every few minutes in case the
+//! clock has been changed.
 
 mod address;
 mod approve;
@@ -35,23 +39,23 @@ use crate::{addons, backup, deferred, paths, rotation, sa_rotation, sealed};
 const RESYNC_PERIOD: Duration = Duration::from_secs(300);
 const RETRY_FIRST: Duration = Duration::from_millis(500);
 const RETRY_MAX: Duration = Duration::from_secs(30);
-const WATCH_AGAIN: Duration = Duration::from_secs(2);
+const WATCH_RETRY_DELAY: Duration = Duration::from_secs(2);
 const WATCH: &str = "?watch=true&timeoutSeconds=1800";
 
 struct CertsDaemon {
     host: Host,
     expirations: Family<[(&'static str, String); 1], Gauge>,
     last_backup: Family<[(&'static str, String); 1], Gauge>,
-    /// What was last said to be wrong.
+    /// The message of the last `CertificateExpiring` event.
     expiry_warning: String,
     serving: serving::ServingAddresses,
-    /// `None` until it is known.
+    /// The readiness of this host's kube-dns, or `None` before the first result.
     dns: Arc<addons::Probed>,
     /// The UID of the last offer of backups.
     handover: serde_json::Value,
 }
 
-/// Ends with the process only; a file is replaced whole or not at all.
+/// Runs until the process is killed, which is safe because files are replaced atomically.
 pub fn run(host: Host) -> anyhow::Result<()> {
     daemon::core_dump::omit_memory();
     let certs_daemon = CertsDaemon {
@@ -72,7 +76,7 @@ pub fn run(host: Host) -> anyhow::Result<()> {
     health.metrics().register(|all| {
         all.register("coxswain_backup_last_success_timestamp_seconds", help, certs_daemon.last_backup.clone())
     });
-    // Those that start after this unit find what has expired meanwhile renewed.
+    // Renews expired certificates before the units that depend on this one start.
     if certs_daemon.host.is_control_plane {
         renew::ensure(&certs_daemon.host, &Shared::known_or_none().servers, Renew::Due, None, &mut Vec::new())
             .unwrap_or_else(|error| {
@@ -106,19 +110,19 @@ fn keep(mut certs_daemon: CertsDaemon, woken: &mpsc::Receiver<()>) -> ! {
         let due = certs_daemon.report(&written, reconciled.as_ref().err());
         retry = if reconciled.is_ok() { RETRY_FIRST } else { most.min(retry * 2) };
         pause = next_pause(pause, &written, due).min(most);
-        // A failure may itself be what wakes it: a file that is begun, a request that is made.
+        // Always pause after a failure: its own file or API writes may wake this loop at once.
         std::thread::sleep(if reconciled.is_ok() { pause } else { pause.max(RETRY_FIRST) });
         let _ = woken.recv_timeout(if reconciled.is_ok() { due.clamp(RETRY_FIRST, RESYNC_PERIOD) } else { retry });
     }
 }
 
-/// A fresh certificate is due at once if this clock is far ahead of the signer's, or the authority about to end; and writing it
-/// wakes the keeper.
+/// Backs off while new certificates are immediately due, because writing one wakes the loop again. That happens if this
+/// clock is far ahead of the signer's, or if the CA is about to expire.
 fn next_pause(last: Duration, written: &[PathBuf], due: Duration) -> Duration {
     if due.is_zero() && !written.is_empty() { RETRY_FIRST.max(last * 2) } else { Duration::ZERO }
 }
 
-/// A certificate that was renewed by hand, or removed, is due at another time.
+/// Wakes the loop when files change, because renewing or deleting a certificate by hand changes when it is due.
 fn watch_files(wake: SyncSender<()>) -> anyhow::Result<()> {
     let _within = RUNTIME.enter();
     let mut watch = Watch::new([paths::ETC, paths::PKI].map(Path::new))?;
@@ -161,14 +165,14 @@ impl CertsDaemon {
                             wake.try_send(()).unwrap_or_default();
                         }
                     }
-                    std::thread::sleep(WATCH_AGAIN);
+                    std::thread::sleep(WATCH_RETRY_DELAY);
                 }
             });
         }
     }
 
-    /// No part waits for another to succeed: a certificate that has expired keeps a host from hearing of the cluster, and a
-    /// cluster that has changed keeps it from renewing.
+    /// Runs each part even if another fails. An expired certificate prevents reading the cluster's state, and outdated
+    /// cluster state prevents renewal.
     fn reconcile(&mut self, written: &mut Vec<PathBuf>) -> anyhow::Result<()> {
         let (host, known) = (&self.host, Shared::known_or_none());
         let refreshed = self.refresh_cluster_state(&known);
@@ -195,7 +199,7 @@ impl CertsDaemon {
     fn refresh_cluster_state(&self, known: &Shared) -> anyhow::Result<Shared> {
         let api = self.host.api()?;
         let shared = Shared::fetch(&api).or_else(|error| self.find_restored(known).ok_or(error))?.after(known);
-        // Its store stays what it is, whatever has become of another control plane.
+        // A control-plane node follows the epoch of its own store, even if another one has been restored.
         if self.host.is_control_plane && !known.epoch.is_empty() && shared.epoch != known.epoch {
             let own = Shared::fetch(&self.host.api_at(self.host.address())?)?;
             anyhow::ensure!(
@@ -222,14 +226,14 @@ impl CertsDaemon {
             .chain(&known.former)
             .filter(|_| goes_by_list)
             .filter_map(ask)
-            .find(|said| said.is_restored_since(known))
+            .find(|state| state.is_restored_since(known))
     }
 
-    /// Those that do not find out by themselves.
+    /// Restarts the daemons that do not notice a restore or a CA change by themselves.
     fn restart(&self, before: &Shared, now: &Shared) -> anyhow::Result<()> {
         let units: Vec<&str> = match self.host.is_control_plane {
             _ if before.epoch.is_empty() => return Ok(()),
-            // Their caches are of a future that has not happened.
+            // Their caches hold state that the restore has rolled back.
             false if before.epoch != now.epoch => {
                 daemons::of(&self.host).map(|daemon| daemon.name).filter(|name| *name != KEEPER).collect()
             }
@@ -249,7 +253,7 @@ impl CertsDaemon {
         Ok(())
     }
 
-    /// As logs, metrics and events. Returns how long it is until the next certificate is due.
+    /// Reports the result as logs, metrics and events. Returns the time until the next certificate is due.
     fn report(&mut self, written: &[PathBuf], failure: Option<&anyhow::Error>) -> Duration {
         let all = Vec::from_iter(certs::each_expiration(&config::dirs()).into_iter().flatten());
         let now = Timestamp::now();
@@ -288,7 +292,7 @@ impl CertsDaemon {
         if is_missed { Duration::ZERO } else { next.map_or(RESYNC_PERIOD, |at| at.duration_since(now).unsigned_abs()) }
     }
 
-    /// Others may have put certificates beside ours.
+    /// Whether kubeadm manages this certificate. Other tools may keep theirs in the same directory.
     fn manages(&self, name: &str) -> bool {
         let wanted = self.host.wanted(&config::Servers::new());
         wanted.kubeconfigs.iter().any(|one| one.file == name) || wanted.certificates.iter().any(|one| one.path == name)

@@ -1,4 +1,4 @@
-//! Whether this host's kube-dns answers: what a readiness probe is to a pod of a Deployment.
+//! The readiness probe of this host's kube-dns.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use crate::daemons;
 use crate::health::Health;
 
 const PERIOD: Duration = Duration::from_secs(1);
-/// In a row; a restart takes less.
+/// The number of consecutive failures that make it unready. A restart causes fewer.
 const FAILURE_THRESHOLD: u32 = 3;
 /// How long a change is retried before it is left to the main loop of kube-certs.
 const PUBLISH_TIMEOUT: Duration = Duration::from_secs(2);

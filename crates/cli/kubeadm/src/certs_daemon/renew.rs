@@ -1,4 +1,4 @@
-//! A host's certificates: a control plane signs its own, a worker asks the cluster.
+//! Renews a host's certificates. A control-plane node signs its own, and a worker submits CSRs.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -89,7 +89,7 @@ pub fn these(
         let admins = certs::Wanted { server, kubeconfigs, certificates: Vec::new(), ..wanted.clone() };
         return daemons.ensure(&sign, renew, now, written).and(admins.ensure(&sign, renew, now, written));
     }
-    let request_certificate = |_, leaf: &Leaf| {
+    let issue = |_, leaf: &Leaf| {
         if let Some(token) = token.filter(|_| signer(leaf) == KUBELET_CLIENT) {
             return request_certificate(&Api::of(token.clone())?, leaf, host.key_algorithm(), false);
         }
@@ -105,8 +105,8 @@ pub fn these(
     wanted.ensure(&issue, renew, now, written)
 }
 
-/// With authorities and servers as they are known now, which its kubeconfig may not say yet. Last come the servers at which the cluster
-/// may have been restored: with an expired certificate it cannot ask them whether that is so.
+/// Connects as the node with the latest CAs and servers, which its kubeconfig may still lack. If its certificate has
+/// expired, it cannot look for a restored cluster, so the former servers are tried too, last.
 fn as_node(wanted: &certs::Wanted, own: &Pair, has_expired: bool) -> anyhow::Result<Api> {
     let former = if has_expired { Shared::known()?.former } else { Vec::new() };
     let (bundle, own) = (files::text(paths::CA)?, (own.cert_pem.as_bytes(), own.key_pem.as_bytes()));
@@ -130,8 +130,9 @@ fn signer(leaf: &Leaf) -> &'static str {
     }
 }
 
-/// The first of the host's authorities must sign, or the host would say that it has followed a rotation too early. Only one whose
-/// certificate `has_expired` takes any of them: it cannot hear which is the first now.
+/// Requests a certificate through a CSR. The first CA of the host's bundle must have signed it, or the host would
+/// report a rotation stage too early. If its certificate `has_expired`, any CA of the bundle is accepted, because the
+/// host cannot fetch the current order.
 fn request_certificate(
     api: &Api,
     leaf: &Leaf,

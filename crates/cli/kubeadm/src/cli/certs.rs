@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
-use host_setup::certs::{self, Dirs, Expiration, Renew, Wanted, spoken};
+use host_setup::certs::{self, Dirs, Expiration, Renew, Wanted, upstream_name};
 use host_setup::{files, table};
 use jiff::{SignedDuration, Timestamp};
 use pki::layout::Ca;
@@ -101,9 +101,9 @@ impl Certs {
 fn renew_now(host: &Host, name: &str, dry_run: bool) -> anyhow::Result<()> {
     let (mut wanted, mut written) = (host.wanted(&Shared::known()?.servers), Vec::new());
     wanted.kubeconfigs.retain(|one| name == "all" || one.file == name);
-    wanted.certificates.retain(|one| name == "all" || spoken(&one.path) == spoken(name));
+    wanted.certificates.retain(|one| name == "all" || upstream_name(&one.path) == upstream_name(name));
     let mut names = Vec::from_iter(wanted.kubeconfigs.iter().map(|one| one.file.clone()));
-    names.extend(wanted.certificates.iter().map(|one| spoken(&one.path)));
+    names.extend(wanted.certificates.iter().map(|one| upstream_name(&one.path)));
     anyhow::ensure!(
         !names.is_empty(),
         "{name} is not a renewable certificate on this host: see `kubeadm certs check-expiration` for the names"
@@ -115,12 +115,12 @@ fn renew_now(host: &Host, name: &str, dry_run: bool) -> anyhow::Result<()> {
     renew::these(host, &wanted, Renew::Always, None, &mut written).map(|()| report(&written))
 }
 
-/// `init phase certs|kubeconfig NAME`: what is missing or due, in any directories.
+/// Runs `init phase certs|kubeconfig NAME`, which writes the files in `dirs` that are missing or due for renewal.
 pub fn make(host: &Host, dirs: Dirs, sort: &str, name: &str, dry_run: bool) -> anyhow::Result<()> {
     let servers = if dirs.kubeconfigs == Path::new(paths::ETC) { Shared::known()?.servers } else { Servers::new() };
     let (mut wanted, mut authorities, now) =
         (Wanted { dirs, ..host.wanted(&servers) }, host.authorities(), Timestamp::now());
-    let is_meant = |of: &str, path: &str| sort == of && (name == "all" || spoken(path) == name);
+    let is_meant = |of: &str, path: &str| sort == of && (name == "all" || upstream_name(path) == name);
     authorities.retain(|ca| is_meant("certs", ca.path()));
     wanted.certificates.retain(|one| is_meant("certs", &one.path));
     wanted.kubeconfigs.retain(|one| is_meant("kubeconfig", one.file.trim_end_matches(".conf")));
@@ -160,15 +160,21 @@ fn print_expirations(dirs: &Dirs, output: &Output, now: Timestamp) -> anyhow::Re
     };
     let is_external = |one| signer(one).is_none_or(|ca| !file(ca, "key").exists());
     let object = |one| -> Value {
-        let (ca, is_external, Expiration { name, facts }) = (signer(one).map(spoken), is_external(one), one);
-        json!({"name": spoken(name), "expirationDate": facts.not_after, "residualTime": facts.not_after.duration_since(now).as_secs(),
+        let (ca, is_external, Expiration { name, facts }) = (signer(one).map(upstream_name), is_external(one), one);
+        json!({"name": upstream_name(name), "expirationDate": facts.not_after, "residualTime": facts.not_after.duration_since(now).as_secs(),
             "externallyManaged": is_external, "caName": ca, "missing": false})
     };
     let row = |one| {
-        let (ca, is_external, Expiration { name, facts }) = (signer(one).map(spoken), is_external(one), one);
+        let (ca, is_external, Expiration { name, facts }) = (signer(one).map(upstream_name), is_external(one), one);
         let (end, left) =
             (facts.not_after.strftime("%b %d, %Y %H:%M UTC"), output::left(facts.not_after.duration_since(now)));
-        [spoken(name), end.to_string(), left, ca.unwrap_or_default(), if is_external { "yes" } else { "no" }.to_owned()]
+        [
+            upstream_name(name),
+            end.to_string(),
+            left,
+            ca.unwrap_or_default(),
+            if is_external { "yes" } else { "no" }.to_owned(),
+        ]
     };
     let all = json!({"apiVersion": output::API_VERSION, "kind": "CertificateExpirationInfo",
         "certificates": Vec::from_iter(leaves.iter().map(object)), "certificateAuthorities": Vec::from_iter(authorities.iter().map(object))});

@@ -1,4 +1,4 @@
-//! `init` and `restore`: the first control plane of a cluster.
+//! `init` and `restore`, which set up the first control-plane node of a cluster.
 
 use std::path::{Path, PathBuf};
 
@@ -123,7 +123,8 @@ impl ClusterArgs {
     }
 }
 
-/// An add-on that is skipped is off in the whole cluster, as upstream's. Whether the phase is of one.
+/// Disables the add-on of a skipped phase in the whole cluster, as upstream does. Returns whether the phase belongs to
+/// an add-on.
 pub fn switch_off(cluster: &mut config::Cluster, phase: &str) -> bool {
     let disabled = match phase {
         "addon/kube-proxy" => &mut cluster.proxy.disabled,
@@ -196,7 +197,7 @@ impl Init {
         let plan = self.cluster.local.preflight(&host, &run)?;
         let plan = plan.init(&host, Release::of(&host)?, tokens.clone(), key.clone());
         carry_out(plan.add_to("upload-config", registries.map(Step::UploadRegistries)), phase.as_deref(), &run, &host)?;
-        // A token that was thought up just now has not been made.
+        // A token that this run has only generated does not exist in the cluster.
         let is_given = self.token.is_some() || run.bootstrap_tokens.first().is_some_and(|first| first.token.is_some());
         self.skip_token_print |= !is_given && phase.as_deref() == Some("show-join-command");
         match phase.as_deref() {
@@ -209,7 +210,7 @@ impl Init {
         }
     }
 
-    /// A single phase goes on with the host as it is set up.
+    /// Reads the configuration. If a single phase is run (`is_single`), that of the installed host is used.
     fn read(&self, is_single: bool) -> anyhow::Result<(Host, Run)> {
         let installed = if is_single && self.dirs.are_usual() { Host::installed()? } else { None };
         let mut host = installed.unwrap_or_else(|| Host { is_control_plane: true, ..Host::default() });
@@ -243,7 +244,7 @@ impl Init {
         Ok(self.upload_certs.then_some(key))
     }
 
-    /// At least one; the flags are about the first.
+    /// Returns at least one token. The flags apply to the first.
     fn tokens(&self, run: &Run) -> anyhow::Result<Vec<Grant>> {
         let mut all = run.bootstrap_tokens.clone();
         if all.is_empty() {
@@ -302,7 +303,7 @@ impl Restore {
             backup::check_snapshot(&self.file)?;
         }
         host.kubernetes_versions = Versions::all(host.kubernetes_versions.api_server);
-        // Who it is comes from this host, all else from the one that was saved.
+        // The node's identity comes from this host, and all other settings from the backup.
         host.local.node_registration.name.clear();
         host.local.node_registration.kubelet_extra_args.retain(|arg| arg.name != "node-ip");
         host.local.endpoint.advertise_address = [0; 4].into();

@@ -1,4 +1,4 @@
-//! `join`: what the cluster is, is asked of it; nothing is changed before that is known.
+//! `join`. It reads the cluster's configuration from the API before it changes anything on the host.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -93,7 +93,7 @@ impl Join {
         Ok(())
     }
 
-    /// The cluster, verified, and who this host is there until it has certificates.
+    /// Verifies the cluster, and returns the bootstrap kubeconfig that this host uses until it has certificates.
     fn discover(&self, timeout: Duration) -> anyhow::Result<Kubeconfig> {
         let mut found = match &self.discovery_file {
             Some(file) => by_file(file)?,
@@ -127,7 +127,7 @@ impl Join {
             .context("couldn't validate the identity of the API Server")
     }
 
-    /// Takes from the file what no flag says.
+    /// Fills in the settings that no flag gives from the configuration file.
     fn complete(&mut self, joining: Joining, host: &mut Host) -> anyhow::Result<()> {
         let by = joining.discovery.bootstrap_token;
         for (flag, field) in [
@@ -179,7 +179,7 @@ impl Join {
     }
 }
 
-/// A whole kubeconfig, or one as in `cluster-info`, which has a cluster and nothing else.
+/// Reads a discovery file: a full kubeconfig, or one with only a cluster, as in `cluster-info`.
 fn by_file(path: &Path) -> anyhow::Result<Kubeconfig> {
     ensure!(
         !path.starts_with("https:"),
@@ -207,12 +207,13 @@ fn by_file(path: &Path) -> anyhow::Result<Kubeconfig> {
     Kubeconfig::of(field("server")?.parse()?, Some(&bundle), None)
 }
 
-/// Once a host is set up under the name of a control plane elsewhere, its `reset` would take that one out of the cluster.
+/// Whether this host would take the name of another control-plane node. Its `reset` would then remove that node from
+/// the cluster.
 fn displaces(host: &Host, servers: &config::Servers) -> bool {
     servers.get(host.name()).is_some_and(|at| !host.is_control_plane || at.ip() != host.address().ip())
 }
 
-/// Not in the place of another node, and not over what belongs to another cluster.
+/// Fails if the host would replace another node, or holds data of another cluster.
 fn check_place(api: &Api, host: &Host, shared: &Shared) -> anyhow::Result<()> {
     let (name, address) = (host.name(), host.address().ip().to_string());
     let node = api.find(&format!("/api/v1/nodes/{name}"))?.unwrap_or_default();

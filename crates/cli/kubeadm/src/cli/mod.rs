@@ -1,4 +1,4 @@
-//! The command line, with upstream's words and flags where it has them.
+//! The command line, with upstream's commands and flags wherever they exist.
 
 mod address;
 mod backups;
@@ -157,7 +157,7 @@ struct Steps {
 }
 
 impl Steps {
-    /// Flags count more than a file.
+    /// Applies the flags to the options from the configuration file. Flags take precedence.
     fn complete(&self, mut run: Run) -> Run {
         run.dry_run |= self.dry_run;
         if !self.skip_phases.is_empty() {
@@ -167,7 +167,7 @@ impl Steps {
     }
 }
 
-/// `phase NAME [PART]`, as `NAME/PART`.
+/// Converts the arguments `phase NAME [PART]` to `NAME/PART`.
 fn phase(words: &[String]) -> anyhow::Result<Option<String>> {
     match words {
         [] => Ok(None),
@@ -213,7 +213,8 @@ struct Local {
 }
 
 impl Local {
-    /// Flags count more than a file; what neither says is found out, the address by the way to `towards`.
+    /// Applies the flags, which override the configuration file, and detects what neither sets. The address is taken
+    /// from the route to `towards`.
     fn fill(&self, host: &mut Host, towards: Option<&str>) -> anyhow::Result<()> {
         let families = host.cluster.networking.service_subnet.families();
         let (node, endpoint) = (&mut host.local.node_registration, &mut host.local.endpoint);
@@ -258,7 +259,8 @@ impl Local {
         host.validate()
     }
 
-    /// A run that has failed may be repeated; its own daemons are not in the way then.
+    /// Plans the preflight checks. When a failed run is repeated, those that its own daemons and data would fail are
+    /// left out.
     fn preflight(&self, host: &Host, run: &Run) -> anyhow::Result<Plan> {
         let before = Host::installed()?;
         ensure!(
@@ -276,7 +278,7 @@ impl Local {
     }
 }
 
-/// It becomes the end of a path, which without it is that of all nodes.
+/// Validates a node name. It is appended to an API path, where an empty name would select all Nodes.
 fn node_name(text: &str) -> Result<String, &'static str> {
     if api::names::dns_1123_subdomain(text).is_empty() {
         Ok(text.to_owned())
@@ -331,7 +333,7 @@ fn command_first(words: &mut [std::ffi::OsString]) {
     }
 }
 
-/// A switch may be given a value, and the last of two alike counts.
+/// Applies the rules of Go's pflag: a boolean flag accepts a value, and the last of a repeated flag wins.
 fn with_pflag_rules(command: clap::Command) -> clap::Command {
     let valued = |arg: clap::Arg| match arg.get_action() {
         clap::ArgAction::SetTrue => daemon::flags::optional_value(arg)

@@ -1,4 +1,4 @@
-//! Tables for people, JSON and YAML for programs.
+//! Output as a table, JSON or YAML.
 
 use std::io::Write as _;
 
@@ -39,7 +39,7 @@ pub fn confirm(question: &str) -> anyhow::Result<bool> {
     Ok(matches!(&*answer.trim().to_lowercase(), "y" | "yes"))
 }
 
-/// In its largest unit.
+/// Formats a remaining time in its largest unit.
 pub fn left(time: SignedDuration) -> String {
     let units = [(365 * 86_400, 'y'), (86_400, 'd'), (3600, 'h'), (60, 'm'), (1, 's')];
     let unit = units.into_iter().find(|(seconds, _)| time.as_secs() >= *seconds);

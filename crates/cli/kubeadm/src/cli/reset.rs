@@ -63,7 +63,7 @@ impl Reset {
         if (phase.is_none() || is_cleanup || phase.as_deref() == Some("preflight")) && !skips("preflight") {
             preflight()?;
         }
-        // A fenced node is no member of the cluster that goes on.
+        // A fenced node is not a member of the recovered cluster.
         let mut has_nothing_to_leave = !host.is_control_plane || is_last || fence::is_set();
         let is_checked = phase.is_none() && !skips("preflight") && !skips("remove-etcd-member");
         if is_checked && !has_nothing_to_leave && !removal::can_leave(&host)? {
@@ -110,7 +110,7 @@ impl Reset {
 }
 
 fn preflight() -> anyhow::Result<()> {
-    // Taken for a worker, a control-plane node would lose its data and keys without leaving the store.
+    // If it were mistaken for a worker, a control-plane node would lose its data and keys without leaving the store.
     if let Err(error) = Host::installed() {
         ensure!(
             files::is_empty(paths::STORE) && !std::path::Path::new(paths::ENCRYPTION).exists(),
@@ -120,7 +120,8 @@ fn preflight() -> anyhow::Result<()> {
     cleanup::check()
 }
 
-/// One whose join was interrupted may vote without having been announced.
+/// Whether this is the last control-plane node. A node whose join was interrupted may be a voting member without being
+/// listed as an API server.
 fn is_last(host: &Host) -> bool {
     let members = host.has_store().then(|| Members::of(host).and_then(|mut store| store.list()).ok()).flatten();
     let voters = members.iter().flatten().filter(|member| !member.is_learner()).count();

@@ -18,7 +18,7 @@ use crate::token::{Grant, Token};
 
 const ADMIN: &str = "/etc/kubernetes/admin.conf";
 
-/// `KUBECONFIG` is a list.
+/// Returns the first path of a list such as `KUBECONFIG`.
 fn first_file(list: &str) -> Result<PathBuf, std::convert::Infallible> {
     Ok(list.split(':').find(|path| !path.is_empty()).unwrap_or(ADMIN).into())
 }
@@ -118,7 +118,7 @@ impl Tokens {
 }
 
 impl Create {
-    /// At least one; the flags are about the first.
+    /// Returns at least one token. The flags apply to the first.
     fn grants(&self) -> anyhow::Result<Vec<Grant>> {
         let mut all = Host::default().overlay(self.config.as_deref(), Purpose::Init)?.bootstrap_tokens;
         all.resize_with(all.len().max(1), Default::default);

@@ -270,7 +270,7 @@ impl Apply {
                 super::init::switch_off(&mut cluster, phase) && cluster == host.cluster
             })
         });
-        // The snapshot that counts was taken by the run that was interrupted.
+        // The interrupted run has already taken the snapshot from before the upgrade.
         skip_phases.extend(state.interrupted().map(|_| "backup".to_owned()));
         let (before, after): (Vec<_>, Vec<_>) =
             skip_phases.into_iter().partition(|phase| phase == "preflight" || phase == "backup");

@@ -1,4 +1,4 @@
-//! Reads and writes what `--config` takes.
+//! Reads and writes the configuration files that `--config` accepts.
 
 use std::path::Path;
 
@@ -21,7 +21,7 @@ const FLAGS: [&str; 5] = [
 ];
 
 impl Host {
-    /// Takes the documents of a file, if there is one, in the place of its own.
+    /// Replaces the host's settings with the documents of a configuration file, if one is given.
     pub fn overlay(&mut self, path: Option<&Path>, purpose: Purpose) -> anyhow::Result<Run> {
         let Some(path) = path else { return Ok(Run::default()) };
         self.overlay_text(&files::text(path)?, purpose)
@@ -68,7 +68,7 @@ impl Host {
         Ok(Run { joining, resetting, upgrading, configures_podnet, kubernetes_version, ..run })
     }
 
-    /// As a file that `--config` takes.
+    /// Renders the configuration as a file that `--config` accepts.
     pub fn yaml(&self) -> String {
         let all = [json!(self.local), json!(self.cluster), self.kubelet.clone(), self.proxy.clone()];
         Vec::from_iter(all.iter().filter(|document| !document.is_null()).map(yaml::render)).join("---\n")
@@ -102,12 +102,12 @@ impl Cluster {
     }
 }
 
-/// The lines around a fault are not shown: they may have a token.
+/// Errors omit the surrounding lines of the file, which may contain a token.
 fn parse<T: DeserializeOwned>(document: &str) -> anyhow::Result<T> {
     daemon::config::yaml(document).map_err(|error| anyhow::anyhow!("{}", error.without_snippet()))
 }
 
-/// As Go reads it, for which what is empty is not set. A fault is told with its line in the file.
+/// Decodes a document as Go does, where an empty value counts as unset. An error names its line in the file.
 fn typed<T: DeserializeOwned>(document: &str) -> anyhow::Result<T> {
     let (given, mut pruned): (Value, Value) = (parse(document)?, parse(document)?);
     prune(&mut pruned);
@@ -145,7 +145,7 @@ impl Purpose {
     }
 }
 
-/// The documents of a file; those of v1beta3 are written anew, as v1beta4.
+/// Returns the documents of a file, with those of v1beta3 converted to v1beta4.
 pub fn migrate(text: &str) -> anyhow::Result<Vec<String>> {
     let mut all = documents(text);
     let mut values: Vec<Value> = all.iter().map(|document| parse(document)).collect::<Result<_, _>>()?;

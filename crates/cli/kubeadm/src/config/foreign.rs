@@ -1,5 +1,6 @@
-//! Upstream's fields that have nothing to set here, where the control plane is not made of pods. A value that asks for what
-//! is so anyway is taken, one whose lack does no harm with a warning, and any other is refused with its mend.
+//! Upstream's fields that have no effect here, because the control plane does not run as pods. A value that matches
+//! what happens anyway is accepted. One that is harmless to ignore gives a warning, and any other is an error that
+//! names the fix.
 
 use anyhow::{Context, bail, ensure};
 use host_setup::rest::each;
@@ -8,7 +9,7 @@ use version_move::choice::requested;
 
 use crate::paths;
 
-/// A warning, if there is any.
+/// Checks the value of a field, and may return a warning.
 type FieldCheck = fn(&Value) -> anyhow::Result<Option<&'static str>>;
 
 const FIELDS: [(&str, FieldCheck); 20] = [
@@ -34,13 +35,13 @@ const FIELDS: [(&str, FieldCheck); 20] = [
     ("timeouts.upgradeManifests", |_| Ok(Some("components run as systemd units, not static pods"))),
 ];
 
-/// The warnings.
+/// Fails for unsupported values, and returns warnings for those that are ignored.
 pub fn check_fields(document: &Value) -> anyhow::Result<Vec<String>> {
     let mut warnings = Vec::new();
-    for (path, judge) in FIELDS {
+    for (path, check) in FIELDS {
         let value = path.split('.').fold(document, |within, field| &within[field]);
         if !value.is_null() && value != "" {
-            warnings.extend(judge(value).context(path)?.map(|why| format!("{path} has no effect: {why}")));
+            warnings.extend(check(value).context(path)?.map(|why| format!("{path} has no effect: {why}")));
         }
     }
     Ok(warnings)

@@ -1,4 +1,4 @@
-//! What a cluster and a host are to be, and what follows from that.
+//! The configuration of a cluster and a host, and the values derived from it.
 
 mod file;
 mod foreign;
@@ -27,14 +27,14 @@ pub use file::migrate;
 pub use sections::*;
 
 const API_VERSION: &str = "kubeadm.k8s.io/v1beta4";
-/// Of less, too little is left once renewal is due.
+/// A shorter validity would leave too little time once renewal is due.
 const MIN_VALIDITY: SignedDuration = SignedDuration::from_secs(30);
 
 /// The addresses of the API servers, by the names of their nodes.
 pub type Servers = BTreeMap<String, SocketAddr>;
 
 impl Host {
-    /// As it runs now.
+    /// Returns the configuration of the current release, if the host is set up.
     pub fn installed() -> anyhow::Result<Option<Self>> {
         Self::of_release(paths::CURRENT.as_ref())
     }
@@ -154,7 +154,8 @@ impl Host {
         Ok(())
     }
 
-    /// The controller manager would not start, and the ranges cannot be changed afterwards.
+    /// Rejects node CIDR masks with which the controller manager would not start, because the CIDRs cannot be changed
+    /// afterwards.
     fn validate_node_masks(&self) -> anyhow::Result<()> {
         let added = &self.cluster.controller_manager.extra_args;
         let flag = |name: &str| added.iter().rfind(|arg| arg.name == name).map(|arg| arg.value.clone());
@@ -175,7 +176,7 @@ impl Host {
         Ok(())
     }
 
-    /// Other hosts do not know this one's port.
+    /// Adds the port to a `controlPlaneEndpoint` that has none, because other hosts do not know this host's port.
     pub fn complete_endpoint(&mut self) {
         if !self.cluster.control_plane_endpoint.is_empty() {
             self.cluster.control_plane_endpoint = self.endpoint(&Servers::new());
@@ -196,22 +197,22 @@ impl Host {
         &self.local.node_registration.name
     }
 
-    /// With the port of its API server.
+    /// Returns the host's address with the port of its API server.
     pub fn address(&self) -> SocketAddr {
         SocketAddr::new(self.local.endpoint.advertise_address, self.local.endpoint.bind_port)
     }
 
-    /// One of each of the cluster's families.
+    /// Returns one address for each of the cluster's IP families.
     pub fn addresses(&self) -> impl Iterator<Item = IpAddr> + use<> {
         [self.address().ip()].into_iter().chain(self.second_address)
     }
 
-    /// With one of its ports.
+    /// Returns the host's address with this port.
     pub fn at(&self, port: u16) -> SocketAddr {
         SocketAddr::new(self.address().ip(), port)
     }
 
-    /// Of the cluster's first family.
+    /// Whether the cluster's primary IP family is IPv6.
     pub fn is_ipv6(&self) -> bool {
         self.cluster.networking.service_subnet.families()[0]
     }
@@ -237,12 +238,12 @@ impl Host {
         duration(&self.cluster.certificate_validity_period).unwrap_or(pki::authority::LEAF_LIFETIME)
     }
 
-    /// The first of the Services' addresses is the API's, the tenth that of DNS.
+    /// Returns the nth address of the Service CIDR. The first is the API's, and the tenth is that of DNS.
     pub fn service_address(&self, nth: u8) -> IpAddr {
         self.cluster.networking.service_subnet.nth(nth).expect("the size of the range is validated")
     }
 
-    /// `host:port` of whom this host asks first; workers spread over the servers.
+    /// Returns the `host:port` of the API server that this host tries first. Workers are spread over the servers.
     pub fn endpoint(&self, servers: &Servers) -> String {
         let given = &self.cluster.control_plane_endpoint;
         let spread = self.name().bytes().map(usize::from).sum::<usize>() % servers.len().max(1);
@@ -259,7 +260,7 @@ impl Host {
         format!("https://{}", self.endpoint(servers))
     }
 
-    /// Its certificates and kubeconfigs.
+    /// Returns the certificates and kubeconfigs that the host needs.
     pub fn wanted(&self, servers: &Servers) -> Wanted {
         let (server, layout) = (self.server(servers), self.layout());
         let node = Leaf::client(&format!("system:node:{}", self.name()), Some("system:nodes"));
@@ -282,7 +283,8 @@ impl Host {
         }
     }
 
-    /// A worker is given no name that the API has too, and is reached by its address.
+    /// Returns the SANs of the kubelet's serving certificate. A worker gets no name that the API also has, and is
+    /// reached by its address.
     fn kubelet_names(&self) -> Vec<String> {
         let is_taken =
             self.cluster.api_server.cert_sans.iter().any(|given| host_setup::certs::covers(given, self.name()));
@@ -312,7 +314,7 @@ impl Host {
         self.is_control_plane && self.cluster.etcd.external.is_none()
     }
 
-    /// Those whose keys the cluster has: the authority of a store that is elsewhere is somebody else's.
+    /// Returns the CAs whose keys the cluster holds, which excludes the CA of an external etcd.
     pub fn authorities(&self) -> Vec<Ca> {
         Ca::ALL.into_iter().filter(|ca| *ca != Ca::Etcd || self.cluster.etcd.external.is_none()).collect()
     }
@@ -327,7 +329,8 @@ impl Host {
         given.and_then(|period| duration(period).ok()).unwrap_or(pki::authority::AUTHORITY_LIFETIME)
     }
 
-    /// The files that all control planes have alike, a bundle before its key; below `/etc/kubernetes` unless absolute.
+    /// Returns the files that all control-plane nodes share, each CA bundle before its key. Relative paths start at
+    /// `/etc/kubernetes`.
     pub fn secrets(&self) -> Vec<String> {
         let pairs =
             self.authorities().into_iter().flat_map(|ca| ["crt", "key"].map(|end| format!("pki/{}.{end}", ca.path())));
@@ -338,7 +341,7 @@ impl Host {
             .collect()
     }
 
-    /// As the administrator has given it.
+    /// Returns the value of an API server flag in `extraArgs`.
     pub fn api_flag(&self, name: &str) -> Option<&str> {
         self.cluster.api_server.extra_args.iter().rfind(|arg| arg.name == name).map(|arg| &*arg.value)
     }
@@ -358,7 +361,7 @@ impl Host {
 }
 
 impl External {
-    /// Those that are given, by the API server's flags for them.
+    /// Returns the TLS files that are configured, with the API server's flag for each.
     pub fn files(&self) -> impl Iterator<Item = (&'static str, &str)> {
         let all =
             [("etcd-cafile", &*self.ca_file), ("etcd-certfile", &self.cert_file), ("etcd-keyfile", &self.key_file)];
@@ -393,7 +396,8 @@ impl External {
     }
 }
 
-/// As leniently as resolvers: a cluster that runs with such a name must still be joined and upgraded.
+/// Validates a DNS name as leniently as resolvers do, so that a running cluster with such a name can still be joined
+/// and upgraded.
 fn is_domain(name: &str) -> bool {
     let plain = name.strip_suffix('.').unwrap_or(name).to_ascii_lowercase().replace('_', "a");
     api::names::dns_1123_subdomain(&plain).is_empty()

@@ -1,6 +1,7 @@
-//! The documents of `kubeadm.k8s.io/v1beta4`. A field that upstream does not have is an error that names it.
+//! The documents of `kubeadm.k8s.io/v1beta4`. An unknown field is an error that names it.
 //!
-//! What is added to [`Host`] is not written while it has its default: older releases read that record, too.
+//! New fields of [`Host`] are not serialized while they have their default, because older releases also read that
+//! record.
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -18,7 +19,8 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
 
-/// Has every field's default, and takes no other field. Those `besides` are read into [`Run`], or judged by `foreign`.
+/// Defines a section in which every field has a default, and unknown fields are rejected. The fields listed as
+/// `besides` are read into [`Run`], or checked by `foreign`.
 macro_rules! section {
     ($(#[$doc:meta])* $name:ident { $($(#[$meta:meta])* $field:ident: $type:ty = $default:expr),* $(,)? } $(besides $($other:ident),*)?) => {
         $(#[$doc])*
@@ -38,7 +40,7 @@ section!(Cluster {
     api_version: String = API_VERSION.into(),
     kind: String = "ClusterConfiguration".into(),
     cluster_name: String = "kubernetes".into(),
-    /// A balancer in front of the API servers. Without one, every daemon knows them all.
+    /// A load balancer in front of the API servers. Without one, every daemon has a list of all API servers.
     control_plane_endpoint: String = String::new(),
     certificate_validity_period: String = "8760h".into(),
     networking: Networking = Networking::default(),
@@ -56,7 +58,8 @@ section!(Cluster {
     dns: Dns = Dns::default(),
     #[serde(skip_serializing_if = "is_default")]
     proxy: Addon = Addon::default(),
-    /// Ours alone: without it another CNI plugin has to make the pods' network.
+    /// kube-podnet, a field that upstream does not have. If it is disabled, another CNI plugin must provide the pod
+    /// network.
     #[serde(skip_serializing_if = "is_default")]
     podnet: Podnet = Podnet::default(),
     /// kube-metrics. Upstream does not have this field.
@@ -211,23 +214,23 @@ section!(Endpoint { advertise_address: IpAddr = [0; 4].into(), bind_port: u16 = 
 section!(Registration {
     name: String = String::new(),
     cri_socket: String = crate::paths::default_cri_socket(),
-    /// When not given, a control plane takes no pods that do not ask for it.
+    /// If unset, a control-plane node is tainted, so that only pods with a toleration run on it.
     #[serde(skip_serializing_if = "Option::is_none")]
     taints: Option<Vec<Value>> = None,
     kubelet_extra_args: Vec<Arg> = Vec::new(),
 } besides ignore_preflight_errors, image_pull_policy, image_pull_serial);
 
 section!(
-    /// All that makes a host what it is.
+    /// The complete configuration of a host.
     Host {
         cluster: Cluster = Cluster::default(),
-        /// A `KubeletConfiguration`, as far as it differs from ours.
+        /// The fields of a `KubeletConfiguration` that override kubeadm's defaults.
         kubelet: Value = json!({"apiVersion": "kubelet.config.k8s.io/v1beta1", "kind": "KubeletConfiguration"}),
         /// A `KubeProxyConfiguration`, if one is given.
         #[serde(skip_serializing_if = "is_default")]
         proxy: Value = Value::Null,
         local: Local = Local::default(),
-        /// In a cluster of two IP families, the host's address of the second.
+        /// In a dual-stack cluster, the host's address in the secondary IP family.
         #[serde(skip_serializing_if = "Option::is_none")]
         second_address: Option<IpAddr> = None,
         is_control_plane: bool = false,
@@ -293,7 +296,7 @@ section!(
 section!(BootstrapToken {
     token: Option<String> = None,
     description: String = String::new(),
-    /// Zero is for ever.
+    /// Zero means that the token never expires.
     #[serde(deserialize_with = "gosyntax::duration::compat::deserialize")]
     ttl: SignedDuration = SignedDuration::from_hours(24),
     expires: Option<jiff::Timestamp> = None,
@@ -306,14 +309,14 @@ section!(Timeouts {
     control_plane_component_health_check: SignedDuration = SignedDuration::from_mins(2),
     #[serde(deserialize_with = "gosyntax::duration::compat::deserialize")]
     kubelet_health_check: SignedDuration = SignedDuration::from_mins(2),
-    /// Enough for the cluster to get over an election.
+    /// Long enough for a leader election.
     #[serde(rename = "kubernetesAPICall")]
     #[serde(deserialize_with = "gosyntax::duration::compat::deserialize")]
     api_call: SignedDuration = SignedDuration::from_mins(2),
     #[serde(rename = "etcdAPICall")]
     #[serde(deserialize_with = "gosyntax::duration::compat::deserialize")]
     store_call: SignedDuration = SignedDuration::from_mins(2),
-    /// A token that was only just made has not signed `cluster-info` yet.
+    /// The signature of a new token takes a while to appear in `cluster-info`.
     #[serde(deserialize_with = "gosyntax::duration::compat::deserialize")]
     discovery: SignedDuration = SignedDuration::from_secs(20),
 } besides tls_bootstrap, upgrade_manifests);
@@ -345,7 +348,7 @@ section!(
     } besides allow_experimental_upgrades, context_lines, image_pull_policy, image_pull_serial, patches
 );
 
-/// What a document says about one run of a command. It has secrets, and is not kept.
+/// The settings that apply to a single run of a command. They contain secrets, and are not stored.
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Run {
@@ -376,7 +379,7 @@ pub struct Lenience {
     pub ignore_preflight_errors: Vec<String>,
 }
 
-/// The documents of which a command reads one; a file may have all.
+/// The kinds of document of which a command reads one. A file may contain all of them.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Purpose {
     Init,

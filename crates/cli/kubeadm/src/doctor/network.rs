@@ -23,7 +23,7 @@ pub fn sysctls(host: &Host) -> anyhow::Result<String> {
     none_of(off.map(|key| format!("sysctl {key} must be 1")), good)
 }
 
-/// Its iptables, and its family for nft.
+/// Returns the iptables program and the nft family for the host's IP family.
 fn filters(host: &Host) -> (&'static str, &'static str) {
     if host.is_ipv6() { ("ip6tables", "ip6") } else { ("iptables", "ip") }
 }

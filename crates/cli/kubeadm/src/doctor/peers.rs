@@ -21,13 +21,13 @@ pub const NO_STORE: &str = "skipped: no store member on this node";
 const BEHIND: &str = "the cluster was restored and this node has not resynced: run `systemctl restart kube-certs` here";
 const UNLISTED: &str = "this host is not a registered API server: run `kubeadm reset` if it was removed, or rerun \
     `kubeadm join` if the join was interrupted";
-/// `kubeadm remove-node` needs the API, so it is no fix then.
+/// The fix when no API server is ready. It omits `kubeadm remove-node`, which needs the API.
 const NONE_READY: &str = "on a control-plane node, fix the Store and Daemons checks first; if they pass, repair the \
     network, or run `kubeadm recover worker ADDRESS` on a worker whose API servers have moved";
 const NO_DNS: &str = "does not answer DNS queries over UDP";
-/// Certificates are dated back by five minutes, and tokens allow ten seconds.
+/// Certificates are backdated by five minutes, and tokens allow a skew of ten seconds.
 const MAX_SKEW_SECONDS: i64 = 5;
-/// Connections, of which each may take a second to fail.
+/// Each connection attempt may take a second to fail.
 const MAX_CONCURRENT_CONNECTIONS: usize = 128;
 
 /// Tries once whether the API serves a read from its store, which `/livez` does not show.

@@ -1,4 +1,4 @@
-//! Tests outcomes: starts a `pause` pod on each node, sends traffic from the one on this host, and deletes them.
+//! End-to-end checks: starts a `pause` pod on each node, sends traffic from the one on this host, and deletes them.
 
 mod creation;
 mod interrupt;
@@ -49,7 +49,7 @@ pub struct Settings {
     pub dns_domain: String,
     /// The cluster IP of the Service `kubernetes`.
     pub api_service: IpAddr,
-    /// If not, the cluster may have no DNS on purpose.
+    /// Whether the built-in DNS is enabled. If not, the cluster may have no DNS on purpose.
     pub has_built_in_dns: bool,
 }
 

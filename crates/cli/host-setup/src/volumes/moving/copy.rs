@@ -11,7 +11,7 @@ use local_volumes::format_bytes;
 use local_volumes::moves::{Progress, Space};
 
 use super::kubelets::{End, Kubelets};
-use super::objects::{checkpoint, say};
+use super::objects::{checkpoint, print_progress};
 use super::state::Job;
 
 /// rsync's exit codes for files that changed or vanished while it read them.
@@ -19,7 +19,7 @@ const PARTIAL: i32 = 23;
 const VANISHED: i32 = 24;
 /// How often a pass is tried until it finds no difference.
 const ATTEMPTS: usize = 3;
-/// Between progress lines, if the output is no terminal.
+/// The interval between progress lines, if the output is not a terminal.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Creates the target, and checks that the data fits.
@@ -66,7 +66,7 @@ fn pass(kubelets: &Kubelets, job: &Job<'_>, kind: &str, list: &[u8], total: Opti
             let _ = write!(std::io::stderr(), "\r\x1b[K{line}");
         } else if shown.elapsed() >= LOG_INTERVAL {
             shown = Instant::now();
-            say(&line);
+            print_progress(&line);
         }
     };
     let source =
@@ -97,9 +97,9 @@ fn expect(progress: Progress, tolerated: &[i32]) -> anyhow::Result<Progress> {
 pub fn online(kubelets: &Kubelets, job: &Job<'_>) -> anyhow::Result<bool> {
     let (key, total) = (&job.key, measure(kubelets, job)?);
     let run = |kind: &str, total: Option<u64>| expect(pass(kubelets, job, kind, &[], total)?, &[PARTIAL, VANISHED]);
-    say(&format!("{key}: copying {} from {} to {}", format_bytes(total), job.source_node(), job.state.node));
+    print_progress(&format!("{key}: copying {} from {} to {}", format_bytes(total), job.source_node(), job.state.node));
     run("quick", Some(total))?;
-    say(&format!("{key}: verifying checksums"));
+    print_progress(&format!("{key}: verifying checksums"));
     let mut last = Progress::default();
     for _ in 0..ATTEMPTS {
         kubelets.call::<()>(job.source_node(), job.source_name(), &format!("inventory?run={}", job.state.run))?;
@@ -113,7 +113,7 @@ pub fn online(kubelets: &Kubelets, job: &Job<'_>) -> anyhow::Result<bool> {
     if last.messages.iter().any(|line| ["No space left", "not supported"].iter().any(|text| line.contains(text))) {
         expect(last, &[VANISHED])?;
     }
-    // What is copied and written to disk now does not lengthen the pause.
+    // Copying and syncing more data now shortens the pause.
     run("quick", None)?;
     kubelets.call::<u64>(&job.state.node, &job.state.target, "finish")?;
     Ok(is_verified)
@@ -121,7 +121,7 @@ pub fn online(kubelets: &Kubelets, job: &Job<'_>) -> anyhow::Result<bool> {
 
 /// Makes the target an exact and durable copy of the paused source.
 pub fn last(kubelets: &Kubelets, job: &Job<'_>, is_verified: bool) -> anyhow::Result<()> {
-    say(&format!("{}: copying and verifying the last changes", job.key));
+    print_progress(&format!("{}: copying and verifying the last changes", job.key));
     let changed = kubelets.post(job.source_node(), job.source_name(), &format!("changes?run={}", job.state.run))?;
     let mut changed = changed.filter(|_| is_verified);
     let changes = |kind: &str, list: &[u8]| anyhow::Ok(expect(pass(kubelets, job, kind, list, None)?, &[])?.changes);

@@ -20,10 +20,10 @@ use crate::rest::Api;
 use crate::system::RUNTIME;
 
 /// A kubelet that sends nothing for this long counts as lost.
-const SILENCE: Duration = Duration::from_secs(30);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// How often a kubelet's health is checked during a long operation.
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);
-/// Refusals that pass by themselves, and how long they are retried.
+/// The messages of transient errors, and how long they are retried.
 const TRANSIENT: [&str; 3] = ["a pod still uses", "timed out accessing", "no relationship found"];
 const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
@@ -73,7 +73,7 @@ impl Kubelets {
         self.block_on(async {
             let response = self.send(&End { node, volume, operation: operation.to_owned() }, false).await?;
             let has_content = response.status() != StatusCode::NO_CONTENT;
-            Ok(has_content.then_some(timeout(SILENCE, read(response)).await??))
+            Ok(has_content.then_some(timeout(IDLE_TIMEOUT, read(response)).await??))
         })
     }
 
@@ -97,7 +97,7 @@ impl Kubelets {
             if status.is_success() || status == StatusCode::SWITCHING_PROTOCOLS {
                 return Ok(response);
             }
-            let text = String::from_utf8_lossy(&timeout(SILENCE, read(response)).await??).trim().to_owned();
+            let text = String::from_utf8_lossy(&timeout(IDLE_TIMEOUT, read(response)).await??).trim().to_owned();
             let message =
                 serde_json::from_str::<Value>(&text).ok().and_then(|it| Some(it["message"].as_str()?.to_owned()));
             let message = message.unwrap_or(text).replace(char::is_control, " ");
@@ -114,7 +114,7 @@ impl Kubelets {
             let Ok(request) = Request::get(format!("/api/v1/nodes/{node}/proxy/healthz")).body(Body::empty()) else {
                 return;
             };
-            let Ok(Ok(response)) = timeout(SILENCE, self.client.send(request)).await else { return };
+            let Ok(Ok(response)) = timeout(IDLE_TIMEOUT, self.client.send(request)).await else { return };
             if response.status() == StatusCode::SERVICE_UNAVAILABLE {
                 return;
             }
@@ -165,7 +165,7 @@ async fn relay(
             from.read_exact(buffer.get_mut(..length).context("a frame is too long")?).await?;
             anyhow::Ok((kind, length))
         };
-        let (kind, length) = timeout(SILENCE, frame).await.context("it stopped responding")??;
+        let (kind, length) = timeout(IDLE_TIMEOUT, frame).await.context("it stopped responding")??;
         if kind == DATA_FRAME {
             // If the other side has failed, its own last frame says why.
             is_open = is_open && to.write_all(&buffer[..length]).await.and(to.flush().await).is_ok();

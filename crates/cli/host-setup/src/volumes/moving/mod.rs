@@ -24,7 +24,7 @@ use local_volumes::moves::{Move, Phase, TAKEN_OVER};
 use serde_json::{Value, json};
 
 use self::kubelets::Kubelets;
-use self::objects::say;
+use self::objects::print_progress;
 use self::state::Job;
 use crate::rest::Api;
 
@@ -102,7 +102,7 @@ pub fn run(api: &Api, options: &Options) -> anyhow::Result<(Value, String)> {
     }
     let text = String::from_iter(mover.results.iter().map(|(_, line)| format!("{line}\n")));
     if !failures.is_empty() {
-        text.lines().for_each(say);
+        text.lines().for_each(print_progress);
         bail!(Vec::from_iter(failures.iter().map(|error| format!("{error:#}"))).join("\n"));
     }
     let text = if text.is_empty() { "Nothing to do.\n".to_owned() } else { text };
@@ -126,7 +126,7 @@ fn recover(jobs: &mut [Job<'_>], error: &anyhow::Error) -> anyhow::Error {
         );
     }
     if let Some(cause) = resumed.err().filter(|cause| !cause.to_string().contains(TAKEN_OVER)) {
-        say(&format!("warning: pods stay paused until the cluster takes over in a minute: {cause:#}"));
+        print_progress(&format!("warning: pods stay paused until the cluster takes over in a minute: {cause:#}"));
     }
     anyhow!("{error:#}\nRun the command again to continue, or with --abort to cancel")
 }
@@ -171,7 +171,7 @@ impl<'a> Mover<'a> {
             let paused = self.copy_and_commit(&mut jobs).map_err(|error| recover(&mut jobs, &error))?;
             jobs.iter_mut().try_for_each(|job| self.finish(job)).map(|()| paused)
         })?;
-        say(&format!("Pods can start again after a pause of {:.1} s", paused.elapsed().as_secs_f64()));
+        print_progress(&format!("Pods can start again after a pause of {:.1} s", paused.elapsed().as_secs_f64()));
         Ok(())
     }
 

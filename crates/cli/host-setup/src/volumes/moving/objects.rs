@@ -11,7 +11,7 @@ use serde_json::Value;
 use crate::rest::{Api, each};
 
 const PAGE: usize = 250;
-/// Pods are paused during most waits.
+/// Short, because pods are paused during most waits.
 const POLL: Duration = Duration::from_millis(100);
 
 pub fn volume_path(name: &str) -> String {
@@ -45,7 +45,7 @@ pub fn bound(api: &Api, key: &str) -> anyhow::Result<Option<(PersistentVolumeCla
     Ok(volume.filter(|volume| api::volumes::is_promised(volume, &claim)).map(|volume| (claim, volume)))
 }
 
-/// Has a node update its record of a PV. Fails for a source that is missing or stale, unless its move is committed.
+/// Makes a node update its record of a PV. Fails for a source that is missing or stale, unless its move is committed.
 pub fn record(api: &Api, node: &str, volume: &str) -> anyhow::Result<()> {
     let path = format!("/api/v1/nodes/{node}/proxy/{}/{volume}/record", local_volumes::moves::ROUTE);
     api.post(&path, &Value::Null).map(drop)
@@ -88,7 +88,7 @@ pub fn wait<T>(
 }
 
 /// Prints a line on standard error. A terminal that has gone away must not end the move.
-pub fn say(line: &str) {
+pub fn print_progress(line: &str) {
     let _ = writeln!(std::io::stderr(), "{line}");
 }
 

@@ -9,10 +9,10 @@ use api::selector::Selector;
 use serde_json::{Value, json};
 
 use super::Options;
-use super::objects::{self, checkpoint, say};
+use super::objects::{self, checkpoint, print_progress};
 use crate::rest::{Api, each, has_condition};
 
-/// How long a pod may take to go after its grace period.
+/// How long a pod may take to disappear after its grace period.
 const STOP_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Returns the PVCs that a pod or a template names. Those of its ephemeral volumes end with the pod.
@@ -112,7 +112,7 @@ pub fn stop(
 ) -> anyhow::Result<()> {
     let pods = Vec::from_iter(users(api, keys)?.into_iter().filter(|pod| node(pod).is_some()));
     for pod in pods.iter().filter(|pod| !meta::is_deleting(pod)) {
-        say(&format!("Stopping pod {}", key(pod)));
+        print_progress(&format!("Stopping pod {}", key(pod)));
         if options.disable_eviction { api.delete_uid(&path(pod), meta::uid(pod)) } else { evict(api, pod, "") }?;
         checkpoint("evict");
     }

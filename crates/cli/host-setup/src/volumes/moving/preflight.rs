@@ -12,7 +12,7 @@ use local_volumes::moves::{self, Move, Phase};
 use local_volumes::{node_name, parent_directory};
 use serde_json::json;
 
-use super::objects::{self, claim_key, claim_path, say};
+use super::objects::{self, claim_key, claim_path, print_progress};
 use super::state::Job;
 use super::{Options, manifests, placement, pods, quota};
 use crate::rest::{Api, has_condition};
@@ -33,8 +33,10 @@ pub fn claims_on(api: &Api, node: &str, aborts: bool) -> anyhow::Result<BTreeSet
         let name = volume.metadata.name.as_deref().unwrap_or_default();
         match (Move::of(&volume), objects::bound(api, &key)?.filter(|(claim, _)| volume_name(claim) == name)) {
             (Some(Ok(Move { phase: Phase::Moved, .. })), None) => {}
-            (None, None) => say(&format!("Skipping {name}: it is not bound to a PVC")),
-            (None, Some((claim, _))) if is_ephemeral(&claim) => say(&format!("Skipping {key}: it ends with its pod")),
+            (None, None) => print_progress(&format!("Skipping {name}: it is not bound to a PVC")),
+            (None, Some((claim, _))) if is_ephemeral(&claim) => {
+                print_progress(&format!("Skipping {key}: it ends with its pod"))
+            }
             _ => drop(keys.insert(key)),
         }
     }
@@ -171,7 +173,10 @@ pub fn plan<'a>(
         check_admission(api, &member, &target)?;
         let has_group = users.iter().any(|pod| pod["spec"]["securityContext"].get("fsGroup").is_some());
         if has_group && limited::is_limited(&target) && json!(member.source.spec).get("hostPath").is_some() {
-            say(&format!("warning: fsGroup will apply to the files of PVC {}, which were on a hostPath", member.key));
+            print_progress(&format!(
+                "warning: fsGroup will apply to the files of PVC {}, which were on a hostPath",
+                member.key
+            ));
         }
         Ok(Job { api, key: member.key, source: member.source, state: member.state, target: Some(target) })
     };

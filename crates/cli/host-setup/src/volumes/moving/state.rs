@@ -18,7 +18,7 @@ use crate::volumes::VOLUMES;
 pub const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(60);
 /// A write is repeated this often if the PV controller changes the PV meanwhile.
 const ATTEMPTS: usize = 10;
-/// Several of these fit in [`moves::TAKEOVER_AFTER`].
+/// Several heartbeats fit in [`moves::TAKEOVER_AFTER`].
 const HEARTBEAT: Duration = Duration::from_secs(10);
 
 /// The move of one PVC.
@@ -171,7 +171,7 @@ impl Job<'_> {
         self.write(Some(state), &json!({}))
     }
 
-    /// Decides for the copy. The same write sets `Retain`, so that deleting the PVC cannot delete the source.
+    /// Commits the move to the copy. The same write sets `Retain`, so that deleting the PVC cannot delete the source.
     pub fn commit(&mut self) -> anyhow::Result<()> {
         let (mut state, source) = (self.verified()?, self.api.get(&volume_path(self.source_name()))?);
         state.policy = source["spec"]["persistentVolumeReclaimPolicy"].as_str().map(str::to_owned);

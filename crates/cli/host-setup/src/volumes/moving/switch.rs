@@ -8,7 +8,7 @@ use local_volumes::moves::INCOMING;
 use local_volumes::switch::{ACCEPTED, Step, next};
 use serde_json::json;
 
-use super::objects::{self, checkpoint, claim_path, say, volume_path};
+use super::objects::{self, checkpoint, claim_path, print_progress, volume_path};
 use super::pods;
 use super::state::{self, Job};
 
@@ -19,14 +19,14 @@ const MAX_DELETIONS: usize = 5;
 
 /// Takes a job from `Switching` to the point where pods can use the target.
 pub fn run(job: &Job<'_>) -> anyhow::Result<()> {
-    say(&format!("{}: replacing the PVC", job.key));
+    print_progress(&format!("{}: replacing the PVC", job.key));
     supersede(job)?;
     let (mut last_error, mut deletions) = (None, 0);
     let switched = objects::wait(TIMEOUT, "the new PVC to be bound", || {
         loop {
             let step = advance(job, deletions < MAX_DELETIONS).map_err(|error| {
                 if last_error.is_none() && !state::is_conflict(&error) {
-                    say(&format!("warning: {error:#}; retrying"));
+                    print_progress(&format!("warning: {error:#}; retrying"));
                 }
                 last_error = Some(error);
             });
@@ -46,7 +46,7 @@ pub fn run(job: &Job<'_>) -> anyhow::Result<()> {
     })
 }
 
-/// Has the source's node record that its copy is stale, so that no restore can start pods on it.
+/// Makes the source's node record that its copy is stale, so that no restore can start pods on it.
 fn supersede(job: &Job<'_>) -> anyhow::Result<()> {
     let (node, volume, mut last_error) = (job.source_node(), job.source_name(), None);
     let is_gone = |path: &str| job.api.find(path).is_ok_and(|found| found.is_none());
@@ -58,13 +58,13 @@ fn supersede(job: &Job<'_>) -> anyhow::Result<()> {
     recorded.map_err(|error| anyhow!("{error}: {:#}", last_error.unwrap_or_else(|| anyhow!("no response"))))
 }
 
-/// Takes one step. Unless `insists`, a PVC of any class is accepted.
-fn advance(job: &Job<'_>, insists: bool) -> anyhow::Result<Step> {
+/// Takes one step. Unless `requires_class` is set, a PVC of any class is accepted.
+fn advance(job: &Job<'_>, requires_class: bool) -> anyhow::Result<Step> {
     let (api, state) = (job.api, &job.state);
     let (claim_path, target_path) = (claim_path(&job.key), volume_path(&state.target));
     let (target, claim) = (api.get(&target_path)?, api.find(&claim_path)?);
     let (step, version) =
-        (next(state, job.source_name(), &target, claim.as_ref(), insists), meta::resource_version(&target));
+        (next(state, job.source_name(), &target, claim.as_ref(), requires_class), meta::resource_version(&target));
     let (wanted, uid) =
         (state.claim.as_ref().context("the move has no record of its PVC")?, claim.as_ref().map(meta::uid));
     match step {
@@ -86,7 +86,7 @@ fn advance(job: &Job<'_>, insists: bool) -> anyhow::Result<Step> {
             if let Some(class) =
                 claim.as_ref().map(|it| &it["spec"]["storageClassName"]).filter(|it| **it != state.class)
             {
-                say(&format!(
+                print_progress(&format!(
                     "warning: a controller recreated PVC {}, which therefore still names class {class}",
                     job.key
                 ));
@@ -97,7 +97,7 @@ fn advance(job: &Job<'_>, insists: bool) -> anyhow::Result<Step> {
             api.merge(&claim_path, &json!({"metadata": metadata}))?;
             // Without this, a PVC that is deleted at once leaves an orphaned volume.
             if let Err(error) = objects::record(api, &state.node, &state.target) {
-                say(&format!("warning: node {} records the new PVC later: {error:#}", state.node));
+                print_progress(&format!("warning: node {} records the new PVC later: {error:#}", state.node));
             }
             pods::delete_misplaced(api, &job.key, &state.node)?;
             let metadata = json!({"resourceVersion": version, "annotations": {INCOMING: null}});

@@ -1,4 +1,4 @@
-//! Tells a policy that refuses the probe pods from an API server that cannot create pods. No IO.
+//! Distinguishes a policy that rejects the probe pods from an API server that cannot create pods. No IO.
 
 use host_setup::rest::each;
 use serde_json::Value;

@@ -73,7 +73,7 @@ pub fn manifest(run: &str, node: &Value, sandbox_image: &str, run_seconds: u64) 
     })
 }
 
-/// How far a probe pod has come. Every state but `Starting` is final.
+/// The state of a probe pod. Every state but `Starting` is final.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum State {
     /// It has not started yet, and this is what it waits for.
@@ -81,7 +81,7 @@ pub enum State {
     Running,
     /// Its network is up, but the node lacks the container's image.
     SandboxOnly,
-    /// It says nothing about the node, for example because admission refused it or the node is full.
+    /// The result is inconclusive, for example because admission rejected the pod or the node is full.
     NotRun(String),
     Failed(String),
 }

@@ -28,8 +28,8 @@ impl Report {
     }
 }
 
-/// Groups the nodes whose pods ended in the same state. `total` counts all nodes of the cluster. Beside a
-/// failure, there is no `ok`.
+/// Groups the nodes whose pods ended in the same state. `total` counts all nodes of the cluster. If any pod failed, no
+/// `ok` finding is returned.
 pub fn start(pods: &[(&str, &State)], total: usize) -> Vec<Finding> {
     let mut groups: BTreeMap<(u8, &str), Vec<&str>> = BTreeMap::new();
     for (node, state) in pods {
