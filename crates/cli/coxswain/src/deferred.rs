@@ -14,7 +14,7 @@ use crate::{addons, readiness, unit};
 const MARKER: &str = "run/deferred-writes";
 /// The total time for which a step waits for writes, which an unreachable webhook can delay one by one.
 const STEP_LIMIT: Duration = Duration::from_secs(20);
-/// The same for repetitions, for which nobody waits.
+/// The same limit for retries in the background.
 const RETRY_LIMIT: Duration = Duration::from_secs(600);
 const RETRY_FIRST: Duration = Duration::from_secs(2);
 const RETRY_MAX: Duration = Duration::from_secs(30);

@@ -131,7 +131,7 @@ pub fn all_watches() -> Vec<String> {
     watches().into_iter().chain([metrics]).collect()
 }
 
-/// Those of [`all_watches`] that are about DNS and the default StorageClass.
+/// Returns the subset of [`all_watches`] for DNS and the default StorageClass.
 pub fn watches() -> [String; 3] {
     let watch = "watch=true&timeoutSeconds=1800";
     [

@@ -47,7 +47,7 @@ pub fn cluster_info(server: &str, bundle: &str) -> Value {
     })
 }
 
-/// What a command has decided about the add-ons, which also holds when their update is repeated.
+/// A command's decisions about the add-ons, which also apply when their update is retried.
 #[derive(Clone, Copy, Debug, PartialEq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Options {

@@ -99,7 +99,7 @@ impl Shared {
         epoch_time(self) > epoch_time(before)
     }
 
-    pub fn remember(&self) -> anyhow::Result<()> {
+    pub fn save_cache(&self) -> anyhow::Result<()> {
         files::ensure(&cache_path(), &format!("{:#}\n", json!(self)), PRIVATE).map(drop)
     }
 }

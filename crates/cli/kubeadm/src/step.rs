@@ -29,7 +29,7 @@ const CSR_RETRY: Duration = Duration::from_secs(3);
 
 const STAYS: &str = "cannot remove this node from the cluster, so its data was kept and its components start again \
     at the next boot; to reset it anyway, add --skip-phases remove-etcd-member";
-const UNSAVED: &str = "cannot save the store, so it was not deleted; to delete it anyway, run `kubeadm reset \
+const CANNOT_SAVE_STORE: &str = "cannot save the store, so it was not deleted; to delete it anyway, run `kubeadm reset \
     --skip-phases cleanup-node/save-store`";
 
 pub enum Step {
@@ -221,7 +221,7 @@ impl Step {
             Self::ReachStore => reach_store(host),
             Self::TakeSecrets(all) => backup::keep_replaced_keys(host, all).and_then(|()| sealed::write(host, all)),
             Self::Trust(shared) => {
-                files::ensure(paths::CA.as_ref(), &shared.bundle, files::PUBLIC).and_then(|_| shared.remember())
+                files::ensure(paths::CA.as_ref(), &shared.bundle, files::PUBLIC).and_then(|_| shared.save_cache())
             }
             Self::Certificates(token) => certificates(host, token.as_deref(), patience),
             Self::Install(release) => release.install().and_then(|()| address_change::record_pinned(host)),
@@ -250,8 +250,11 @@ impl Step {
             Self::Start(units) => start(units),
             Self::Restart(unit) => restart(unit),
             Self::Stop(units) => systemctl("disable --now", units).map(drop),
-            Self::AwaitApi => until(timeouts.control_plane_component_health_check.unsigned_abs(), || serves(host))
-                .context("the store or API server is not ready (check `journalctl -u kube-store -u kube-apiserver`)"),
+            Self::AwaitApi => {
+                until(timeouts.control_plane_component_health_check.unsigned_abs(), || check_serving(host)).context(
+                    "the store or API server is not ready (check `journalctl -u kube-store -u kube-apiserver`)",
+                )
+            }
             Self::CheckMembers => until(PATIENCE / 12, || doctor::store(host)).map(drop).context(
                 "a store member is unhealthy: recover it, remove it with `kubeadm remove-node NAME`, or skip this \
                  check with --skip-phases preflight",
@@ -286,7 +289,7 @@ impl Step {
             Self::StopBackups => backup::schedule::disable(),
             Self::RemoveConfiguration => crate::cert_dir::clear(host).and_then(|()| cleanup::remove_configuration()),
             Self::SaveKeys(to) => backup::pack(host, to, &[]),
-            Self::SaveStore(to) => backup::stopped::save(host, to).context(UNSAVED),
+            Self::SaveStore(to) => backup::stopped::save(host, to).context(CANNOT_SAVE_STORE),
             Self::MoveBackups => backup::handover::send(host),
             Self::Backup(to) => backup::save(host, to),
             Self::RemoveNode(name) if name == host.name() => removal::leave(host).context(STAYS),
@@ -405,7 +408,7 @@ fn restart(unit: &str) -> anyhow::Result<()> {
     restarted.map(drop).map_err(|_| anyhow::anyhow!("{unit} failed to start:\n{}", log().trim_end()))
 }
 
-fn serves(host: &Host) -> anyhow::Result<()> {
+fn check_serving(host: &Host) -> anyhow::Result<()> {
     Members::of(host)?.check()?;
     host.api_at(host.address())?.get("/readyz").map(drop)
 }
@@ -429,7 +432,9 @@ fn await_node(host: &Host, patience: Duration) -> anyhow::Result<()> {
     let mut probe = NodeProbe::start();
     let refused = until(patience, || {
         let as_kubelet = || Api::by(&paths::etc("kubelet.conf"));
-        works(host).map(|()| None).or_else(|error| probe.poll(host.name(), as_kubelet).map(Some).ok_or(error))
+        check_node_health(host)
+            .map(|()| None)
+            .or_else(|error| probe.poll(host.name(), as_kubelet).map(Some).ok_or(error))
     });
     if let Some(refused) = refused.context("the node did not become healthy (run `kubeadm doctor` for details)")? {
         eprintln!("warning: the node cannot become Ready until admission accepts the kubelet's writes: {refused}");
@@ -446,12 +451,12 @@ fn delete_leader_leases(host: &Host) -> anyhow::Result<()> {
 }
 
 /// Checks the node and its daemons. A Node stays Ready for a while after its kubelet stops, so the Lease must be fresh.
-fn works(host: &Host) -> anyhow::Result<()> {
+fn check_node_health(host: &Host) -> anyhow::Result<()> {
     let started = system::start_time("kubelet")?;
     let lease =
         host.api()?.get(&format!("/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases/{}", host.name()))?;
-    let heard: Timestamp = lease["spec"]["renewTime"].as_str().unwrap_or_default().parse()?;
-    ensure!(heard >= started, "the kubelet has not renewed its node Lease since it started");
+    let renewed: Timestamp = lease["spec"]["renewTime"].as_str().unwrap_or_default().parse()?;
+    ensure!(renewed >= started, "the kubelet has not renewed its node Lease since it started");
     // Another CNI plugin can only be installed afterwards.
     if !host.cluster.podnet.is_off() {
         doctor::node(host)?;

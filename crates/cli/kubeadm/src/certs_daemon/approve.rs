@@ -23,7 +23,7 @@ const NODE: &str = "system:node:";
 /// Limits the SANs of a request, because each is compared with the names of all nodes.
 const MAX_NAMES: usize = 32;
 
-struct Known<'a> {
+struct ClusterState<'a> {
     host: &'a Host,
     servers: &'a Servers,
     /// The SANs of the API server's certificate, which may include some that are not in the configuration.
@@ -49,7 +49,7 @@ pub fn run(api: &Api, host: &Host, servers: &Servers) -> anyhow::Result<()> {
     let (services, service_cidrs) =
         if has_serving { (api.list("/api/v1/services")?, service_cidrs(api)?) } else { Default::default() };
     let (nodes, bundle) = (api.list("/api/v1/nodes")?, files::text(paths::CA)?);
-    let known = Known { host, servers, served, nodes, leases, services, service_cidrs, bundle };
+    let known = ClusterState { host, servers, served, nodes, leases, services, service_cidrs, bundle };
     for mut request in pending {
         let Some(why) = known.approves(&request) else { continue };
         request["status"]["conditions"] =
@@ -79,7 +79,7 @@ fn service_names(service: &Value) -> impl Iterator<Item = String> {
     all.filter_map(Value::as_str).map(certs::canonical).chain([short])
 }
 
-impl Known<'_> {
+impl ClusterState<'_> {
     fn approves(&self, request: &Value) -> Option<&'static str> {
         let spec = &request["spec"];
         let pem = String::from_utf8(base64::prelude::BASE64_STANDARD.decode(spec["request"].as_str()?).ok()?).ok()?;
@@ -120,12 +120,12 @@ impl Known<'_> {
     /// certificate, so somebody else is presenting this one.
     fn was_offline_since(&self, node: &str, expired: i64) -> bool {
         let is_named = |object: &&Value| object["metadata"]["name"] == node;
-        let heard = self
+        let renewed = self
             .leases
             .iter()
             .find(is_named)
             .and_then(|lease| lease["spec"]["renewTime"].as_str()?.parse::<Timestamp>().ok());
-        self.nodes.iter().any(|known| is_named(&known)) && heard.is_some_and(|heard| heard.as_second() <= expired)
+        self.nodes.iter().any(|known| is_named(&known)) && renewed.is_some_and(|renewed| renewed.as_second() <= expired)
     }
 
     /// Returns the SANs of the certificate that a request renews, if the cluster issued it to `user`.
@@ -224,7 +224,7 @@ mod tests {
             "spec": {"externalIPs": ["192.0.2.30"]},
             "status": {"loadBalancer": {"ingress": [{"ip": "192.0.2.31"}, {"hostname": "lb.example"}]}},
         });
-        let known = Known {
+        let known = ClusterState {
             host: &host,
             servers: &servers,
             served: vec!["API.example".into(), "fd00:0::9".into(), "*.Wild.example".into()],

@@ -181,7 +181,7 @@ impl CertsDaemon {
         let followed = if refreshed.is_ok() { self.serving.follow(host, &shared.servers, written) } else { Ok(()) };
         let renewed = renew::ensure(host, &shared.servers, Renew::Due, None, written);
         self.restart(&known, shared)?;
-        shared.remember()?;
+        shared.save_cache()?;
         let api = host.api()?;
         let received = if host.is_control_plane { backup::handover::follow(&api, &mut self.handover) } else { Ok(()) };
         let serve = || addons::follow_servers(&api, host, &self.dns).and(approve::run(&api, host, &shared.servers));

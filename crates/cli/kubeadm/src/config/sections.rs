@@ -357,7 +357,7 @@ pub struct Run {
     pub dry_run: bool,
     pub skip_phases: Vec<String>,
     pub timeouts: Timeouts,
-    pub node_registration: Lenience,
+    pub node_registration: PreflightOptions,
     #[serde(skip)]
     pub joining: Option<Joining>,
     #[serde(skip)]
@@ -375,7 +375,7 @@ pub struct Run {
 
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct Lenience {
+pub struct PreflightOptions {
     pub ignore_preflight_errors: Vec<String>,
 }
 

@@ -57,7 +57,7 @@ impl Quorum {
             let lost = rebuild.swap()?.into_iter().filter(|name| name != host.name()).collect();
             // No kubeconfig of this host may lead to the others, in case they come back now.
             let servers = [(host.name().to_owned(), host.address())].into();
-            Shared { servers, ..known.clone() }.after(&known).remember()?;
+            Shared { servers, ..known.clone() }.after(&known).save_cache()?;
             restart(stopped, running, lost).run(host, false)?;
             rebuild.clean_up()
         };

@@ -56,7 +56,7 @@ impl Worker {
         // The old epoch stays, so that kube-certs restarts the daemons even if this command is interrupted.
         let servers = [(UNNAMED.to_owned(), self.server)].into();
         let recorded =
-            record_endpoint(&host).and_then(|()| Shared { servers, ..known.clone() }.after(&known).remember());
+            record_endpoint(&host).and_then(|()| Shared { servers, ..known.clone() }.after(&known).save_cache());
         let steps = [Step::Try(Box::new(Step::Certificates(None))), Step::Start(vec![KEEPER])];
         Plan::default().then("recover", steps).run(&host, false).and(recorded)?;
         let is_synced = || {
