@@ -41,6 +41,8 @@ end_steps() {
     printf '\n%-6s %7s %7s  %s\n' result start time step
     cat "$steps/summary"
     echo "total: $SECONDS s"
+    # A failed Rust test can be far above the end of its step's output.
+    cat "$steps"/*.failed 2>/dev/null | grep -A 3 "^thread '.* panicked at" | cut -c 1-300 | head -n 16 || true
     steps_passed || exit 1
     exit 0
 }
