@@ -82,6 +82,10 @@ pub fn recovery_is_turned_on_by_an_upgrade(h: &Hosts) -> anyhow::Result<()> {
     h.sh(HOST, &format!("kubeadm scheduled-backups enable; kubeadm upgrade rollback; {RUN}"))?;
     h.sh(HOST, "systemctl disable --now kube-backup.timer; kubeadm upgrade apply")?;
     doctor(h, &["skip ", "to turn them on"])?;
+    // As after `init --skip-phases scheduled-backups`: the timer has never run.
+    let hidden = "mv /var/lib/kubeadm/backups/.scheduled* /root; kubeadm upgrade apply";
+    h.sh(HOST, &format!("{hidden}; mv /root/.scheduled* /var/lib/kubeadm/backups"))?;
+    doctor(h, &["skip ", "to turn them on"])?;
     h.sh(HOST, "kubeadm scheduled-backups enable")?;
     doctor(h, &["ok ", "last verified backup"])
 }
@@ -92,7 +96,9 @@ pub fn recovery_prunes_nothing_after_a_bad_backup(h: &Hosts) -> anyhow::Result<(
     doctor(h, &["FAIL", "no scheduled backup has succeeded since"])?;
     configure(h, "retention: 1")?;
     h.sh(HOST, &format!("cp {keys} /root; sed -i \"s|secret: .*|secret: $(openssl rand -base64 32)|\" {keys}"))?;
-    contains(&h.awaits(HOST, "kubeadm backup /root/bad.tar")?, &["failed verification"])?;
+    let bad = "cp /root/old.tar /root/bad.tar; if kubeadm backup /root/bad.tar; then exit 1; fi";
+    let output = h.awaits(HOST, &format!("{bad}; test -s /root/bad.tar.unverified; cmp /root/{{old,bad}}.tar"))?;
+    contains(&output, &["failed verification"])?;
     h.refused(HOST, RUN)?;
     doctor(h, &["FAIL", "cannot decrypt /registry/secrets/"])?;
     ensure!(list(h, "local")? == before, "a backup was pruned");

@@ -21,7 +21,7 @@ use crate::shared::{self, Shared};
 pub const SERVICE: &str = "kube-backup.service";
 const TIMER: &str = "kube-backup.timer";
 const ENABLED: &str = "/etc/systemd/system/timers.target.wants/kube-backup.timer";
-/// Tells control-plane nodes that join, or are restored or upgraded, whether to enable the timer. Without it they do.
+/// Tells control-plane nodes that join or are restored whether to enable the timer. Without it they do.
 const DEFAULT: &str = "kubeadm-backups";
 /// How long a command waits for kube-certs to cache the cluster's epoch, and then for the first backup.
 const EPOCH_TIMEOUT: Duration = Duration::from_secs(30);
@@ -33,16 +33,22 @@ pub fn set_cluster_default(api: &Api, is_enabled: bool) -> anyhow::Result<()> {
     api.apply(&map).map(drop)
 }
 
-pub fn follow_cluster_default(api: &Api) -> anyhow::Result<()> {
+fn cluster_default(api: &Api) -> anyhow::Result<Option<bool>> {
     let map = api.find(&format!("/api/v1/namespaces/kube-system/configmaps/{DEFAULT}"))?;
-    if map.is_some_and(|map| map["data"]["enabled"] == "false") { Ok(()) } else { enable() }
+    Ok(map.map(|map| map["data"]["enabled"] != "false"))
 }
 
-/// Whether this control-plane node has never had the timer. If it has run, the administrator turned it off.
-pub fn was_never_enabled(host: &Host) -> bool {
+pub fn follow_cluster_default(api: &Api) -> anyhow::Result<()> {
+    if cluster_default(api)?.unwrap_or(true) { enable() } else { Ok(()) }
+}
+
+/// Whether this control-plane node lacks the timer only because its cluster is older than scheduled backups. If the
+/// cluster has a default, or the timer has run here, the administrator turned it off or skipped its phase.
+pub fn was_never_offered(host: &Host) -> bool {
     host.is_control_plane
         && enabled_since().is_none()
         && !series(host).is_ok_and(|series| Status::path(&series).exists())
+        && !matches!(host.api().and_then(|api| cluster_default(&api)), Ok(Some(_)))
 }
 
 pub fn enable() -> anyhow::Result<()> {
