@@ -70,10 +70,12 @@ pub async fn run_with_mode(config: Config, mode: Mode, token: CancellationToken)
         tracing::warn!("nft is not installed, so VXLAN is accepted from any host");
     } else if let Some(policies) = &mut policies {
         policies.restrict_tunnels(nodes.clone(), chains);
-        // Not in direct mode: the filter would outlast a rollback to a release that does not restore the marks.
-        if mode == Mode::Vxlan {
+        if !is_encrypted {
             policies.always_mark();
             network.require_tunnel_mark();
+        }
+        if let Err(error) = policies.mark_existing().await {
+            tracing::warn!(error = format!("{error:#}"), "failed to mark VXLAN packets; will retry");
         }
         if let Err(error) = policies.block_after_boot().await {
             tracing::error!(error = format!("{error:#}"), "failed to block pods until NetworkPolicies are listed");

@@ -132,6 +132,15 @@ impl Enforcer {
         Ok(())
     }
 
+    /// Marks the packets that an earlier process's table accepts, so that adding the filter to a VXLAN device does not
+    /// interrupt its traffic until the first sync.
+    pub(crate) async fn mark_existing(&mut self) -> anyhow::Result<()> {
+        if self.always_marks && table::outline().await?.is_some() {
+            self.marks.ensure(&self.bridge_name).await?;
+        }
+        Ok(())
+    }
+
     /// Returns when the daemon stops.
     pub async fn run(mut self) {
         while tokio::time::timeout(2 * CHECK_PERIOD, self.policies.synced()).await.is_err() {

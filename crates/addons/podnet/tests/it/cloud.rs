@@ -90,10 +90,22 @@ fn the_tunnel_is_used_although_a_wider_route_covers_the_pods() {
 
 #[test]
 fn a_firewall_reload_does_not_open_the_tunnel_to_other_hosts() {
+    reload_firewall("--mode=vxlan");
+}
+
+#[test]
+fn a_firewall_reload_does_not_open_the_tunnel_in_direct_mode() {
+    reload_firewall("--mode=direct");
+}
+
+fn reload_firewall(mode: &str) {
     in_namespace(async || {
         let (mut node, remote) = cluster();
+        // The second node is behind a gateway, so direct mode uses the tunnel too.
+        command("ip route add 172.16.0.2 via 172.16.0.9");
+        command("ip route add fd01::2 via fd01::9");
         sync_second_node(&node, Mode::Vxlan);
-        node.start(&[CLUSTER_CIDR, "--mode=vxlan"]);
+        node.start(&[CLUSTER_CIDR, mode]);
         let web = pod("web", 2);
         open(&remote, &web, WEB);
 
@@ -108,7 +120,7 @@ fn a_firewall_reload_does_not_open_the_tunnel_to_other_hosts() {
         sync_second_node(&node, Mode::Vxlan);
         drop_cached_routes(&node.outside);
         for flag in ["--network-policy=true", "--network-policy=false"] {
-            node.start(&[CLUSTER_CIDR, "--mode=vxlan", flag]);
+            node.start(&[CLUSTER_CIDR, mode, flag]);
             open(&remote, &web, WEB);
         }
     });
