@@ -1,7 +1,9 @@
 //! The rules of one mode and IP family in the kernel: which command reads, writes and removes them.
 
+use std::collections::BTreeSet;
+
 use netfilter::{Error, Iptables, nft};
-use proxyrules::{Family, Mode, Observed, Probe, Sync};
+use proxyrules::{Family, Frontend, Mode, Observed, Probe, Sync};
 
 #[derive(Debug, Clone, Copy)]
 pub struct Kernel {
@@ -16,6 +18,22 @@ impl Kernel {
             Mode::Iptables => Observed::parse(&self.iptables().save().await?),
             Mode::Nftables => Observed::parse_nftables(&nft::list_chains(self.family.nft()).await?, self.family),
         })
+    }
+
+    /// The UDP frontends that have rules. A host without the mode's command has none.
+    pub async fn udp_frontends(self) -> Result<BTreeSet<Frontend>, Error> {
+        if self.mode == Mode::Iptables {
+            return match self.iptables().save().await {
+                Err(error) if error.is_not_installed() => Ok(BTreeSet::new()),
+                save => Ok(proxyrules::iptables_udp_frontends(&save?)),
+            };
+        }
+        let mut frontends = BTreeSet::new();
+        for map in ["service-ips", "service-nodeports"] {
+            let Some(listing) = nft::list_map(self.family.nft(), "kube-proxy", map).await? else { break };
+            frontends.extend(proxyrules::nftables_udp_frontends(&listing));
+        }
+        Ok(frontends)
     }
 
     pub async fn write(self, sync: &Sync) -> Result<(), Error> {

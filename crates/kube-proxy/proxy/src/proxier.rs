@@ -14,7 +14,7 @@ use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use netfilter::{Error, conntrack};
 use parking_lot::Mutex;
-use proxyrules::{Mode, Model, Observed, ServiceKey, SliceKey, StaleFlow, Sync};
+use proxyrules::{Frontend, Mode, Model, Observed, ServiceKey, SliceKey, StaleFlow, Sync};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -49,6 +49,8 @@ pub struct Proxier {
     triggers: Mutex<Vec<Timestamp>>,
     /// Kept until they are deleted: the model names a flow once.
     stale_flows: Mutex<BTreeSet<StaleFlow>>,
+    /// The UDP frontends of the rules that were found at startup, until their stale flows are deleted.
+    inherited: Mutex<BTreeSet<Frontend>>,
     started: Timestamp,
     kernel: Kernel,
     periods: Periods,
@@ -66,6 +68,7 @@ impl Proxier {
             is_alone: AtomicBool::new(false),
             triggers: Mutex::default(),
             stale_flows: Mutex::default(),
+            inherited: Mutex::default(),
             started: Timestamp::now(),
             periods,
             health,
@@ -132,6 +135,7 @@ impl Proxier {
 
     /// Runs until the token is cancelled; the rules stay.
     pub async fn run(&self, service_health: &ServiceHealth, token: CancellationToken) {
+        self.inherit_frontends().await;
         let mut failures = 0;
         let mut last_full = Instant::now();
         let mut next_check = last_full + self.periods.canary;
@@ -158,6 +162,18 @@ impl Proxier {
                 tokio::time::sleep_until(started + self.periods.min_sync).await;
             };
             tokio::select! { () = token.cancelled() => return, () = next => {} }
+        }
+    }
+
+    /// Only the old rules tell of Services that were deleted while no kube-proxy ran.
+    async fn inherit_frontends(&self) {
+        // A command that hangs is to show in the health.
+        self.health.queued(self.family(), Timestamp::now());
+        for mode in Mode::ALL {
+            match (Kernel { mode, ..self.kernel }).udp_frontends().await {
+                Ok(frontends) => self.inherited.lock().extend(frontends),
+                Err(error) => tracing::warn!(%error, mode = mode.as_str(), "failed to read existing proxy rules"),
+            }
         }
     }
 
@@ -234,12 +250,13 @@ impl Proxier {
             self.is_alone.store(true, Ordering::Release);
         }
         let named = self.stale_flows.lock().clone();
-        if full || !named.is_empty() {
-            let filter = self.model.lock().flow_filter(named);
+        if full || !named.is_empty() || !self.inherited.lock().is_empty() {
+            let filter = self.model.lock().flow_filter(named).with_inherited(&self.inherited.lock());
             let is_ipv6 = self.family() == proxyrules::Family::V6;
             match conntrack::delete_udp(is_ipv6, move |to, replier| filter.is_stale(to, replier)).await {
                 Ok(flows) => {
                     self.stale_flows.lock().clear();
+                    self.inherited.lock().clear();
                     tracing::debug!(flows, "deleted stale UDP conntrack entries");
                 }
                 Err(error) => {

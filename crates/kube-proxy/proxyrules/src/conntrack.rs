@@ -10,6 +10,9 @@ use crate::endpoint::Endpoint;
 use crate::names::Protocol;
 use crate::service::ServicePort;
 
+/// The address and port that a client sends to. A node port has no address.
+pub type Frontend = (Option<IpAddr>, u16);
+
 /// Entries that a change may have made stale.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct StaleFlow {
@@ -88,16 +91,27 @@ impl FlowFilter {
         Self { endpoints: by_destination(ports), node_ips, named }
     }
 
-    /// An entry is stale if it leads to none of its port's endpoints, and the port has some or a change has named the entry.
-    /// The first holds also for a proxy that has just started and cannot know what changed while it was away.
+    /// Adds the frontends of an earlier process's rules. Those that no longer exist count as having no endpoints.
+    #[must_use]
+    pub fn with_inherited(mut self, frontends: &BTreeSet<Frontend>) -> Self {
+        for frontend in frontends {
+            self.endpoints.entry(*frontend).or_default();
+        }
+        self
+    }
+
+    /// An entry is stale if it leads to none of its port's endpoints, and it is translated, the port has endpoints or a
+    /// change has named it. The first two also hold for a proxy that has just started and cannot know what changed.
     pub fn is_stale(&self, to: SocketAddr, replier: SocketAddr) -> bool {
         let [of_service, of_node] = [Some(to.ip()), None].map(|ip| self.endpoints.get(&(ip, to.port())));
         if of_service.iter().chain(&of_node).any(|endpoints| endpoints.contains(&replier)) {
             return false;
         }
-        let known = of_service.or(of_node.filter(|_| self.node_ips.contains(&to.ip())));
         let endpoint = Some(replier).filter(|replier| *replier != to);
+        let known = of_service.or(of_node.filter(|_| endpoint.is_some() || self.node_ips.contains(&to.ip())));
         let is_named = |destination| self.named.contains(&StaleFlow { destination, port: to.port(), endpoint });
-        known.is_some_and(|endpoints| !endpoints.is_empty()) || is_named(Some(to.ip())) || is_named(None)
+        known.is_some_and(|endpoints| endpoint.is_some() || !endpoints.is_empty())
+            || is_named(Some(to.ip()))
+            || is_named(None)
     }
 }

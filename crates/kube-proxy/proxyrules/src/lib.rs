@@ -23,11 +23,11 @@ mod topology;
 
 pub use base::Canaries;
 pub use config::{Config, Family, LocalDetector, Mode, NodePortAddresses};
-pub use conntrack::{FlowFilter, StaleFlow};
+pub use conntrack::{FlowFilter, Frontend, StaleFlow};
 pub use endpoint::{Endpoint, SliceKey};
 pub use model::{HealthCheckPort, Model, Probe, Stats, Sync};
 pub use names::{Protocol, ServiceKey, ServicePortName};
 pub use nftables::nftables_cleanup;
-pub use observed::{Observed, cleanup};
+pub use observed::{Observed, cleanup, iptables_udp_frontends, nftables_udp_frontends};
 pub use rules::{RuleSet, Table};
 pub use service::ServicePort;

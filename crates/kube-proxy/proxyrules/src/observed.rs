@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use crate::base::is_base_chain;
 use crate::config::Family;
+use crate::conntrack::Frontend;
 use crate::names::is_service_chain;
 use crate::rules::{Change, Table};
 
@@ -35,6 +36,27 @@ impl Observed {
     pub fn parse_nftables(listing: &str, family: Family) -> Self {
         Self { nft_chains: crate::nftables::chains_in(listing, family), ..Self::default() }
     }
+}
+
+/// The UDP frontends that our rules translate, in the output of `iptables-save`.
+pub fn iptables_udp_frontends(save: &str) -> BTreeSet<Frontend> {
+    let frontend = |line: &str| {
+        let value = |option| line.split(' ').skip_while(|word| *word != option).nth(1);
+        (is_ours(value("-A")?) && value("-p")? == "udp").then_some(())?;
+        let address = value("-d").map(|network| network.split('/').next().unwrap_or_default().parse());
+        Some((address.transpose().ok()?, value("--dport")?.parse().ok()?))
+    };
+    lines(save).filter(|(table, _)| *table == Table::Nat).filter_map(|(_, line)| frontend(line)).collect()
+}
+
+/// The UDP frontends in a listing of verdict maps, whose keys are like `10.96.0.10 . udp . 53` and `udp . 30053`.
+pub fn nftables_udp_frontends(listing: &str) -> BTreeSet<Frontend> {
+    let frontend = |element: &str| match Vec::from_iter(element.split_whitespace().take(5))[..] {
+        [address, ".", "udp" | "17", ".", port] => Some((Some(address.parse().ok()?), port.parse().ok()?)),
+        ["udp" | "17", ".", port, ..] => Some((None, port.parse().ok()?)),
+        _ => None,
+    };
+    listing.split(['{', ',']).filter_map(frontend).collect()
 }
 
 /// The restore input that removes every rule and chain of kube-proxy and nothing else.

@@ -25,7 +25,16 @@ pub async fn list_chains(family: &str) -> Result<String, Error> {
 /// A table's chains and rules, without the elements of its named sets and the values of its counters. None when there is
 /// no such table, or no `nft` that could have made one.
 pub async fn outline(family: &str, table: &str) -> Result<Option<String>, Error> {
-    let output = run(NFT, &["--terse", "--stateless", "list", "table", family, table], None).await;
+    list(&["--terse", "--stateless", "list", "table", family, table]).await
+}
+
+/// A map with its elements. None when it does not exist.
+pub async fn list_map(family: &str, table: &str, map: &str) -> Result<Option<String>, Error> {
+    list(&["list", "map", family, table, map]).await
+}
+
+async fn list(args: &[&str]) -> Result<Option<String>, Error> {
+    let output = run(NFT, args, None).await;
     match output.and_then(|output| finished(NFT, output)) {
         Ok(output) => Ok(Some(String::from_utf8_lossy(&output.stdout).into_owned())),
         Err(error) if error.is_not_installed() => Ok(None),

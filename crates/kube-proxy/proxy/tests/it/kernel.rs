@@ -53,12 +53,16 @@ async fn eventually<T: PartialEq + std::fmt::Debug>(what: &str, expected: T, att
     }
 }
 
-/// Runs `test` while a proxier runs, which starts with the Service of `spec` and the endpoint [`POD`].
-async fn with_proxier(case: Case, spec: Value, test: impl AsyncFnOnce(&Proxier)) {
+fn new_proxier(case: Case) -> (Proxier, ServiceHealth) {
     let periods = Periods { min_sync: Duration::from_millis(10), canary: Duration::from_millis(50) };
     let metrics = daemon::metrics::Metrics::default().register(Metrics::register);
     let health = Arc::new(ProxyHealth::new(DEADLINE));
-    let proxier = Proxier::new(case.config(), periods, health.clone(), metrics.of(case.family));
+    (Proxier::new(case.config(), periods, health.clone(), metrics.of(case.family)), ServiceHealth::new(health))
+}
+
+/// Runs `test` while a proxier runs, which starts with the Service of `spec` and the endpoint [`POD`].
+async fn with_proxier(case: Case, spec: Value, test: impl AsyncFnOnce(&Proxier)) {
+    let (proxier, service_health) = new_proxier(case);
     proxier.service_changed(&ServiceKey::new("ns", "web"), Some(&case.service(spec)));
     proxier.slice_changed(&case.slice(&[POD]), false);
     let token = CancellationToken::new();
@@ -73,7 +77,6 @@ async fn with_proxier(case: Case, spec: Value, test: impl AsyncFnOnce(&Proxier))
         test(&proxier).await;
         token.cancel();
     };
-    let service_health = ServiceHealth::new(health);
     tokio::join!(proxier.run(&service_health, token.clone()), testing);
 }
 
@@ -172,6 +175,36 @@ fn a_udp_flow_follows_its_endpoints() {
         })
         .await;
     });
+}
+
+#[test]
+fn udp_flows_end_with_a_service_that_was_deleted_while_no_proxy_ran() {
+    // The IPv6 proxy also changes its mode.
+    for family in [Family::V4, Family::V6] {
+        in_both_modes(family, async |case, _| {
+            let (ip, pod) = (family.nft(), SocketAddr::new(case.host(POD), POD_PORT));
+            command(&format!("nft add table {ip} other"));
+            command(&format!("nft add chain {ip} other out {{ type nat hook output priority 0 ; }}"));
+            command(&format!("nft add rule {ip} other out udp dport 5353 dnat to {pod}"));
+            let ports =
+                json!([{"name": "t", "port": 80}, {"name": "u", "port": 80, "protocol": "UDP", "nodePort": 30053}]);
+            with_proxier(case, json!({"type": "NodePort", "ports": ports}), async |_| {
+                for to in [case.vip(), (case.node(), 30053).into(), (case.address(96, 21), 5353).into()] {
+                    eventually("before", from_node(case, POD), || ask(&udp_socket(case), to)).await;
+                }
+            })
+            .await;
+            let mode = Mode::ALL.into_iter().find(|mode| (*mode == case.mode) == (family == Family::V4));
+            let (restarted, health) = new_proxier(Case { mode: mode.expect("two modes"), ..case });
+            let flows =
+                || [80, 30053, 5353].map(|port| command("conntrack -L -p udp").contains(&format!("dport={port} ")));
+            assert_eq!(flows(), [true; 3]);
+            tokio::select! {
+                () = restarted.run(&health, CancellationToken::new()) => panic!("the proxier stopped"),
+                () = eventually("only the other program's flow is left", [false, false, true], flows) => {}
+            }
+        });
+    }
 }
 
 #[test]

@@ -63,6 +63,9 @@ fn a_restarted_proxy_finds_flows_that_went_stale_meanwhile() {
         "192.168.0.3:30053>192.168.0.3:30053",
     ];
     assert_eq!(stale(&["10.1.0.1"], &["10.1.0.1"], entries), [true, true, false, false]);
+    assert_eq!(stale(&[], &[], entries), [true, true, true, false]);
+    let other_address = ["192.168.7.7:30053>10.1.0.7:80", "192.168.7.7:30054>10.1.0.7:80"];
+    assert_eq!(stale(&["10.1.0.1"], &["10.1.0.1"], other_address), [true, false]);
 }
 
 #[test]
