@@ -15,6 +15,19 @@ kubectl -n kube-system rollout status daemonset coxswain-dns --timeout=90s
 eventually refuses NotFound kubectl -n kube-system get endpointslice kube-dns
 eventually prints ok kubectl get --raw /api/v1/namespaces/kube-system/services/kube-dns:metrics/proxy/readyz
 
+# DNS answers the node, and the first query of a pod outside the pod CIDRs. This host is only a neighbor.
+coxswain image load "$shared/docker.tar"
+lookup=(nslookup -type=A kubernetes.default.svc.cluster.local)
+dns_pod="$(kubectl -n kube-system get pods -l k8s-app=kube-dns -o 'jsonpath={.items[0].status.podIP}')"
+for name in first second; do
+    kubectl run "$name" --image=nginx:debian --restart=Never --command -- timeout 2 "${lookup[@]}" "$dns_pod"
+    kubectl wait "pod/$name" --for=jsonpath='{.status.containerStatuses[0].state.terminated}' --timeout=90s
+    prints 10.96.0.1 kubectl logs "$name"
+done
+eventually prints 10.96.0.1 coxswain node exec node-1 "$COXSWAIN_BUSYBOX" "${lookup[@]}" 10.96.0.10
+prints ok get "http://$dns_pod:9153/readyz"
+refuses '' timeout 3 "$COXSWAIN_BUSYBOX" "${lookup[@]}" "$dns_pod"
+
 kubectl -n kube-system apply -f - <<'END'
 {apiVersion: v1, kind: Service, metadata: {name: public},
   spec: {type: LoadBalancer, selector: {k8s-app: kube-dns}, ports: [{port: 80, targetPort: 9153}]}}

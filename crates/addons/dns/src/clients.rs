@@ -3,17 +3,21 @@
 use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
 
 use client::informer::Change;
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::{Node, Pod};
 use parking_lot::RwLock;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, Semaphore};
 
 /// The kubelet lists there the host's addresses that the Node's status lacks.
 pub const OTHER_ADDRESSES: &str = "coxswain.io/other-addresses";
 const PRIVATE: &str = "10.0.0.0/8 172.16.0.0/12 192.168.0.0/16 100.64.0.0/10 169.254.0.0/16 198.18.0.0/15 240.0.0.0/4
     fc00::/7 fe80::/9";
+/// How long a query waits for its sender to become known. Resolvers retry after 2.5 s or more.
+const PATIENCE: Duration = Duration::from_secs(2);
+const MAX_WAITING: usize = 256;
 
 pub struct Clients {
     allowed: Vec<IpNet>,
@@ -24,7 +28,9 @@ pub struct Clients {
     in_cluster: RwLock<BTreeMap<u8, HashMap<IpNet, usize>>>,
     knows_nodes: AtomicBool,
     refusals: AtomicU64,
-    first_refusal: Notify,
+    first_unknown: Notify,
+    changed: Notify,
+    waiting: Semaphore,
 }
 
 impl Clients {
@@ -35,7 +41,9 @@ impl Clients {
             in_cluster: RwLock::default(),
             knows_nodes: AtomicBool::new(false),
             refusals: AtomicU64::new(0),
-            first_refusal: Notify::new(),
+            first_unknown: Notify::new(),
+            changed: Notify::new(),
+            waiting: Semaphore::new(MAX_WAITING),
         }
     }
 
@@ -43,9 +51,9 @@ impl Clients {
         self.knows_nodes.store(true, Ordering::Release);
     }
 
-    /// Waits until a client is refused.
-    pub async fn refused(&self) {
-        self.first_refusal.notified().await;
+    /// Waits until an unknown client has sent a query.
+    pub async fn met_unknown(&self) {
+        self.first_unknown.notified().await;
     }
 
     pub fn apply<K>(&self, change: &Change<K>, networks: fn(&K) -> Vec<IpNet>) {
@@ -64,6 +72,27 @@ impl Clients {
                 counts.insert(network, count - 1);
             }
         }
+        self.changed.notify_waiters();
+    }
+
+    /// Like [`Self::admit`], but waits briefly for an unknown client: a new pod can query before its status has its
+    /// address.
+    pub async fn admit_soon(&self, ip: IpAddr) -> bool {
+        if self.contains(ip.to_canonical()) {
+            return true;
+        }
+        if let Ok(_permit) = self.waiting.try_acquire() {
+            self.first_unknown.notify_one();
+            let known = async {
+                let mut changed = self.changed.notified();
+                while !self.contains(ip.to_canonical()) {
+                    changed.await;
+                    changed = self.changed.notified();
+                }
+            };
+            let _ = tokio::time::timeout(PATIENCE, known).await;
+        }
+        self.admit(ip)
     }
 
     /// Refusals are logged ever more rarely: anybody can cause them.
@@ -71,7 +100,7 @@ impl Clients {
         if self.contains(ip.to_canonical()) {
             return true;
         }
-        self.first_refusal.notify_one();
+        self.first_unknown.notify_one();
         let refusals = self.refusals.fetch_add(1, Ordering::Relaxed) + 1;
         if refusals.is_power_of_two() {
             tracing::warn!(
@@ -159,13 +188,28 @@ mod tests {
         };
         let clients = Clients::new(&[]);
         clients.set_synced();
-        assert_eq!(clients.refused().now_or_never(), None);
+        assert_eq!(clients.met_unknown().now_or_never(), None);
         check(&clients, "10.0.0.7", false);
-        assert_eq!(clients.refused().now_or_never(), Some(()));
+        assert_eq!(clients.met_unknown().now_or_never(), Some(()));
         clients.apply(&Change::Added(pod("Pending")), pod_networks);
         check(&clients, "10.0.0.7", true);
         clients.apply(&Change::Updated { old: pod("Pending"), new: pod("Succeeded") }, pod_networks);
         check(&clients, "10.0.0.7", false);
+    }
+
+    #[tokio::test]
+    async fn a_limited_number_of_queries_wait_for_their_sender_to_become_known() {
+        let clients = Clients::new(&[]);
+        clients.set_synced();
+        let query = || Box::pin(clients.admit_soon([10, 0, 0, 1].into()));
+        let mut waiting = Vec::from_iter((0..MAX_WAITING).map(|_| query()));
+        assert!(waiting.iter_mut().all(|query| query.now_or_never().is_none()));
+        assert_eq!(clients.met_unknown().now_or_never(), Some(()));
+        assert_eq!(query().now_or_never(), Some(false));
+        for (address, expected) in [("10.0.0.2", None), ("10.0.0.1", Some(true))] {
+            clients.apply(&Change::Added(node(address, "10.244.0.0/24")), node_networks);
+            assert_eq!(waiting[0].as_mut().now_or_never(), expected);
+        }
     }
 
     #[test]

@@ -95,8 +95,8 @@ impl Handler {
 
     /// From wire to wire. What is no question gets no answer, or two servers could be made to answer each other for ever.
     pub async fn answer(&self, question: Vec<u8>, from: SocketAddr, protocol: Protocol) -> Option<Vec<u8>> {
-        // A new pod can query before its status has its address. Resolvers retry after silence, but not after a refusal.
-        if !self.clients.admit(from.ip()) {
+        // The client may be a pod that is not known yet. Resolvers retry after silence, but not after a refusal.
+        if !self.clients.admit_soon(from.ip()).await {
             return None;
         }
         let started = Instant::now();

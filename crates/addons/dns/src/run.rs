@@ -121,7 +121,7 @@ async fn watch_pods(
     token: CancellationToken,
 ) {
     if paths.is_none() {
-        clients.refused().await;
+        clients.met_unknown().await;
     }
     Informer::builder(Api::<Pod>::all(client), watcher::Config::default())
         .trim(autopath::trim)

@@ -13,8 +13,6 @@ pub(crate) const ANNOTATION: &str = "addons.coxswain.io/dns-pods";
 const MANIFEST: &str = include_str!("../../../../deploy/kubeadm/dns-pods.yaml");
 /// The flags of kube-dns that name files or addresses of the host.
 const HOST_FLAGS: [&str; 4] = ["--kubeconfig", "--resolv-conf", "--bind-address", "--metrics-bind-address"];
-/// The CNI plugin decides who can reach a pod, and may take the clients' addresses from any private network.
-const ALLOW_PRIVATE: &str = "--allow-from=10.0.0.0/8,172.16.0.0/12,192.168.0.0/16,100.64.0.0/10,198.18.0.0/15,240.0.0.0/4,169.254.0.0/16,fc00::/7";
 
 pub(crate) fn selector() -> Value {
     json!({"k8s-app": "kube-dns"})
@@ -57,7 +55,6 @@ impl DnsPods {
         let any = if self.ipv6 { "[::]" } else { "0.0.0.0" };
         let mut args = self.args.clone();
         args.retain(|arg| !HOST_FLAGS.contains(&arg.split('=').next().unwrap_or_default()));
-        args.push(ALLOW_PRIVATE.to_owned());
         args.extend([format!("--bind-address={any}:53"), format!("--metrics-bind-address={any}:9153")]);
         template["spec"]["containers"][0]["args"] = args.into();
         template["metadata"]["annotations"] = json!({"addons.coxswain.io/revision": self.revision});
@@ -83,7 +80,7 @@ mod tests {
         assert_eq!(container["image"], image::NAME);
         assert_eq!(
             container["args"],
-            json!(["--autopath", ALLOW_PRIVATE, "--bind-address=[::]:53", "--metrics-bind-address=[::]:9153"])
+            json!(["--autopath", "--bind-address=[::]:53", "--metrics-bind-address=[::]:9153"])
         );
     }
 }
