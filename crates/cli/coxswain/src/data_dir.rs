@@ -106,14 +106,18 @@ pub fn restrict(cluster: &Cluster) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Fails if the nodes have data but the store has none. With a blank store, kubelets would delete every pod's files.
-pub fn check_store(cluster: &Cluster) -> anyhow::Result<()> {
+/// Whether the store has data, or may have it outside the cluster's directory.
+pub fn has_store(cluster: &Cluster) -> bool {
     let mut stores = ENTRIES.into_iter().filter(|name| name.starts_with("store") || *name == "etcd");
     let mut flags = cluster.settings.extra_args.values().flatten();
     let is_elsewhere = flags.any(|flag| flag.starts_with("--data-dir") || flag.starts_with("--config-file"));
-    let has_data = |name: &str| !host_setup::files::is_empty(cluster.dir.join(name));
+    is_elsewhere || stores.any(|name| !host_setup::files::is_empty(cluster.dir.join(name)))
+}
+
+/// Fails if the nodes have data but the store has none. With a blank store, kubelets would delete every pod's files.
+pub fn check_store(cluster: &Cluster) -> anyhow::Result<()> {
     ensure!(
-        is_elsewhere || !has_data("nodes") || stores.any(has_data),
+        has_store(cluster) || host_setup::files::is_empty(cluster.dir.join("nodes")),
         "the store in {0} is missing or empty; mount or restore it, or move {0}/nodes away to start without objects",
         cluster.dir.display()
     );

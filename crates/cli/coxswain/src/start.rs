@@ -6,7 +6,7 @@ use std::path::Path;
 use host_setup::certs::{self, Renew};
 use jiff::Timestamp;
 
-use crate::cluster::{Cluster, Node};
+use crate::cluster::{Cluster, Node, Store};
 use crate::config::BuiltIn;
 use crate::node_config::{self, Layout};
 use crate::steps::Steps;
@@ -109,7 +109,12 @@ fn ensure_all(cluster: &Cluster, units: &[Unit]) -> anyhow::Result<()> {
 fn control_plane(steps: &mut Steps, cluster: &Cluster) -> anyhow::Result<()> {
     let listening =
         |(unit, port): (&Unit, u16)| unit.wait(cluster, START_DEADLINE, || unit::listens(cluster, &unit.name, port));
-    let (ports, stores, apiserver) = (cluster.ports(), units::stores(cluster), units::apiserver(cluster));
+    let (ports, mut stores, apiserver) = (cluster.ports(), units::stores(cluster), units::apiserver(cluster));
+    // The directory of a stopped cluster may be a restored copy, and clients may have seen later resource versions.
+    if cluster.store != Store::Etcd && data_dir::has_store(cluster) && unit::running(cluster, &apiserver.name).is_none()
+    {
+        stores = stores.into_iter().map(|store| store.arg("--bump-revision-on-start")).collect();
+    }
     steps.step("start the store", cluster, &names(&stores), || {
         ensure_all(cluster, &stores)?;
         stores.iter().zip(ports.store.iter().map(|[client, ..]| *client)).try_for_each(listening)

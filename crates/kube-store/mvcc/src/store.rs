@@ -278,6 +278,12 @@ impl Store {
         Ok(())
     }
 
+    /// Raises the revision to at least `revision`, and compacts all history, so that skipped revisions are refused.
+    pub fn bump(&mut self, revision: i64) -> Result<(), Error> {
+        self.revision = revision.max(self.revision + 1);
+        self.compact(self.revision)
+    }
+
     /// Frees the versions that were compacted before a checkpoint saved them. It looks at the removals from `start` on.
     fn cancel_unsaved(&mut self, start: usize) {
         let Unsaved { written, removed, .. } = &mut self.changes;

@@ -119,6 +119,10 @@ pub struct Settings {
     /// Recover from permanent quorum loss: keep this member's data and remove all other members. Stop them first
     #[arg(long, default_value_t = false, boolean())]
     pub force_new_cluster: bool,
+    /// Raise the revision and compact all history before serving, so that revisions do not repeat if the data directory
+    /// is an older copy. Every watcher must relist. All members must support this flag
+    #[arg(long, default_value_t = false, boolean())]
+    pub bump_revision_on_start: bool,
     /// Interval between Raft heartbeats, in milliseconds
     #[arg(long, default_value_t = 100)]
     pub heartbeat_interval: u64,
@@ -308,6 +312,7 @@ pub struct Config {
     pub joins: bool,
     /// Those who were members beside this one are none any more.
     pub force_new_cluster: bool,
+    pub bump_revision_on_start: bool,
     pub tick: Duration,
     pub election_ticks: usize,
     pub strict_reconfig_check: bool,
@@ -388,6 +393,7 @@ impl Settings {
             initial_cluster,
             joins,
             force_new_cluster: self.force_new_cluster,
+            bump_revision_on_start: self.bump_revision_on_start,
             tick,
             election_ticks,
             strict_reconfig_check: self.strict_reconfig_check,

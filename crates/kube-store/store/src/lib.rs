@@ -49,6 +49,7 @@ pub mod pb;
 mod peer;
 mod publish;
 mod raft_node;
+mod revision_bump;
 mod run;
 mod server;
 mod service;

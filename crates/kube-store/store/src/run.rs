@@ -26,7 +26,10 @@ use crate::raft_node::{self, Handle, Outbound as _, RaftThread};
 use crate::server::{self, Listener, Names, PEER_CONNECTIONS, Tuning};
 use crate::service::{self, Context};
 use crate::shared::Shared;
-use crate::{compactor, corrupt_check, data_dir, disk_reserve, disk_watch, incarnations, leader_watch, lessor, side};
+use crate::{
+    compactor, corrupt_check, data_dir, disk_reserve, disk_watch, incarnations, leader_watch, lessor, revision_bump,
+    side,
+};
 
 /// At the end nothing that peers ask takes long, but to one of them who does not answer.
 const PEERS_PATIENCE: Duration = Duration::from_millis(500);
@@ -160,14 +163,21 @@ async fn serve(
     failed: &CancellationToken,
 ) -> Result<()> {
     let removed = context.peers.removed.clone();
+    let start = async {
+        publish(config, context).await?;
+        if config.initial_corrupt_check {
+            corrupt_check::run(context).await?;
+        }
+        if config.bump_revision_on_start {
+            revision_bump::run(context).await?;
+        }
+        anyhow::Ok(())
+    };
     tokio::select! {
-        published = publish(config, context) => published?,
+        started = start => started?,
         () = failed.cancelled() => return Ok(()),
         () = removed.cancelled() => return Ok(()),
         () = stop.cancelled() => return Ok(()),
-    }
-    if config.initial_corrupt_check {
-        corrupt_check::run(context).await?;
     }
     let mut background = JoinSet::new();
     let (shared, node) = (context.shared.clone(), context.node.clone());

@@ -112,6 +112,10 @@ impl State {
             }
             Op::Txn(r) => Outcome::Txn(convert::txn_response(&self.kv.txn(convert::txn(own_txn(r))?)?)),
             Op::Compaction(r) => self.compact(&r)?,
+            Op::BumpRevision(revision) => {
+                self.kv.bump(revision)?;
+                Outcome::Compaction(pb::CompactionResponse { header: self.header() })
+            }
             Op::LeaseGrant(r) => self.grant(&r)?,
             Op::LeaseRevoke(r) => {
                 self.kv.revoke(r.id)?;
@@ -144,7 +148,8 @@ impl State {
             Op::Put(_) | Op::DeleteRange(_) | Op::Txn(_) | Op::Compaction(_) => true,
             Op::LeaseGrant(_) | Op::LeaseRevoke(_) => true,
             Op::Alarm(_) | Op::Auth(_) | Op::MemberUpdate(_) | Op::MemberChange(_) => false,
-            Op::Publish(_) | Op::Attributed(_) => false,
+            // A member that cannot apply these does not start, so the alarm could not be disarmed.
+            Op::Publish(_) | Op::BumpRevision(_) | Op::Attributed(_) => false,
         };
         if writes && self.is_raised(pb::AlarmType::Corrupt) { Err(Refusal::Corrupt) } else { Ok(()) }
     }
@@ -173,7 +178,7 @@ impl State {
             Op::LeaseGrant(_) => guard.identified(),
             Op::LeaseRevoke(r) => guard.write_attached(leases.get(r.id)),
             // The history is everybody's, and an alarm stops everybody.
-            Op::Compaction(_) | Op::Alarm(_) => guard.admin(),
+            Op::Compaction(_) | Op::BumpRevision(_) | Op::Alarm(_) => guard.admin(),
             Op::MemberUpdate(_) | Op::MemberChange(_) => guard.admin(),
             Op::Auth(change) => change.change.as_ref().map_or(Ok(()), |change| guard.change(change)),
             // What members say of themselves.

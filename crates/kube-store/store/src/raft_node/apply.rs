@@ -235,7 +235,7 @@ pub fn may_be_slow(op: &Op) -> bool {
     match attributed(op) {
         Some(Op::DeleteRange(request)) => is_range(request),
         Some(Op::Txn(txn)) => deletes_a_range(txn),
-        Some(Op::Compaction(_)) => true,
+        Some(Op::Compaction(_) | Op::BumpRevision(_)) => true,
         _ => false,
     }
 }

@@ -1,6 +1,6 @@
-//! A large store after `kill -9`: everything is there again, from checkpoint and log.
+//! A store after `kill -9`: everything is there again, from checkpoint and log.
 
-use etcd_client::{Client, GetOptions, Txn, TxnOp};
+use etcd_client::{Client, GetOptions, PutOptions, Txn, TxnOp, WatchOptions};
 use tokio::task::JoinSet;
 
 use crate::harness::Server;
@@ -62,4 +62,31 @@ async fn a_hundred_thousand_keys_survive_a_kill_within_the_same_memory() {
         let restarted = peak_kib(&server);
         assert!(restarted * 10 < running * 14, "{running} KiB before the kill, {restarted} KiB after it");
     }
+}
+
+#[tokio::test]
+async fn a_revision_bump_loses_only_history_and_survives_a_kill() {
+    let mut server = Server::start(&[]);
+    let mut client = server.client().await;
+    let lease = client.lease_grant(600, None).await.expect("granted").id();
+    client.put("kept", "old", None).await.expect("written");
+    client.put("kept", "new", Some(PutOptions::new().with_lease(lease))).await.expect("written");
+    let mut revisions = Vec::new();
+    for flag in ["--bump-revision-on-start", "--bump-revision-on-start=false"] {
+        server.kill();
+        server.add_flags(&[flag]);
+        server.restart();
+        let mut client = server.client().await;
+        let found = client.get("kept", None).await.expect("readable");
+        let (kv, revision) = (&found.kvs()[0], found.header().expect("a header").revision());
+        assert_eq!((kv.value(), kv.mod_revision(), kv.lease()), (&b"new"[..], 3, lease));
+        client.put("kept/later", "", None).await.expect("written");
+        let from = WatchOptions::new().with_start_revision(1_000);
+        let mut watch = client.watch("kept", Some(from)).await.expect("opened");
+        assert!(watch.message().await.expect("open").expect("a response").created());
+        revisions.push((revision, watch.message().await.expect("open").expect("a response").compact_revision()));
+    }
+    let (bumped, _) = revisions[0];
+    assert!(bumped > 1 << 32);
+    assert_eq!(revisions, [(bumped, bumped), (bumped + 1, bumped)]);
 }
