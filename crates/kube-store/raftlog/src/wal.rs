@@ -106,16 +106,16 @@ impl Wal {
     /// Opens a log and returns what lies behind the checkpoint, which ends at entry
     /// `checkpoint`. What a torn tail left is written over; other damage is refused.
     pub fn open(dir: &Path, checkpoint: u64, options: Options) -> Result<(Wal, Recovered), Error> {
-        Wal::open_applying(dir, checkpoint, options, &mut |_| false)
+        Wal::open_applying(dir, checkpoint, options, &mut |_, _| false)
     }
 
     /// Like [`Wal::open`], but does not hold a long log in memory. After each full segment, it offers the committed
-    /// entries to `apply` in order. Those that `apply` accepts are left out of the result.
+    /// entries to `apply` in order, with the metadata. Those that `apply` accepts are left out of the result.
     pub fn open_applying(
         dir: &Path,
         checkpoint: u64,
         options: Options,
-        apply: &mut dyn FnMut(&Entry) -> bool,
+        apply: &mut dyn FnMut(&Entry, &Bytes) -> bool,
     ) -> Result<(Wal, Recovered), Error> {
         let mut spares = Spares::open(dir, options.segment_bytes)?;
         let mut replay = Replay::new(checkpoint);
@@ -124,8 +124,9 @@ impl Wal {
         for pair in numbers.windows(2) {
             replay.closed(segment::path(dir, pair[0]), &segment::path(dir, pair[1]))?;
             segments.push_back(Segment { number: pair[0], after_index: replay.after_index });
-            let Recovered { entries, hard_state, .. } = &mut replay.recovered;
-            let applied = entries.iter().take_while(|entry| entry.index <= hard_state.commit && apply(entry)).count();
+            let Recovered { entries, hard_state, metadata, .. } = &mut replay.recovered;
+            let applied =
+                entries.iter().take_while(|entry| entry.index <= hard_state.commit && apply(entry, metadata)).count();
             entries.drain(..applied);
         }
         let last = *numbers.last().expect("the caller checked that a log exists");

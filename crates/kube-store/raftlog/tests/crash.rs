@@ -415,7 +415,7 @@ fn committed_entries_are_applied_while_a_long_log_is_read() {
     // Entry 99 is the last committed one.
     for (accepted, last_applied) in [(u64::MAX, 99), (50, 50)] {
         let mut applied = Vec::new();
-        let mut apply = |entry: &Entry| {
+        let mut apply = |entry: &Entry, _: &Bytes| {
             applied.extend(Some(entry.index).filter(|index| *index <= accepted));
             entry.index <= accepted
         };

@@ -90,7 +90,9 @@ pub async fn open<F: Future<Output = Result<Option<MembersResponse>>>>(
     founding.end()?;
     // A founder's log that was never cut has everything, also without its checkpoint.
     let applied = saved.as_ref().map_or(FOUNDED, |state| state.applied);
-    let mut apply = |entry: &raftlog::Entry| saved.as_mut().is_some_and(|state| raft_node::replay(state, entry));
+    let mut apply = |entry: &raftlog::Entry, metadata: &Bytes| {
+        saved.as_mut().is_some_and(|state| raft_node::replay(state, entry, metadata))
+    };
     let (mut wal, mut recovered) = Wal::open_applying(&wal_dir, applied.index, Options::default(), &mut apply)?;
     if wal.last_index() < applied.index {
         // Else a snapshot's checkpoint was written, and the log not begun anew behind it yet.

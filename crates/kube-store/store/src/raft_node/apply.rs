@@ -3,8 +3,9 @@
 use anyhow::{Context, Result, bail};
 use bytes::Bytes;
 use prost::Message as _;
-use raft::RawNode;
 use raft::prelude::{ConfChangeType, ConfChangeV2, Entry, EntryType};
+use raft::storage::MemStorage;
+use raft::{Raft, RawNode};
 use tokio::sync::oneshot;
 
 use super::checkpoint_scheduler::UnsavedSize;
@@ -18,7 +19,7 @@ use crate::error::Refusal;
 use crate::members;
 use crate::pb::etcdserverpb::request_op::Request;
 use crate::pb::etcdserverpb::{DeleteRangeRequest, TxnRequest};
-use crate::pb::kvraft::{Command, ConfChange, MemberChange, command::Op};
+use crate::pb::kvraft::{Bootstrap, Command, ConfChange, MemberChange, command::Op};
 use crate::shared::Shared;
 use crate::state::{Applied, Outcome, State};
 
@@ -203,19 +204,48 @@ impl<'a> Applier<'a> {
     }
 }
 
-/// Applies a committed entry while the WAL is read at startup. Returns false for an entry that must wait for Raft:
-/// a membership change, or one whose error [`Applier`] reports.
-pub fn replay(state: &mut State, entry: &raftlog::Entry) -> bool {
-    if entry.index != state.applied.index + 1 || i32::from(entry.kind) != EntryType::EntryNormal as i32 {
+/// Applies a committed entry while the WAL with this `metadata` is read at startup. Returns false for an entry that
+/// must wait for [`Applier`]: this member's own removal, or one with a fatal error.
+pub fn replay(state: &mut State, entry: &raftlog::Entry, metadata: &Bytes) -> bool {
+    if entry.index != state.applied.index + 1 {
         return false;
     }
-    if !entry.data.is_empty() {
-        let Ok(op) = entry::decode(entry.data.to_vec()) else { return false };
+    let replayed = match EntryType::from_i32(entry.kind.into()) {
+        Some(EntryType::EntryNormal) if entry.data.is_empty() => Some(()),
         // No client waits for the response.
-        let _ = state.apply(op);
+        Some(EntryType::EntryNormal) => entry::decode(entry.data.to_vec()).ok().map(|op| drop(state.apply(op))),
+        Some(EntryType::EntryConfChangeV2) => replay_conf_change(state, entry, metadata),
+        Some(EntryType::EntryConfChange) | None => None,
+    };
+    if replayed.is_some() {
+        state.applied = Applied { index: entry.index, term: entry.term };
     }
-    state.applied = Applied { index: entry.index, term: entry.term };
-    true
+    replayed.is_some()
+}
+
+/// Changes the state as [`Applier::apply_conf_change`] does. Returns `None`, and changes nothing, to leave it to that.
+fn replay_conf_change(state: &mut State, entry: &raftlog::Entry, metadata: &Bytes) -> Option<()> {
+    let change = ConfChange::decode(entry.data.clone()).ok()?;
+    let me = Bootstrap::decode(metadata.clone()).ok()?.member_id;
+    // The member's Raft has not started, so a temporary one computes the configuration.
+    let storage = MemStorage::new_with_conf_state(state.conf.clone());
+    let mut raft = Raft::new(&raft::Config::new(me), storage, &slog::Logger::root(slog::Discard, slog::o!())).ok()?;
+    let conf = raft.apply_conf_change(&members::to_raft(&change));
+    if change.changes.is_empty() {
+        if !state.conf.voters_outgoing.is_empty() {
+            state.conf = conf.ok().filter(|_| !state.removed.contains(&me))?;
+        }
+    } else if let Ok(wanted) = authorized(&change, state)
+        && members::check(state, &wanted).is_ok()
+        && let Ok(conf) = conf
+    {
+        if members::removes(&wanted, me) {
+            return None;
+        }
+        state.conf = conf;
+        members::apply(state, &wanted);
+    }
+    Some(())
 }
 
 /// Decodes the membership change inside a Raft configuration change, and checks that its caller is authorized.
@@ -265,6 +295,7 @@ mod tests {
     use crate::raft_node::entry::RequestIds;
     use crate::raft_node::fixtures::{leader, proposal, put_of};
     use crate::raft_node::log_view::Kept;
+    use crate::raft_node::log_writer::to_log;
     use crate::token;
 
     fn secured() -> State {
@@ -320,6 +351,46 @@ mod tests {
         };
         assert!(deletes_a_range(&nested(delete("z"))));
         assert!(!deletes_a_range(&nested(delete(""))));
+    }
+
+    #[test]
+    fn replay_changes_members_as_the_applier_does_and_stops_at_the_members_own_removal() {
+        let member = |id| pb::Member { id, ..pb::Member::default() };
+        let bootstrap = Bootstrap { cluster_id: 9, member_id: 1, members: [1, 2, 3].map(member).into() };
+        let (metadata, mut replayed) = (bootstrap.encode_to_vec().into(), State::founded(bootstrap.clone()));
+        let gate = Gate::new(token::Config::Simple { ttl: Duration::MAX }, 4);
+        let shared = Shared::new(1, State::founded(bootstrap), gate);
+        let storage =
+            LogView::new(Applied::default(), replayed.conf.clone(), Default::default(), Vec::new(), Kept::of(0));
+        let logger = slog::Logger::root(slog::Discard, slog::o!());
+        let mut node = RawNode::new(&raft::Config::new(1), storage, &logger).expect("a valid configuration");
+        let step = |kind: Kind, id, and| MemberChange { kind: kind.into(), member: Some(member(id)), and };
+        let change = |kind, id, and| entry::member_change_entry(Op::MemberChange(step(kind, id, and)));
+        let entries = [
+            (change(Kind::Add, 4, vec![]), 4),
+            (change(Kind::Add, 4, vec![]), 4),
+            (entry::leave_joint_entry(), 4),
+            (change(Kind::Remove, 2, vec![step(Kind::Remove, 3, vec![])]), 2),
+            // Raft rejects a change in a joint configuration.
+            (change(Kind::Add, 5, vec![]), 2),
+            (entry::leave_joint_entry(), 2),
+        ];
+        let sorted = |mut head: crate::pb::kvraft::Head| {
+            head.voters.sort_unstable();
+            head.voters_outgoing.sort_unstable();
+            head
+        };
+        for (index, (entry, members)) in (2..).zip(entries) {
+            let entry = Entry { index, term: 1, ..entry };
+            assert!(replay(&mut replayed, &to_log(entry.clone()), &metadata), "entry {index}");
+            let (mut proposals, mut effects) = (Proposals::default(), Effects::default());
+            Applier::new(&mut node, &shared, &mut proposals, &mut effects).apply(vec![entry]).expect("valid");
+            assert_eq!(sorted(replayed.head()), sorted(shared.state.read().head()), "entry {index}");
+            assert_eq!(replayed.members.len(), members, "entry {index}");
+        }
+        let (before, removal) = (replayed.head(), Entry { index: 8, term: 1, ..change(Kind::Remove, 1, vec![]) });
+        assert!(!replay(&mut replayed, &to_log(removal), &metadata));
+        assert_eq!(replayed.head(), before);
     }
 
     #[test]

@@ -1,9 +1,9 @@
 //! A store after `kill -9`: everything is there again, from checkpoint and log.
 
-use etcd_client::{Client, GetOptions, PutOptions, Txn, TxnOp, WatchOptions};
+use etcd_client::{Client, GetOptions, MemberAddOptions, PutOptions, Txn, TxnOp, WatchOptions};
 use tokio::task::JoinSet;
 
-use crate::harness::Server;
+use crate::harness::{Server, free_port};
 
 const KEYS: usize = 100_000;
 const VALUE_BYTES: usize = 1 << 10;
@@ -50,7 +50,11 @@ async fn a_hundred_thousand_keys_survive_a_kill_within_the_same_memory() {
     // A thousand transactions: first with some checkpoints and a rest that only the log has, then with the log alone.
     for snapshot_count in ["300", "100000"] {
         let mut server = Server::start(&["--snapshot-count", snapshot_count]);
-        let client = server.client().await;
+        let mut client = server.client().await;
+        // The log begins with membership changes.
+        let learner = Some(MemberAddOptions::new().with_is_learner());
+        let added = client.member_add([format!("http://127.0.0.1:{}", free_port())], learner).await.expect("added");
+        client.member_remove(added.member().expect("the learner").id()).await.expect("removed");
         let mut writers: JoinSet<()> = (0..WRITERS).map(|writer| write(client.clone(), writer)).collect();
         while let Some(written) = writers.join_next().await {
             written.expect("not cancelled");
