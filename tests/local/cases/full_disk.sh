@@ -20,6 +20,20 @@ done
 kill -KILL "$store" && { wait "$store" 2>/dev/null || true; }
 fill_store && start_store
 etcdctl get 35 --print-value-only | cmp -n 1000000 - value
+
+# Once its reserve is used up, the store serves reads and refuses writes until there is room, also after a restart.
+for key in {36..150}; do
+    etcdctl put "$key" <value >/dev/null 2>&1 || break
+done
+for _ in before after; do
+    refuses "no space left on the store's disk" etcdctl put more 1
+    prints 'DISK FULL' curl --silent localhost:2379/health
+    etcdctl get $((key - 1)) --print-value-only | cmp -n 1000000 - value
+    kill -KILL "$store" && { wait "$store" 2>/dev/null || true; }
+    start_store
+done
+rm store/filler
+etcdctl put more <value
 kill "$store" && wait "$store" && umount store
 
 # The volumes have a disk of their own, for which the kubelet reports no DiskPressure.
@@ -33,12 +47,13 @@ kubectl create -f - <<END
 {apiVersion: storage.k8s.io/v1, kind: StorageClass, provisioner: coxswain.io/local, parameters: {path: /small},
  metadata: {name: small}, volumeBindingMode: WaitForFirstConsumer}
 END
-for name in db logs; do
+declare -A requests=([db]=1Mi [logs]=1Mi [big]=100Gi)
+for name in db logs big; do
     kubectl create -f - <<<"{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: $name},
-        spec: {storageClassName: small, accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Mi}}}}"
+        spec: {storageClassName: small, accessModes: [ReadWriteOnce], resources: {requests: {storage: ${requests[$name]}}}}}"
     pod "$name" node-1 "persistentVolumeClaim: {claimName: $name}"
 done
-kubectl wait pod/db pod/logs --for=condition=Ready --timeout=90s
+kubectl wait pod/db pod/logs pod/big --for=condition=Ready --timeout=90s
 data="$work/volumes/$(field pvc/logs .spec.volumeName)"
 [[ -d $data ]]
 
@@ -52,4 +67,14 @@ eventually prints "raise the PVC's request" kubectl events --for pod/again
 (($(stat -c %s "$data/log") > 250 << 20))
 rm "$data/log"
 kubectl wait pod/again --for=condition=Ready --timeout=90s
-[[ $(field pod/db .status.phase) == Running ]]
+[[ $(field pod/db .status.phase) == Running && $(field pod/big .status.phase) == Running ]]
+
+# A request that is larger than the disk does not let a volume fill it.
+data="$work/volumes/$(field pvc/big .spec.volumeName)"
+refuses '' write big blob count=320
+eventually prints 'PVC default/big uses' field pod/big .status.message
+eventually write db last count=1
+pod successor node-1 'persistentVolumeClaim: {claimName: big}'
+eventually prints 'kept growing' kubectl events --for pod/successor
+(($(stat -c %s "$data/blob") > 250 << 20))
+[[ $(field pod/db .status.phase) == Running && $(field pod/again .status.phase) == Running ]]

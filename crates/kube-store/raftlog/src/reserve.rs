@@ -96,6 +96,19 @@ pub fn has_room(path: &Path, bytes: u64) -> bool {
     nix::sys::statvfs::statvfs(path).ok().is_none_or(|disk| disk.blocks_available() * disk.fragment_size() >= bytes)
 }
 
+/// Whether the disk is full, and `dir` has neither a reserved file nor a spare segment left.
+pub fn is_used_up(dir: &Path) -> bool {
+    let Ok(disk) = nix::sys::statvfs::statvfs(dir) else { return false };
+    // Root may use the blocks that ext4 reserves, except for up to 16 MiB.
+    let blocks = if nix::unistd::geteuid().is_root() { disk.blocks_free() } else { disk.blocks_available() };
+    // A `tmp` file is a spare that is being filled.
+    let is_unused = |path: PathBuf| {
+        path.extension().is_some_and(|end| end == "reserve" || end == "spare" || end == "tmp") && is_allocated(&path)
+    };
+    blocks * disk.fragment_size() < 2 * u64::from(FILE_BYTES)
+        && fs::read_dir(dir).is_ok_and(|entries| !entries.flatten().map(|entry| entry.path()).any(is_unused))
+}
+
 /// Whether a write failed for lack of space.
 pub fn is_disk_full(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded)

@@ -30,6 +30,8 @@ pub enum Refusal {
     FutureRevision,
     #[error("etcdserver: mvcc: database space exceeded")]
     NoSpace,
+    #[error("etcdserver: no space left on the store's disk")]
+    DiskFull,
     #[error("etcdserver: corrupt cluster")]
     Corrupt,
     #[error("etcdserver: requested lease not found")]
@@ -95,7 +97,7 @@ impl Refusal {
     fn code(self) -> Code {
         use Refusal::{
             Auth, BadDowngradeTarget, BadDowngradeVersion, BadLeaderTransferee, BadMemberUrls, ChangeUnderWay,
-            Compacted, Corrupt, DuplicateKey, EmptyKey, FutureRevision, InvalidSortOption, KeyNotFound,
+            Compacted, Corrupt, DiskFull, DuplicateKey, EmptyKey, FutureRevision, InvalidSortOption, KeyNotFound,
             LeaderTransferTimedOut, LearnerNotReady, LeaseExists, LeaseNotFound, LeaseProvided, LeaseTtlTooLarge,
             MemberExists, MemberNotFound, MemberNotLearner, NoDowngrade, NoLeader, NoLeaderKey, NoSpace, NobodyElected,
             NotElected, NotEnoughStarted, NotForLearner, NotLeader, PeerUrlExists, RequestTooLarge, SessionExpired,
@@ -105,7 +107,7 @@ impl Refusal {
             EmptyKey | KeyNotFound | ValueProvided | LeaseProvided | TooManyOps | DuplicateKey | InvalidSortOption
             | RequestTooLarge | BadMemberUrls | BadDowngradeVersion | BadDowngradeTarget => Code::InvalidArgument,
             Compacted | FutureRevision | LeaseTtlTooLarge => Code::OutOfRange,
-            NoSpace | TooManyRequests => Code::ResourceExhausted,
+            NoSpace | DiskFull | TooManyRequests => Code::ResourceExhausted,
             Corrupt => Code::DataLoss,
             LeaseNotFound | MemberNotFound => Code::NotFound,
             LeaseExists | BadLeaderTransferee | MemberExists | PeerUrlExists | MemberNotLearner | LearnerNotReady

@@ -49,8 +49,9 @@ pub async fn run(config: Config, stop: CancellationToken) -> Result<()> {
     let clients = listen(clients, client_tls.as_ref(), &if named { Names::Users } else { Names::Nothing })?;
     let peer_port = listen(peer_port, peer_tls.as_ref(), &Names::Members(config.callers.clone()))?;
     let side = listen(side, client_tls.as_ref(), &Names::Nothing)?;
-    let shared =
-        Arc::new(Shared::new(opened.member_id, opened.state, Gate::new(config.tokens.clone(), config.bcrypt_cost)));
+    let reserves = [config.wal_dir.clone(), config.data_dir.join("member/checkpoint")];
+    let shared = Shared::new(opened.member_id, opened.state, Gate::new(config.tokens.clone(), config.bcrypt_cost));
+    let shared = Arc::new(Shared { reserves: disk_reserve::Reserves::new(&reserves), ..shared });
     let health = side::pages(&shared, config.quota_bytes);
     let drain = CancellationToken::new();
     for Listener { listener, tls, .. } in side {
@@ -64,7 +65,6 @@ pub async fn run(config: Config, stop: CancellationToken) -> Result<()> {
     let gauges = shared.gauges.clone();
     let mut watching = JoinSet::new();
     watching.spawn(async move { match disk_watch::run(&gauges).await {} });
-    let reserves = [config.wal_dir.clone(), config.data_dir.join("member/checkpoint")];
     watching.spawn(async move { match disk_reserve::run(reserves).await {} });
     let peers = Peers::new(hello.clone(), connector, inputs.0.clone(), peer_runtime.clone(), shared.gauges.clone());
     say_if_known_elsewhere(&config, &shared);

@@ -7,6 +7,7 @@ use parking_lot::RwLock;
 use raft::{Raft, Storage};
 use tokio::sync::watch;
 
+use crate::disk_reserve::Reserves;
 use crate::error::Refusal;
 use crate::gate::Gate;
 use crate::hub::Hub;
@@ -24,6 +25,7 @@ pub struct Shared {
     pub gate: Gate,
     pub status: Status,
     pub gauges: Arc<Gauges>,
+    pub reserves: Reserves,
     /// Whether there has been no leader for so long that who asked for one is told.
     pub leaderless: watch::Sender<bool>,
 }
@@ -39,9 +41,17 @@ impl Shared {
             lessor: Lessor::default(),
             status: Status::default(),
             gauges: Arc::default(),
+            reserves: Reserves::default(),
             leaderless: watch::Sender::default(),
             state: RwLock::new(state),
         }
+    }
+
+    /// Whether a write of this size must be refused for lack of disk space. Only a sole member refuses. One of several
+    /// must store what the others commit, so it exits and leaves the clients to them.
+    pub fn is_disk_full(&self, bytes: usize) -> bool {
+        let is_sole_member = self.state.read().members.len() == 1;
+        is_sole_member && self.reserves.are_used_up(bytes)
     }
 
     /// The header of an answer that was given at `revision`.

@@ -77,9 +77,12 @@ fn unhealthy(shared: &Shared, query: &str) -> Option<&'static str> {
     if !serializable && shared.status.is_held() {
         return Some("DISK TOO SLOW");
     }
+    let excluded = |alarm: AlarmType| asks(query, ("exclude", alarm.as_str_name()));
+    if !excluded(AlarmType::Nospace) && shared.is_disk_full(0) {
+        return Some("DISK FULL");
+    }
     let state = shared.state.read();
     let alarms = [(AlarmType::Corrupt, "ALARM CORRUPT"), (AlarmType::Nospace, "ALARM NOSPACE")];
-    let excluded = |alarm: AlarmType| asks(query, ("exclude", alarm.as_str_name()));
     alarms.into_iter().find_map(|(alarm, why)| (state.is_raised(alarm) && !excluded(alarm)).then_some(why))
 }
 

@@ -57,8 +57,11 @@ impl Room {
 }
 
 impl Context {
-    /// Refuses writes when the quota is used up. The first to notice raises the alarm.
+    /// Refuses writes when the disk is full or the quota is used up. The first to exceed the quota raises the alarm.
     pub(super) async fn check_space(&self, bytes: usize) -> Result<Taken, Refusal> {
+        if self.shared.is_disk_full(bytes) {
+            return Err(Refusal::DiskFull);
+        }
         match self.take_room(bytes)? {
             Answer::Fits(taken) => Ok(taken),
             Answer::Never => Err(self.raise().await?),
