@@ -128,7 +128,7 @@ fn merge_file(path: &Path, config: &Value) -> anyhow::Result<()> {
     update(path, |existing| merged(existing, config))
 }
 
-/// Replaces a kubeconfig file atomically, and keeps its owner.
+/// Replaces a kubeconfig file atomically, and keeps its owner. That drops comments, so a file with any is saved first.
 fn update(path: &Path, edit: impl FnOnce(Value) -> anyhow::Result<Value>) -> anyhow::Result<()> {
     let file = path.canonicalize().or_else(|_| std::path::absolute(path))?;
     let is_clusters = file.ends_with("admin.conf") && file.with_file_name(crate::cluster::RECORD).exists();
@@ -137,14 +137,24 @@ fn update(path: &Path, edit: impl FnOnce(Value) -> anyhow::Result<Value>) -> any
     // kubectl takes the same lock.
     let lock = host_setup::files::suffixed(path, "lock");
     fs::File::create_new(&lock).with_context(|| format!("failed to create the lock file {}", lock.display()))?;
-    let updated = host_setup::files::read(&file).and_then(|text| {
-        let text = serde_saphyr::to_string(&edit(parse(&text.unwrap_or_default())?)?)?;
-        host_setup::files::write_with(&file, host_setup::files::PRIVATE, |new| {
+    let write = |target: &Path, text: &str| {
+        host_setup::files::write_with(target, host_setup::files::PRIVATE, |new| {
             if let Some(old) = file.metadata().ok().filter(|_| host::is_root()) {
                 std::os::unix::fs::fchown(&new, Some(old.uid()), Some(old.gid()))?;
             }
             Ok(new.write_all(text.as_bytes())?)
         })
+    };
+    let updated = host_setup::files::read(&file).map(Option::unwrap_or_default).and_then(|old| {
+        let text = serde_saphyr::to_string(&edit(parse(&old)?)?)?;
+        // A `#` in a value is in both texts.
+        if old.matches('#').count() > text.matches('#').count() {
+            let mut numbered = (1..).map(|number| host_setup::files::suffixed(&file, &format!("{number}.bak")));
+            let copy = numbered.find(|copy| copy.symlink_metadata().is_err()).context("no name for a copy is free")?;
+            write(&copy, &old)?;
+            eprintln!("Saved {} as {}, because its comments are not kept.", path.display(), copy.display());
+        }
+        write(&file, &text)
     });
     updated.and(host_setup::files::remove(lock))
 }
@@ -190,6 +200,24 @@ mod tests {
         merge_file(&link, &added())?;
         assert_eq!(parse(&fs::read_to_string(&file)?)?["users"], json!([user, {"name": "new"}]));
         assert!(link.is_symlink());
+        Ok(())
+    }
+
+    #[test]
+    fn each_version_with_comments_is_saved() -> anyhow::Result<()> {
+        let dir = tempfile::tempdir()?;
+        let file = dir.path().join("config");
+        let texts = ["# production\nusers: []\n", "users: [{name: 'a #1'}] # staging\n", "users: [{name: 'a #1'}]\n"];
+        for text in texts {
+            fs::write(&file, text)?;
+            merge_file(&file, &added())?;
+            merge_file(&file, &added())?;
+        }
+        for (name, text) in ["config.1.bak", "config.2.bak"].into_iter().zip(texts) {
+            let copy = dir.path().join(name);
+            assert_eq!((&*fs::read_to_string(&copy)?, copy.metadata()?.mode() & 0o777), (text, 0o600));
+        }
+        assert_eq!(fs::read_dir(&dir)?.count(), 3);
         Ok(())
     }
 
