@@ -17,12 +17,15 @@ use prometheus_client::metrics::{MetricType, TypedMetric};
 
 use crate::informers::{Feed, Object};
 
-/// Tenants choose the values of some labels. Samples beyond these bounds are dropped.
-const MAX_SERIES: usize = 1000;
+/// Tenants choose the values of at most one label per metric. Values beyond these bounds become [`OVERFLOW`], so that
+/// totals, and sums by the other labels, stay right.
+const MAX_LABEL_VALUES: usize = 1000;
 const MAX_LABEL_BYTES: usize = 256;
+const OVERFLOW: &str = "_overflow";
 
 type Labels = Vec<(&'static str, String)>;
-type Series = Mutex<HashSet<Labels>>;
+/// The values that each label of a metric has had.
+type LabelValues = Mutex<HashMap<&'static str, HashSet<String>>>;
 
 #[derive(Clone)]
 struct Bounds(Buckets);
@@ -63,7 +66,7 @@ enum Kept {
 
 #[derive(Clone)]
 pub struct Samples {
-    families: Arc<HashMap<&'static str, (Kept, Series)>>,
+    families: Arc<HashMap<&'static str, (Kept, LabelValues)>>,
     is_muted: Arc<AtomicBool>,
 }
 
@@ -136,15 +139,14 @@ impl Samples {
         if self.is_muted.load(Ordering::Relaxed) {
             return;
         }
-        let labels = Labels::from_iter(sample.labels.iter().map(|(name, value)| (*name, value.clone())));
-        let (kept, series) = &self.families[sample.metric.name];
-        let mut series = series.lock();
-        if !series.contains(&labels) {
-            if series.len() >= MAX_SERIES || labels.iter().any(|(_, value)| value.len() > MAX_LABEL_BYTES) {
-                return;
-            }
-            series.insert(labels.clone());
-        }
+        let (kept, values) = &self.families[sample.metric.name];
+        let mut values = values.lock();
+        let labels = Labels::from_iter(sample.labels.iter().map(|(name, value)| {
+            let known = values.entry(name).or_default();
+            let has_room = known.len() < MAX_LABEL_VALUES && value.len() <= MAX_LABEL_BYTES;
+            let is_kept = known.contains(value) || has_room && known.insert(value.clone());
+            (*name, if is_kept { value } else { OVERFLOW }.to_owned())
+        }));
         match kept {
             Kept::Counter(family) => drop(family.get_or_create(&labels).inc_by(sample.value)),
             Kept::Sum(family) => drop(family.get_or_create(&labels).0.inc_by(sample.value)),
@@ -184,13 +186,14 @@ mod tests {
     }
 
     #[test]
-    fn labels_that_tenants_choose_are_bounded() {
+    fn labels_that_tenants_choose_are_bounded_without_losing_samples() {
         let registry = daemon::metrics::Metrics::default();
         let samples = Samples::register(&registry);
-        for name in ["long".repeat(100)].into_iter().chain((0..2 * MAX_SERIES).map(|n| n.to_string())) {
-            samples.take(&SLICE_CHANGES.of(1).with("chosen", &name));
+        for name in ["long".repeat(100)].into_iter().chain((0..2 * MAX_LABEL_VALUES).map(|n| n.to_string())) {
+            samples.take(&SLICE_CHANGES.of(1).with("chosen", &name).with("operation", "create"));
         }
         let text = registry.encode();
-        assert!(text.matches("chosen=").count() == MAX_SERIES && !text.contains("longlong"));
+        assert!(text.matches("chosen=").count() == MAX_LABEL_VALUES + 1 && !text.contains("longlong"));
+        assert!(text.contains(r#"{chosen="_overflow",operation="create"} 1001"#), "{text}");
     }
 }
