@@ -47,12 +47,13 @@ kubectl create -f - <<END
 {apiVersion: storage.k8s.io/v1, kind: StorageClass, provisioner: coxswain.io/local, parameters: {path: /small},
  metadata: {name: small}, volumeBindingMode: WaitForFirstConsumer}
 END
-for name in db logs; do
+declare -A requests=([db]=1Mi [logs]=1Mi [big]=100Gi)
+for name in db logs big; do
     kubectl create -f - <<<"{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: $name},
-        spec: {storageClassName: small, accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Mi}}}}"
+        spec: {storageClassName: small, accessModes: [ReadWriteOnce], resources: {requests: {storage: ${requests[$name]}}}}}"
     pod "$name" node-1 "persistentVolumeClaim: {claimName: $name}"
 done
-kubectl wait pod/db pod/logs --for=condition=Ready --timeout=90s
+kubectl wait pod/db pod/logs pod/big --for=condition=Ready --timeout=90s
 data="$work/volumes/$(field pvc/logs .spec.volumeName)"
 [[ -d $data ]]
 
@@ -66,4 +67,14 @@ eventually prints "raise the PVC's request" kubectl events --for pod/again
 (($(stat -c %s "$data/log") > 250 << 20))
 rm "$data/log"
 kubectl wait pod/again --for=condition=Ready --timeout=90s
-[[ $(field pod/db .status.phase) == Running ]]
+[[ $(field pod/db .status.phase) == Running && $(field pod/big .status.phase) == Running ]]
+
+# A request that is larger than the disk does not let a volume fill it.
+data="$work/volumes/$(field pvc/big .spec.volumeName)"
+refuses '' write big blob count=320
+eventually prints 'PVC default/big uses' field pod/big .status.message
+eventually write db last count=1
+pod successor node-1 'persistentVolumeClaim: {claimName: big}'
+eventually prints 'kept growing' kubectl events --for pod/successor
+(($(stat -c %s "$data/blob") > 250 << 20))
+[[ $(field pod/db .status.phase) == Running && $(field pod/again .status.phase) == Running ]]

@@ -1,4 +1,4 @@
-//! Protects a disk from directory volumes that outgrow their requests, which nothing enforces.
+//! Protects a disk from directory volumes, whose requests are not enforced and may be larger than the disk.
 //!
 //! Stopping a pod frees nothing in its volume, so it helps only if the volume is still growing. The kubelet stops it
 //! slightly above the eviction threshold, so that other pods are not evicted for it. A fast writer can fill the disk
@@ -54,8 +54,21 @@ pub struct Measurement {
     pub used: Amounts,
     /// Its usage before its file system ran low on space, or when another volume was last stopped.
     pub baseline: Amounts,
+    /// The most that its file system has had available since the baseline.
+    pub baseline_free: Amounts,
     /// The most that its file system has had available since the measurement.
     pub peak_free: Amounts,
+}
+
+impl Measurement {
+    /// Counts only the growth that follows this measurement.
+    pub fn reset_baseline(&mut self) {
+        (self.baseline, self.baseline_free) = (self.used, self.peak_free);
+    }
+
+    fn growth(&self, kind: usize) -> u64 {
+        self.used[kind].saturating_sub(self.baseline[kind])
+    }
 }
 
 impl Filesystem {
@@ -101,6 +114,12 @@ impl Filesystem {
             .is_some_and(|kind| before[kind].saturating_sub(self.free()[kind]) > self.0[kind].step() / 4)
     }
 
+    /// Whether it has come halfway to being short since it had `before`. Measuring then keeps baselines recent.
+    pub fn is_nearing_shortage(&self, before: Amounts) -> bool {
+        let spare = |gauge: Gauge| gauge.level.available.saturating_sub(gauge.short_below()).max(gauge.step());
+        !self.is_short() && [BYTES, INODES].into_iter().any(|kind| self.lost(kind, before) > spare(self.0[kind]))
+    }
+
     /// A request covers the same share of the inodes as of the bytes.
     fn excess(&self, kind: usize, requested: u64, used: Amounts) -> u64 {
         let [all, all_bytes] = [kind, BYTES].map(|kind| u128::from(self.0[kind].level.capacity));
@@ -109,13 +128,45 @@ impl Filesystem {
     }
 
     /// Returns how far a volume is over its request, if the file system is short and stopping the volume would help.
-    pub fn overrun(&self, volume: &Measurement) -> Option<u64> {
+    /// One within its request is left alone while it holds less than the file system has available.
+    fn overrun(&self, volume: &Measurement) -> Option<u64> {
         let kind = self.lacks(Gauge::short_below)?;
-        let has_grown = volume.used[kind].saturating_sub(volume.baseline[kind]) >= self.0[kind].step();
-        Some(self.excess(kind, volume.requested, volume.used)).filter(|excess| *excess > 0 && has_grown)
+        let excess = self.excess(kind, volume.requested, volume.used);
+        let is_large = excess > 0 || volume.used[kind] >= self.free()[kind];
+        (is_large && volume.growth(kind) >= self.0[kind].step()).then_some(excess)
     }
 
-    /// Whether the volume would have to be stopped if it had taken all that the file system has lost.
+    /// Whether the `stoppable` volumes took at least half of what the file system has lost since a volume's baseline.
+    fn is_drained_by(&self, kind: usize, stoppable: &[Measurement], since: &Measurement) -> bool {
+        stoppable.iter().map(|volume| volume.growth(kind)).sum::<u64>() >= self.lost(kind, since.baseline_free) / 2
+    }
+
+    /// Returns the index of the volume to stop: the growing one that is furthest over its request, unless the one that
+    /// grows fastest is within its request and volumes cause the shortage.
+    pub fn choose(&self, stoppable: &[Measurement]) -> Option<usize> {
+        let kind = self.lacks(Gauge::short_below)?;
+        let volumes = stoppable.iter().enumerate();
+        let (fastest, volume) = volumes.clone().max_by_key(|(_, volume)| volume.growth(kind))?;
+        if self.overrun(volume) == Some(0) && self.is_drained_by(kind, stoppable, volume) {
+            return Some(fastest);
+        }
+        let over = volumes.filter_map(|(index, volume)| Some((self.overrun(volume)?, index)));
+        over.filter(|(excess, _)| *excess > 0).max().map(|(_, index)| index)
+    }
+
+    /// Forgets the growth of a volume within its request if the space mostly went elsewhere, so that this loss does not
+    /// excuse its later growth.
+    pub fn discount(&self, volume: &mut Measurement, stoppable: &[Measurement]) {
+        if let Some(kind) = self.lacks(Gauge::short_below)
+            && self.excess(kind, volume.requested, volume.used) == 0
+            && self.lost(kind, volume.baseline_free) >= self.0[kind].step()
+            && !self.is_drained_by(kind, stoppable, volume)
+        {
+            volume.reset_baseline();
+        }
+    }
+
+    /// Whether the volume could have to be stopped if it had taken all that the file system has lost.
     pub fn suspects(&self, volume: &Measurement) -> bool {
         let used = [BYTES, INODES].map(|kind| volume.used[kind] + self.lost(kind, volume.peak_free));
         self.is_draining(volume.peak_free) && self.overrun(&Measurement { used, ..*volume }).is_some()
@@ -125,8 +176,8 @@ impl Filesystem {
         before[kind].saturating_sub(self.free()[kind])
     }
 
-    /// Records a measurement that has just ended. A volume without a `last` one may have taken whatever the file
-    /// system has lost since it had `free_before`.
+    /// Records a measurement that has just ended. A volume that is over its request and has no `last` one may have
+    /// taken whatever the file system has lost since it had `free_before`.
     pub fn measured(
         &self,
         requested: u64,
@@ -134,12 +185,14 @@ impl Filesystem {
         last: Option<&Measurement>,
         free_before: Amounts,
     ) -> Measurement {
-        let baseline = match last {
-            _ if !self.is_short() => used,
-            Some(last) => last.baseline,
-            None => [BYTES, INODES].map(|kind| used[kind].saturating_sub(self.lost(kind, free_before))),
+        let (baseline, baseline_free) = match (self.lacks(Gauge::short_below), last) {
+            (Some(_), Some(last)) => (last.baseline, higher(last.baseline_free, last.peak_free)),
+            (Some(kind), None) if self.excess(kind, requested, used) > 0 => {
+                ([BYTES, INODES].map(|kind| used[kind].saturating_sub(self.lost(kind, free_before))), free_before)
+            }
+            _ => (used, self.free()),
         };
-        Measurement { requested, used, baseline, peak_free: self.free() }
+        Measurement { requested, used, baseline, baseline_free, peak_free: self.free() }
     }
 
     /// Returns the size that the reserve should have. Half is kept at each release, in case there is another writer.
@@ -157,22 +210,36 @@ impl Filesystem {
         (held + spare).min(gauge.margin).max(held)
     }
 
-    /// Returns why a stopped volume may not be mounted yet.
-    pub fn refusal(&self, requested: u64, used: Amounts) -> Option<String> {
-        let kind = self.lacks(Gauge::recovered_at).filter(|kind| self.excess(*kind, requested, used) > 0)?;
+    /// Returns why a volume may not be mounted yet. `stopped_at` is the request that it had when it was stopped.
+    pub fn refusal(&self, requested: u64, used: Amounts, stopped_at: Option<u64>) -> Option<String> {
+        let kind = self.lacks(Gauge::recovered_at)?;
+        let advice = if self.excess(kind, requested, used) > 0 {
+            "raise the PVC's request, move the volume,"
+        } else if stopped_at >= Some(requested) && used[kind] >= self.free()[kind] {
+            "move the volume,"
+        } else {
+            return None;
+        };
         Some(format!(
-            "the volume {}, and its disk is nearly full: raise the PVC's request, move the volume, or make {} \
-             available on that disk",
-            describe(kind, requested, used),
+            "the volume {}, and its disk is nearly full: {advice} or make {} available on that disk",
+            self.describe(kind, requested, used),
             amount(kind, self.0[kind].recovered_at())
         ))
+    }
+
+    fn describe(&self, kind: usize, requested: u64, used: Amounts) -> String {
+        let shown = amount(kind, used[kind]);
+        match self.excess(kind, requested, used) {
+            0 => format!("uses {shown} and kept growing"),
+            _ => format!("uses {shown}, too much for its request of {}", bytes(requested)),
+        }
     }
 
     /// Returns the reason for evicting the pods that write to a PVC.
     pub fn reason(&self, claim: &str, volume: &Measurement) -> Reason {
         let kind = self.lacks(Gauge::short_below).unwrap_or(BYTES);
         let (resource, available) = (["storage", "inodes"][kind], amount(kind, self.free()[kind]));
-        let usage = describe(kind, volume.requested, volume.used);
+        let usage = self.describe(kind, volume.requested, volume.used);
         Reason::new(
             EVICTED,
             format!("{LOW}: {resource}. Available: {available}. PVC {claim} {usage}. Its data is kept. "),
@@ -189,8 +256,8 @@ fn amount(kind: usize, amount: u64) -> String {
     }
 }
 
-fn describe(kind: usize, requested: u64, used: Amounts) -> String {
-    format!("uses {}, too much for its request of {}", amount(kind, used[kind]), bytes(requested))
+pub fn higher(one: Amounts, other: Amounts) -> Amounts {
+    [one[BYTES].max(other[BYTES]), one[INODES].max(other[INODES])]
 }
 
 /// Whether the pod can write to its volume of this name, and may be evicted for that.
@@ -222,15 +289,22 @@ mod tests {
     }
 
     fn volume(baseline_mi: u64, used_mi: u64) -> Measurement {
-        Measurement { requested: 100 * MI, used: [used_mi * MI, 1], baseline: [baseline_mi * MI, 1], peak_free: [0; 2] }
+        let (used, baseline) = ([used_mi * MI, 1], [baseline_mi * MI, 1]);
+        Measurement { requested: 100 * MI, used, baseline, ..Measurement::default() }
+    }
+
+    /// Requests more than the disk has. At its baseline, the disk had 400Mi available.
+    fn oversized(baseline_mi: u64, used_mi: u64) -> Measurement {
+        Measurement { requested: 100 << 30, baseline_free: [400 * MI, 90_000], ..volume(baseline_mi, used_mi) }
     }
 
     #[test]
-    fn only_a_growing_volume_over_its_request_on_a_short_disk_is_stopped() {
+    fn only_a_growing_volume_on_a_short_disk_is_stopped() {
         for (free, baseline, used, expected) in [
             (290, 0, 900, None),
             (289, 0, 900, Some(800)),
-            (0, 0, 100, None),
+            (101, 0, 100, None),
+            (100, 0, 100, Some(0)),
             (0, 900, 912, None),
             (0, 900, 913, Some(813)),
         ] {
@@ -243,9 +317,50 @@ mod tests {
     }
 
     #[test]
+    fn a_volume_within_its_request_is_stopped_only_if_that_helps() {
+        for (why, free, volumes, expected) in [
+            ("the disk is not short", 290, vec![oversized(500, 610)], None),
+            ("it took the space", 280, vec![oversized(700, 700), oversized(500, 620)], Some(1)),
+            ("something else took most", 280, vec![oversized(500, 550)], None),
+            (
+                "volumes took it together",
+                280,
+                vec![oversized(300, 340), oversized(300, 345), oversized(0, 35)],
+                Some(1),
+            ),
+            ("the disk has room for it to double", 280, vec![oversized(500, 520), oversized(0, 100)], None),
+            ("the one over its request grows less", 280, vec![volume(200, 220), oversized(500, 600)], Some(1)),
+            ("the one over its request grows more", 280, vec![volume(200, 270), oversized(500, 550)], Some(0)),
+            ("it is furthest over", 280, vec![volume(200, 300), volume(400, 420), oversized(500, 500)], Some(1)),
+        ] {
+            assert_eq!(disk(free, 90_000).choose(&volumes), expected, "{why}");
+        }
+        let files = Measurement { used: [MI, 87_000], ..oversized(1, 1) };
+        assert_eq!(disk(900, 3_000).choose(&[files]), Some(0));
+    }
+
+    #[test]
+    fn space_that_went_elsewhere_does_not_excuse_later_growth() {
+        let mut last = disk(1000, 90_000).measured(100 << 30, [300 * MI, 1], None, [0; 2]);
+        for (free, used, expected) in [(200, 320, None), (195, 325, None), (190, 330, None), (185, 335, Some(0))] {
+            let disk = disk(free, 90_000);
+            last = disk.measured(last.requested, [used * MI, 1], Some(&last), [0; 2]);
+            let stoppable = [last];
+            assert_eq!(disk.choose(&stoppable), expected, "{free}");
+            disk.discount(&mut last, &stoppable);
+        }
+    }
+
+    #[test]
+    fn baselines_are_renewed_on_the_way_to_a_shortage() {
+        let is_due = |(before, free): (u64, u64)| disk(free, 90_000).is_nearing_shortage([before * MI, 90_000]);
+        assert_eq!([(890, 590), (890, 589), (300, 291), (890, 289)].map(is_due), [false, true, false, false]);
+    }
+
+    #[test]
     fn a_request_also_covers_a_share_of_the_inodes() {
         let files = |count| Measurement { used: [MI, count], ..volume(1, 1) };
-        assert_eq!([6_250, 90_000].map(|count| disk(900, 10).overrun(&files(count))), [None, Some(83_750)]);
+        assert_eq!([6_250, 90_000].map(|count| disk(900, 10).overrun(&files(count))), [Some(0), Some(83_750)]);
         assert_eq!(disk(0, 10).overrun(&files(90_000)), None, "it is not what the disk lacks most");
     }
 
@@ -257,6 +372,8 @@ mod tests {
         assert_eq!([300, 0].map(|free| baseline(free, Some(&volume(5, 6)), 1000)), [900, 5]);
         assert_eq!(baseline(0, None, 1000), 0, "it filled the disk before its first measurement");
         assert_eq!(baseline(0, None, 0), 900, "the disk was full when it was mounted");
+        let within = disk(0, 90_000).measured(900 * MI, [900 * MI, 1], None, [1000 * MI, 90_000]);
+        assert_eq!(within.baseline, within.used, "one within its request must be seen to grow");
     }
 
     #[test]
@@ -288,9 +405,13 @@ mod tests {
 
     #[test]
     fn a_stopped_volume_waits_for_more_space_than_the_reserve_frees() {
-        let refusal = |free, requested: u64| disk(free, 90_000).refusal(requested * MI, [900 * MI, 1]);
+        let refusal = |free, requested: u64| disk(free, 90_000).refusal(requested * MI, [900 * MI, 1], Some(16 * MI));
         assert!(refusal(489, 16).is_some_and(|why| why.contains("uses 900Mi") && why.contains("make 490Mi available")));
         assert_eq!([refusal(490, 16), refusal(0, 900)], [None, None]);
+        let within = |free, used: u64, stopped_at| disk(free, 90_000).refusal(100 << 30, [used * MI, 1], stopped_at);
+        let stopped = Some(100 << 30);
+        assert!(within(489, 900, stopped).is_some_and(|why| why.contains("kept growing") && !why.contains("raise")));
+        assert_eq!([within(490, 900, stopped), within(400, 300, stopped), within(0, 900, None)], [None, None, None]);
     }
 
     #[test]

@@ -21,7 +21,7 @@ use crate::disk::{self, Disk};
 use crate::usage_cache;
 use crate::volume::Result;
 
-/// Folder in the kubelet's root directory with an empty file per stopped volume, named after the PV.
+/// Folder in the kubelet's root directory with a file per stopped volume, named after the PV. It holds the request.
 const STOPPED: &str = "stopped-volumes";
 /// Folder with one file per node, because the nodes of a local cluster share their volumes' directory.
 const RESERVES: &str = "volume-reserve";
@@ -49,13 +49,13 @@ pub async fn walk(dir: &Path) -> Option<Amounts> {
 }
 
 /// Records that a volume's pods were stopped, and forgets the volumes for which `exists` is false.
-pub fn mark_stopped(root: &Path, name: &str, exists: impl Fn(&str) -> bool) -> io::Result<()> {
+pub fn mark_stopped(root: &Path, name: &str, requested: u64, exists: impl Fn(&str) -> bool) -> io::Result<()> {
     let folder = root.join(STOPPED);
     fs::create_dir_all(&folder)?;
     for marker in folder.read_dir()?.flatten().filter(|marker| !exists(&marker.file_name().to_string_lossy())) {
         fs::remove_file(marker.path())?;
     }
-    File::create(folder.join(name)).map(drop)
+    fs::write(folder.join(name), requested.to_string())
 }
 
 /// Fails if the pod would go on filling the disk for which the volume's earlier pods were stopped.
@@ -74,10 +74,11 @@ pub async fn check_mount(
     }
     let Some((_, disk)) = filesystem(settings, locks, dir).await else { return Ok(()) };
     let marker = settings.root_dir.join(STOPPED).join(dir.file_name().unwrap_or_default());
-    // A full disk may have had no room for the marker yet.
+    // A full disk may have had no room for the marker yet, or for its content.
+    let stopped_at = fs::read_to_string(&marker).ok().map(|text| text.parse().unwrap_or(u64::MAX));
     if !disk.has_recovered()
-        && (marker.exists() || disk.is_nearly_full())
-        && let Some(why) = interruptible(walk(dir)).await?.and_then(|used| disk.refusal(requested, used))
+        && (stopped_at.is_some() || disk.is_nearly_full())
+        && let Some(why) = interruptible(walk(dir)).await?.and_then(|used| disk.refusal(requested, used, stopped_at))
     {
         return Err(why);
     }
@@ -129,6 +130,18 @@ impl Reserve {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn eviction_thresholds_apply_only_to_volumes_on_the_kubelets_disk() {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let flags = ["kubelet", "--fail-swap-on=false", "--eviction-hard=nodefs.available<1Ei"];
+        let mut settings = Settings::load(&clap::Parser::parse_from(flags)).expect("valid flags");
+        for (root, is_short) in [(dir.path(), true), ("/proc".as_ref(), false)] {
+            settings.root_dir = root.to_owned();
+            let (_, disk) = filesystem(&settings, &KeyedMutex::default(), dir.path()).await.expect("a disk");
+            assert_eq!(disk.is_short(), is_short, "{}", root.display());
+        }
+    }
 
     #[test]
     fn a_reserve_grows_and_shrinks_and_leaves_nothing_behind() {

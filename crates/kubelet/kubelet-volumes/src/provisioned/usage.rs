@@ -1,9 +1,8 @@
-//! Reports directory volumes that outgrow their request, and stops their pods if the disk runs short.
+//! Reports directory volumes that outgrow their request, and stops the pods of one that fills its disk.
 //!
 //! Measuring means walking a directory. That is done rarely, unless its file system has lost enough free space for the
-//! volume to have crossed its request. [`podsync::volume_pressure`] decides what to stop.
+//! volume to have crossed its request, or is running short. [`podsync::volume_pressure`] decides what to stop.
 
-use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -17,7 +16,7 @@ use kubelet_common::keyed_mutex::KeyedMutex;
 use kubelet_common::metrics;
 use kubelet_config::settings::Settings;
 use local_volumes::{Record, format_bytes};
-use podsync::volume_pressure::{Amounts, Filesystem, Measurement, is_stoppable_writer};
+use podsync::volume_pressure::{Amounts, Filesystem, Measurement, higher, is_stoppable_writer};
 use podsync::{Reason, pod as spec};
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
@@ -64,11 +63,12 @@ struct Usage {
 }
 
 impl Usage {
-    fn is_due(&self, free: u64, now: Instant) -> bool {
+    fn is_due(&self, free: u64, is_nearing_shortage: bool, now: Instant) -> bool {
         let Measurement { requested, used: [used, _], peak_free: [peak_free, _], .. } = self.last;
         let (age, is_above) = (now - self.at, used > requested);
         let may_have_crossed = peak_free.saturating_sub(free) > requested.saturating_sub(used);
-        age >= self.took * DUTY && if is_above { age >= PERIOD_ABOVE } else { age >= PERIOD || may_have_crossed }
+        let is_old = if is_above { age >= PERIOD_ABOVE } else { age >= PERIOD || may_have_crossed };
+        age >= self.took * DUTY && (is_old || is_nearing_shortage)
     }
 }
 
@@ -173,7 +173,8 @@ impl<'a> Monitor<'a> {
         for record in records {
             if let Some(known) = self.known.get_mut(record.name()) {
                 known.last.peak_free = higher(known.last.peak_free, state.free());
-                if !known.is_due(state.free()[0], Instant::now()) && !state.suspects(&known.last) {
+                let is_nearing_shortage = state.is_nearing_shortage(known.last.peak_free);
+                if !known.is_due(state.free()[0], is_nearing_shortage, Instant::now()) && !state.suspects(&known.last) {
                     continue;
                 }
             }
@@ -195,10 +196,13 @@ impl<'a> Monitor<'a> {
             tracing::warn!(bytes = released, "disk with volumes is nearly full; released part of its reserve");
             // A writer can take it all before the disk is read again.
             let free = [now.free()[0] + released, now.free()[1]];
-            for (_, known) in self.known.iter_mut().filter(|(name, _)| records.iter().any(|it| it.name() == *name)) {
-                known.last.peak_free = higher(known.last.peak_free, free);
-            }
+            self.measurements(records).for_each(|last| last.peak_free = higher(last.peak_free, free));
         }
+    }
+
+    fn measurements(&mut self, records: &[Record]) -> impl Iterator<Item = &mut Measurement> {
+        let known = self.known.iter_mut().filter(|(name, _)| records.iter().any(|it| it.name() == *name));
+        known.map(|(_, known)| &mut known.last)
     }
 
     /// Returns the bytes that were released.
@@ -215,36 +219,37 @@ impl<'a> Monitor<'a> {
         resized.unwrap_or(0)
     }
 
-    /// Evicts the writers of the growing volume that is furthest over its request. Returns that volume.
+    /// Evicts the writers of the volume that [`Filesystem::choose`] selects. Returns that volume.
     async fn stop_one<'r>(
         &mut self,
         state: &Filesystem,
         records: &'r [Record],
         evictor: &impl Evictor,
     ) -> Option<&'r Record> {
-        let mut growing = Vec::from_iter(records.iter().filter_map(|record| {
-            let last = self.known.get(record.name())?.last;
-            Some((state.overrun(&last)?, record, last))
-        }));
-        growing.sort_by_key(|(excess, ..)| Reverse(*excess));
-        let (record, last, writers) = growing.into_iter().find_map(|(_, record, last)| {
+        let mut changed = Vec::from_iter(records.iter().filter_map(|record| {
+            let last = Some(self.known.get(record.name())?.last).filter(|last| last.used != last.baseline)?;
             let writers = Vec::from_iter(evictor.pods().into_iter().filter(|pod| self.writes(pod, &record.path)));
             (!writers.is_empty()).then_some((record, last, writers))
-        })?;
+        }));
+        let stoppable = Vec::from_iter(changed.iter().map(|(_, last, _)| *last));
+        let Some(chosen) = state.choose(&stoppable) else {
+            self.measurements(records).for_each(|last| state.discount(last, &stoppable));
+            return None;
+        };
+        let (record, last, writers) = changed.swap_remove(chosen);
         // This can fail on a full disk, so the caller repeats it after releasing the reserve.
         let _ = self.mark_stopped(record);
         tracing::warn!(pv = record.name(), pvc = record.claim, "volume is filling its disk; evicting its pods");
         evictor.evict(&writers, &state.reason(&record.claim, &last)).await;
         // The others are stopped only if they go on growing.
-        for (_, known) in self.known.iter_mut().filter(|(name, _)| records.iter().any(|it| it.name() == *name)) {
-            known.last.baseline = known.last.used;
-        }
+        self.measurements(records).for_each(Measurement::reset_baseline);
         Some(record)
     }
 
     fn mark_stopped(&self, record: &Record) -> std::io::Result<()> {
         let root = &self.settings.root_dir;
-        disk_guard::mark_stopped(root, record.name(), |name| Records(root.clone()).knows(name.as_ref()))
+        let requested = self.known.get(record.name()).map_or(0, |known| known.last.requested);
+        disk_guard::mark_stopped(root, record.name(), requested, |name| Records(root.clone()).knows(name.as_ref()))
     }
 
     fn writes(&self, pod: &Pod, path: &Path) -> bool {
@@ -292,10 +297,6 @@ impl<'a> Monitor<'a> {
     }
 }
 
-fn higher(one: Amounts, other: Amounts) -> Amounts {
-    [one[0].max(other[0]), one[1].max(other[1])]
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -314,7 +315,8 @@ mod tests {
         ] {
             let last = Measurement { requested: 100, used: [used, 0], peak_free: [1000, 0], ..Measurement::default() };
             let known = Usage { claim: String::new(), last, at, took: seconds(took), warned: None };
-            assert_eq!(known.is_due(free, at + seconds(age)), expected, "{known:?} {free} {age}");
+            assert_eq!(known.is_due(free, false, at + seconds(age)), expected, "{known:?} {free} {age}");
+            assert_eq!(known.is_due(free, true, at + seconds(age)), took == 0, "{known:?} {free} {age}");
         }
     }
 }
