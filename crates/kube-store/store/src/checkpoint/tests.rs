@@ -372,9 +372,20 @@ fn releasing_memory_does_not_make_the_file_larger() {
             save(&mut checkpoint, &mut state).expect("saved");
             assert!(!releases || checkpoint.release_memory());
         }
-        checkpoint.size_on_disk()
+        std::fs::read_dir(&dir).expect("listed").flatten().map(|entry| data_bytes(&entry.path())).sum::<i64>()
     });
-    assert!(released <= kept * 11 / 10, "{released} bytes instead of {kept}");
+    assert!(kept > 0 && released <= kept * 11 / 10, "{released} bytes instead of {kept}");
+}
+
+/// Measures a file without its holes. Its block count would include the extent tree, which varies with fragmentation.
+fn data_bytes(path: &std::path::Path) -> i64 {
+    use nix::unistd::{Whence, lseek};
+    let (file, mut end, mut bytes) = (std::fs::File::open(path).expect("opens"), 0, 0);
+    while let Ok(start) = lseek(&file, end, Whence::SeekData) {
+        end = lseek(&file, start, Whence::SeekHole).expect("a file ends with a hole");
+        bytes += end - start;
+    }
+    bytes
 }
 
 /// Far more than the engine's cache holds, and half of it replaced.
