@@ -47,6 +47,7 @@ mod peer;
 mod peer_cert;
 mod publish;
 mod raft_node;
+mod revision_bump;
 mod run;
 mod server;
 mod service;

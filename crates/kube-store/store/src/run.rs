@@ -28,6 +28,7 @@ use crate::service::{self, Context};
 use crate::shared::Shared;
 use crate::{
     compactor, corrupt_check, data_dir, disk_reserve, disk_watch, http_endpoints, incarnations, leader_watch, lessor,
+    revision_bump,
 };
 
 /// The drain timeout of the peer port. At shutdown, peer requests are short unless a peer is unresponsive.
@@ -49,11 +50,10 @@ pub async fn run(config: Config, stop: CancellationToken) -> Result<()> {
         listen(clients, client_tls.as_ref(), &if named { CommonNameUse::Users } else { CommonNameUse::Nothing })?;
     let peer_port = listen(peer_port, peer_tls.as_ref(), &CommonNameUse::Peers(config.callers.clone()))?;
     let metrics_port = listen(metrics_port, client_tls.as_ref(), &CommonNameUse::Nothing)?;
-    let shared = Arc::new(Shared::new(
-        opened.member_id,
-        opened.state,
-        Authenticator::new(config.tokens.clone(), config.bcrypt_cost),
-    ));
+    let reserves = [config.wal_dir.clone(), config.data_dir.join("member/checkpoint")];
+    let shared =
+        Shared::new(opened.member_id, opened.state, Authenticator::new(config.tokens.clone(), config.bcrypt_cost));
+    let shared = Arc::new(Shared { reserves: disk_reserve::Reserves::new(&reserves), ..shared });
     let health = http_endpoints::pages(&shared, config.quota_bytes);
     let drain = CancellationToken::new();
     for Listener { listener, tls, .. } in metrics_port {
@@ -67,7 +67,6 @@ pub async fn run(config: Config, stop: CancellationToken) -> Result<()> {
     let gauges = shared.gauges.clone();
     let mut watching = JoinSet::new();
     watching.spawn(async move { match disk_watch::run(&gauges).await {} });
-    let reserves = [config.wal_dir.clone(), config.data_dir.join("member/checkpoint")];
     watching.spawn(async move { match disk_reserve::run(reserves).await {} });
     let peers = Peers::new(identity.clone(), connector, inputs.0.clone(), peer_runtime.clone(), shared.gauges.clone());
     warn_if_peer_urls_differ(&config, &shared);
@@ -166,14 +165,21 @@ async fn serve(
     failed: &CancellationToken,
 ) -> Result<()> {
     let removed = context.peers.removed.clone();
+    let start = async {
+        publish(config, context).await?;
+        if config.initial_corrupt_check {
+            corrupt_check::run(context).await?;
+        }
+        if config.bump_revision_on_start {
+            revision_bump::run(context).await?;
+        }
+        anyhow::Ok(())
+    };
     tokio::select! {
-        published = publish(config, context) => published?,
+        started = start => started?,
         () = failed.cancelled() => return Ok(()),
         () = removed.cancelled() => return Ok(()),
         () = stop.cancelled() => return Ok(()),
-    }
-    if config.initial_corrupt_check {
-        corrupt_check::run(context).await?;
     }
     let mut background = JoinSet::new();
     let (shared, node) = (context.shared.clone(), context.node.clone());

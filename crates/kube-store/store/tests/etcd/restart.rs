@@ -1,9 +1,9 @@
-//! A large store recovers all its data from the checkpoint and the WAL after `kill -9`.
+//! A store recovers all its data from the checkpoint and the WAL after `kill -9`.
 
-use etcd_client::{Client, GetOptions, Txn, TxnOp};
+use etcd_client::{Client, GetOptions, MemberAddOptions, PutOptions, Txn, TxnOp, WatchOptions};
 use tokio::task::JoinSet;
 
-use crate::harness::Server;
+use crate::harness::{Server, free_port};
 
 const KEYS: usize = 100_000;
 const VALUE_BYTES: usize = 1 << 10;
@@ -50,7 +50,11 @@ async fn a_hundred_thousand_keys_survive_a_kill_within_the_same_memory() {
     // A thousand transactions: first with some checkpoints and a rest that only the log has, then with the log alone.
     for snapshot_count in ["300", "100000"] {
         let mut server = Server::start(&["--snapshot-count", snapshot_count]);
-        let client = server.client().await;
+        let mut client = server.client().await;
+        // The log begins with membership changes.
+        let learner = Some(MemberAddOptions::new().with_is_learner());
+        let added = client.member_add([format!("http://127.0.0.1:{}", free_port())], learner).await.expect("added");
+        client.member_remove(added.member().expect("the learner").id()).await.expect("removed");
         let mut writers: JoinSet<()> = (0..WRITERS).map(|writer| write(client.clone(), writer)).collect();
         while let Some(written) = writers.join_next().await {
             written.expect("not cancelled");
@@ -62,4 +66,31 @@ async fn a_hundred_thousand_keys_survive_a_kill_within_the_same_memory() {
         let restarted = peak_kib(&server);
         assert!(restarted * 10 < running * 14, "{running} KiB before the kill, {restarted} KiB after it");
     }
+}
+
+#[tokio::test]
+async fn a_revision_bump_loses_only_history_and_survives_a_kill() {
+    let mut server = Server::start(&[]);
+    let mut client = server.client().await;
+    let lease = client.lease_grant(600, None).await.expect("granted").id();
+    client.put("kept", "old", None).await.expect("written");
+    client.put("kept", "new", Some(PutOptions::new().with_lease(lease))).await.expect("written");
+    let mut revisions = Vec::new();
+    for flag in ["--bump-revision-on-start", "--bump-revision-on-start=false"] {
+        server.kill();
+        server.add_flags(&[flag]);
+        server.restart();
+        let mut client = server.client().await;
+        let found = client.get("kept", None).await.expect("readable");
+        let (kv, revision) = (&found.kvs()[0], found.header().expect("a header").revision());
+        assert_eq!((kv.value(), kv.mod_revision(), kv.lease()), (&b"new"[..], 3, lease));
+        client.put("kept/later", "", None).await.expect("written");
+        let from = WatchOptions::new().with_start_revision(1_000);
+        let mut watch = client.watch("kept", Some(from)).await.expect("opened");
+        assert!(watch.message().await.expect("open").expect("a response").created());
+        revisions.push((revision, watch.message().await.expect("open").expect("a response").compact_revision()));
+    }
+    let (bumped, _) = revisions[0];
+    assert!(bumped > 1 << 32);
+    assert_eq!(revisions, [(bumped, bumped), (bumped + 1, bumped)]);
 }
