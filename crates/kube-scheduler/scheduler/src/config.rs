@@ -46,11 +46,11 @@ pub struct File {
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 pub struct LeaderElection {
     pub leader_elect: bool,
-    #[serde(deserialize_with = "gosyntax::duration::deserialize")]
+    #[serde(deserialize_with = "crate::go_duration::duration")]
     pub lease_duration: Duration,
-    #[serde(deserialize_with = "gosyntax::duration::deserialize")]
+    #[serde(deserialize_with = "crate::go_duration::duration")]
     pub renew_deadline: Duration,
-    #[serde(deserialize_with = "gosyntax::duration::deserialize")]
+    #[serde(deserialize_with = "crate::go_duration::duration")]
     pub retry_period: Duration,
     pub resource_lock: String,
     pub resource_name: String,

@@ -15,6 +15,7 @@ pub mod explain;
 pub mod extender;
 mod fencing;
 pub mod flags;
+mod go_duration;
 pub mod informers;
 pub mod metrics;
 mod metrics_collector;
