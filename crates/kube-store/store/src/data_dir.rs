@@ -90,7 +90,9 @@ pub async fn open<F: Future<Output = Result<Option<MembersResponse>>>>(
     founding.end()?;
     // If a bootstrap member's log was never truncated, it holds everything, even without a checkpoint.
     let applied = saved.as_ref().map_or(BOOTSTRAP_ENTRY, |state| state.applied);
-    let mut apply = |entry: &raftlog::Entry| saved.as_mut().is_some_and(|state| raft_node::replay(state, entry));
+    let mut apply = |entry: &raftlog::Entry, metadata: &Bytes| {
+        saved.as_mut().is_some_and(|state| raft_node::replay(state, entry, metadata))
+    };
     let (mut wal, mut recovered) = Wal::open_applying(&wal_dir, applied.index, Options::default(), &mut apply)?;
     if wal.last_index() < applied.index {
         // This is valid only after a crash between installing a snapshot's checkpoint and resetting the log.

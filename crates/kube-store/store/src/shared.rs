@@ -8,6 +8,7 @@ use raft::{Raft, Storage};
 use tokio::sync::watch;
 
 use crate::authenticator::Authenticator;
+use crate::disk_reserve::Reserves;
 use crate::error::Refusal;
 use crate::hub::Hub;
 use crate::lessor::{Lessor, Renewal};
@@ -24,6 +25,7 @@ pub struct Shared {
     pub authenticator: Authenticator,
     pub status: Status,
     pub gauges: Arc<Gauges>,
+    pub reserves: Reserves,
     /// Whether there has been no leader for so long that streams which require one must fail.
     pub leaderless: watch::Sender<bool>,
 }
@@ -39,9 +41,17 @@ impl Shared {
             lessor: Lessor::default(),
             status: Status::default(),
             gauges: Arc::default(),
+            reserves: Reserves::default(),
             leaderless: watch::Sender::default(),
             state: RwLock::new(state),
         }
+    }
+
+    /// Whether a write of this size must be refused for lack of disk space. Only a sole member refuses. One of several
+    /// must store what the others commit, so it exits and leaves the clients to them.
+    pub fn is_disk_full(&self, bytes: usize) -> bool {
+        let is_sole_member = self.state.read().members.len() == 1;
+        is_sole_member && self.reserves.are_used_up(bytes)
     }
 
     /// Returns the header of a response at `revision`.

@@ -59,9 +59,12 @@ impl Quota {
 }
 
 impl Context {
-    /// Reserves space for a write, or fails if the quota is exhausted. The first request that exceeds it raises the
-    /// NOSPACE alarm.
+    /// Reserves space for a write, or fails if the disk is full or the quota is exhausted. The first request that
+    /// exceeds the quota raises the NOSPACE alarm.
     pub(super) async fn check_space(&self, bytes: usize) -> Result<Reservation, Refusal> {
+        if self.shared.is_disk_full(bytes) {
+            return Err(Refusal::DiskFull);
+        }
         match self.try_reserve(bytes)? {
             Admission::Fits(taken) => Ok(taken),
             Admission::Never => Err(self.raise().await?),
