@@ -2,23 +2,30 @@
 //!
 //! `kube-certs` writes [`SUPERSEDED`], and no other unit starts while that file exists.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::ops::Range;
 use std::path::Path;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use anyhow::{bail, ensure};
+use api::meta;
+use host_setup::rest::each;
 use host_setup::{files, system};
 use jiff::Timestamp;
-use store_recovery::fence::{self, Peers};
+use serde_json::Value;
+use store_recovery::fence::{self, Downtimes, OwnMember, Peers};
 use store_recovery::{quorum, rebuild};
 
 use crate::config::Host;
 use crate::daemons::{self, KEEPER};
-use crate::paths::{STORE, SUPERSEDED};
+use crate::node_addresses;
+use crate::paths::{DOWNTIMES, STORE, SUPERSEDED};
 use crate::shared::Shared;
 
 const PERIOD: Duration = Duration::from_secs(2);
+/// Listing Nodes, and saving a downtime that goes on, happen once in so many periods.
+const SLOW_PERIODS: u8 = 5;
 
 pub fn is_set() -> bool {
     Path::new(SUPERSEDED).exists()
@@ -34,38 +41,120 @@ pub fn watch(host: &Host) {
     if !host.has_store() {
         return;
     }
-    let (own, downtime) = (host.address().ip(), downtime());
+    let (own, notifier) = (host.address().ip(), Arc::new(OnceLock::new()));
+    let (mut notices, found) = (Notices::new(host), notifier.clone());
+    // Before the store starts and writes to its log again.
+    notices.record_downtime(true);
     let (host, mut peers) = (host.clone(), Peers::default());
-    let mut poll = move |downtime: Option<&Range<Timestamp>>| {
-        if let Err(error) = enforce(&host, &mut peers, downtime) {
+    let mut poll = move || {
+        if let Err(error) = enforce(&host, &mut peers, notifier.get().copied()) {
             tracing::error!(error = format!("{error:#}"), "failed to stop this superseded node, will retry");
         }
     };
-    poll(None);
+    poll();
     std::thread::spawn(move || {
         loop {
             std::thread::sleep(PERIOD);
-            poll(downtime.as_ref());
+            poll();
         }
     });
+    std::thread::spawn(move || notices.wait().map(|sender| found.set(sender)));
     std::thread::spawn(move || fence::send_notices(own, PERIOD));
 }
 
-/// Returns the time since the store last wrote to its log. At boot, that is when the host was off.
-fn downtime() -> Option<Range<Timestamp>> {
-    let log = std::fs::read_dir(Path::new(STORE).join("member/wal")).ok()?;
-    let written = log.flatten().filter_map(|file| file.metadata().ok()?.modified().ok()).max()?;
-    Some(written.try_into().ok()?..Timestamp::now())
+/// Decides whether a notice comes from a host that has replaced this cluster, or from one that holds a trial copy.
+struct Notices {
+    host: Host,
+    member: OwnMember,
+    downtimes: Downtimes,
+    is_saved: bool,
+    last_quorum: Timestamp,
 }
 
-fn enforce(host: &Host, peers: &mut Peers, downtime: Option<&Range<Timestamp>>) -> anyhow::Result<()> {
+impl Notices {
+    fn new(host: &Host) -> Self {
+        let downtimes = Downtimes::parse(&files::text(DOWNTIMES).unwrap_or_default());
+        Self {
+            host: host.clone(),
+            member: OwnMember::default(),
+            downtimes,
+            is_saved: true,
+            last_quorum: Timestamp::MIN,
+        }
+    }
+
+    /// Saves a downtime when it has ended, or if `saves_now`.
+    fn record_downtime(&mut self, saves_now: bool) {
+        let has_quorum = self.member.has_quorum(self.host.address().ip());
+        if has_quorum {
+            self.last_quorum = Timestamp::now();
+        } else if let Some(written) = last_write() {
+            self.downtimes.record(written.max(self.last_quorum)..Timestamp::now());
+            self.is_saved = false;
+        }
+        if !self.is_saved && (has_quorum || saves_now) {
+            let saved = files::ensure(DOWNTIMES.as_ref(), &self.downtimes.to_string(), files::PUBLIC);
+            let warn = |error: &anyhow::Error| {
+                tracing::warn!(error = format!("{error:#}"), "failed to save the store's downtime, will retry");
+            };
+            self.is_saved = saved.inspect_err(warn).is_ok();
+        }
+    }
+
+    /// Waits for a notice of a restore during a downtime, or of one that the workers have followed. Returns its sender.
+    fn wait(&mut self) -> Option<IpAddr> {
+        (0..SLOW_PERIODS).cycle().find_map(|round| {
+            std::thread::sleep(PERIOD);
+            self.record_downtime(round == 0);
+            let known = Shared::known().ok()?;
+            let applies = |(time, sender): &(Timestamp, IpAddr)| {
+                self.downtimes.include(*time)
+                    || (round == 0 && has_workers(&self.host, &known, *sender).unwrap_or(false))
+            };
+            self.member.notices(known.epoch.parse().ok()?).into_iter().find(applies).map(|(_, sender)| sender)
+        })
+    }
+}
+
+/// Returns when the store last wrote to its log. At boot, the host has been off since then.
+fn last_write() -> Option<Timestamp> {
+    let log = std::fs::read_dir(Path::new(STORE).join("member/wal")).ok()?;
+    log.flatten().filter_map(|file| file.metadata().ok()?.modified().ok()).max()?.try_into().ok()
+}
+
+/// Whether this cluster's workers have moved to a restored one at `sender`, as they do while this node is partitioned.
+fn has_workers(host: &Host, known: &Shared, sender: IpAddr) -> anyhow::Result<bool> {
+    let (restored, nodes) = (host.api_at((sender, host.address().port()).into())?, "/api/v1/nodes?resourceVersion=0");
+    if !Shared::fetch(&restored)?.is_restored_since(known) {
+        return Ok(false);
+    }
+    let there = restored.list(nodes)?;
+    Ok(most_workers_moved(&host.api_at(host.address())?.list(nodes)?, &there))
+}
+
+/// A copy has a later heartbeat than its origin only from a worker that has connected to it. Both times are the worker's.
+fn most_workers_moved(here: &[Value], there: &[Value]) -> bool {
+    let heartbeat = |node: &Value| {
+        let ready = each(&node["status"]["conditions"]).find(|condition| condition["type"] == "Ready")?;
+        ready["lastHeartbeatTime"].as_str()?.parse::<Timestamp>().ok()
+    };
+    let identity =
+        |node: &Value| (meta::name(node).to_owned(), node_addresses::preferred(node, node_addresses::PREFERRED_TYPES));
+    let there = BTreeMap::from_iter(there.iter().filter_map(|node| Some((identity(node), heartbeat(node)?))));
+    let workers = here.iter().filter(|node| meta::label(node, "node-role.kubernetes.io/control-plane").is_none());
+    let (moved, stayed): (Vec<_>, Vec<_>) =
+        workers.partition(|node| there.get(&identity(node)).copied() > heartbeat(node));
+    moved.len() > stayed.len()
+}
+
+fn enforce(host: &Host, peers: &mut Peers, notifier: Option<IpAddr>) -> anyhow::Result<()> {
     let mut recorded = Ok(());
     if !is_set() {
         // Not the former servers: a host that was removed must not be able to stop the cluster.
         let known = Shared::known().unwrap_or_default();
         let servers = known.servers.values().map(|server| server.ip());
-        let ask = |epoch| peers.successor(host.address().ip(), epoch, servers, downtime);
-        let Some(successor) = known.epoch.parse().ok().and_then(ask) else { return Ok(()) };
+        let ask = || peers.successor(host.address().ip(), known.epoch.parse().ok()?, servers);
+        let Some(successor) = notifier.or_else(ask) else { return Ok(()) };
         let reason = format!("the cluster was restored or recovered at {successor} without this node");
         recorded = files::write(SUPERSEDED.as_ref(), &format!("{reason}\n"), files::PUBLIC);
     }
@@ -100,15 +189,25 @@ pub fn before_restore(host: &Host, saved: &Host, old: &Shared) -> anyhow::Result
     let mut others = quorum::callers(own);
     others.extend(other_servers(host, old));
     others.remove(&own);
+    if is_copy(host, &Vec::from_iter(others))? { check_copy_address(host, saved) } else { Ok(()) }
+}
+
+/// Fails if a copy on `host` would take the virtual IP or the endpoint of the running cluster of `saved`.
+fn check_copy_address(host: &Host, saved: &Host) -> anyhow::Result<()> {
     let endpoint = &host.cluster.control_plane_endpoint;
     let shares_address = (host.virtual_ip().is_some() && host.virtual_ip() == saved.virtual_ip())
         || (!endpoint.is_empty() && *endpoint == saved.cluster.control_plane_endpoint);
     ensure!(
-        !is_copy(host, &Vec::from_iter(others))? || !shares_address,
+        !shares_address,
         "the backed-up cluster is still running, and a copy cannot share its address: add `--virtual-ip none \
          --control-plane-endpoint none`. To go back to the backup, first reset the other control-plane nodes"
     );
     Ok(())
+}
+
+/// Whether the cluster of a backup has a quorum without this host.
+pub fn is_running(host: &Host, old: &Shared) -> bool {
+    quorum::live_members(&other_servers(host, old)).is_some()
 }
 
 /// Fences the other control-plane nodes of the backup that this host has just restored, unless they have a quorum.
@@ -131,4 +230,52 @@ pub fn check(_: &Host) -> anyhow::Result<String> {
     }
     ensure!(!rebuild::is_unfinished(STORE.as_ref()), "`kubeadm recover quorum` was interrupted");
     Ok("no unfinished recovery".to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_drill_may_not_take_the_address_of_the_running_cluster() {
+        let host = |virtual_ip: Option<&str>, endpoint: &str| {
+            let mut host = crate::config::tests::host(true);
+            (host.cluster.virtual_ip, host.cluster.control_plane_endpoint) =
+                (virtual_ip.map(Into::into), endpoint.into());
+            host
+        };
+        let (live, other) = (Some("192.0.2.100"), Some("192.0.2.101"));
+        for (virtual_ip, endpoint, expected) in
+            [(live, "", false), (None, "api:6443", false), (other, "drill:6443", true), (None, "", true)]
+        {
+            let checked = check_copy_address(&host(virtual_ip, endpoint), &host(live, "api:6443"));
+            assert_eq!(checked.is_ok(), expected, "{virtual_ip:?} {endpoint}");
+        }
+        assert!(check_copy_address(&host(None, ""), &host(None, "")).is_ok());
+    }
+
+    #[test]
+    fn a_restore_replaces_a_running_cluster_only_when_most_workers_have_moved() {
+        let node = |name: &str, ip: u8, second: u8| {
+            json!({"metadata": {"name": name}, "status": {
+                "addresses": [{"type": "InternalIP", "address": format!("192.0.2.{ip}")}],
+                "conditions": [{"type": "Ready", "lastHeartbeatTime": format!("2026-01-01T00:00:{second}Z")}]}})
+        };
+        let mut control_plane = node("cp", 9, 20);
+        control_plane["metadata"]["labels"] = json!({"node-role.kubernetes.io/control-plane": ""});
+        let here = [control_plane, node("a", 1, 20), node("b", 2, 20)];
+        for (there, expected) in [
+            ([node("a", 1, 30), node("b", 2, 30)], true),
+            ([node("a", 1, 10), node("b", 2, 20)], false),
+            ([node("a", 1, 30), node("b", 2, 20)], false),
+            ([node("a", 1, 30), node("cp", 9, 30)], false),
+            // The drill's own workers have the same names.
+            ([node("a", 3, 30), node("b", 4, 30)], false),
+        ] {
+            assert_eq!(most_workers_moved(&here, &there), expected, "{there:?}");
+        }
+        assert!(!most_workers_moved(&here[..1], &[node("cp", 9, 30)]));
+    }
 }

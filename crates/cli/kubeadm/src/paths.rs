@@ -14,6 +14,8 @@ pub const STORE_MEMBERS: &str = "/etc/kubernetes/kube-store.env";
 pub const RESTORING: &str = "/etc/kubernetes/restoring";
 /// Exists on a control-plane node whose cluster was recovered without it. The units have a condition on it.
 pub const SUPERSEDED: &str = "/etc/kubernetes/superseded";
+/// When this node's store member was stopped or had no quorum.
+pub const DOWNTIMES: &str = "/etc/kubernetes/store-downtimes";
 pub const DECISIONS: &str = "/var/lib/kube-scheduler";
 pub const STORE: &str = "/var/lib/kube-store";
 pub const KUBELET: &str = "/var/lib/kubelet";

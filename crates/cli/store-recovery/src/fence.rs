@@ -5,7 +5,7 @@
 //! keys. They are outside the API server's prefix: no API request can set them, and no webhook can refuse them.
 //!
 //! The old members do not ask a host at a new address, so a restored store also writes a notice into theirs. That host
-//! may only hold a trial copy, so a member obeys a notice only if it was stopped at the time of the restore.
+//! may only hold a trial copy, so a notice alone fences only a member whose [`Downtimes`] include the restore.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -17,7 +17,7 @@ use host_setup::store_client::within;
 use host_setup::system::RUNTIME;
 use jiff::{SignedDuration, Timestamp};
 
-use crate::member;
+use crate::{member, quorum};
 
 /// An unreachable peer delays the start of a control-plane node by this much.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -27,6 +27,9 @@ const EPOCHS: &str = "/coxswain.io/superseded-epochs/";
 const NOTICES: &str = "/coxswain.io/restore-notices/";
 /// For how long after a restore its notice is sent.
 const NOTICE_PERIOD: SignedDuration = SignedDuration::from_hours(90 * 24);
+/// A shorter downtime is an election or a restart.
+const MIN_DOWNTIME: SignedDuration = SignedDuration::from_secs(5);
+const MAX_DOWNTIMES: usize = 64;
 
 /// The values of the keys below a prefix, by the time in their name.
 type Dated = BTreeMap<Timestamp, String>;
@@ -99,26 +102,18 @@ pub struct Peers(BTreeMap<IpAddr, Client>);
 
 impl Peers {
     /// Returns a member of a store that has replaced that of `epoch`, and does not have the member at `own`.
-    /// Notices count only with a `downtime`, which is when that member was last stopped.
     pub fn successor(
         &mut self,
         own: IpAddr,
         epoch: Timestamp,
         peers: impl IntoIterator<Item = IpAddr>,
-        downtime: Option<&Range<Timestamp>>,
     ) -> Option<IpAddr> {
         let mut open = std::mem::take(&mut self.0);
-        let peers = peers.into_iter().filter(|ip| *ip != own).chain(downtime.map(|_| own));
+        let peers = peers.into_iter().filter(|ip| *ip != own);
         let answers = member::in_parallel(peers.map(|ip| (ip, open.remove(&ip))), |(ip, client)| {
             let mut client = client.or_else(|| member::connect(ip).ok())?;
-            let successor = match downtime {
-                Some(downtime) if ip == own => notifier(&read(&mut client, NOTICES)?, epoch, downtime),
-                _ => {
-                    let members = supersedes(&read(&mut client, EPOCHS)?, epoch).then(|| members(&mut client));
-                    excludes(members.flatten().as_deref(), own).then_some(ip)
-                }
-            };
-            Some((ip, client, successor))
+            let members = supersedes(&read(&mut client, EPOCHS)?, epoch).then(|| members(&mut client));
+            Some((ip, client, excludes(members.flatten().as_deref(), own).then_some(ip)))
         });
         let mut found = None;
         for (ip, client, successor) in answers.into_iter().flatten() {
@@ -134,9 +129,58 @@ fn supersedes(epochs: &Dated, own: Timestamp) -> bool {
     epochs.range(own..).next().is_some()
 }
 
-/// Returns the sender of a notice that applies to a member of `epoch`.
-fn notifier(notices: &Dated, epoch: Timestamp, downtime: &Range<Timestamp>) -> Option<IpAddr> {
-    notices.range(epoch..).filter(|(time, _)| downtime.contains(*time)).find_map(|(_, sender)| sender.parse().ok())
+/// A host's connection to its own member.
+#[derive(Default)]
+pub struct OwnMember(Option<Client>);
+
+impl OwnMember {
+    /// Whether the member at `own` runs and has a quorum.
+    pub fn has_quorum(&mut self, own: IpAddr) -> bool {
+        let connect = || quorum::accepts((own, member::CLIENT_PORT).into()).then(|| member::connect(own).ok())?;
+        let client = self.0.take().or_else(connect);
+        self.0 = client.and_then(|mut client| briefly(client.get(NOTICES, None)).map(|_| client));
+        self.0.is_some()
+    }
+
+    /// Returns the time and the sender of each notice of a restore since `epoch`, if the member last had a quorum.
+    pub fn notices(&mut self, epoch: Timestamp) -> Vec<(Timestamp, IpAddr)> {
+        let all = self.0.as_mut().and_then(|client| read(client, NOTICES)).unwrap_or_default();
+        all.range(epoch..).filter_map(|(time, sender)| Some((*time, sender.parse().ok()?))).collect()
+    }
+}
+
+/// When a member was stopped or had no quorum. As text, each is a line with its start and end.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Downtimes(Vec<Range<Timestamp>>);
+
+impl Downtimes {
+    /// Skips damaged lines.
+    pub fn parse(text: &str) -> Self {
+        let parse =
+            |line: &str| line.split_once(' ').and_then(|(start, end)| Some(start.parse().ok()?..end.parse().ok()?));
+        Self(text.lines().filter_map(parse).collect())
+    }
+
+    /// Adds or extends a downtime that lasts until now. The shortest are forgotten first.
+    pub fn record(&mut self, new: Range<Timestamp>) {
+        let length = |it: &Range<Timestamp>| it.end.duration_since(it.start);
+        let is_extended = |old: &Range<Timestamp>| new.start <= old.start && old.end <= new.end;
+        self.0.retain(|old| !is_extended(old) && new.end.duration_since(old.end) < NOTICE_PERIOD);
+        self.0.extend((length(&new) >= MIN_DOWNTIME).then_some(new));
+        self.0.sort_by_key(|it| -length(it));
+        self.0.truncate(MAX_DOWNTIMES);
+    }
+
+    /// Whether the member was down at this time.
+    pub fn include(&self, time: Timestamp) -> bool {
+        self.0.iter().any(|it| it.contains(&time))
+    }
+}
+
+impl std::fmt::Display for Downtimes {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.0.iter().try_for_each(|it| writeln!(f, "{} {}", it.start, it.end))
+    }
 }
 
 /// A member of the new store still has the old epoch while admission defers the update of `kubeadm-config`.
@@ -167,14 +211,19 @@ mod tests {
     }
 
     #[test]
-    fn a_member_that_ran_during_a_restore_ignores_its_notice() {
-        let notices = Dated::from([(at(30), "192.0.2.9".to_owned())]);
-        for (epoch, stopped, started, expected) in
-            [(10, 20, 40, true), (10, 20, 25, false), (10, 35, 40, false), (31, 20, 40, false)]
-        {
-            let found = notifier(&notices, at(epoch), &(at(stopped)..at(started)));
-            assert_eq!(found.is_some(), expected, "{epoch} {stopped} {started}");
+    fn a_downtime_outlasts_restarts() {
+        let mut downtimes = Downtimes::parse("1970-01-01T00:00:20Z 1970-01-01T00:00:30Z\ndamaged\n");
+        downtimes.record(at(20)..at(40));
+        assert_eq!(downtimes.to_string(), "1970-01-01T00:00:20Z 1970-01-01T00:00:40Z\n");
+        for boot in 1..200 {
+            downtimes = Downtimes::parse(&downtimes.to_string());
+            downtimes.record(at(boot * 100)..at(boot * 100 + 10));
         }
+        downtimes.record(at(50_000)..at(50_002));
+        assert_eq!([15, 35, 45, 50_001].map(|time| downtimes.include(at(time))), [false, true, false, false]);
+        assert_eq!(downtimes.0.len(), MAX_DOWNTIMES);
+        downtimes.record(at(41) + NOTICE_PERIOD..at(42) + NOTICE_PERIOD);
+        assert!(!downtimes.include(at(35)));
     }
 
     #[test]

@@ -53,7 +53,12 @@ pub fn disaster_reset_and_restore_fence_the_nodes_that_were_off(h: &Hosts) -> an
     h.sh("cp-1", &format!("cp {SNAPSHOTS}/reset-*.tar /mnt/shared/backup.tar"))?;
     h.power_off("cp-1")?;
     h.sh(SPARE, &format!("{RESTORE}; kubectl get configmap newest"))?;
+    // They run as a cluster and restart before they hear of the restore.
+    h.sh(SPARE, "systemctl stop kube-certs")?;
     OLD[1..].iter().try_for_each(|host| h.boot(host))?;
+    h.awaits("cp-2", "kubectl create configmap ghost")?;
+    OLD[1..].iter().try_for_each(|host| h.sh(host, "systemctl restart kube-certs").map(drop))?;
+    h.sh(SPARE, "systemctl start kube-certs")?;
     let stopped = |host: &&str| h.awaits(host, &format!("{FENCED}; {NONE_RUNS}")).map(drop);
     OLD[1..].iter().try_for_each(stopped)?;
     h.power_off("cp-3")?;
