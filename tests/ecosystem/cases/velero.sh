@@ -17,7 +17,7 @@ check_restore_to_other_node other-node
 
 step 'a new cluster'
 for host in node-2 node-1 cp-1; do
-    on "$host" kubeadm reset --force
+    on "$host" kubeadm reset --force --abandon-volumes
     on "$host" rm -rf /var/lib/coxswain-volumes
 done
 init_cluster

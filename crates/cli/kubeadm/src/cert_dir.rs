@@ -49,16 +49,31 @@ fn link_at(link: &Path, dir: &Path) -> anyhow::Result<()> {
     Ok(std::os::unix::fs::symlink(dir, link)?)
 }
 
-/// Deletes the cluster's certificates and keys from a custom `certificatesDir`. Other files in it are kept.
+/// Deletes the cluster's certificates and keys by name, so that none stays in a custom `certificatesDir` or behind a
+/// symlink. Other files there are kept.
 pub fn clear(host: &Host) -> anyhow::Result<()> {
-    if host.cluster.certificates_dir.is_none() {
+    let control_plane = Host { is_control_plane: true, ..host.clone() };
+    if let Some(dir) = &host.cluster.certificates_dir {
+        remove_keys(dir, &control_plane, true)?;
+    }
+    // An interrupted `join` or `restore` has written the keys, but not the host's configuration.
+    let has_keys = host.is_control_plane || Path::new(paths::ENCRYPTION).exists();
+    if !has_keys && host.name().is_empty() {
         return Ok(());
     }
-    let host = Host { is_control_plane: true, ..host.clone() };
+    remove_keys(PKI.as_ref(), if has_keys { &control_plane } else { host }, host.has_store())
+}
+
+/// Unless the host is known to have `our_store`, a symlink at `etcd` may lead to the keys of an external etcd.
+fn remove_keys(dir: &Path, host: &Host, our_store: bool) -> anyhow::Result<()> {
     let leaves = host.wanted(&Servers::new()).certificates.into_iter().map(|one| one.path);
-    let pairs = leaves.chain(host.authorities().into_iter().map(|ca| ca.path().to_owned()));
+    let authorities = host.authorities().into_iter().map(|ca| ca.path().to_owned());
+    let pairs = leaves.chain(authorities.filter(|_| host.is_control_plane));
     let names = pairs.flat_map(|name| ["crt", "key"].map(|end| format!("{name}.{end}")));
-    names.chain(["sa.key", "sa.pub"].map(String::from)).try_for_each(|name| files::remove(host.cert_dir().join(name)))
+    let others: &[&str] = if host.is_control_plane { &["sa.key", "sa.pub"] } else { &["ca.crt"] };
+    let is_ours = |name: &String| our_store || !name.starts_with("etcd/") || !dir.join("etcd").is_symlink();
+    let mut ours = names.chain(others.iter().map(|name| (*name).to_owned())).filter(is_ours);
+    ours.try_for_each(|name| files::remove(dir.join(name)))
 }
 
 /// Checks the `caCertPath` of a `JoinConfiguration` against the cluster's configuration.
@@ -94,12 +109,21 @@ mod tests {
     }
 
     #[test]
-    fn reset_keeps_the_files_of_others() {
-        let (dir, mut host) = (tempfile::tempdir().expect("a directory"), crate::config::tests::host(true));
-        host.cluster.certificates_dir = Some(dir.path().to_owned());
-        let paths = ["ca.key", "sa.key", "etcd/peer.key", "mail.key"].map(|name| dir.path().join(name));
-        paths.iter().try_for_each(|path| files::write(path, "", files::PRIVATE)).expect("writable");
-        clear(&host).expect("removable");
-        assert_eq!(paths.map(|path| path.exists()), [false, false, false, true]);
+    fn reset_deletes_only_our_keys_behind_symlinks() -> anyhow::Result<()> {
+        for (is_control_plane, our_store, expected) in [
+            (true, true, "mail.key"),
+            (true, false, "etcd/peer.key mail.key"),
+            (false, false, "ca.key sa.key etcd/peer.key mail.key"),
+        ] {
+            let root = tempfile::tempdir()?;
+            let [link, dir, etcd] = ["pki", "ssl", "etcd"].map(|name| root.path().join(name));
+            link_at(&link, &dir).and_then(|()| link_at(&dir.join("etcd"), &etcd))?;
+            let mut names = vec!["ca.crt", "ca.key", "sa.key", "kubelet.key", "etcd/peer.key", "mail.key"];
+            names.iter().try_for_each(|name| files::write(&dir.join(name), "", files::PRIVATE))?;
+            remove_keys(&link, &crate::config::tests::host(is_control_plane), our_store)?;
+            names.retain(|name| dir.join(name).exists());
+            assert_eq!(names.join(" "), expected);
+        }
+        Ok(())
     }
 }

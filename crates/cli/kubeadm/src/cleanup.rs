@@ -15,7 +15,7 @@ use crate::{backup, deferred};
 pub const DIRECTORIES: [&str; 5] =
     [paths::KUBELET, paths::STORE, paths::DECISIONS, paths::CONTROLLER_MANAGER, paths::RELEASES];
 /// Entries of `/etc/kubernetes` that are deleted, besides the kubeconfigs.
-const CONFIGURATION: [&str; 8] = [
+const CONFIGURATION: [&str; 9] = [
     "manifests",
     "pki",
     "tmp",
@@ -24,26 +24,29 @@ const CONFIGURATION: [&str; 8] = [
     paths::RESTORING,
     "cluster.json",
     paths::SUPERSEDED,
+    paths::DOWNTIMES,
 ];
 /// Directories that outlive a reset.
 const KEPT: [&str; 3] = ["/var/lib/coxswain-volumes", paths::SNAPSHOTS, paths::BACKUPS];
 
 /// Deletes kubeadm's files in `/etc/kubernetes`, and the directory unless the administrator has files in it.
+/// If it is a symlink, deletes those files and the link, but no directory behind it.
 pub fn remove_configuration() -> anyhow::Result<()> {
-    if Path::new(ETC).is_symlink() {
-        return files::remove(ETC);
-    }
+    let is_link = Path::new(ETC).is_symlink();
     let kubeconfigs = Host { is_control_plane: true, ..Host::default() }.wanted(&Servers::new()).kubeconfigs;
     let names = kubeconfigs.iter().map(|one| one.file.as_str()).chain(CONFIGURATION).chain(deferred::FILES);
     let ours = Vec::from_iter(names.map(paths::etc));
-    system::unmount_below(ETC.as_ref())?;
+    if !is_link {
+        system::unmount_below(ETC.as_ref())?;
+    }
     for entry in fs::read_dir(ETC).into_iter().flatten() {
         let path = entry?.path();
-        if ours.contains(&files::target_of_draft(&path).unwrap_or_else(|| path.clone())) {
+        let is_ours = ours.contains(&files::target_of_draft(&path).unwrap_or_else(|| path.clone()));
+        if is_ours && !(is_link && path.is_dir()) {
             files::remove(path)?;
         }
     }
-    if files::is_empty(ETC) { files::remove(ETC) } else { Ok(()) }
+    if is_link || files::is_empty(ETC) { files::remove(ETC) } else { Ok(()) }
 }
 
 /// Fails if a directory that `reset` deletes holds a backup, or is where a link or bind mount keeps volumes or backups.

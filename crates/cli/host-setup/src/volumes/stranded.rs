@@ -6,7 +6,7 @@ use anyhow::bail;
 use api::meta;
 use serde_json::Value;
 
-use super::VOLUMES;
+use super::{VOLUMES, VolumeHost};
 use crate::rest::{Api, each};
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -18,28 +18,56 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 pub fn check_stranded(api: anyhow::Result<Api>, node: &str, command: &str, abandon: bool) -> anyhow::Result<()> {
     let list = |api: Api| {
         let object = api.find(&format!("/api/v1/nodes/{node}"))?.unwrap_or_default();
-        let hostname = meta::label(&object, "kubernetes.io/hostname").unwrap_or(node);
-        let lines = Vec::from_iter(api.list(VOLUMES)?.iter().filter_map(|volume| describe(volume, node, hostname)));
+        let lines = describe_all(&api.list(VOLUMES)?, node, &object);
         // The Ready condition lags behind a reset, and is stale after a restore.
         let is_reachable =
             || api.with_timeout(PROBE_TIMEOUT).get(&format!("/api/v1/nodes/{node}/proxy/healthz")).is_ok();
-        anyhow::Ok((lines.join("\n  "), !lines.is_empty() && is_reachable()))
+        let refuses = !abandon && !lines.is_empty() && is_reachable();
+        anyhow::Ok((lines, refuses))
     };
+    report(api.and_then(list), node, command)
+}
+
+impl VolumeHost {
+    /// Like [`check_stranded`], before `kubeadm reset` on the node itself. Passes if the cluster is unreachable or has no
+    /// such Node.
+    pub fn check_reset(&self, node: &str, abandon: bool) -> anyhow::Result<()> {
+        let Ok(object) = self.api.with_timeout(PROBE_TIMEOUT).get(&format!("/api/v1/nodes/{node}")) else {
+            return Ok(());
+        };
+        let refuses = !abandon && is_leaving(&object, self.may_list);
+        let volumes = self.records().and_then(|records| self.live(&records));
+        report(volumes.map(|volumes| (describe_all(&volumes, node, &object), refuses)), node, "kubeadm")
+    }
+}
+
+/// A restore resets the control-plane nodes too, but does not drain them, and they return to their volumes.
+fn is_leaving(node: &Value, is_control_plane: bool) -> bool {
+    !is_control_plane || node["spec"]["unschedulable"] == true
+}
+
+/// `found` has the lines of the stranded volumes, and whether to refuse because of them.
+fn report(found: anyhow::Result<(String, bool)>, node: &str, command: &str) -> anyhow::Result<()> {
     let advice =
         format!("To keep using those of the built-in StorageClasses, run `{command} volumes move --from-node {node}`");
-    match api.and_then(list) {
+    match found {
         Ok((volumes, _)) if volumes.is_empty() => {}
-        Ok((volumes, true)) if !abandon => bail!(
+        Ok((volumes, true)) => bail!(
             "{node} has the only copy of these volumes, so it was not removed:\n  {volumes}\n{advice} first. To remove \
              the node without them, add --abandon-volumes"
         ),
-        Ok((volumes, _)) => eprintln!(
+        Ok((volumes, false)) => eprintln!(
             "warning: removing {node} strands these volumes; their data stays on its disk:\n  {volumes}\n{advice} after \
              adding the node again under the same name."
         ),
         Err(error) => eprintln!("warning: failed to list the volumes of {node}: {error:#}"),
     }
     Ok(())
+}
+
+fn describe_all(volumes: &[Value], node: &str, object: &Value) -> String {
+    let hostname = meta::label(object, "kubernetes.io/hostname").unwrap_or(node);
+    Vec::from_iter(volumes.iter().filter_map(|volume| describe(volume, node, hostname))).join("\n  ")
 }
 
 /// Returns a line for a PV that is pinned to the node, unless its data has been moved or is being deleted.
@@ -95,5 +123,12 @@ mod tests {
                 "spec": {"nodeAffinity": affinity, "claimRef": {"namespace": "a", "name": "b"}}});
             assert_eq!(describe(&volume, "n", "h").is_some(), expected, "{volume}");
         }
+    }
+
+    #[test]
+    fn only_a_control_plane_node_that_is_not_drained_may_be_reset_for_a_restore() {
+        let (drained, serving) = (json!({"spec": {"unschedulable": true}}), json!({"spec": {}}));
+        assert!(is_leaving(&drained, true) && is_leaving(&drained, false) && is_leaving(&serving, false));
+        assert!(!is_leaving(&serving, true));
     }
 }

@@ -53,13 +53,18 @@ fn holding(keys: &[String], directories: &[&Path]) -> Vec<PathBuf> {
     entries.map(|entry| entry.path()).filter(|path| handover::walk(path).iter().filter(is_file).any(has_key)).collect()
 }
 
+/// Adds the fleet key to the backups: it signs orders that every host runs as root, and no backup has it.
+fn to_move(keys: &[String], directories: &[&Path], fleet_key: &Path) -> Vec<PathBuf> {
+    let mut all = holding(keys, directories);
+    all.extend(fleet_key.symlink_metadata().is_ok_and(|it| it.is_file()).then(|| fleet_key.to_owned()));
+    all
+}
+
 /// Moves this cluster's backups to a remaining control-plane node, if one is running. The kubelet must be stopped.
 pub fn send(host: &Host) -> anyhow::Result<()> {
     let names = host.secrets().into_iter().filter(|name| name.starts_with("pki/") && name.ends_with(".key"));
     let keys = Vec::from_iter(names.filter_map(|name| files::text(paths::etc(&name)).ok()));
-    let mut backups = holding(&keys, &[SNAPSHOTS, BACKUPS].map(Path::new));
-    // It signs orders that every host runs as root, and no backup has it.
-    backups.extend(Some(PathBuf::from(fleet::KEY)).filter(|key| key.symlink_metadata().is_ok_and(|it| it.is_file())));
+    let backups = to_move(&keys, &[SNAPSHOTS, BACKUPS].map(Path::new), fleet::KEY.as_ref());
     let Some(heir) = (!backups.is_empty()).then(|| Heir::of(host, host.name()).ok()).flatten() else { return Ok(()) };
     let receiver = offer(host, &heir, &backups).with_context(|| {
         format!(
@@ -156,6 +161,23 @@ mod tests {
         let mut found = holding(&[String::new(), key], &[dir.path(), &dir.path().join("missing")]);
         found.sort();
         assert_eq!(found, ["own.tar", "set"].map(|name| dir.path().join(name)));
+        Ok(())
+    }
+
+    #[test]
+    fn the_fleet_key_is_handed_over_even_without_a_backup() -> anyhow::Result<()> {
+        let (leaving, heir) = (tempfile::tempdir()?, tempfile::tempdir()?);
+        let key = leaving.path().join("fleet.key");
+        assert!(to_move(&[], &[], &key).is_empty());
+        files::write(&key, "signs orders", files::PRIVATE)?;
+        let paths = to_move(&[], &[], &key);
+        let offer = Offer::new("cp-2", TcpListener::bind("127.0.0.1:0")?, &paths)?;
+        let ticket = offer.ticket.clone();
+        std::thread::scope(|scope| {
+            scope.spawn(|| offer.serve(PATIENCE));
+            handover::receive(&ticket, heir.path(), "cp-1")
+        })?;
+        assert_eq!(files::text(heir.path().join("fleet.key"))?, "signs orders");
         Ok(())
     }
 }

@@ -11,7 +11,7 @@ use crate::config::{Host, Purpose};
 use crate::members::{self, Members};
 use crate::plan::Plan;
 use crate::shared::Shared;
-use crate::{backup, cleanup, fence, paths, removal};
+use crate::{backup, cleanup, fence, host_volumes, paths, removal};
 
 const OTHERS_ARE_OFF: &str = "too few control-plane nodes answer, so this node cannot be removed from its cluster. \
     Reset it only for a restore; `kubeadm recover quorum` continues a cluster whose other control-plane nodes are lost.";
@@ -24,6 +24,9 @@ pub struct Reset {
     /// Reset the node without prompting for confirmation
     #[arg(long, short)]
     force: bool,
+    /// Reset the node even if it has the only copy of volumes; their data stays on its disk
+    #[arg(long)]
+    abandon_volumes: bool,
     /// ResetConfiguration file (kubeadm.k8s.io/v1beta4)
     #[arg(long)]
     config: Option<PathBuf>,
@@ -70,6 +73,13 @@ impl Reset {
             eprintln!("warning: {OTHERS_ARE_OFF}");
             has_nothing_to_leave = true;
         }
+        let leaves = if host.is_control_plane { !has_nothing_to_leave } else { !host.name().is_empty() };
+        if leaves
+            && !skips("preflight")
+            && let Ok(volumes) = host_volumes::of(&host, None)
+        {
+            volumes.check_reset(host.name(), self.abandon_volumes)?;
+        }
         if (phase.is_none() || is_cleanup) && !(self.force || run.resetting.force || run.dry_run) {
             confirm(if host.has_store() && is_last {
                 "This is the last control-plane node. The entire cluster"
@@ -83,7 +93,6 @@ impl Reset {
             && host.is_control_plane
             && !host.has_store()
             && std::path::Path::new(paths::ENCRYPTION).exists();
-        let linked_dir = std::fs::read_link(paths::PKI).ok();
         carry_out(
             Plan::reset(&host, has_nothing_to_leave, store, may_have_last_keys.then(|| backup::place("keys"))),
             phase.as_deref().map(|phase| if phase == "cleanup-node" { "cleanup-node/all" } else { phase }),
@@ -92,9 +101,6 @@ impl Reset {
         )?;
         for directory in [paths::SNAPSHOTS, paths::BACKUPS].into_iter().filter(|path| has_backups(path)) {
             println!("Backups were kept in {directory}. They contain the cluster's private keys.");
-        }
-        if let Some(dir) = linked_dir.filter(|dir| phase.is_none() && !run.dry_run && dir.join("ca.key").exists()) {
-            println!("Private keys remain in {0}. Delete them with `kubeadm reset --cert-dir {0}`.", dir.display());
         }
         if phase.is_none() && !run.dry_run && !files::is_empty(paths::ETC) {
             println!("Your own files were kept in {}.", paths::ETC);
