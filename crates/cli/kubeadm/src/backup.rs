@@ -3,12 +3,13 @@
 
 pub mod handover;
 pub mod job;
+pub mod revoked;
 pub mod schedule;
 pub mod stopped;
 mod verify;
 
 use std::fs::File;
-use std::io::Read;
+use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
@@ -47,7 +48,17 @@ fn scratch() -> PathBuf {
     Path::new(SNAPSHOTS).join(format!(".{}.db", std::process::id()))
 }
 
-/// Writes a backup. One that fails verification is kept with a warning, since the rest of it may be needed.
+/// Writes a backup, and fails if it does not pass verification. The file is then kept, but replaces no earlier one.
+pub fn save_verified(host: &Host, to: &Path) -> anyhow::Result<()> {
+    let draft = if to.is_file() { files::suffixed(to, "unverified") } else { to.to_owned() };
+    save_via(host, &draft, &scratch())?;
+    verify(&draft).with_context(|| format!("{} was written, but failed verification", draft.display()))?;
+    let parent = std::path::absolute(to)?.with_file_name(".");
+    let renamed = std::fs::rename(&draft, to).and_then(|()| File::open(parent)?.sync_all());
+    renamed.with_context(|| format!("cannot write {}", to.display()))
+}
+
+/// Writes a backup before a change, which may be the repair: one that fails verification is kept with a warning.
 pub fn save(host: &Host, to: &Path) -> anyhow::Result<()> {
     save_via(host, to, &scratch())?;
     if let Err(error) = verify(to) {
@@ -95,13 +106,21 @@ pub fn pack(host: &Host, to: &Path, snapshots: &[(&str, &Path)]) -> anyhow::Resu
         for name in host.secrets().into_iter().filter(|name| !snapshots.is_empty() || paths::etc(name).exists()) {
             archive.append_path_with_name(paths::etc(&name), name.trim_start_matches('/')).context(name)?;
         }
-        for path in belongings::of(host)? {
-            let name = Path::new(BELONGINGS).join(path.strip_prefix("/")?);
-            archive.append_path_with_name(&path, name).with_context(|| path.display().to_string())?;
+        // Each backup that is kept among these files would double the size of the next.
+        for path in belongings::of(host)?.into_iter().filter(|path| !is_archive(path)) {
+            append_own(&mut archive, &path).with_context(|| path.display().to_string())?;
         }
         snapshots.iter().try_for_each(|(name, path)| archive.append_path_with_name(path, name))?;
         Ok(archive.finish()?)
     })
+}
+
+/// Appends one of the [`belongings`]. The entry has the size that its header states, even if the file is being written.
+fn append_own(archive: &mut tar::Builder<impl Write>, path: &Path) -> anyhow::Result<()> {
+    let (file, mut header) = (File::open(path)?, tar::Header::new_gnu());
+    header.set_metadata(&file.metadata()?);
+    let data = file.chain(std::io::repeat(0)).take(header.size()?);
+    Ok(archive.append_data(&mut header, Path::new(BELONGINGS).join(path.strip_prefix("/")?), data)?)
 }
 
 /// A new file among those that are kept on this host.
@@ -216,12 +235,17 @@ pub fn begin_restore(backup: &Path) -> anyhow::Result<()> {
     files::write(paths::RESTORING.as_ref(), &digest(backup)?, PRIVATE)
 }
 
-/// One that is there stays as it is.
-pub fn restore_files(backup: &Path) -> anyhow::Result<()> {
-    for entry in tar::Archive::new(File::open(backup)?).entries()? {
+/// Writes the missing [`belongings`]: either the static pod manifests, or all others.
+pub fn restore_files(backup: &Path, manifests: bool) -> anyhow::Result<()> {
+    for entry in tar::Archive::new(File::open(backup)?).entries_with_seek()? {
         let mut entry = entry?;
         let path = entry.path()?.strip_prefix(BELONGINGS).map(|rest| Path::new("/").join(rest));
-        if let Some(path) = path.ok().filter(|path| !path.exists()) {
+        let is_due = |path: &PathBuf| !path.exists() && path.starts_with(paths::etc("manifests")) == manifests;
+        if let Some(path) = path.ok().filter(is_due) {
+            // A symlink may have outlasted its directory.
+            for link in path.ancestors().skip(1).filter(|it| it.is_symlink() && !it.exists()) {
+                std::fs::create_dir_all(link.with_file_name(link.read_link()?))?;
+            }
             let mode = entry.header().mode()? & 0o777;
             files::write_with(&path, mode, |file| Ok(std::io::copy(&mut entry, file).map(drop)?))?;
         }
@@ -309,4 +333,24 @@ pub fn restore_store(host: &Host, backup: &Path) -> anyhow::Result<()> {
     args.extend([format!("--bump-revision={bump}"), "--mark-compacted".to_owned()]);
     let restored = system::run(&format!("{CURRENT}/kube-store"), &args);
     files::remove(scratch()).and(restored.map(drop))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_is_restored_behind_a_symlink_whose_directory_is_lost() -> anyhow::Result<()> {
+        let root = tempfile::tempdir()?;
+        let [link, dir, backup] = ["link", "dir", "backup.tar"].map(|name| root.path().join(name));
+        files::write(&dir.join("own"), "text", PRIVATE)?;
+        std::os::unix::fs::symlink("dir", &link)?;
+        append_own(&mut tar::Builder::new(File::create(&backup)?), &link.join("own"))?;
+        std::fs::remove_dir_all(&dir)?;
+        restore_files(&backup, true)?;
+        assert!(!dir.exists(), "it is no static pod manifest");
+        restore_files(&backup, false)?;
+        assert_eq!(files::text(dir.join("own"))?, "text");
+        Ok(())
+    }
 }

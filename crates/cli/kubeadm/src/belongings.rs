@@ -10,48 +10,69 @@ use crate::config::{Host, Servers};
 use crate::deferred;
 use crate::paths::{self, ETC, PKI};
 
-/// More is no configuration.
-const MAX_BYTES: u64 = 4 << 20;
+/// Directories with data or logs, which a symlink does not bring into a backup.
+const NOT_CONFIGURATION: [&str; 10] = [
+    "/dev",
+    "/proc",
+    "/sys",
+    "/var/log",
+    local_volumes::DEFAULT_PARENT,
+    paths::BACKUPS,
+    paths::KUBELET,
+    paths::RELEASES,
+    paths::SNAPSHOTS,
+    paths::STORE,
+];
 
 pub fn of(host: &Host) -> anyhow::Result<BTreeSet<PathBuf>> {
-    let ours = ours(host);
-    let is_theirs = |path: &PathBuf| !ours.contains(path) && host_setup::files::target_of_draft(path).is_none();
-    Ok(below(ETC.as_ref())?.into_iter().chain(named(host)).filter(is_theirs).filter(|path| fits(path)).collect())
+    // Symlinked directories give our files other names.
+    let real = |path: &Path| Some(path.parent()?.canonicalize().ok()?.join(path.file_name()?));
+    let ours = BTreeSet::from_iter(ours(host).iter().filter_map(|path| real(path)));
+    let logs = Vec::from_iter(named(host, true).iter().filter_map(|path| real(path)));
+    let is_theirs = |path: &PathBuf| {
+        real(path).is_some_and(|path| !ours.contains(&path) && !logs.iter().any(|log| is_log(&path, log)))
+            && host_setup::files::target_of_draft(path).is_none()
+    };
+    let all = below(ETC.as_ref(), &[])?.into_iter().chain(named(host, false));
+    Ok(all.filter(|path| path.is_file()).filter(is_theirs).collect())
 }
 
-fn fits(path: &Path) -> bool {
-    let length = path.metadata().ok().filter(|found| found.is_file()).map(|found| found.len());
-    if length > Some(MAX_BYTES) {
-        eprintln!("warning: {} is larger than 4 MiB and is not included in the backup", path.display());
+/// Whether `path` is the `log`, or was rotated from it as `STEM-TIME.EXTENSION`.
+fn is_log(path: &Path, log: &Path) -> bool {
+    let rotated = format!("{}-2", log.with_extension("").display());
+    path == log || path.to_string_lossy().starts_with(&rotated)
+}
+
+/// Lists the files below `dir`, following symlinks. `entered` has the real paths of the directories that led to it.
+fn below(dir: &Path, entered: &[PathBuf]) -> anyhow::Result<Vec<PathBuf>> {
+    let context = || format!("cannot read {}", dir.display());
+    let real = dir.canonicalize().with_context(context)?;
+    let is_data = |data: &str| {
+        let data = Path::new(data).canonicalize().unwrap_or_else(|_| data.into());
+        real.starts_with(&data) || data.starts_with(&real)
+    };
+    let is_loop = entered.iter().any(|outer| outer.starts_with(&real));
+    if is_loop || (!entered.is_empty() && dir.is_symlink() && NOT_CONFIGURATION.into_iter().any(is_data)) {
+        eprintln!("warning: the backup does not follow {}, which leads to data, logs or its parent", dir.display());
+        return Ok(Vec::new());
     }
-    length.is_some_and(|length| length <= MAX_BYTES)
-}
-
-/// Static pods are one host's.
-fn below(dir: &Path) -> anyhow::Result<Vec<PathBuf>> {
-    let mut all = Vec::new();
-    for entry in std::fs::read_dir(dir).with_context(|| format!("cannot read {}", dir.display()))? {
-        let entry = entry?;
-        if !entry.file_type()?.is_dir() {
-            if entry.path().canonicalize().is_ok_and(|target| target.is_dir() && !target.starts_with(ETC)) {
-                eprintln!(
-                    "warning: your files behind the symlink {} are not included in the backup",
-                    entry.path().display()
-                );
-            }
-            all.push(entry.path());
-        } else if entry.path() != paths::etc("manifests") {
-            all.extend(below(&entry.path())?);
+    let (mut all, entered) = (Vec::new(), [entered, &[real]].concat());
+    for entry in std::fs::read_dir(dir).with_context(context)? {
+        match entry?.path() {
+            path if path.is_dir() => all.extend(below(&path, &entered)?),
+            path => all.push(path),
         }
     }
     Ok(all)
 }
 
-fn named(host: &Host) -> Vec<PathBuf> {
+/// Returns the paths in `extraArgs`: either those of `logs`, or all others.
+fn named(host: &Host, logs: bool) -> Vec<PathBuf> {
     let cluster = &host.cluster;
     let all = [&cluster.api_server.extra_args, &cluster.controller_manager.extra_args, &cluster.scheduler.extra_args];
-    let read = all.into_iter().flatten().chain(&cluster.etcd.local.extra_args).filter(|arg| !arg.name.contains("log-"));
-    read.flat_map(|arg| arg.value.split([',', ':'])).filter(|value| value.starts_with('/')).map(PathBuf::from).collect()
+    let args = all.into_iter().flatten().chain(&cluster.etcd.local.extra_args);
+    let values = args.filter(|arg| arg.name.contains("log-") == logs).flat_map(|arg| arg.value.split([',', ':']));
+    values.filter(|value| value.starts_with('/')).map(PathBuf::from).collect()
 }
 
 /// What a restore makes anew, or has from [`Host::secrets`].
@@ -60,9 +81,8 @@ fn ours(host: &Host) -> BTreeSet<PathBuf> {
     let pairs =
         wanted.certificates.iter().flat_map(|one| ["crt", "key"].map(|end| format!("{PKI}/{}.{end}", one.path)));
     let kubeconfigs = wanted.kubeconfigs.iter().map(|one| one.file.clone());
-    let notes =
-        ["cluster.json", paths::STORE_MEMBERS, paths::RESTORING, paths::SUPERSEDED].into_iter().chain(deferred::FILES);
-    let notes = notes.map(str::to_owned);
+    let notes = ["cluster.json", paths::STORE_MEMBERS, paths::RESTORING, paths::SUPERSEDED, paths::DOWNTIMES];
+    let notes = notes.into_iter().chain(deferred::FILES).map(str::to_owned);
     let all = pairs.chain(kubeconfigs).chain(notes).chain(host.secrets()).map(|name| paths::etc(&name));
     all.flat_map(|path| [host.locate(&path), path]).collect()
 }
@@ -79,6 +99,23 @@ mod tests {
             [("audit-log-path", "/a.log"), ("tls-sni-cert-key", "/b.crt,/b.key:b.example"), ("event-ttl", "1h")];
         host.cluster.api_server.extra_args =
             given.map(|(name, value)| Arg { name: name.into(), value: value.into() }).into();
-        assert_eq!(named(&host), ["/b.crt", "/b.key"].map(PathBuf::from));
+        assert_eq!(named(&host, false), ["/b.crt", "/b.key"].map(PathBuf::from));
+        let is_log = |path: &str| is_log(path.as_ref(), &named(&host, true)[0]);
+        assert_eq!(["/a.log", "/a-2026-01-01T00-00-00.000.log", "/a-policy.yaml"].map(is_log), [true, true, false]);
+    }
+
+    #[test]
+    fn symlinks_are_followed_except_into_loops_and_data() -> anyhow::Result<()> {
+        let root = tempfile::tempdir()?;
+        let etc = root.path().join("etc");
+        for name in ["etc/manifests/pod.yaml", "elsewhere/own", "unrelated"] {
+            host_setup::files::write(&root.path().join(name), "", host_setup::files::PUBLIC)?;
+        }
+        for (link, target) in [("linked", "../elsewhere"), ("linked/back", "../etc"), ("up", ".."), ("proc", "/proc")] {
+            std::os::unix::fs::symlink(target, etc.join(link))?;
+        }
+        let found = BTreeSet::from_iter(below(&etc, &[])?);
+        assert_eq!(found, ["linked/own", "manifests/pod.yaml"].map(|name| etc.join(name)).into());
+        Ok(())
     }
 }

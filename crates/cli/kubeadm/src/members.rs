@@ -61,6 +61,14 @@ impl Members {
         store_client::value(&mut self.0, key)
     }
 
+    /// Writes a key, or deletes it.
+    pub fn set(&mut self, key: &str, value: Option<&[u8]>) -> anyhow::Result<()> {
+        match value {
+            Some(value) => within(self.0.put(key, value, None)).map(drop),
+            None => within(self.0.delete(key, None)).map(drop),
+        }
+    }
+
     pub fn list(&mut self) -> anyhow::Result<Vec<Member>> {
         Ok(within(self.0.member_list())?.members().to_vec())
     }

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Context;
 use client::kubeconfig::Kubeconfig;
 
+use crate::backup::revoked::{self, Change};
 use crate::config::{Host, Timeouts};
 use crate::daemons;
 use crate::paths::{self, CURRENT, PREVIOUS};
@@ -176,17 +177,22 @@ impl Plan {
             .then("control-plane-join/scheduled-backups", [Step::ScheduleBackups])
     }
 
-    pub fn restore(self, host: &Host, release: Release, secrets: Files, backup: &Path) -> Self {
+    pub fn restore(self, host: &Host, release: Release, secrets: Files, backup: &Path, revoked: Vec<Change>) -> Self {
+        // Before the API server starts, so that it never accepts what was revoked.
+        let start_store = (host.has_store() && !revoked.is_empty()).then(|| Step::Start(vec!["kube-store"]));
+        let revoke = start_store.into_iter().chain((!revoked.is_empty()).then_some(Step::Revoke(revoked)));
         self.then("certs", [Step::BeginRestore(backup.to_owned()), Step::RestoreFiles(backup.to_owned())])
             .then("certs", [Step::TakeSecrets(secrets), Step::Certificates(None)])
             .store("etcd", host, [Step::CheckOldCluster(backup.to_owned())])
             .install(release)
             .store("etcd", host, [Step::RestoreStore(backup.to_owned()), Step::FoundStore])
+            .then(revoked::PHASE, revoke)
             .api("control-plane", host)
             .store("upload-config/fence", host, [Step::FenceOldCluster])
             .upload("upload-config", host, Step::FoundCluster(true))
             .then("upload-config", [Step::Try(Box::new(Step::DeleteLeaderLeases))])
             .then("addon", [Step::Addons(false)])
+            .then("kubelet-start/static-pods", [Step::RestoreManifests(backup.to_owned())])
             .node(host)
             .then("mark-control-plane", [Step::MarkNode])
             .then("cleanup", [Step::ScheduleBackups, Step::Remove(vec![paths::RESTORING])])

@@ -47,7 +47,9 @@ pub enum Step {
     NeverFoundAgain,
     BeginRestore(PathBuf),
     RestoreFiles(PathBuf),
+    RestoreManifests(PathBuf),
     RestoreStore(PathBuf),
+    Revoke(Vec<backup::revoked::Change>),
     CheckOldCluster(PathBuf),
     FenceOldCluster,
     AddMember,
@@ -72,6 +74,7 @@ pub enum Step {
     Token(Grant),
     UploadCerts(String),
     Backup(PathBuf),
+    VerifiedBackup(PathBuf),
     ScheduleBackups,
     FirstBackup,
     DeleteLeaderLeases,
@@ -129,6 +132,8 @@ impl std::fmt::Display for Step {
             Self::BeginRestore(_) => write!(f, "record the backup's checksum in {}", paths::RESTORING),
             Self::RestoreFiles(_) => write!(f, "restore missing user-provided files from the backup"),
             Self::RestoreStore(backup) => write!(f, "restore {} from {}", paths::STORE, backup.display()),
+            Self::RestoreManifests(_) => write!(f, "restore missing static pod manifests from the backup"),
+            Self::Revoke(_) => write!(f, "repeat the revocations that later backups on this host record"),
             Self::CheckOldCluster(_) => write!(f, "check that this host is not a member of a running cluster"),
             Self::FenceOldCluster => write!(f, "fence the other control-plane nodes, unless they have a quorum"),
             Self::AddMember => write!(f, "add this node to the store as a learner"),
@@ -168,7 +173,7 @@ impl std::fmt::Display for Step {
                 write!(f, "back up the store to {}, unless the cluster goes on with its data", path.display())
             }
             Self::MoveBackups => write!(f, "move the cluster's backups to a remaining control-plane node, if any"),
-            Self::Backup(path) => write!(f, "back up the cluster to {}", path.display()),
+            Self::Backup(path) | Self::VerifiedBackup(path) => write!(f, "back up the cluster to {}", path.display()),
             Self::RemoveNode(name) => {
                 write!(f, "remove {name} from the store members and the API server list, and delete its Node")
             }
@@ -233,7 +238,9 @@ impl Step {
             Self::NeverFoundAgain => members::never_found_again(),
             Self::Pause(units) => systemctl("stop", units).map(drop),
             Self::BeginRestore(from) => backup::begin_restore(from),
-            Self::RestoreFiles(from) => backup::restore_files(from),
+            Self::RestoreFiles(from) => backup::restore_files(from, false),
+            Self::RestoreManifests(from) => restore_manifests(host, from),
+            Self::Revoke(changes) => until(PATIENCE, || backup::revoked::apply(host, changes)),
             Self::RestoreStore(from) => backup::restore_store(host, from),
             Self::CheckOldCluster(from) => {
                 fence::before_restore(host, &backup::open(from)?.0, &backup::cluster(host, from)?.unwrap_or_default())
@@ -289,6 +296,7 @@ impl Step {
             Self::SaveStore(to) => backup::stopped::save(host, to).context(UNSAVED),
             Self::MoveBackups => backup::handover::send(host),
             Self::Backup(to) => backup::save(host, to),
+            Self::VerifiedBackup(to) => backup::save_verified(host, to),
             Self::RemoveNode(name) if name == host.name() => removal::leave(host).context(STAYS),
             Self::RemoveNode(name) => removal::remove(host, name),
             Self::RemovePods => system::remove_pods(&host.local.node_registration.cri_socket),
@@ -324,6 +332,15 @@ impl Step {
             }
         }
     }
+}
+
+/// A copy of a running cluster gets none, because a static pod such as kube-vip would claim that cluster's address.
+fn restore_manifests(host: &Host, from: &std::path::Path) -> anyhow::Result<()> {
+    if host.has_store() && fence::is_running(host, &backup::cluster(host, from)?.unwrap_or_default()) {
+        println!("[kubelet-start] skipped, because the backed-up cluster is still running");
+        return Ok(());
+    }
+    backup::restore_files(from, true)
 }
 
 fn found_store(host: &Host) -> anyhow::Result<()> {

@@ -1,6 +1,7 @@
 //! The procedures of docs/recovery.md. Each file is a story that can run alone.
 
 pub mod backup;
+pub mod later;
 pub mod leases;
 pub mod quorum;
 pub mod quota;

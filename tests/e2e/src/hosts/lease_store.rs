@@ -65,7 +65,7 @@ pub fn lease_store_is_backed_up_and_restored(h: &Hosts) -> anyhow::Result<()> {
     start(h)?;
     move_out(h)?;
     h.sh(HOST, &format!("kubeadm backup /root/whole.tar; kubeadm scheduled-backups verify /root/whole.tar; {STOP}"))?;
-    let warnings = h.sh(HOST, "kubeadm backup /root/partial.tar")?;
+    let warnings = h.refused(HOST, "kubeadm backup /root/partial.tar")?;
     contains(&warnings, &["cannot back up the Lease store", "failed verification"])?;
 
     h.sh(HOST, "kubeadm reset --force --skip-phases remove-etcd-member; rm -r /srv/leases")?;

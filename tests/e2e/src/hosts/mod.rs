@@ -45,7 +45,7 @@ mod wireguard;
 use std::process::ExitCode;
 use std::time::Instant;
 
-use disaster::{backup, leases, quorum, quota, reset, restore};
+use disaster::{backup, later, leases, quorum, quota, reset, restore};
 pub use machines::Hosts;
 
 pub type Case = (&'static str, fn(&Hosts) -> anyhow::Result<()>);
@@ -117,6 +117,9 @@ pub const ALL: &[Case] = cases![
     reset::disaster_reset_and_restore_fence_the_nodes_that_were_off,
     reset::disaster_reset_of_each_node_in_turn_keeps_all_backups,
     reset::disaster_reset_keeps_a_store_that_it_cannot_back_up,
+    later::disaster_later_revocations_and_own_files_survive_a_restore,
+    later::disaster_later_a_partitioned_node_is_fenced,
+    later::disaster_later_reset_refuses_to_strand_a_volume,
     doctor::doctor_skips_what_a_policy_forbids,
     doctor::doctor_finds_a_webhook_that_hangs,
     doctor::doctor_finds_a_firewall_between_pods_and_their_host,

@@ -70,8 +70,8 @@ fn check_leases(backup: &Path, main: Option<Marker>, has_override: bool, prefix:
     Ok(())
 }
 
-/// Decrypts the current version of each Secret. Earlier versions may use a key that has been retired.
-fn decrypt(revisions: Vec<(Bytes, Bytes)>, configuration: &str, prefix: &str) -> anyhow::Result<usize> {
+/// Returns the keys of a snapshot with their current values.
+pub(super) fn current(revisions: Vec<(Bytes, Bytes)>) -> anyhow::Result<BTreeMap<Bytes, Bytes>> {
     let mut current = BTreeMap::new();
     for (revision, record) in revisions {
         let KeyValue { key, value } = KeyValue::decode(record).context("the snapshot has a malformed record")?;
@@ -81,6 +81,12 @@ fn decrypt(revisions: Vec<(Bytes, Bytes)>, configuration: &str, prefix: &str) ->
             current.insert(key, value);
         }
     }
+    Ok(current)
+}
+
+/// Decrypts the current version of each Secret. Earlier versions may use a key that has been retired.
+fn decrypt(revisions: Vec<(Bytes, Bytes)>, configuration: &str, prefix: &str) -> anyhow::Result<usize> {
+    let mut current = current(revisions)?;
     let (namespace, secrets) = (format!("{prefix}/namespaces/kube-system"), format!("{prefix}/secrets/"));
     ensure!(current.contains_key(namespace.as_bytes()), "the snapshot contains no cluster under {prefix}");
     current.retain(|key, _| key.starts_with(secrets.as_bytes()));

@@ -291,7 +291,7 @@ pub struct Restore {
 
 impl Restore {
     pub fn run(self) -> anyhow::Result<()> {
-        let (mut host, secrets) = backup::open(&self.file)?;
+        let (mut host, mut secrets) = backup::open(&self.file)?;
         let is_new = files::is_empty(paths::STORE) && !paths::etc("cluster.json").exists();
         ensure!(
             is_new || backup::is_half_restored(&self.file)?,
@@ -312,14 +312,20 @@ impl Restore {
         set(&mut host.cluster.control_plane_endpoint, &endpoint);
         self.local.fill(&mut host, None)?;
         host.complete_endpoint();
-        let run = self.steps.complete(Run::default());
+        let mut run = self.steps.complete(Run::default());
+        // A drill's static pods could claim the address of the running cluster.
+        if run.skip_phases.iter().any(|phase| phase == "upload-config/fence") {
+            run.skip_phases.push("kubelet-start/static-pods".to_owned());
+        }
         ensure!(
             host.has_store() || run.skip_phases.iter().any(|phase| phase == "etcd"),
             "the backed-up cluster uses external etcd: restore snapshot.db from the archive with etcd's tools, and \
              leases.db if a separate Lease store was lost, then rerun with --skip-phases etcd"
         );
+        let revokes = run.skip_phases.iter().all(|phase| phase != backup::revoked::PHASE);
+        let revoked = if revokes { backup::revoked::since(&host, &self.file, &mut secrets)? } else { Vec::new() };
         carry_out(
-            self.local.preflight(&host, &run)?.restore(&host, Release::of(&host)?, secrets, &self.file),
+            self.local.preflight(&host, &run)?.restore(&host, Release::of(&host)?, secrets, &self.file, revoked),
             None,
             &run,
             &host,

@@ -368,7 +368,7 @@ pub fn run(cli: Cli) -> anyhow::Result<()> {
         Command::Fleet(args) => args.run(std::sync::Arc::new(Host::current()?)),
         Command::Registries(args) => args.run(&crate::registries::ThisNode),
         Command::Backup { file, dry_run } => {
-            Plan::default().then("backup", [Step::Backup(file)]).run(&Host::control_plane()?, dry_run)
+            Plan::default().then("backup", [Step::VerifiedBackup(file)]).run(&Host::control_plane()?, dry_run)
         }
         Command::ScheduledBackups(args) => args.run(),
         Command::Restore(args) => args.run(),

@@ -13,7 +13,8 @@ pub fn disaster_leases_get_an_empty_store(h: &Hosts) -> anyhow::Result<()> {
     contains(&h.refused(HOST, RECOVER)?, &["no separate Lease store"])?;
     start(h)?;
     move_out(h)?;
-    h.sh(HOST, &format!("{STOP}; rm -r /srv/leases; kubeadm backup /root/partial.tar"))?;
+    h.sh(HOST, &format!("{STOP}; rm -r /srv/leases"))?;
+    contains(&h.refused(HOST, "kubeadm backup /root/partial.tar")?, &["failed verification"])?;
     contains(&h.refused(HOST, RECOVER)?, &["does not answer"])?;
     start(h)?;
     h.sh(HOST, &format!("{RECOVER} --dry-run"))?;
