@@ -11,14 +11,14 @@ mod fs_group;
 pub mod image;
 mod layout;
 mod local_device;
-#[cfg(test)]
-mod scratch;
 pub mod mounts;
 mod nfs;
 pub mod projection;
 pub mod propagation;
 mod provisioned;
 pub mod pvc;
+#[cfg(test)]
+mod scratch;
 mod selinux;
 pub mod sub_path;
 pub mod token;
