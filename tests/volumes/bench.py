@@ -77,6 +77,7 @@ def memory_mib(command: int) -> float:
             if process.name == str(command) or status["Name"].strip() == "rsync":
                 kib += int(status["VmRSS"].split()[0])
             elif status["Name"].strip() in ("kubelet", "kube-apiserver"):
+                # Anonymous memory leaves out the page cache.
                 kib += int(status["RssAnon"].split()[0])
     return kib / 1024
 

@@ -23,6 +23,9 @@ may change. The run fails on bad advice, on an error, on a false alarm about a h
 code 0) for a broken one, or if fewer than 90% of the answers for broken ones name the cause.
 """
 
+# The first-try score in docs/benchmarks.md comes from scenarios that the checks were not designed for. The invented
+# ones were written without reading the checks, and only their misses were kept as tests.
+
 import argparse
 import json
 import os

@@ -29,6 +29,8 @@ pub(crate) fn render(config: &Config, pod_cidrs: &[IpNet], link_mtu: Option<u32>
         "type": "bridge",
         "bridge": config.bridge_name,
         "isGateway": true,
+        // The plugin would also hide source addresses between nodes, which breaks NetworkPolicy. `rules` masquerades
+        // only the traffic that leaves the cluster CIDR.
         "ipMasq": false,
         "hairpinMode": true,
         "ipam": {

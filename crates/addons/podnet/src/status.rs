@@ -26,7 +26,8 @@ pub(crate) fn reports_network(node: &Node) -> bool {
     condition(node).is_some_and(|condition| condition.status == "False")
 }
 
-/// Returns whether the node reports that it blocks an address that the API shows for several of its pods.
+/// Returns whether the node reports that it blocks an address that the API shows for several of its pods. This is a
+/// condition's reason because older releases overwrite that. An annotation would survive a rollback.
 pub(crate) fn reports_isolation(node: &Node) -> bool {
     reports(node, ISOLATION_REASON)
 }

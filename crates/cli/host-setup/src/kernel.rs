@@ -1,6 +1,8 @@
 //! Checks that the running kernel has the modules and cgroup controllers that a node needs.
 //!
 //! Only what is known to be absent is reported. Nothing is loaded or changed.
+//!
+//! Except for `overlay` and `br_netfilter`, the kernel loads the modules on first use.
 
 use std::collections::BTreeSet;
 use std::path::Path;

@@ -129,6 +129,7 @@ impl Plan {
     }
 
     fn node(self, host: &Host) -> Self {
+        // The registry settings come first, so that they apply to the node's first pull.
         self.then("kubelet-start/registries", [Step::ApplyRegistries])
             .images("kubelet-start/images")
             .pod_network("kubelet-start", host)

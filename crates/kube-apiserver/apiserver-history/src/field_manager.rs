@@ -1,4 +1,6 @@
 //! Derives the field manager of a change from `managedFields`.
+//!
+//! There is none for an object without `managedFields`, or for scaling while no manager owns `replicas`.
 
 use serde_json::Value;
 

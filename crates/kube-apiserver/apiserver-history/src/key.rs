@@ -1,4 +1,6 @@
 //! Segment keys. They hold everything that eviction and lookups need, so neither has to read values.
+//!
+//! Segments are stored outside `--etcd-prefix`, so that no API server loads them at startup.
 
 /// The changes that share segments and are evicted in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

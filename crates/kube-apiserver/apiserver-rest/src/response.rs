@@ -94,6 +94,7 @@ pub fn partial(object: &Value, api_version: &str) -> Value {
 }
 
 pub fn row(row: &Resource, object: &Value, now: Timestamp, include: Include, api_version: &str) -> Value {
+    // Unlike upstream, a row always has exactly one cell per column.
     let mut out = json!({"cells": row.line(object).at(now)});
     out["object"] = match include {
         Include::None => Value::Null,

@@ -17,6 +17,7 @@ pub fn ready(api: &dyn Listers, namespace: &str, name: &str, port: &str) -> Resu
     let found = api.cached("services/specs").get(&format!("{namespace}/{name}"));
     let service = found.ok_or_else(|| ApiError::not_found(SERVICES, name))?.value();
     let mut ports = service["spec"]["ports"].as_array().into_iter().flatten();
+    // Unlike upstream, a request without a port uses the Service's first one.
     let wanted = ports.find(|p| {
         port.is_empty() || p["name"] == port || p["port"].as_u64().is_some_and(|number| number.to_string() == port)
     });

@@ -96,6 +96,7 @@ fn fields(
         match layout.part(number) {
             Some(Part::Member(at)) => member(&object.fields[*at], wire, out, depth)?,
             Some(Part::Embedded(layout)) => fields(wire.bytes()?, layout, object, out, depth + 1)?,
+            // Unknown field numbers are skipped.
             None => {}
         }
     }

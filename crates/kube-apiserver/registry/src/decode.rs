@@ -2,6 +2,9 @@
 //! is kept in canonical form from the moment it is read. Types say which fields are quantities; no field names here.
 //!
 //! The public functions are `#[inline(never)]` so that other crates reuse the instances compiled here; see `codec`.
+//!
+//! An `events.k8s.io` Event whose `series` lacks `lastObservedTime` fails here with 400, before validation. Go's zero
+//! time, `0001-01-01T00:00:00Z`, is preserved, whereas upstream treats it as unset.
 
 use std::sync::LazyLock;
 

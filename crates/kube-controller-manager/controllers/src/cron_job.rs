@@ -136,6 +136,7 @@ impl CronJobSync<'_> {
     fn warn(&mut self) {
         let unexpected =
             self.jobs.iter().filter(|job| finished_condition(job).is_none() && !is_active(self.cron_job, job));
+        // Unlike upstream, only the newest unexpected Job is reported.
         if let Some(job) = unexpected.max_by_key(|job| (job.created(), job.name())) {
             let message = format!("Saw a job that the controller did not create or forgot: {}", job.name());
             self.plan.events.push(warning(&self.about, "UnexpectedJob", message));

@@ -1,5 +1,7 @@
 //! Evicts pods that use devices with NoExecute taints, at once or when their ResourceClaim's toleration expires
 //! (KEP-5055).
+//!
+//! Unlike upstream, a cancelled eviction gets no event.
 
 use std::sync::Arc;
 

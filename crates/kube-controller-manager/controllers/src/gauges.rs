@@ -1,5 +1,8 @@
 //! Gauges that are computed from the informer caches, with upstream's names
 //! (https://kubernetes.io/docs/reference/instrumentation/metrics/).
+//!
+//! Unlike upstream's, the gauges of desired EndpointSlices and VolumeAttachments count objects that are already
+//! written.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

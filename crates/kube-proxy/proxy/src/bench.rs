@@ -3,6 +3,8 @@
 //!
 //! Each mode and size runs in its own network namespace, which ends with its thread. A sync's time is split into
 //! rendering and the command that loads the rules into the kernel. It requires root.
+//!
+//! The times exclude the watch, reading the existing rules, conntrack cleanup and `minSyncPeriod`.
 
 use std::net::Ipv4Addr;
 use std::time::{Duration, Instant};

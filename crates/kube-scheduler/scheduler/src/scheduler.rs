@@ -224,6 +224,7 @@ async fn call_extenders_for_group(shared: &Shared, writer: &Writer, exchange: Ex
 
 fn conclude(core: &mut Core, binding: &Binding, outcome: &Bound, [bind, post_bind]: [Duration; 2]) {
     let status = if *outcome == Bound::Yes { "Success" } else { "Error" };
+    // The API requests for volumes and devices count as `Bind`. `PreBind` is only the wait for their results.
     core.metrics.point("Bind", status, &binding.pod.scheduler_name, bind);
     if *outcome == Bound::Yes {
         core.metrics.point("PostBind", status, &binding.pod.scheduler_name, post_bind);

@@ -42,6 +42,7 @@ pub enum Event<'a> {
 impl<'a> Event<'a> {
     /// The name upstream gives it in `scheduler_queue_incoming_pods_total`.
     pub fn name(&self) -> &'static str {
+        // These are the values of the `event` label in metrics, which are coarser than upstream's.
         match self {
             Event::NodeAdded(_) => "NodeAdd",
             Event::NodeUpdated { .. } => "NodeUpdate",

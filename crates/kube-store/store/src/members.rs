@@ -83,6 +83,7 @@ fn check_step(state: &State, change: &MemberChange) -> Result<(), Refusal> {
         Kind::Remove => {
             let known = known.ok_or(Refusal::MemberNotFound)?;
             let voters = state.members.values().filter(|m| !m.is_learner).count();
+            // etcd refuses to remove the last voter with a different error code.
             if !known.is_learner && voters == 1 { Err(Refusal::NotEnoughStarted) } else { Ok(()) }
         }
         Kind::Promote => match known {

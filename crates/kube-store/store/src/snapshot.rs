@@ -5,6 +5,8 @@
 //! ```
 //!
 //! Head and records are length-delimited messages; the zero length ends them.
+//!
+//! Unlike a backup, it includes the Raft configuration.
 
 use anyhow::{Context, Result, ensure};
 use bytes::{Buf, Bytes, BytesMut};

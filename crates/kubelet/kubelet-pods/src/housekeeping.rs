@@ -75,6 +75,7 @@ pub async fn sweep(deps: &dyn HousekeepingDeps, pods: &Pods, running: impl Itera
             remove_logs(&entry.path());
         }
     }
+    // Unlike upstream, a ConfigMap or Secret is still requested after its last pod is gone, until this sweep.
     let used: HashSet<_> = pods.all().iter().flat_map(|entry| references(&entry.desired().pod)).collect();
     deps.objects().retain(|reference| used.contains(reference));
 }

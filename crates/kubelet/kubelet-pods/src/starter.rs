@@ -49,7 +49,8 @@ const ATTACHMENT_LIMIT_EXCEEDED: &str = "VolumeAttachmentLimitExceeded";
 
 const CLASS: &str = "class";
 
-/// The handler of the pod's RuntimeClass. It is checkpointed so that container restarts need no API server.
+/// The handler of the pod's RuntimeClass. It is checkpointed so that container restarts need no API server. The pod
+/// therefore keeps its handler if the class is deleted.
 #[derive(serde::Deserialize, serde::Serialize)]
 struct Handler(String);
 

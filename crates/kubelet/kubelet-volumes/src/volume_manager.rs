@@ -79,6 +79,7 @@ pub async fn setup(
         }
         // Each driver or file server can take minutes to fail, so after one failure the others are skipped. Projected
         // volumes are not, because a running pod needs its tokens renewed.
+        // Of a pod's failing PVCs, only the first therefore gets an event.
         let is_slow = projection::of(volume).is_none();
         if is_slow && has_waited {
             continue;

@@ -84,6 +84,7 @@ pub fn phase(pod: &Pod, init_statuses: &[ContainerStatus], statuses: &[Container
     let began = running + stopped > 0;
     match () {
         () if failed_init => Phase::Failed,
+        // This includes a pod whose init containers run again after its sandbox was lost.
         () if pending_init && !began => Phase::Pending,
         () if waiting > 0 || unknown > 0 => Phase::Pending,
         () if running + returning > 0 => Phase::Running,

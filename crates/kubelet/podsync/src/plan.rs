@@ -258,6 +258,7 @@ fn is_backed_off(input: &Input, plan: &mut Plan, start: &Start) -> bool {
     let Some(until) = sync_state.pulls.until_since_update(name, input.now) else { return false };
     let image = pod::container(input.pod, name).and_then(|c| c.image).unwrap_or_default();
     let cause = sync_state.failures.get(name).map_or_else(String::new, |f| format!(": {}: {}", f.reason, f.message));
+    // Unlike upstream, this replaces `ErrImagePull` almost immediately.
     hold(plan, name, Reason::new("ImagePullBackOff", format!("Back-off pulling image {image:?}{cause}")), until);
     true
 }

@@ -51,6 +51,7 @@ pub fn validate_update(new: &ObjectMeta, old: &ObjectMeta, path: &Path) -> Error
     if generation < before {
         errors.push(Error::invalid(&path.child("generation"), generation, "must not be decremented"));
     }
+    // A changed prefix is checked only for `/` and `%`, and not by the kind's name rule.
     if let Some(prefix) = non_empty(&new.generate_name).filter(|_| new.generate_name != old.generate_name) {
         let at = path.child("generateName");
         errors.extend(names::path_segment(prefix, true).iter().map(|c| Error::invalid(&at, prefix, c)).collect());

@@ -239,6 +239,7 @@ where
         () = &mut work => true,
     };
     leading.cancel();
+    // The Lease is not released while a pending write hangs, because that write may still succeed.
     if is_done && !election.tenure.has_lapsed() {
         release(&api, &election).await;
         return false;

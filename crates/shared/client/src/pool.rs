@@ -20,7 +20,8 @@ use crate::streams::{Connections, Stream};
 
 /// As in client-go, a connection is pinged after this much idle time, and closed if the ping takes as long again.
 const PING: Duration = Duration::from_secs(15);
-/// The shorter ping interval for clients that can fail over to another server.
+/// The shorter ping interval for clients that can fail over to another server. With an even shorter one, all nodes
+/// would leave a server that is only busy.
 const PING_WITH_FAILOVER: Duration = Duration::from_secs(3);
 /// The minimum connect timeout. It covers the handshake, because the kernel still accepts connections for a hung
 /// server.

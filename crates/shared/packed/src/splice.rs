@@ -1,4 +1,6 @@
 //! Holds a large object as ranges of an earlier version and the bytes between them.
+//!
+//! The store does this with a key's previous version. The sharing lasts only until it restarts.
 
 use std::ops::Range;
 

@@ -283,7 +283,7 @@ impl Authority {
     }
 
     /// Signs a draft certificate again, optionally with a subject and key that rcgen cannot encode. Returns PEM. See
-    /// docs/design/security.md.
+    /// docs/design/security.md. The issuer is replaced too, because rcgen drops repeated attributes from a name.
     pub(crate) fn sign_again(
         &self,
         draft: &[u8],

@@ -92,6 +92,7 @@ fn stored_as(row: &Resource) -> (&str, &str) {
         ("events.k8s.io", "Event") => ("", "v1"),
         ("autoscaling", _) => ("autoscaling", "v2"),
         ("apiextensions.k8s.io", _) => ("apiextensions.k8s.io", "v1beta1"),
+        // Unlike upstream, the hash of a custom resource names the served version.
         _ => (&row.group, &row.version),
     }
 }

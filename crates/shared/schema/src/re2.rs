@@ -1,4 +1,6 @@
 //! Regular expressions in Go's dialect: `\d`, `\w`, `\s` and `\b` are ASCII only, and `[` is a literal inside a class.
+//!
+//! Unlike in Go, nested repetition counts can multiply to more than 1,000. The compiled size is limited instead.
 
 mod alphabet;
 

@@ -4,7 +4,7 @@ use ipnet::IpNet;
 
 use super::{DEVICE, OUTSIDE_MARK};
 
-/// Returns chains for the policy table.
+/// Returns chains for the policy table. They drop packets from or to other nodes' pods that bypass the tunnel.
 pub fn chains(bridge: &str, cluster_cidrs: &[IpNet]) -> String {
     let drop_outside = |link: &str, address: &str| {
         Vec::from_iter(cluster_cidrs.iter().map(|cidr| {

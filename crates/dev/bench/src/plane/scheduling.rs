@@ -1,5 +1,7 @@
 //! Runs the workloads of [`crate::scheduler`] through the API server, from the scheduler's start until it has handled
 //! the last pending pod.
+//!
+//! The time excludes pod creation, and the scheduler may drop Events.
 
 use std::time::Duration;
 

@@ -81,6 +81,7 @@ pub(super) async fn heartbeats(plane: &ControlPlane, flags: &Flags) -> Result<Fi
     let mut figures =
         Figures::from([(Row::LeaseRenewal, cpu), (Row::NodeMemory, resident), (Row::NodeAnonymousMemory, anonymous)]);
     if flags.wants(Row::LeaseP99) {
+        // The nodes themselves measure these latencies.
         figures.insert(Row::LeaseP99, Figure { value: latency(0.99)?, details: json!({"median_ms": latency(0.5)?}) });
     }
     Ok(figures)

@@ -1,4 +1,6 @@
 //! Recognizes identity providers by their discovery documents, and chooses the sign-in request that each one needs.
+//!
+//! Except for Dex and `oidc-provider`, the defaults follow the providers' documentation and client libraries.
 
 use super::issuer::Metadata;
 

@@ -39,6 +39,7 @@ impl Plugin for PodSecurity {
             return check_namespace(a, object);
         }
         if a.kind.is("", "pods") {
+            // Other updates are not evaluated, so the plugin's metrics do not count them.
             return if changes_pod(a, object) { check_pod(a, object) } else { Ok(()) };
         }
         let template = TEMPLATES.iter().find(|(group, plural, _)| a.kind.is(group, plural) && a.subresource.is_empty());

@@ -97,6 +97,7 @@ fn covers(one: &Value, other: &Value) -> bool {
 
 fn tolerations(of_class: &Value, spec: &mut Value) {
     let Some(of_class) = of_class.as_array().filter(|list| !list.is_empty()) else { return };
+    // Unlike upstream, the pod's own tolerations are kept even if one of them covers another.
     let mut merged = spec["tolerations"].as_array().cloned().unwrap_or_default();
     for toleration in of_class {
         if !merged.iter().any(|own| covers(own, toleration)) {

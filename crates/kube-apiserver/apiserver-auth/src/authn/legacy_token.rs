@@ -1,5 +1,7 @@
 //! Tokens stored in Secrets of type `kubernetes.io/service-account-token`. They have no audience and no expiry. One is
 //! valid while its Secret contains it and its ServiceAccount exists.
+//!
+//! Unlike upstream, no metric counts their uses.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,7 @@
 //! The CRD controller. It accepts the names of each CRD and adds its kinds to the catalog. When a CRD is deleted, it
 //! deletes the custom resources first.
+//!
+//! A write reconciles only the group of its CRD, but still takes longer the more CRDs there are.
 
 mod conditions;
 mod finalizer;

@@ -1,4 +1,7 @@
 //! Keeps an OpenAPI document as the gzip response that nearly all clients ask for. Documents share compressed fragments.
+//!
+//! A fragment is a run of deflate blocks. Those of a CRD in OpenAPI v3 are rendered when it is written or, after a
+//! start, when the index is read.
 
 use std::io::Read as _;
 use std::sync::{Arc, LazyLock};

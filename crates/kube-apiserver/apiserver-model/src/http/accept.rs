@@ -69,6 +69,7 @@ impl Accept {
         }
         let agent = headers.get(header::USER_AGENT).and_then(|v| v.to_str().ok()).unwrap_or_default();
         let by_hand = ["curl", "Wget", "Mozilla/5.0"].iter().any(|a| agent.starts_with(a));
+        // Unlike upstream, `?pretty` indents with any value except `false` and `0`.
         let pretty = if query.get("pretty").is_some() { query.truthy("pretty") } else { by_hand };
         Ok(Self { shape, encoding, pretty, gzip: takes_gzip(headers) })
     }

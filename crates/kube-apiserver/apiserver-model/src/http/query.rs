@@ -7,6 +7,7 @@ pub struct Query(Vec<(String, String)>);
 
 impl Query {
     pub fn parse(raw: &str) -> Self {
+        // Unlike upstream, a parameter that contains `;` is honored.
         Self(form_urlencoded::parse(raw.as_bytes()).into_owned().collect())
     }
 
@@ -33,6 +34,7 @@ impl Query {
     }
 
     pub fn integer(&self, key: &str) -> Result<Option<i64>, ApiError> {
+        // Unlike upstream, an empty number, as in `limit=`, is unset.
         let Some(text) = self.filled(key) else { return Ok(None) };
         let parsed = text
             .parse()

@@ -50,6 +50,7 @@ pub async fn review(call: &Call<'_>) -> Result<Value, ApiError> {
     registry::check_size(&review).map_err(|e| validation::decode_error(&kind.row, &e))?;
     managed_fields::own_transient(&call.transient(), kind.object_schema(), &mut review).await?;
     let mut review = dynamic::ask(&call.transient(), Operation::Create, review, options.dry_run).await?;
+    // Only admission sees `managedFields`. Unlike upstream, responses to reviews and TokenRequests have none.
     if let Some(metadata) = review.get_mut("metadata").and_then(Value::as_object_mut) {
         metadata.remove("managedFields");
     }

@@ -60,6 +60,7 @@ pub async fn handle(call: &Call<'_>) -> Result<Reply, ApiError> {
         update::update_served(api, &writer, &target, &|old| {
             if let Some(config) = patch.config() {
                 let said = of_parent(call, &row, config)?;
+                // The apply is made to the parent, so, unlike upstream, a conflict names the parent's field.
                 let new = managed_fields::applied(kind, &writer, "scale", Some(old), &said, options.force)?;
                 // If the last manager has given up the field, it becomes zero rather than absent.
                 let scale = json!({"metadata": config["metadata"], "spec": {"replicas": read(&kind.row, &new).0}});

@@ -218,6 +218,7 @@ fn taken(gr: GroupResource<'_>, name: &str, holder: &Value) -> ApiError {
 /// Removes the metadata that only the server sets.
 fn clear_server_metadata(object: &mut Value) {
     let metadata = meta::metadata_mut(object);
+    // Unlike upstream, a client's `generation` is ignored, also for kinds that have none.
     for field in
         ["uid", "creationTimestamp", "deletionTimestamp", "deletionGracePeriodSeconds", "selfLink", "generation"]
     {

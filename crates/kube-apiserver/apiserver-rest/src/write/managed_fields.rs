@@ -21,7 +21,8 @@ use serde_json::{Map, Value, json};
 pub(crate) const APPLY: &str = "application/apply-patch+yaml";
 /// The manager of a request without a field manager or user agent.
 const UNKNOWN: &str = "unknown";
-/// The manager of the existing fields, when an object without `managedFields` is first applied to.
+/// The manager of the existing fields, when an object without `managedFields` is first applied to. Unlike upstream's,
+/// its entry names no subresource, even if the apply is to one.
 const BEFORE: &str = "before-first-apply";
 /// The manager of the server's own writes.
 const SERVER: &str = "kube-apiserver";
@@ -138,7 +139,8 @@ pub(crate) async fn own_transient(
     Ok(())
 }
 
-/// Makes the writer the manager of the fields that it changes.
+/// Makes the writer the manager of the fields that it changes. If a conversion webhook fails, the update succeeds, and
+/// a manager in another version is compared by the paths of the written version. An apply fails instead.
 pub async fn updated(
     api: &dyn WebhookTransport,
     kind: &Kind,

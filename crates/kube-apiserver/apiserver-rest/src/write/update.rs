@@ -322,6 +322,7 @@ async fn prepare(
     }
     apply_strategy(target, new, &old.value, ctx)?;
     deps.drop_gated(target.write(writer, old), new);
+    // Unlike upstream, a change that the storage version cannot hold leaves `generation` unchanged.
     if target.owns == Ownership::Settled
         && let Some(same) = Box::pin(super::unchanged_once_stored(&deps.objects, kind, new, &old.value)).await?
     {

@@ -38,6 +38,7 @@ async fn may_read_store(api: &Api, request: &Request) -> bool {
     let Request { info, user, .. } = request;
     user.in_group(AUTHENTICATED)
         || Box::pin(api.authorizer.ask(user, &info.into())).await.allowed
+        // This check is repeated for the request itself, so metrics count such an impersonation attempt twice.
         || matches!(Box::pin(impersonation::apply(&api.authorizer, &api.metrics.access, request)).await, Ok(Some(_)))
 }
 

@@ -2,6 +2,8 @@
 //!
 //! Most of a lone renewal's cost is waking three daemons and syncing the store's log. A batch pays that once. Each
 //! renewal is still authorized, validated and stored before it is answered.
+//!
+//! Leader election uses Leases in other namespaces, so it does not wait.
 
 use std::time::Duration;
 

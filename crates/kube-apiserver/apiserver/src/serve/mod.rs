@@ -294,6 +294,7 @@ async fn connection(
             let certificate = ClientCertificate { certified, host };
             let mut response = Box::pin(chain.serve(request, caller.clone(), certificate, received)).await;
             browser_headers.add(response.headers_mut(), origin);
+            // Permitted anonymous requests are not throttled.
             if response.status() == http::StatusCode::UNAUTHORIZED && !caller.is_known() {
                 Box::pin(chain.preauth.before_refusing(caller.address)).await;
             }

@@ -70,6 +70,7 @@ fn add(selector: &mut Option<LabelSelector>, keys: &Option<Vec<String>>, operato
         .filter_map(|key| labels.get_key_value(key));
     for (key, value) in found.filter(|(_, value)| value.len() <= MAX_LABEL_VALUE) {
         let values = Some(vec![value.clone()]);
+        // Unlike upstream, the selector may already contain this requirement.
         if !there.contains(&(key.clone(), values.clone())) {
             let requirement = LabelSelectorRequirement { key: key.clone(), operator: operator.to_owned(), values };
             selector.match_expressions.get_or_insert_default().push(requirement);

@@ -106,6 +106,7 @@ fn validate(s: &DeploymentSpec, errs: &mut ErrorList) {
 /// Validates the rollback annotation. It used to be a field, and errors still use that field's path.
 fn rollback(object: &Deployment, errs: &mut ErrorList) {
     let asked = object.metadata.annotations.as_ref().and_then(|all| all.get("deprecated.deployment.rollback.to"));
+    // Unlike upstream, an empty annotation is kept, and one that is not a number gets 422.
     let Some(asked) = asked.filter(|asked| !asked.is_empty()) else { return };
     let path = spec().child("rollback.version");
     match asked.parse::<i64>() {
@@ -168,6 +169,7 @@ fn validate_status(new: &Deployment, old: &Deployment, errs: &mut ErrorList) {
             "cannot be greater than readyReplicas",
         ));
     }
+    // An absent count equals zero, so, unlike upstream, a zero can be removed.
     if let Some(count) = was.collision_count
         && s.collision_count.unwrap_or(0) < count
     {

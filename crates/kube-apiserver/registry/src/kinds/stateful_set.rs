@@ -122,6 +122,7 @@ fn claims_as_written(new: &StatefulSetSpec, old: &StatefulSetSpec) -> Option<Vec
     let mut claims = new.volume_claim_templates.clone()?;
     for (now, was) in claims.iter_mut().zip(old.volume_claim_templates.iter().flatten()) {
         let (Some(now), Some(was)) = (&mut now.spec, &was.spec) else { continue };
+        // Unlike upstream, a template with both `dataSource` and `dataSourceRef` can be updated to only one of them.
         volume::data_sources_as_before(now, was);
         let (Some(now), Some(was)) = (&mut now.resources, &was.resources) else { continue };
         resources::restore_list_notation(&mut now.requests, &was.requests);

@@ -100,6 +100,8 @@ pub fn old_annotations(of: &ObjectMeta, spec: &PodSpec, is_pod: bool, path: &Pat
             tell(pod_annotations::CONTAINER_SECCOMP, &c.name, SECCOMP);
         }
         let own = context.and_then(|of| of.app_armor_profile.as_ref());
+        // A copied annotation cannot be told from a field that the client set, so, unlike upstream, a pod can get the
+        // warning although its container's field matches.
         if own.or(general).is_none() || is_pod && own.is_some() && own != general {
             tell(crate::defaults::pod_spec::APP_ARMOR, &c.name, APP_ARMOR);
         }
@@ -132,6 +134,7 @@ fn pull_secrets(spec: &PodSpec, path: &Path, found: &mut Vec<String>) {
         if !seen.insert(&reference.name) {
             found.push(format!("{at}.name: duplicate name {:?}", reference.name));
         }
+        // Unlike upstream, an entry without a name (`imagePullSecrets: [{}]`) is kept in the pod.
         if reference.name.is_empty() {
             found.push(format!("{at}.name: invalid empty name \"\""));
         }

@@ -1,4 +1,6 @@
 //! PVCs and PVs share one queue, in which a PV's key has no namespace. A change of either also queues the other.
+//!
+//! Unlike upstream, there is no periodic resync, so a pending PVC gets events only when something changes.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;

@@ -57,6 +57,7 @@ impl Rollout<'_> {
     /// Writes a ReplicaSet's size and its scale annotations. Returns whether the size changed.
     fn scale_set(&mut self, mut set: ReplicaSet, target: i32) -> (ReplicaSet, bool) {
         let current = replicas(&set);
+        // Unlike upstream, `max-replicas` follows a change of the strategy immediately.
         let marked = mark_scale(&mut set, self.replicas, self.replicas + self.max_surge);
         if target == current && !marked {
             return (set, false);

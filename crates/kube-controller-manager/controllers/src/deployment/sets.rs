@@ -142,6 +142,7 @@ impl Rollout<'_> {
             let message = format!("Scaled up replica set {} from 0 to {count}", set.name());
             create = create.on_success(self.event("ScalingReplicaSet", message));
         }
+        // Unlike upstream, the status is written with its `Available` condition even if this create fails.
         self.plan.push(create);
         self.show_revision(Some(next.to_string()));
         if self.has_deadline() {

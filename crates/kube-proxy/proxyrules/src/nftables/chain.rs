@@ -71,7 +71,7 @@ pub(super) enum Step {
     Masquerade,
     MasqueradeUnlessPod,
     /// Sends a client to its previous endpoint, or picks and remembers one. It falls through only if the affinity set
-    /// is full.
+    /// is full. Entries stay until they expire, so an endpoint that returns within the timeout may regain its clients.
     Affinity {
         protocol: Protocol,
         seconds: i32,

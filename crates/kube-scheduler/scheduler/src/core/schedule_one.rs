@@ -109,6 +109,7 @@ impl Core {
 
     /// Applies the nomination that `postFilter` returned, and returns the pod to the queue.
     pub(super) fn handle_scheduling_failure(&mut self, pod: Arc<PodInfo>, outcome: Outcome, now: Instant) -> Report {
+        // Unlike upstream, the message does not mention the deallocation of ResourceClaims.
         let message = outcome.message_for(self.profiles.of_queued(&pod)).expect("the outcome is a failure");
         let (diagnosis, post) = match outcome {
             Outcome::Unfit(diagnosis, post) => (diagnosis, post),

@@ -46,7 +46,8 @@
 //! - Only the Raft thread changes [`State`](crate::state::State).
 //! - The WAL is truncated only up to a durable checkpoint.
 //! - Committed entries are applied without waiting for the local sync, except membership changes. A checkpoint does
-//!   wait for it.
+//!   wait for it. So do snapshot installation, trimming the in-memory log, and a follower's first entries after an
+//!   election.
 //! - Nothing on the Raft thread may take long, because peers wait for it.
 
 mod apply;

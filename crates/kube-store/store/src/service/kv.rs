@@ -174,6 +174,7 @@ impl Kv {
     }
 
     fn check_size(&self, r: &impl Message) -> Result<(), Refusal> {
+        // The largest request that fits is one byte smaller than etcd's.
         let fits = r.encoded_len() + ENVELOPE_BYTES <= self.0.limits.max_request_bytes;
         if fits { Ok(()) } else { Err(Refusal::RequestTooLarge) }
     }

@@ -30,6 +30,7 @@ where
     }
     // Copy the data, because a slice would prevent the reuse of the connection's buffer.
     let (mut framed, mut lacks) = (Vec::new(), PREFIX_BYTES);
+    // Unlike etcd, the call is served only after the client has closed the request stream.
     while let Some(frame) = request.body_mut().frame().await {
         let frame = frame.map_err(|error| Status::from_error(error.into()))?;
         framed.extend_from_slice(frame.data_ref().map_or(&[], |data| data));

@@ -34,6 +34,7 @@ pub async fn check(host: &str, port: i32, service: &str, timeout: Duration) -> R
         client.ready().await.map_err(|e| e.to_string())?;
         let codec = tonic_prost::ProstCodec::<CheckRequest, CheckResponse>::default();
         let path = PathAndQuery::from_static("/grpc.health.v1.Health/Check");
+        // Unlike upstream, the request carries no deadline. The timeout applies only in the kubelet.
         let request = tonic::Request::new(CheckRequest { service: service.to_owned() });
         client.unary(request, path, codec).await.map_err(refused)
     };

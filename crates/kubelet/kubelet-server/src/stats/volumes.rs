@@ -48,6 +48,7 @@ async fn one(deps: &Arc<dyn StatsDeps>, entry: &Entry, pod: &Pod, volume: &Volum
         if has_driver {
             return Disk::of_driver(&csi::usage(deps.settings(), deps.plugins(), &uid, &name).await?);
         }
+        // A `hostPath` or `local` PV reports the usage of its whole file system.
         if is_directory { directory(path).await } else { on_detached_thread(move || Disk::at(&path)).await }
     };
     let namespace = spec::namespace(pod).to_owned();

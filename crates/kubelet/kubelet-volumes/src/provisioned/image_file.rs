@@ -2,6 +2,9 @@
 //!
 //! Every mount of an image shares one loop device, which the kernel detaches after the last one. A lock on the file
 //! orders these operations, also between the kubelets of a local cluster.
+//!
+//! A flush of the loop device syncs the file, which makes `fsync` in the volume durable. If the host's file system has
+//! a journal, each sync also commits the file's modification time.
 
 use std::fs::File;
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};

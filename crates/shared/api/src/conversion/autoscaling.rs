@@ -178,6 +178,7 @@ fn cpu_utilization<'a>(metric: &'a Value, of: &str) -> Option<&'a Value> {
 
 fn annotate(scaler: &mut Value, name: &str, value: &Value) {
     let annotations = meta::metadata_mut(scaler).entry("annotations").or_insert_with(|| json!({}));
+    // Unlike upstream's, this JSON has sorted keys, and no zero values for absent fields.
     annotations[name] = value.to_string().into();
 }
 

@@ -170,6 +170,7 @@ impl Transport {
                 call.end(response.as_ref().ok());
             }
             let response = response?;
+            // An `exec` plugin then runs again for the next request, as it does after its credential has expired.
             if response.status() == StatusCode::UNAUTHORIZED {
                 user.invalidate(&credential).await;
             }

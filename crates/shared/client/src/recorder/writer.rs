@@ -94,6 +94,7 @@ impl Writer {
                     write.series = Series { first: event.at, written: event.at, count: 1 };
                     continue;
                 }
+                // A 429, a 5xx or a connection error is retried.
                 Err(error) if backoff::is_transient(&error) && event.since.elapsed() < MAX_AGE => {
                     errors += 1;
                     backoff::after(&error, errors)

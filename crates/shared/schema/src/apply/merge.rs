@@ -1,4 +1,6 @@
 //! Merges an applied configuration into an object.
+//!
+//! Unlike upstream, a `[]` or `{}` that is applied to a custom resource is kept.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,6 @@
 //! The elements of a field path, in their `FieldsV1` encoding and as error messages show them.
+//!
+//! Unlike upstream, `<` in a key is not escaped.
 
 use std::fmt::{self, Write as _};
 

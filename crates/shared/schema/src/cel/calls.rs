@@ -88,7 +88,8 @@ fn contains(name: &str, is_method: bool, operands: &[Value]) -> Option<ResolveRe
     Some(Ok(Value::Bool(text.contains(&**part))))
 }
 
-/// Implements `sum()`. As with `+`, overflow is an error.
+/// Implements `sum()`. As with `+`, overflow is an error. Unlike upstream, the sum of an empty list is the integer 0,
+/// which can be used with doubles and durations.
 fn sum(name: &str, operands: &[Value]) -> Option<ResolveResult> {
     let ("sum", [Value::List(items)]) = (name, operands) else { return None };
     let [first @ (Value::Duration(_) | Value::Int(_) | Value::UInt(_)), rest @ ..] = &items[..] else { return None };

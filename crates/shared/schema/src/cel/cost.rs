@@ -2,6 +2,9 @@
 //!
 //! Where upstream's price depends on something unknown at run time, the lower price applies, so that an expression
 //! within upstream's limit is within ours.
+//!
+//! `transformList`, `transformMapEntry`, `sortBy`, format validation and some overloaded functions can cost less than
+//! upstream.
 
 use kube_cel::cel::Value;
 use kube_cel::cel::common::ast::operators as op;

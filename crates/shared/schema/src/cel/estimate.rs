@@ -2,7 +2,8 @@
 //! one, reading a string costs a tenth of its length, and a list costs each of its items.
 //!
 //! The estimate never exceeds upstream's, so that no CRD that works there is rejected here. An unknown size therefore
-//! counts as zero. The runtime budget is what protects the server.
+//! counts as zero. The runtime budget is what protects the server. `sort`, `distinct`, `reverse`, `slice`, `flatten`
+//! and `lists.range` count as one step.
 
 use std::collections::BTreeMap;
 

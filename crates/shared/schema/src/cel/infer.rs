@@ -1,4 +1,6 @@
 //! Infers the type of an expression, and reports type errors.
+//!
+//! Unlike upstream's, the errors have no position in the expression.
 
 use std::collections::BTreeMap;
 

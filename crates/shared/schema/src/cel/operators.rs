@@ -1,4 +1,6 @@
 //! Evaluates operators, field selection and indexing.
+//!
+//! Unlike upstream, sums and differences of durations can exceed 292 years.
 
 use std::cmp::Ordering;
 use std::collections::HashMap;

@@ -92,7 +92,8 @@ fn is_date_time(text: &str) -> bool {
     text.split_once(['T', 't']).is_some_and(|(date, time)| fits("date", date) && TIME.is_match(time))
 }
 
-/// Allows Unicode letters. If there are several labels, the last must consist of two or more letters.
+/// Allows Unicode letters. If there are several labels, the last must consist of two or more letters. Unlike upstream,
+/// it accepts a single label with a hyphen, such as `my-host`, and no symbols.
 fn is_hostname(text: &str) -> bool {
     let is_label = |label: &str| {
         (1..=63).contains(&label.len())
@@ -125,6 +126,7 @@ static PATTERNS: LazyLock<Vec<(&str, Regex)>> = LazyLock::new(|| {
         ("isbn10", r"^[ -]*([0-9][ -]*){9}[0-9X][ -]*$"),
         ("isbn13", r"^[ -]*([0-9][ -]*){13}$"),
         ("ssn", r"^[0-9]{3}[- ][0-9]{2}[- ][0-9]{4}$"),
+        // Unlike upstream, the number may be from any issuer.
         ("creditcard", r"^\d[\d -]{11,21}\d$"),
         ("rgbcolor", color.as_str()),
     ];

@@ -28,6 +28,7 @@ impl Opaque for Url {
 impl Url {
     /// An absolute URL, or an absolute path.
     pub fn parse(text: &str) -> Option<Self> {
+        // Unlike upstream, a fragment can directly follow the host.
         let rest = text.split('#').next()?;
         let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
         let (scheme, rest) = if rest.starts_with('/') { ("", rest) } else { scheme(rest)? };

@@ -37,6 +37,7 @@ fn at(value: &Value, old: Option<&Value>, subschema: &Subschema, path: &str, err
         if !subschema.types.is_empty() && !subschema.nullable {
             errors.push(mistyped(path, &subschema.types.join(","), "null"));
         } else {
+            // Unlike upstream, a null that `enum` lists is accepted.
             among_allowed(value, &subschema.checks, path, errors);
         }
         return;
@@ -200,7 +201,8 @@ fn limits(value: &Value, number: f64, checks: &Checks, path: &str, errors: &mut 
     }
 }
 
-/// Allows a rounding error, because in floating point 0.3 is not exactly three times 0.1.
+/// Allows a rounding error, because in floating point 0.3 is not exactly three times 0.1. Unlike upstream, an integer
+/// can be a multiple of a fraction such as 0.1.
 fn is_multiple(value: &Value, factor: f64) -> bool {
     if let Some(whole) = value.as_i64().filter(|_| factor.fract() == 0.0) {
         return whole % factor as i64 == 0;

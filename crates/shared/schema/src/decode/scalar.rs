@@ -53,6 +53,7 @@ pub(super) fn read(wanted: Scalar, found: &Found<'_>) -> Result<Value, Refusal> 
             Err(Refusal::Mismatch("number".to_owned()))
         }
         (Scalar::Boolean, Found::Bool(value)) => Ok((*value).into()),
+        // `-0` is parsed as a float, so, unlike upstream, it is not an integer.
         (Scalar::Int32, Found::Number(number)) => match number.as_i64().map(i32::try_from) {
             Some(Ok(value)) => Ok(value.into()),
             _ => mismatch(),

@@ -1,4 +1,7 @@
 //! Keeps a pod away from nodes that have no room for its new limited volumes.
+//!
+//! A node's room is what it reports, less the volumes that have no image file yet. The kubelet checks again before it
+//! allocates one.
 
 use std::collections::HashMap;
 
