@@ -79,7 +79,8 @@ has_loaded_volume_records() {
 }
 
 open_cluster() {
-    local keys
+    local keys version
+    version="$(jq -r 'if .version < 5 then "v1.36.0" else "v1.37.0" end' "$cluster/cluster.json")"
     keys="$(cat "$cluster"/pki/{ca,front-proxy-ca,etcd/ca,sa}.key)"
     extend_expired_cas
     prepare_checkpoints
@@ -89,7 +90,7 @@ open_cluster() {
     start_plugins claims volumes
     coxswain up --dir "$cluster"
     [[ $(cat "$cluster"/pki/{ca,front-proxy-ca,etcd/ca,sa}.key) == "$keys" ]]
-    prints '"v1.36.0' kubectl get --raw /version
+    prints "\"$version" kubectl get --raw /version
     has_objects
     prints yes kubectl auth can-i get configmap/settings --as system:serviceaccount:default:reader
     refuses 'already allocated' kubectl create service nodeport second --tcp=80 --node-port=30080
