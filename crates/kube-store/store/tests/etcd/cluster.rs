@@ -422,12 +422,16 @@ async fn force_new_cluster_recovers_the_last_member() {
     let mut cluster = Cluster::start(&[]);
     let mut client = cluster.client(0).await;
     put_with_retry(&mut client, "before", "1").await;
-    let last = cluster.a_follower().await;
+    let leader = cluster.leader().await;
+    let last = (leader + 1) % 3;
+    // A follower can answer a write before it has stored it, unless the quorum needs that follower.
+    cluster.servers[(leader + 2) % 3].kill();
     let ids = |list: &etcd_client::MemberListResponse| list.members().iter().map(|m| m.id()).collect::<Vec<_>>();
     let mut client = cluster.client(last).await;
     let header = client.status().await.expect("served").header().cloned().expect("always");
     put_with_retry(&mut client, "before", "2").await;
-    cluster.servers.iter_mut().for_each(Server::kill);
+    cluster.servers[leader].kill();
+    cluster.servers[last].kill();
 
     let member = &mut cluster.servers[last];
     member.add_flags(&["--force-new-cluster"]);
