@@ -79,8 +79,7 @@ has_loaded_volume_records() {
 }
 
 open_cluster() {
-    local keys version
-    version="$(jq -r 'if .version < 5 then "v1.36.0" else "v1.37.0" end' "$cluster/cluster.json")"
+    local keys
     keys="$(cat "$cluster"/pki/{ca,front-proxy-ca,etcd/ca,sa}.key)"
     extend_expired_cas
     prepare_checkpoints
@@ -90,7 +89,7 @@ open_cluster() {
     start_plugins claims volumes
     coxswain up --dir "$cluster"
     [[ $(cat "$cluster"/pki/{ca,front-proxy-ca,etcd/ca,sa}.key) == "$keys" ]]
-    prints "\"$version" kubectl get --raw /version
+    prints "\"v$version.0" kubectl get --raw /version
     has_objects
     prints yes kubectl auth can-i get configmap/settings --as system:serviceaccount:default:reader
     refuses 'already allocated' kubectl create service nodeport second --tcp=80 --node-port=30080
@@ -113,7 +112,7 @@ open_snapshot() {
     echo token,admin,1,system:masters >tokens.csv
     LD_PRELOAD="$(faketime -m now printenv LD_PRELOAD)" FAKETIME_DONT_FAKE_MONOTONIC=1 \
     FAKETIME="$(printf %+d $(($(<"$fixed/time.txt") - $(date +%s))))" "$programs/kube-apiserver" \
-        --etcd-servers http://localhost:2379 --bind-address 127.0.0.1 --advertise-address 172.30.63.1 \
+        --emulated-version "$version" --etcd-servers http://localhost:2379 --bind-address 127.0.0.1 --advertise-address 172.30.63.1 \
         --client-ca-file "$pki/ca.crt" --token-auth-file tokens.csv --service-cluster-ip-range 10.96.0.0/12 \
         --tls-cert-file "$pki/apiserver.crt" --tls-private-key-file "$pki/apiserver.key" \
         --service-account-issuer https://example.com --service-account-key-file "$pki/sa.pub" \
@@ -131,6 +130,7 @@ open_snapshot() {
 for archive in "$checkout"/tests/local/released-data/*.tar.xz; do
     echo "opening ${archive##*/}"
     tar -xJ --numeric-owner -f "$archive" -C "$fixed"
+    version="$(jq -r 'if .version < 5 then "1.36" else "1.37" end' "$cluster/cluster.json")"
     prints "its $(<"$fixed/kubeadm-secrets.txt") Secrets decrypt" "$programs/kubeadm" scheduled-backups verify "$fixed/kubeadm-backup.tar"
     open_snapshot
     open_cluster

@@ -40,6 +40,8 @@ fn references(code: TokenStream, depth: usize, found: &mut BTreeSet<String>) {
                 let list = Vec::from_iter(list.stream().into_iter().map(|token| token.to_string()));
                 found.extend(list.split(|token| token == ",").filter_map(|path| path.first().cloned()));
             }
+            // A macro's parameter, as in `crate::$name`.
+            TokenTree::Punct(punct) if punct.as_char() == '$' => {}
             name => found.extend([name.to_string()]),
         }
     }

@@ -37,11 +37,18 @@ fn changes_undo_and_managers() {
     super::run(include_str!("advice.yaml"), true);
 }
 
+/// Concatenates the source files below `path`, without the tests and the table of risks.
+fn source_of_checks(path: &std::path::Path) -> String {
+    match path.read_dir() {
+        _ if path.ends_with("src/tests") || path.ends_with("findings/risk.rs") => String::new(),
+        Ok(entries) => entries.flatten().map(|entry| source_of_checks(&entry.path())).collect(),
+        Err(_) => std::fs::read_to_string(path).expect("a source file"),
+    }
+}
+
 #[test]
 fn all_advice_that_may_do_harm_is_classified() {
-    let files = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/src")).expect("sources").flatten();
-    let checks = files.map(|file| file.path()).filter(|path| !path.ends_with("harm.rs"));
-    let source = String::from_iter(checks.filter_map(|path| std::fs::read_to_string(path).ok()));
+    let source = source_of_checks(concat!(env!("CARGO_MANIFEST_DIR"), "/src").as_ref());
     let code = source.lines().filter(|line| !line.trim_start().starts_with("//"));
     // Advice is a sentence, or the last text on a line that builds an obstacle.
     let advice = Vec::from_iter(code.flat_map(|line| {
