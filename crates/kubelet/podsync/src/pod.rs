@@ -161,6 +161,12 @@ pub fn has_hash(container: &Container, found: &str) -> bool {
     found == container_hash(container) || found == hash(&identity(container))
 }
 
+/// Compares container IDs without their scheme, which earlier releases reported as `containerd` for every runtime.
+pub(crate) fn is_same_id(one: &Option<String>, other: &Option<String>) -> bool {
+    let [one, other] = [one, other].map(|id| id.as_deref()?.rsplit("://").next());
+    one == other
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -307,8 +307,9 @@ impl StatusBuilder<'_> {
         };
         // If the previous instance was garbage collected, its state is taken from the last status.
         let launching = self.input.sync_state.launching.contains(&spec.name);
-        let is_earlier =
-            |state: &&ContainerState| state.terminated.as_ref().is_some_and(|end| !is_same_id(&end.container_id, &id));
+        let is_earlier = |state: &&ContainerState| {
+            state.terminated.as_ref().is_some_and(|end| !pod::is_same_id(&end.container_id, &id))
+        };
         let remembered = || old.and_then(|s| s.state.iter().chain(&s.last_state).find(is_earlier)).cloned();
         let (state, last_state) = match &container.state {
             State::Running { started_at } if !launching => {
@@ -344,8 +345,8 @@ impl StatusBuilder<'_> {
             image_id: container.image_id.clone(),
             container_id: id.clone(),
             restart_count: i32::try_from(container.restart_count).unwrap_or(i32::MAX),
-            ready: self.ready(spec, container, old.filter(|s| is_same_id(&s.container_id, &id))),
-            started: Some(self.started(spec, container, old.filter(|s| is_same_id(&s.container_id, &id)))),
+            ready: self.ready(spec, container, old.filter(|s| pod::is_same_id(&s.container_id, &id))),
+            started: Some(self.started(spec, container, old.filter(|s| pod::is_same_id(&s.container_id, &id)))),
             state: Some(state),
             last_state: Some(last_state.unwrap_or_default()),
             allocated_resources: spec.resources.as_ref().and_then(|r| r.requests.clone()),
@@ -416,12 +417,6 @@ impl StatusBuilder<'_> {
     }
 }
 
-/// Compares container IDs without their scheme, which earlier releases reported as `containerd` for every runtime.
-pub(crate) fn is_same_id(one: &Option<String>, other: &Option<String>) -> bool {
-    let [one, other] = [one, other].map(|id| id.as_deref()?.rsplit("://").next());
-    one == other
-}
-
 /// Returns the ID for the API. A container that has vanished may have none.
 fn id_of(runtime_name: &str, container: &Container) -> Option<String> {
     (!container.id.is_empty()).then(|| format!("{runtime_name}://{}", container.id))
@@ -434,7 +429,7 @@ fn keep_termination_messages(status: &mut ContainerStatus, old: Option<&Containe
     for end in status.state.iter_mut().chain(&mut status.last_state).filter_map(|state| state.terminated.as_mut()) {
         let mut ends = before().filter_map(|state| state.terminated.as_ref());
         if let Some(said) =
-            ends.find(|said| is_same_id(&said.container_id, &end.container_id) && said.message.is_some())
+            ends.find(|said| pod::is_same_id(&said.container_id, &end.container_id) && said.message.is_some())
         {
             end.message.clone_from(&said.message);
         }

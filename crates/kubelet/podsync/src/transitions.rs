@@ -22,7 +22,7 @@ pub fn terminations<'a>(old: &PodStatus, new: &'a PodStatus) -> Vec<(&'static st
         for status in new.iter().flatten() {
             let Some(exit) = exits(status).next() else { continue };
             let mut known = old.iter().flatten().filter(|it| it.name == status.name).flat_map(exits);
-            if known.all(|it| !crate::status::is_same_id(&it.container_id, &exit.container_id)) {
+            if known.all(|it| !pod::is_same_id(&it.container_id, &exit.container_id)) {
                 found.push((kind, exit));
             }
         }

@@ -295,7 +295,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::Informer;
+    use crate::informer::Informer;
 
     fn event(word: &str, version: &str) -> Value {
         let metadata = json!({"name": "a", "resourceVersion": version});

@@ -97,7 +97,7 @@ impl Provider {
         let lock = path.with_added_extension("lock");
         let mut file = std::fs::File::options().write(true).create_new(true).mode(0o600).open(&lock)?;
         let mut replace = || {
-            let (text, old) = (daemon::text::read(&path)?, path.metadata()?);
+            let (text, old) = (std::fs::read_to_string(&path)?, path.metadata()?);
             let text = with_value(&text, "id-token", self.config.id_token.as_str(), &self.id_token);
             let text = with_value(&text, "refresh-token", self.config.refresh_token.as_str(), &self.refresh_token);
             file.write_all(text.as_bytes())?;
