@@ -39,30 +39,11 @@ pub(crate) fn load(dir: &Path, server: http::Uri) -> anyhow::Result<Kubeconfig> 
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
-    use crate::pool::Pool;
 
-    #[tokio::test]
-    async fn a_rotated_token_is_used() {
+    #[test]
+    fn the_server_needs_a_host_and_a_port() {
         assert!(server("", "443").is_err() && server("::1", "x").is_err());
-        let url = server("::1", "443").expect("valid");
-        assert_eq!(url, "https://[::1]:443/");
-        let dir = tempfile::tempdir().expect("a directory");
-        let write = |name, text: &str| std::fs::write(dir.path().join(name), text).expect("writable");
-        write("token", "first\n");
-        assert!(load(dir.path(), url.clone()).is_err(), "the CA is required");
-        write("ca.crt", &pki::Authority::create("ca", jiff::Timestamp::now()).expect("a CA").cert_pem);
-        let context = kubeconfig::Context::complete(load(dir.path(), url).expect("complete")).expect("valid");
-        let pool = Pool::new(context, |_| ()).expect("a pool");
-        assert_eq!(pool.token().expect("a token"), "first");
-        write("token", "second");
-        let rotated = async {
-            while pool.token().expect("a token") != "second" {
-                tokio::time::sleep(Duration::from_millis(5)).await;
-            }
-        };
-        tokio::time::timeout(Duration::from_secs(60), rotated).await.expect("the token is reloaded");
+        assert_eq!(server("::1", "443").expect("valid"), "https://[::1]:443/");
     }
 }

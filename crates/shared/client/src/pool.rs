@@ -152,3 +152,29 @@ fn reload(path: &std::path::Path, restrict: Restrict, state: &Mutex<State>) -> a
     }
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::in_cluster::load;
+
+    #[tokio::test]
+    async fn a_rotated_service_account_token_is_used() {
+        let url = http::Uri::from_static("https://[::1]:443");
+        let dir = tempfile::tempdir().expect("a directory");
+        let write = |name, text: &str| std::fs::write(dir.path().join(name), text).expect("writable");
+        write("token", "first\n");
+        assert!(load(dir.path(), url.clone()).is_err(), "the CA is required");
+        write("ca.crt", &pki::Authority::create("ca", jiff::Timestamp::now()).expect("a CA").cert_pem);
+        let context = Context::complete(load(dir.path(), url).expect("complete")).expect("valid");
+        let pool = Pool::new(context, |_| ()).expect("a pool");
+        assert_eq!(pool.token().expect("a token"), "first");
+        write("token", "second");
+        let rotated = async {
+            while pool.token().expect("a token") != "second" {
+                tokio::time::sleep(Duration::from_millis(5)).await;
+            }
+        };
+        tokio::time::timeout(Duration::from_secs(60), rotated).await.expect("the token is reloaded");
+    }
+}
