@@ -45,7 +45,7 @@ impl Generation {
 }
 
 /// Runs [`check`] of the release in the directory `current` on an older package, because only the newer release knows
-/// what it added.
+/// its own features.
 pub fn check_downgrade(current: &str, package: &Path) -> anyhow::Result<()> {
     let status = Command::new(format!("{current}/kubeadm")).args(["upgrade", "check-downgrade"]).arg(package).status();
     ensure!(status.context("cannot run the current release's kubeadm")?.success(), "the downgrade checks failed");

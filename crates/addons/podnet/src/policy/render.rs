@@ -231,8 +231,7 @@ fn block(text: &mut String, kind: &str, name: &str, lines: &[String]) {
     text.push_str("\t}\n");
 }
 
-/// Merges adjacent prefixes into ranges. One `except` can produce up to 128 prefixes, and nft is too slow for thousands
-/// of times that many.
+/// Merges adjacent prefixes into ranges. One `except` can produce up to 128 prefixes, and nft is slow with large sets.
 fn spans(ordered: &[&ipnet::IpNet]) -> Vec<String> {
     let number = |ip: IpAddr| match ip {
         IpAddr::V4(ip) => u128::from(ip.to_bits()),

@@ -39,7 +39,7 @@ pub struct Change {
     after: Option<Vec<u8>>,
 }
 
-/// What one backup says about credentials.
+/// The credential state that one backup records.
 #[derive(Default)]
 struct Saved {
     /// In the snapshot's encoding, which sorts.

@@ -1,5 +1,5 @@
 //! Upstream's fields that have no effect here, because the control plane does not run as pods. A value that matches
-//! what happens anyway is accepted. One that is harmless to ignore gives a warning, and any other is an error that
+//! our behavior is accepted. One that is harmless to ignore gives a warning, and any other is an error that
 //! names the fix.
 
 use anyhow::{Context, bail, ensure};

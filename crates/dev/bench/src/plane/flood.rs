@@ -103,7 +103,7 @@ pub async fn measure(flags: &Flags) -> Result<Value> {
             arrivals.extend(new_client_latencies(&server).await?);
             drop(stops);
             lasted += begun.elapsed();
-            clients.join().expect("strangers do not panic")?;
+            clients.join().expect("flood clients finish")?;
         }
         let rate = (target.attempts.swap(0, Ordering::Relaxed) as f64 / lasted.as_secs_f64()).round();
         ensure!(rate > 0.0, "the unauthenticated flood did not reach the API server");

@@ -40,7 +40,7 @@ pub struct RemoteState {
     pub openapi: Option<String>,
     /// Its part of the merged OpenAPI v2 document.
     pub openapi_v2: Option<Arc<AggregatedSpec>>,
-    /// That part converted to v3, if the server has no v3 document.
+    /// `openapi_v2` converted to v3, if the server has no v3 document.
     pub converted: Option<Document>,
 }
 
