@@ -78,14 +78,12 @@ pub fn check(features: Features, row: &Resource, object: &Value) -> Vec<Finding>
 fn gated_fields(features: Features, row: &Resource, object: &Value, pod: &Value) -> Vec<String> {
     let spec = &object["spec"];
     let compares = |toleration: &Value| matches!(toleration["operator"].as_str(), Some("Gt" | "Lt"));
-    let maps_resources = |device: &Value| !device["nodeAllocatableResourceMappings"].is_null();
     let others = [
         ("a toleration with Gt or Lt", each(&pod["tolerations"]).any(compares)),
         ("hostUsers: false with hostNetwork", pod["hostUsers"] == false && pod["hostNetwork"] == true),
         ("spec.minReplicas: 0", spec["minReplicas"] == 0 && !features.is_on(Gate::HPAScaleToZero)),
         ("spec.dataSourceRef.namespace", spec["dataSourceRef"]["namespace"].as_str().is_some_and(|it| !it.is_empty())),
         ("spec.strategy", &*row.kind == "Lease" && spec["strategy"].is_string()),
-        ("nodeAllocatableResourceMappings", each(&spec["devices"]).any(maps_resources)),
     ];
     let others = others.into_iter().filter(|(_, is_used)| *is_used).map(|(field, _)| field.to_owned());
     let dotted = |pointer: &str| pointer.trim_start_matches('/').replace('/', ".");

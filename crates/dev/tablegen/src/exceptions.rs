@@ -15,16 +15,17 @@ pub(crate) const PROMOTED_TYPES: &[&str] = &[
     "api.storagemigration.v1beta1.StorageVersionMigration",
 ];
 
-/// The gates of newer fields that have no `+featureGate` marker.
+/// The gates of added and removed fields that have no `+featureGate` marker.
 pub(crate) const UNMARKED_GATES: &[(&str, &str, &str)] = &[
     ("api.authentication.v1.TokenRequestSpec", "attestations", "APIServerWebhookAuthenticationToken"),
     ("api.autoscaling.v2.HorizontalPodAutoscalerCondition", "observedGeneration", "HPAGeneration"),
     ("api.core.v1.NodeAllocatableResourceClaimStatus", "mapping", "DRANodeAllocatableResources"),
     ("api.core.v1.NodeAllocatableResourceClaimStatus", "overhead", "DRANodeAllocatableResources"),
+    ("api.core.v1.NodeAllocatableResourceClaimStatus", "resources", "DRANodeAllocatableResources"),
     ("api.storage.v1.CSINode", "status", "CSIVolumeHealth"),
 ];
 
-/// Fields of the Rust types whose gates can be switched. The API server drops them while the gate is off.
+/// Fields of the oldest version whose gates can be switched. The API server drops them while the gate is off.
 pub(crate) const SWITCHED_FIELDS: &[(&str, &str, &str)] = &[
     ("api.core.v1.VolumeProjection", "clusterTrustBundle", "ClusterTrustBundleProjection"),
     ("api.core.v1.VolumeProjection", "podCertificate", "PodCertificateRequest"),

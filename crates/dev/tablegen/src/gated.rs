@@ -1,28 +1,27 @@
 //! Derives the table that `features/src/fields.rs` reads: gated fields, and the fields that lead to them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use crate::error::Result;
 use crate::exceptions::SWITCHED_FIELDS;
 use crate::upstream::Upstream;
 
 pub(crate) fn rows(upstream: &Upstream) -> Result<Vec<String>> {
-    let mut rows: BTreeMap<(&str, &str), String> = BTreeMap::new();
-    for field in &upstream.newer {
-        rows.extend(field.gate.iter().map(|gate| ((&*field.definition, &*field.name), format!("newer {gate}"))));
+    let mut rows: BTreeSet<(&str, &str, String)> = BTreeSet::new();
+    for field in upstream.added.iter().chain(&upstream.removed) {
+        rows.extend(field.gate.iter().map(|gate| (&*field.definition, &*field.name, format!("gate {gate}"))));
     }
     for &(definition, name, gate) in SWITCHED_FIELDS {
-        rows.extend(upstream.go.field(definition, name).map(|_| ((definition, name), format!("typed {gate}"))));
+        rows.extend(upstream.go.field(definition, name).map(|_| (definition, name, format!("gate {gate}"))));
     }
     let properties = upstream.properties()?;
     let mut types: BTreeSet<&str> = BTreeSet::new();
-    while rows.keys().any(|(definition, _)| !types.contains(definition)) {
-        types.extend(rows.keys().map(|(definition, _)| definition));
+    while rows.iter().any(|(definition, ..)| !types.contains(definition)) {
+        types.extend(rows.iter().map(|(definition, ..)| definition));
         for property in &properties {
             let schema = &upstream.openapi.definitions[property.definition].properties[property.name];
             if let Some(target) = schema.target().filter(|target| types.contains(target)) {
-                let text = if rows.contains_key(&(property.definition, property.name)) { None } else { Some(target) };
-                rows.extend(text.map(|it| ((property.definition, property.name), format!("contains {}", short(it)))));
+                rows.insert((property.definition, property.name, format!("contains {}", short(target))));
             }
         }
     }
@@ -31,7 +30,7 @@ pub(crate) fn rows(upstream: &Upstream) -> Result<Vec<String>> {
     if let Some(name) = types.iter().find(|name| !names.insert(short(name))) {
         return Err(upstream.openapi.error(name, "another type with gated fields has the same name"));
     }
-    Ok(rows.iter().map(|((definition, name), rest)| format!("{} {name} {rest}\n", short(definition))).collect())
+    Ok(rows.iter().map(|(definition, name, rest)| format!("{} {name} {rest}\n", short(definition))).collect())
 }
 
 fn short(name: &str) -> &str {

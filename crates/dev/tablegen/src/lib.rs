@@ -9,7 +9,7 @@
 //! | `merge-facts.tsv` | `x-kubernetes-*` extensions in `swagger.json` |
 //! | `zeros.txt`, `parts.txt` | Pointers, `omitempty` and `omitzero` in Go, required fields in `swagger.json` |
 //! | `enums.txt`, `defaults.txt` | `+enum` and `+default` markers and constants in Go |
-//! | `newer-fields.tsv`, `fields.txt` | The Go and `.proto` files of a later version, compared with the tree |
+//! | `removed-fields.tsv`, `fields.txt` | The Go and `.proto` files of a later version, compared with the tree |
 //!
 //! The sources are joined by *qualified name*: the Go import path below `k8s.io` with dots, then the type name, as in
 //! `api.core.v1.Pod`.
@@ -33,7 +33,7 @@ use error::{Result, Source};
 use upstream::Upstream;
 
 /// Generates the tables from the source tree `upstream` and writes them below `out`, laid out as in the repository.
-/// `newer` is a checkout of `kubernetes/api` at a later version, whose fields are added.
+/// `newer` is a checkout of `kubernetes/api` at the version of the Rust types, whose changes are merged in.
 ///
 /// # Errors
 ///
@@ -77,9 +77,9 @@ fn load(root: &Path, newer: Option<&Path>) -> Result<Upstream> {
         let directory = root.join(format!("staging/src/k8s.io/{}", package.replace('.', "/")));
         load_package(package, &directory, &mut go, &mut messages)?;
     }
-    let mut upstream = Upstream { openapi, go, messages, newer: Vec::new() };
+    let mut upstream = Upstream { openapi, go, messages, added: Vec::new(), removed: Vec::new() };
     if let Some(api) = newer {
-        newer::add(&mut upstream, &load_api(api)?)?;
+        newer::merge(&mut upstream, &load_api(api)?)?;
     }
     Ok(upstream)
 }

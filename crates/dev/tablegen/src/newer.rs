@@ -1,4 +1,4 @@
-//! Adds the fields of a later version to the parsed tree, so that every table covers them.
+//! Merges a later version into the parsed tree, so that every table covers the fields of both.
 //!
 //! `kubernetes/api` has no OpenAPI document, so their schemas are derived from the `.proto` files and Go markers.
 
@@ -8,7 +8,7 @@ use crate::error::Result;
 use crate::exceptions::UNMARKED_GATES;
 use crate::openapi::{PREFIX, Schema};
 use crate::proto::Label;
-use crate::upstream::{NewerField, Upstream};
+use crate::upstream::{ChangedField, Upstream, promoted};
 use crate::{go, proto};
 
 /// The packages of the later version.
@@ -18,18 +18,39 @@ pub(crate) struct Api {
     pub messages: proto::Messages,
 }
 
-/// Adds each field of a served type that only `api` has, and the types that those fields use.
-pub(crate) fn add(upstream: &mut Upstream, api: &Api) -> Result<()> {
-    let served = Vec::from_iter(upstream.openapi.definitions.keys().filter(|name| upstream.is_served(name)).cloned());
-    for definition in served {
+/// Adds each field of a served type that only `api` has, and the types that those fields use. Records the fields that
+/// `api` lacks. Whether the other fields are required follows `api`, as it does in the Rust types.
+pub(crate) fn merge(upstream: &mut Upstream, api: &Api) -> Result<()> {
+    let is_covered = |name: &&String| name.starts_with("api.") && upstream.is_served(name) && !upstream.is_list(name);
+    for definition in Vec::from_iter(upstream.openapi.definitions.keys().filter(is_covered).cloned()) {
+        compare_fields(upstream, api, &definition);
         for name in api.go.names(&definition) {
             if upstream.go.field(&definition, name).is_none() {
                 add_field(upstream, api, &definition, name, true)?;
             }
         }
     }
-    upstream.newer.sort_by(|a, b| (&a.definition, &a.name).cmp(&(&b.definition, &b.name)));
     Ok(())
+}
+
+fn compare_fields(upstream: &mut Upstream, api: &Api, definition: &str) {
+    let later = promoted(definition.to_owned());
+    let Some(object) = upstream.openapi.definitions.get_mut(definition) else { return };
+    for name in object.properties.keys() {
+        let Some((owner, field)) = upstream.go.field(definition, name) else { continue };
+        if let Some((_, field)) = api.go.field(&later, name) {
+            object.required.retain(|required| required != name);
+            object.required.extend(is_required(field).then(|| name.clone()));
+        } else if owner.starts_with("api.") || !api.go.structs.contains_key(&later) {
+            let gate = gate(definition, name, field).filter(|_| api.go.structs.contains_key(&later));
+            upstream.removed.push(ChangedField { definition: definition.into(), name: name.clone(), gate });
+        }
+    }
+}
+
+fn is_required(field: &go::Field) -> bool {
+    let is_marked = |marker| !field.marked(marker).is_empty();
+    is_marked("required") || !(is_marked("optional") || field.omit_empty || field.omit_zero)
 }
 
 fn add_field(upstream: &mut Upstream, api: &Api, definition: &str, name: &str, needs_gate: bool) -> Result<()> {
@@ -47,15 +68,17 @@ fn add_field(upstream: &mut Upstream, api: &Api, definition: &str, name: &str, n
     message.push(tag.clone());
     upstream.go.adopt(owner, field, &api.go);
 
-    let gate = needs_gate.then(|| gate(definition, name, field)).transpose()?;
-    let is_marked = |marker| !field.marked(marker).is_empty();
-    let is_required = is_marked("required") || !(is_marked("optional") || field.omit_empty || field.omit_zero);
+    let gate = gate(definition, name, field).filter(|_| needs_gate);
+    if needs_gate && gate.is_none() {
+        let message = format!("{name} has no +featureGate marker; update crates/dev/tablegen/src/exceptions.rs");
+        return Err(field.at.error(message));
+    }
     let schema = schema(api, tag).ok_or_else(|| field.at.error(format!("unsupported type {}", tag.element)))?;
     let object = upstream.openapi.definitions.entry(definition.to_owned()).or_default();
-    let property = serde_json::from_value(schema.clone()).map_err(|error| field.at.error(error.to_string()))?;
+    let property = serde_json::from_value(schema).map_err(|error| field.at.error(error.to_string()))?;
     object.properties.insert(name.to_owned(), with_merge_facts(property, field));
-    object.required.extend(is_required.then(|| name.to_owned()));
-    upstream.newer.push(NewerField { definition: definition.into(), name: name.into(), gate, is_required, schema });
+    object.required.extend(is_required(field).then(|| name.to_owned()));
+    upstream.added.push(ChangedField { definition: definition.into(), name: name.into(), gate });
     add_type(upstream, api, &tag.element)
 }
 
@@ -71,12 +94,9 @@ fn add_type(upstream: &mut Upstream, api: &Api, name: &str) -> Result<()> {
     api.go.names(name).into_iter().try_for_each(|field| add_field(upstream, api, name, field, false))
 }
 
-fn gate(definition: &str, name: &str, field: &go::Field) -> Result<String> {
+fn gate(definition: &str, name: &str, field: &go::Field) -> Option<String> {
     let listed = UNMARKED_GATES.iter().find(|row| (row.0, row.1) == (definition, name)).map(|row| row.2);
-    let gate = listed.or_else(|| field.marked("featureGate").first().copied());
-    let missing =
-        || field.at.error(format!("{name} has no +featureGate marker; update crates/dev/tablegen/src/exceptions.rs"));
-    gate.map(str::to_owned).ok_or_else(missing)
+    listed.or_else(|| field.marked("featureGate").first().copied()).map(str::to_owned)
 }
 
 fn schema(api: &Api, tag: &proto::Field) -> Option<Value> {
@@ -112,11 +132,12 @@ fn with_merge_facts(schema: Schema, field: &go::Field) -> Schema {
     }
 }
 
-/// Returns the rows of `newer-fields.tsv`.
-pub(crate) fn schema_rows(upstream: &Upstream) -> Vec<String> {
-    let row = |NewerField { definition, name, gate, is_required, schema }: &NewerField| {
-        let presence = if *is_required { "required" } else { "optional" };
-        format!("{PREFIX}{definition}\t{name}\t{presence}\t{}\t{schema}\n", gate.as_deref().unwrap_or("-"))
+/// Returns the rows of `removed-fields.tsv`.
+pub(crate) fn removed_rows(upstream: &Upstream) -> Vec<String> {
+    let row = |ChangedField { definition, name, .. }: &ChangedField| {
+        let object = &upstream.openapi.definitions[definition];
+        let presence = if object.required.contains(name) { "required" } else { "optional" };
+        format!("{PREFIX}{definition}\t{name}\t{presence}\t{}\n", object.properties[name].structure())
     };
-    upstream.newer.iter().map(row).collect()
+    upstream.removed.iter().map(row).collect()
 }

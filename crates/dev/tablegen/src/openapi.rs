@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde::Deserialize;
+use serde_json::{Value, json};
 
 use crate::error::{Error, Result, Source};
 
@@ -26,6 +27,8 @@ pub(crate) struct Schema {
     pub properties: BTreeMap<String, Schema>,
     pub required: Vec<String>,
     pub items: Option<Box<Schema>>,
+    #[serde(rename = "additionalProperties")]
+    pub values: Option<Box<Schema>>,
     #[serde(rename = "x-kubernetes-list-type")]
     pub list_type: Option<String>,
     #[serde(rename = "x-kubernetes-list-map-keys")]
@@ -43,6 +46,17 @@ impl Schema {
     pub fn target(&self) -> Option<&str> {
         let reference = self.items.as_deref().unwrap_or(self).reference.as_ref()?;
         reference.strip_prefix("#/definitions/")?.strip_prefix(PREFIX)
+    }
+
+    /// Returns the JSON Schema of a property, with nothing but its type.
+    pub fn structure(&self) -> Value {
+        match (&self.reference, &self.items, &self.values) {
+            (Some(reference), ..) => json!({"$ref": reference}),
+            (_, Some(items), _) => json!({"type": "array", "items": items.structure()}),
+            (.., Some(values)) => json!({"type": "object", "additionalProperties": values.structure()}),
+            _ if self.format.is_empty() => json!({"type": self.json_type}),
+            _ => json!({"type": self.json_type, "format": self.format}),
+        }
     }
 
     /// Returns the names and values of the extensions that control merging, in table order.

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use crate::error::Result;
-use crate::exceptions::{EMPTY_BY_DEFAULT, KEPT_WHEN_EMPTY, PROMOTED_TYPES, SKIPPED_MESSAGES};
+use crate::exceptions::{EMPTY_BY_DEFAULT, KEPT_WHEN_EMPTY, SKIPPED_MESSAGES};
 use crate::go::Json;
 use crate::openapi::{Document, PREFIX};
-use crate::upstream::{Property, Upstream, package_of};
+use crate::upstream::{Property, Upstream, promoted};
 use crate::{gated, newer, proto};
 
 const MERGE_HEADER: &str = "definition\tfield\tfact\tvalue\n";
@@ -25,13 +25,13 @@ const ENUMS_HEADER: &str = "\
 const DEFAULTS_HEADER: &str = "\
 # Defaults published in OpenAPI. Format: DEFINITION FIELD JSON. Regenerate with `xtask tables`.
 ";
-const NEWER_HEADER: &str = "\
-# Fields that the Rust types lack, because a later version added them or their type. Regenerate with `xtask tables`.
-# Format: DEFINITION, FIELD, `required` or `optional`, GATE or `-`, JSON SCHEMA.
+const REMOVED_HEADER: &str = "\
+# Fields that are still served, but that the Rust types lack because their version removed them.
+# Format: DEFINITION, FIELD, `required` or `optional`, JSON SCHEMA. Regenerate with `xtask tables`.
 ";
 const GATED_HEADER: &str = "\
 # Fields behind feature gates, and the fields that lead to them. Regenerate with `xtask tables`.
-# Format: TYPE FIELD newer GATE, TYPE FIELD typed GATE (the Rust types have it), or TYPE FIELD contains TYPE.
+# Format: TYPE FIELD gate GATE, or TYPE FIELD contains TYPE.
 ";
 
 pub(crate) struct Table {
@@ -40,12 +40,12 @@ pub(crate) struct Table {
     pub text: String,
 }
 
-/// Returns all tables. Those of newer and gated fields are left out unless a later version added a field.
+/// Returns all tables. Those of removed and gated fields are left out unless a later version added a field.
 pub(crate) fn generate(upstream: &Upstream) -> Result<Vec<Table>> {
     let properties = upstream.properties()?;
     // A field whose gate is off must stay absent.
     let is_gated = |it: &Property| {
-        upstream.newer.iter().any(|new| new.gate.is_some() && new.definition == it.definition && new.name == it.name)
+        upstream.added.iter().any(|new| new.gate.is_some() && new.definition == it.definition && new.name == it.name)
     };
     let parts = optional_fields(&properties, &|property| is_always_serialized(property) && !is_gated(property));
     let mut tables = vec![
@@ -56,8 +56,8 @@ pub(crate) fn generate(upstream: &Upstream) -> Result<Vec<Table>> {
         ("crates/shared/schema/data/enums.txt", ENUMS_HEADER, enums(upstream, &properties)?),
         ("crates/shared/schema/data/defaults.txt", DEFAULTS_HEADER, defaults(upstream, &properties)?),
     ];
-    if !upstream.newer.is_empty() {
-        tables.push(("crates/shared/schema/data/newer-fields.tsv", NEWER_HEADER, newer::schema_rows(upstream)));
+    if !upstream.added.is_empty() {
+        tables.push(("crates/shared/schema/data/removed-fields.tsv", REMOVED_HEADER, newer::removed_rows(upstream)));
         tables.push(("crates/shared/features/data/fields.txt", GATED_HEADER, gated::rows(upstream)?));
     }
     let table = |(path, header, rows): (_, &str, Vec<String>)| Table {
@@ -65,16 +65,6 @@ pub(crate) fn generate(upstream: &Upstream) -> Result<Vec<Table>> {
         text: header.to_owned() + &String::from_iter(rows.into_iter().map(promoted)),
     };
     Ok(tables.into_iter().map(table).collect())
-}
-
-/// Moves a row of a promoted type to the `v1` package.
-fn promoted(row: String) -> String {
-    let name = row.trim_start_matches(PREFIX).to_lowercase();
-    let Some(prefix) = PROMOTED_TYPES.iter().find(|prefix| name.starts_with(&prefix.to_lowercase())) else {
-        return row;
-    };
-    let beta = package_of(prefix);
-    row.replace(beta, &format!("{}.v1", package_of(beta)))
 }
 
 fn tags(upstream: &Upstream) -> Vec<String> {

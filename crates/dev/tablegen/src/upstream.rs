@@ -6,14 +6,12 @@ use crate::error::Result;
 use crate::exceptions::{PRERELEASE_PACKAGES, PROMOTED_TYPES};
 use crate::{go, openapi, proto};
 
-/// A field that the tree does not have.
-pub(crate) struct NewerField {
+/// A field that a later version added or removed.
+pub(crate) struct ChangedField {
     pub definition: String,
     pub name: String,
-    /// `None` if the whole definition is new.
+    /// `None` if the whole definition was added or removed.
     pub gate: Option<String>,
-    pub is_required: bool,
-    pub schema: serde_json::Value,
 }
 
 pub(crate) struct Upstream {
@@ -21,7 +19,9 @@ pub(crate) struct Upstream {
     pub go: go::Declarations,
     pub messages: proto::Messages,
     /// The fields that were added from a later version. The other members include them.
-    pub newer: Vec<NewerField>,
+    pub added: Vec<ChangedField>,
+    /// The fields that the later version no longer has, so that the Rust types lack them.
+    pub removed: Vec<ChangedField>,
 }
 
 /// A property of an OpenAPI definition, joined with its Go field.
@@ -47,7 +47,7 @@ impl Upstream {
     pub fn is_served(&self, name: &str) -> bool {
         is_served(package_of(name))
             || PROMOTED_TYPES.iter().any(|prefix| name.starts_with(prefix))
-            || self.newer.iter().any(|field| field.definition == name)
+            || self.added.iter().any(|field| field.definition == name)
     }
 
     /// Returns the properties of all served definitions, sorted by definition and name.
@@ -94,6 +94,16 @@ pub(crate) fn packages(openapi: &openapi::Document) -> BTreeSet<&str> {
     let is_promoted = |package| PROMOTED_TYPES.iter().any(|prefix| package_of(prefix) == package);
     let all = openapi.definitions.keys().map(|name| package_of(name));
     all.filter(|package| is_served(package) || is_promoted(*package)).collect()
+}
+
+/// Moves a row or name of a promoted type to the `v1` package.
+pub(crate) fn promoted(row: String) -> String {
+    let name = row.trim_start_matches(openapi::PREFIX).to_lowercase();
+    let Some(prefix) = PROMOTED_TYPES.iter().find(|prefix| name.starts_with(&prefix.to_lowercase())) else {
+        return row;
+    };
+    let beta = package_of(prefix);
+    row.replace(beta, &format!("{}.v1", package_of(beta)))
 }
 
 pub(crate) fn package_of(name: &str) -> &str {

@@ -122,12 +122,17 @@ fn a_field_of_a_later_version_is_in_every_table() {
     let tags = rows(&out, "kube-apiserver/protobuf/data/tags.txt");
     assert!(tags[1] == "v1.crate 1:sizes" && tags[2].ends_with("7:tags 8:box>v1.crate"), "{tags:?}");
     assert_eq!(rows(&out, "shared/schema/data/merge-facts.tsv")[1], "io.k8s.v1.Crate\tsizes\tlist-type\tset");
-    assert_eq!(rows(&out, "shared/features/data/fields.txt"), ["Toy box newer Boxes"]);
-    assert_eq!(
-        rows(&out, "shared/schema/data/newer-fields.tsv"),
-        [
-            "io.k8s.v1.Crate\tsizes\trequired\t-\t{\"items\":{\"format\":\"int64\",\"type\":\"integer\"},\"type\":\"array\"}",
-            "io.k8s.v1.Toy\tbox\toptional\tBoxes\t{\"$ref\":\"#/definitions/io.k8s.v1.Crate\"}",
-        ]
-    );
+    assert_eq!(rows(&out, "shared/features/data/fields.txt"), ["Toy box gate Boxes"]);
+    assert_eq!(rows(&out, "shared/schema/data/removed-fields.tsv"), [""; 0]);
+}
+
+#[test]
+fn a_field_that_a_later_version_removed_keeps_its_schema() {
+    let (api, out) = (newer_api("\t// +featureGate=Boxes\n"), directory());
+    let types = api.path().join("toys/v1/types.go");
+    fs::write(&types, fs::read_to_string(&types).expect("readable").replace("json:\"tags", "json:\"-"))
+        .expect("writable");
+    tablegen::write(upstream(str::to_owned).path(), Some(api.path()), out.path()).expect("valid input");
+    let removed = rows(&out, "shared/schema/data/removed-fields.tsv");
+    assert!(removed.len() == 1 && removed[0].starts_with("io.k8s.v1.Toy\ttags\t"), "{removed:?}");
 }

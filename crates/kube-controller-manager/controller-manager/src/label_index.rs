@@ -38,7 +38,7 @@ impl LabelIndex {
             all_pods: informers.pods.cache.clone(),
             pods: Index::follow(&mut informers.pods, buckets),
             replica_sets: Index::follow(&mut informers.replica_sets, |set| {
-                let required = set.spec.as_ref()?.selector.match_labels.as_ref();
+                let required = set.spec.selector.match_labels.as_ref();
                 let label = required.and_then(|all| all.get_key_value(POD_TEMPLATE_HASH).or(all.first_key_value()));
                 Some(label.map_or_else(|| set.namespace().to_owned(), |label| bucket(set.namespace(), label)))
             }),
@@ -69,9 +69,7 @@ impl LabelIndex {
     pub fn replica_sets_of(&self, pod: &Pod) -> Vec<Arc<ReplicaSet>> {
         let names = buckets(pod).into_iter().chain([pod.namespace().to_owned()]);
         let mut sets = Vec::from_iter(names.flat_map(|name| self.replica_sets.get(&name)));
-        sets.retain(|set| {
-            set.spec.as_ref().is_some_and(|spec| selector::matches(&spec.selector, pod.metadata.labels.as_ref()))
-        });
+        sets.retain(|set| selector::matches(&set.spec.selector, pod.metadata.labels.as_ref()));
         sets
     }
 

@@ -7,7 +7,6 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::promoted::StorageVersionMigration as Migration;
 use client::kube::api::{Api, DynamicObject, ListParams};
 use client::kube::{self, core::Status};
 use client::queue::Outcome;
@@ -17,6 +16,7 @@ use controllers::plan::{PatchType, Target, Verb};
 use controllers::storage_migration::{self as logic, Step};
 use controllers::{Kind, Plan};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
+use k8s_openapi::api::storagemigration::v1::StorageVersionMigration as Migration;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use parking_lot::Mutex;
 use serde::de::IgnoredAny;
@@ -171,7 +171,7 @@ impl Migrator {
         let mut found = timed(discover(self.executor.client())).await.map_err(|error| failed(error_message(&error)))?;
         let resource = logic::resource(migration);
         let Some(served) = found.kinds.remove(&resource) else {
-            let is_unknown = found.unknown.contains(&migration.spec.resource.group);
+            let is_unknown = migration.spec.as_ref().is_some_and(|spec| found.unknown.contains(&spec.resource.group));
             return if is_unknown { Err(failed(found.errors.join(", "))) } else { Ok(None) };
         };
         if !served.can(&["list", "patch", "update"]) {

@@ -312,8 +312,6 @@ impl CronJobSync<'_> {
                 namespace: self.cron_job.meta().namespace.clone(),
                 labels: meta.labels,
                 annotations: Some(annotations),
-                // The template's newer fields: see `features::carry`.
-                self_link: meta.self_link,
                 owner_references: Some(vec![controller_reference(self.cron_job)]),
                 ..ObjectMeta::default()
             },

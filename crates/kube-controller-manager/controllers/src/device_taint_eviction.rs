@@ -6,9 +6,9 @@
 use std::sync::Arc;
 
 use api::devices::{allocation, consumers, is_pod, results, tolerates};
-use api::promoted::DeviceTaintRule;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::resource::v1::DeviceTaintRule;
 use k8s_openapi::api::resource::v1::{DeviceRequestAllocationResult, DeviceTaint, ResourceClaim, ResourceSlice};
 
 use crate::meta::{Meta, after_seconds};

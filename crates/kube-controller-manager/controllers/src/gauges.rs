@@ -170,7 +170,7 @@ fn device_claims(of: &Observed) -> Rows {
     let sources = [(api::extended::ANNOTATION, "extended_resource"), (POD_CLAIM_NAME, "resource_claim_template")];
     sum(of.device_claims.iter().map(|claim| {
         let source = sources.iter().find_map(|(mark, source)| claim.annotation(mark).and(Some(*source)));
-        let [admin, allocated] = [has_admin_access(&claim.spec), allocation(claim).is_some()].map(|is| is.to_string());
+        let [admin, allocated] = [has_admin_access(claim), allocation(claim).is_some()].map(|is| is.to_string());
         row([&admin, &allocated, source.unwrap_or_default()], 1)
     }))
 }
@@ -196,7 +196,7 @@ fn packed(of: &Observed, manager: &str, most: usize) -> Rows {
 /// `read` receives the spec and the number of available pods.
 fn stateful_sets(of: &Observed, read: fn(&StatefulSetSpec, i32) -> f64) -> Rows {
     sum(of.stateful_sets.iter().filter_map(|set| {
-        let (spec, available) = (set.spec.as_ref()?, set.status.as_ref().and_then(|status| status.available_replicas));
+        let (spec, available) = (&set.spec, set.status.as_ref().and_then(|status| status.available_replicas));
         Some(row(
             [spec.pod_management_policy.as_ref()?, set.name(), set.namespace()],
             read(spec, available.unwrap_or(0)),

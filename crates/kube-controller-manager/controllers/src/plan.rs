@@ -349,9 +349,7 @@ impl Op {
 }
 
 fn to_value<K: Serialize>(object: &K) -> Value {
-    let mut value = codec::to_value(object).expect("a Kubernetes object has string keys only");
-    features::carry::restore(&mut value);
-    value
+    codec::to_value(object).expect("a Kubernetes object has string keys only")
 }
 
 /// The error from the last execution of an object's plan. The next plan reports it in a condition.

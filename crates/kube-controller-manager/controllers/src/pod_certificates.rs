@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
-use api::promoted::{ClusterTrustBundle, PodCertificateRequest};
 use jiff::Timestamp;
+use k8s_openapi::api::certificates::v1::ClusterTrustBundle;
+use k8s_openapi::api::certificates::v1::PodCertificateRequest;
 use ring::digest::{SHA256, digest};
 
 use crate::meta::{Meta as _, after_seconds};

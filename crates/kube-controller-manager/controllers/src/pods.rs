@@ -140,8 +140,6 @@ where
             labels: meta.labels,
             annotations: meta.annotations,
             finalizers: meta.finalizers,
-            // The template's newer fields: see `features::carry`.
-            self_link: meta.self_link,
             generate_name: Some(generate_name(owner.name())),
             namespace: owner.meta().namespace.clone(),
             owner_references: Some(vec![controller_reference(owner)]),

@@ -25,7 +25,7 @@ pub struct Observed<'a> {
 
 pub fn plan(observed: &Observed, now: jiff::Timestamp) -> Plan {
     let mut plan = Plan::default();
-    let (set, Some(spec)) = (observed.set, &observed.set.spec) else { return plan };
+    let (set, spec) = (observed.set, &observed.set.spec);
     let empty = Default::default();
     let replicas = Set {
         owner: set,
@@ -68,13 +68,14 @@ fn conditions(
     now: jiff::Timestamp,
 ) -> Option<Vec<ReplicaSetCondition>> {
     let known = conditions.iter().any(|condition| {
-        condition.type_ == REPLICA_FAILURE && failure.is_some_and(|f| condition.reason.as_deref() == Some(f.reason))
+        condition.type_.as_deref() == Some(REPLICA_FAILURE)
+            && failure.is_some_and(|f| condition.reason.as_deref() == Some(f.reason))
     });
     if !known {
-        conditions.retain(|condition| condition.type_ != REPLICA_FAILURE);
+        conditions.retain(|condition| condition.type_.as_deref() != Some(REPLICA_FAILURE));
         conditions.extend(failure.map(|failure| ReplicaSetCondition {
-            type_: REPLICA_FAILURE.into(),
-            status: "True".into(),
+            type_: Some(REPLICA_FAILURE.into()),
+            status: Some("True".into()),
             reason: Some(failure.reason.into()),
             message: Some(failure.message.clone()),
             last_transition_time: Some(time(now)),
@@ -182,7 +183,7 @@ mod tests {
     #[test]
     fn waits_for_availability() {
         let mut set = set(1);
-        set.spec.get_or_insert_default().min_ready_seconds = Some(1010);
+        set.spec.min_ready_seconds = Some(1010);
         let plan = run(&set, &[pod("a", "Running", true)], None);
         assert_eq!(plan.requeue_after.map(|after| after.as_secs()), Some(10));
         assert!(status(&plan).expect("written")["availableReplicas"].is_null());

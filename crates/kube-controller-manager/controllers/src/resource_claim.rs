@@ -6,9 +6,7 @@ use std::sync::Arc;
 use api::devices::{self, FINALIZER, Named, POD_CLAIM_NAME, allocation, consumers, is_pod, is_reserved_for};
 use api::extended;
 use k8s_openapi::api::core::v1::Pod;
-use k8s_openapi::api::resource::v1::{
-    ResourceClaim, ResourceClaimConsumerReference, ResourceClaimSpec, ResourceClaimTemplate,
-};
+use k8s_openapi::api::resource::v1::{ResourceClaim, ResourceClaimConsumerReference, ResourceClaimTemplate};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::json;
 
@@ -84,13 +82,14 @@ fn reservation(pod: &Pod, claim: &ResourceClaim) -> Option<Op> {
     })
 }
 
-pub fn has_admin_access(spec: &ResourceClaimSpec) -> bool {
-    let mut requests = spec.devices.iter().flat_map(|devices| devices.requests.iter().flatten());
+pub fn has_admin_access(claim: &ResourceClaim) -> bool {
+    let mut requests = api::devices::requests(claim).iter();
     requests.any(|request| request.exactly.as_ref().is_some_and(|exactly| exactly.admin_access == Some(true)))
 }
 
 fn creation(pod: &Pod, entry: &str, template: &ResourceClaimTemplate, named: Named<'_>) -> Op {
-    let given = template.spec.metadata.clone().unwrap_or_default();
+    let template = template.spec.clone().unwrap_or_default();
+    let given = template.metadata.unwrap_or_default();
     let mut annotations = given.annotations.unwrap_or_default();
     annotations.insert(POD_CLAIM_NAME.to_owned(), entry.to_owned());
     let metadata = ObjectMeta {
@@ -101,8 +100,9 @@ fn creation(pod: &Pod, entry: &str, template: &ResourceClaimTemplate, named: Nam
         owner_references: Some(vec![controller_reference(pod)]),
         ..ObjectMeta::default()
     };
-    let op = Op::create(&ResourceClaim { metadata, spec: template.spec.spec.clone(), status: None });
-    let made = DEVICE_CLAIMS.of(1).with("admin_access", &has_admin_access(&template.spec.spec).to_string());
+    let claim = ResourceClaim { metadata, spec: template.spec, status: None };
+    let op = Op::create(&claim);
+    let made = DEVICE_CLAIMS.of(1).with("admin_access", &has_admin_access(&claim).to_string());
     let op = op.counted([made.clone().with("status", "success")]).else_counted([made.with("status", "failure")]);
     let op = op.on_failure(warning(
         &reference(pod),

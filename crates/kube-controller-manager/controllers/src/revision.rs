@@ -27,16 +27,18 @@ pub struct Ensured {
 
 pub fn template_data(template: &PodTemplateSpec) -> Value {
     let mut template = codec::to_value(template).expect("a template has string keys only");
-    features::carry::restore(&mut template);
     template["$patch"] = Value::from("replace");
     json!({"spec": {"template": template}})
 }
 
+pub fn number(revision: &ControllerRevision) -> i64 {
+    revision.revision.unwrap_or_default()
+}
+
 /// The template a revision stands for.
 pub fn template_of(revision: &ControllerRevision) -> Option<PodTemplateSpec> {
-    let mut template = revision.data.as_ref()?.0.get("spec")?.get("template")?.clone();
+    let mut template = revision.data.0.get("spec")?.get("template")?.clone();
     template.as_object_mut()?.remove("$patch");
-    features::carry::stash("PodTemplateSpec", &mut template);
     codec::from_value(&template).ok()
 }
 
@@ -53,23 +55,23 @@ where
     O: Resource + Metadata<Ty = ObjectMeta>,
 {
     let data = template_data(template);
-    let newest = history.iter().map(|revision| revision.revision).max().unwrap_or_default();
+    let newest = history.iter().filter_map(|revision| revision.revision).max().unwrap_or_default();
     let wanted = template::canonical(data.clone());
     let equal = history
         .iter()
-        .filter(|revision| revision.data.as_ref().is_some_and(|stored| same(&stored.0, &data, &wanted)))
+        .filter(|revision| same(&revision.data.0, &data, &wanted))
         .max_by_key(|revision| revision.revision);
     // A default added by a newer release must not restart a StatefulSet's pods.
     let equal = equal.or_else(|| {
-        let last = history.iter().find(|revision| O::KIND == "StatefulSet" && revision.revision == newest)?;
+        let last = history.iter().find(|revision| O::KIND == "StatefulSet" && number(revision) == newest)?;
         let mut stored = template_of(last)?;
         registry::defaults::template::template(&mut stored);
         template::same(&stored, template).then_some(last)
     });
     if let Some(found) = equal {
         let mut revision = (**found).clone();
-        let op = (revision.revision < newest).then(|| {
-            revision.revision = newest.saturating_add(1);
+        let op = (number(&revision) < newest).then(|| {
+            revision.revision = Some(newest.saturating_add(1));
             Op::update(&revision)
         });
         return Some(Ensured { revision, op });
@@ -109,8 +111,8 @@ where
             owner_references: Some(vec![controller_reference(owner)]),
             ..ObjectMeta::default()
         },
-        data: Some(RawExtension(data)),
-        revision: number,
+        data: RawExtension(data),
+        revision: Some(number),
     }
 }
 

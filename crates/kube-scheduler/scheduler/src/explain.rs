@@ -4,11 +4,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, ensure};
+use api::workloads::PodGroup;
 use daemon::CancellationToken;
 use daemon::metrics::Metrics as Registry;
 use features::{Features, Gate};
 use k8s_openapi::api::core::v1::Pod;
-use k8s_openapi::api::scheduling::v1alpha2::PodGroup;
 use kube::Api;
 use kube::api::ListParams;
 use scheduling::explain::{Explanation, Reason};

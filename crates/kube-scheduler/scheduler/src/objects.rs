@@ -6,10 +6,10 @@ use std::fmt::Debug;
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 
+use api::workloads;
 use k8s_openapi::api::core::v1 as core;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::api::resource::v1 as resource;
-use k8s_openapi::api::scheduling::v1alpha2 as workloads;
 use k8s_openapi::api::storage::v1 as storage;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta};
 use kube::core::{ClusterResourceScope, NamespaceResourceScope};
@@ -313,7 +313,13 @@ whole!(
 whole!(StorageClass, ClusterResourceScope, storage::StorageClass, "storage.k8s.io", "storageclasses");
 whole!(ResourceClaim, NamespaceResourceScope, resource::ResourceClaim, "resource.k8s.io", "resourceclaims");
 whole!(ResourceSlice, ClusterResourceScope, resource::ResourceSlice, "resource.k8s.io", "resourceslices");
-whole!(DeviceTaintRule, ClusterResourceScope, api::promoted::DeviceTaintRule, "resource.k8s.io", "devicetaintrules");
+whole!(
+    DeviceTaintRule,
+    ClusterResourceScope,
+    k8s_openapi::api::resource::v1::DeviceTaintRule,
+    "resource.k8s.io",
+    "devicetaintrules"
+);
 whole!(DeviceClass, ClusterResourceScope, resource::DeviceClass, "resource.k8s.io", "deviceclasses");
 
 #[cfg(test)]

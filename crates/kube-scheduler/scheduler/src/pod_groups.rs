@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use k8s_openapi::api::scheduling::v1alpha2::PodGroup;
+use api::workloads::PodGroup;
 use scheduling::PodInfo;
 use scheduling::key::Key;
 

@@ -131,6 +131,7 @@ pub fn system_info(runtime_version: String) -> NodeSystemInfo {
     let uuid = first_line("/sys/class/dmi/id/product_uuid");
     let machine_id = first_line("/etc/machine-id");
     NodeSystemInfo {
+        running_in_user_namespace: None,
         architecture: architecture().into(),
         boot_id: first_line("/proc/sys/kernel/random/boot_id"),
         container_runtime_version: runtime_version,

@@ -17,7 +17,7 @@ use kubelet_devices::memory_manager;
 use kubelet_runtime::cgroups;
 use podsync::admit::{PREEMPTING, admit, check_pressure, counted_pods, victims, victims_for_static_pods};
 use podsync::resize::{self, Allocation, ResizeRequest};
-use podsync::{PodRuntime, Reason, labels, newer_fields, pod as spec, sysctl};
+use podsync::{PodRuntime, Reason, gated_fields, labels, pod as spec, sysctl};
 
 use crate::entry::Entry;
 use crate::housekeeping;
@@ -106,7 +106,7 @@ fn decide(deps: &dyn AdmissionDeps, pods: &Pods, pod: &Pod, turn: &AdmissionStat
         deps.events().pod(pod, Type::Warning, &reason.reason, &reason.message);
         return Err(reason);
     }
-    if let Some(message) = newer_fields::ignored(pod, |gate| deps.settings().is_on(gate)) {
+    if let Some(message) = gated_fields::ignored(pod, |gate| deps.settings().is_on(gate)) {
         deps.events().pod(pod, Type::Warning, "FieldsIgnored", &message);
     }
     Ok(victims.into_iter().filter_map(|victim| preempt(deps.events(), pods, victim)).collect())

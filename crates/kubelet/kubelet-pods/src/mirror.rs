@@ -5,11 +5,10 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
-use kube::Resource as _;
-use kube::api::{PostParams, Request};
+use kube::api::{Api, PostParams};
 use kubelet_common::dependencies;
 use kubelet_common::deps::{HasApi, HasNode};
-use podsync::{labels, newer_fields, pod as spec};
+use podsync::{labels, pod as spec};
 
 use crate::entry::Entry;
 use crate::status_manager;
@@ -49,13 +48,6 @@ fn mirror_of(pod: &Pod, node: Option<&k8s_openapi::api::core::v1::Node>) -> Pod 
     mirror
 }
 
-/// Creates a pod with its newer fields, which `Api::create` would drop.
-async fn create(client: &kube::Client, pod: &Pod) -> kube::Result<Pod> {
-    let body = newer_fields::encode(pod).to_string().into_bytes();
-    let request = Request::new(Pod::url_path(&(), Some(spec::namespace(pod)))).create(&PostParams::default(), body);
-    client.request(request.map_err(kube::Error::BuildRequest)?).await
-}
-
 /// In the background, creates the mirror pod if it is missing, or replaces it if its hash is outdated.
 pub fn ensure(deps: Arc<dyn MirrorDeps>, entry: &Arc<Entry>) {
     let Some(client) = deps.api().cloned() else { return };
@@ -81,7 +73,10 @@ pub fn ensure(deps: Arc<dyn MirrorDeps>, entry: &Arc<Entry>) {
                 },
                 None => {
                     let mirror = mirror_of(&desired.pod, deps.node().get().as_deref());
-                    match create(&client, &mirror).await {
+                    match Api::namespaced(client.clone(), spec::namespace(&mirror))
+                        .create(&PostParams::default(), &mirror)
+                        .await
+                    {
                         Ok(made) => {
                             entry.update(|desired| desired.mirror = Some(Arc::new(made)));
                             return;

@@ -97,7 +97,7 @@ pub fn save_eviction(settings: &Settings, entry: &Entry, why: &Reason, grace_sec
 
 /// Records that a static pod is being removed.
 pub fn save_removal(settings: &Settings, entry: &Entry) {
-    let pod = podsync::newer_fields::encode(&entry.desired().pod).to_string();
+    let pod = codec::to_value(&*entry.desired().pod).unwrap_or_default().to_string();
     save_termination(settings, entry, Termination::Removed(pod));
 }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Context as _, bail, ensure};
 use daemon::watch_file::Watch;
 use k8s_openapi::api::core::v1::{Pod, PodSpec, Volume};
-use podsync::{labels, newer_fields};
+use podsync::labels;
 use sha2::{Digest, Sha256};
 
 use crate::manager::Pods;
@@ -102,7 +102,7 @@ fn read(dir: &Path, node: &str, known: &mut BTreeMap<PathBuf, Pod>) -> Vec<Pod> 
 /// adds a toleration for node taints.
 fn parse(text: &str, path: &Path, node: &str) -> anyhow::Result<Pod> {
     let mut pod = pod_manifest::decode(text).context("failed to parse the manifest")?;
-    let meaning = identity_text(&pod)?;
+    let meaning = serde_json::to_string(&pod)?;
     ensure!(references(&pod).is_empty(), "static pods may not reference Secrets or ConfigMaps");
     let spec = pod.spec.as_mut().context("spec is required")?;
     ensure!(!spec.containers.is_empty(), "spec.containers must not be empty");
@@ -144,13 +144,6 @@ fn parse(text: &str, path: &Path, node: &str) -> anyhow::Result<Pod> {
     meta.uid = Some(uid);
     pod.status = None;
     Ok(pod)
-}
-
-/// Returns the text that identifies a manifest. It must not depend on the emulated version or on the stash's format.
-fn identity_text(pod: &Pod) -> serde_json::Result<String> {
-    let restored = newer_fields::encode(pod);
-    let had_stash = pod.metadata.self_link.is_some() && restored["metadata"]["selfLink"].is_null();
-    if had_stash { Ok(restored.to_string()) } else { serde_json::to_string(pod) }
 }
 
 /// Validates container and volume names, because the kubelet uses them as keys and in paths.
@@ -295,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn newer_fields_are_kept_and_change_only_the_uid_of_their_manifest() {
+    fn a_gated_field_changes_only_the_uid_of_its_manifest() {
         let pod = |metadata: &str, empty_dir: &str| {
             let spec = format!("{{containers: [{{name: c}}], volumes: [{{name: v, emptyDir: {{{empty_dir}}}}}]}}");
             parse(&format!("metadata: {{name: web, {metadata}}}\nspec: {spec}"), Path::new("/m/x"), "n1")
@@ -305,9 +298,5 @@ mod tests {
         assert_eq!(podsync::pod::uid(&plain), "c5ca2e443f0561e4e341a928d38034da", "as in earlier releases");
         assert_eq!(pod("", "unknown: {[1]: a}").metadata.uid, plain.metadata.uid);
         assert!(![&plain, &pod("", "mode: 0750")].iter().any(|other| other.metadata.uid == private.metadata.uid));
-        let saved = pod_manifest::decode(&newer_fields::encode(&private).to_string()).expect("a pod");
-        assert_eq!(newer_fields::empty_dir_mode(&saved, "v"), Ok(Some(0o700)));
-        let forged = format!("selfLink: '{}'", private.metadata.self_link.expect("a stash"));
-        assert_eq!(pod(&forged, "").metadata.self_link, None);
     }
 }

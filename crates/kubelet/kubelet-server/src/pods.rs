@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use crate::body::{Body, json as respond, text};
 
 pub fn list(pods: &Pods) -> Response<Body> {
-    let pods: Vec<_> = pods.all().iter().map(|entry| podsync::newer_fields::encode(&entry.pod())).collect();
+    let pods: Vec<_> = pods.all().iter().map(|entry| codec::to_value(&entry.pod()).unwrap_or_default()).collect();
     respond(&json!({"kind": "PodList", "apiVersion": "v1", "metadata": {}, "items": pods}))
 }
 

@@ -125,7 +125,7 @@ impl Service {
 }
 
 fn encode(pod: &Pod) -> Vec<u8> {
-    protobuf::encode_pod(&podsync::newer_fields::encode(pod))
+    protobuf::encode_pod(&codec::to_value(pod).unwrap_or_default())
 }
 
 /// Encodes a pod as field 1, where both `GetPodResponse` and `ListPodsResponse` have it.

@@ -74,6 +74,7 @@ impl Tokens {
         let account = pod.spec.as_ref().and_then(|s| s.service_account_name.as_deref()).unwrap_or("default");
         let request = TokenRequest {
             spec: Some(TokenRequestSpec {
+                attestations: None,
                 audiences: Some(source.audience.iter().filter(|a| !a.is_empty()).cloned().collect()),
                 expiration_seconds: Some(source.expiration_seconds.unwrap_or(DEFAULT_LIFETIME_SECONDS)),
                 bound_object_ref: Some(BoundObjectReference {

@@ -191,7 +191,7 @@ async fn setup_volume(
             _ => memory_volume_bytes(pod, source.size_limit.as_ref(), &deps.machine().allocatable),
         };
         let is_on = deps.settings().is_on(Gate::EmptyDirVolumeMode);
-        let mode = if is_on { podsync::newer_fields::empty_dir_mode(pod, &volume.name)? } else { None };
+        let mode = if is_on { podsync::gated_fields::empty_dir_mode(source)? } else { None };
         let options = directory::EmptyDirOptions { fs_group, memory_bytes };
         directory::empty_dir(source, &path, &meta, &options, mode)?;
         return Ok(((path, false), None));

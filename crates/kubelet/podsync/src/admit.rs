@@ -13,7 +13,7 @@ use crate::eviction::Pressure;
 use crate::qos::Qos;
 use crate::reason::Reason;
 use crate::victim::{EVICTED, may_end};
-use crate::{lost_containers, newer_fields, pod as spec, qos, quantity, resources, sysctl};
+use crate::{gated_fields, lost_containers, pod as spec, qos, quantity, resources, sysctl};
 
 const COUNTED: [&str; 3] = ["cpu", "memory", "ephemeral-storage"];
 
@@ -30,7 +30,7 @@ pub fn admit<'a>(
         return Err(Reason::new("PodOSNotSupported", "Failed to admit pod as the OS field doesn't match node OS"));
     }
     sysctl::admit(pod, sysctls)?;
-    newer_fields::check_supported(pod, None)?;
+    gated_fields::check_supported(pod, None)?;
     fits(pod, running.clone(), allocatable)?;
     if let Some(node) = node {
         check_placement(pod, &PodInfo::new(pod), &NodeInfo::new(node))?;

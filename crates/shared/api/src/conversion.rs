@@ -24,7 +24,7 @@ pub(crate) fn beta_devices(plural: &'static str) -> Conversion {
     }
 }
 
-/// Converts a kind of [`crate::promoted`] between its beta version and v1.
+/// Converts a kind that became stable in 1.37 between its beta version and v1.
 pub(crate) fn promoted(group: &'static str, plural: &'static str) -> Conversion {
     fn beta(object: Value) -> Value {
         let version = if object["kind"] == "DeviceTaintRule" { "v1beta2" } else { "v1beta1" };

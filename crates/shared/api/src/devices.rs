@@ -2,8 +2,8 @@
 
 use k8s_openapi::api::core::v1::{Pod, PodResourceClaim};
 use k8s_openapi::api::resource::v1::{
-    AllocationResult, DeviceRequestAllocationResult, DeviceTaint, DeviceToleration, ResourceClaim,
-    ResourceClaimConsumerReference,
+    AllocationResult, DeviceClaim, DeviceRequest, DeviceRequestAllocationResult, DeviceTaint, DeviceToleration,
+    ResourceClaim, ResourceClaimConsumerReference,
 };
 
 /// The scheduler adds this to a ResourceClaim that it allocates, so that the controller deallocates it before deletion.
@@ -14,6 +14,16 @@ pub const POD_CLAIM_NAME: &str = "resource.kubernetes.io/pod-claim-name";
 pub const MAX_CONSUMERS: usize = 256;
 /// The limit of devices allocated to one ResourceClaim.
 pub const MAX_DEVICES: usize = 32;
+
+/// Returns `spec.devices` of a ResourceClaim.
+pub fn requested(claim: &ResourceClaim) -> Option<&DeviceClaim> {
+    claim.spec.as_ref()?.devices.as_ref()
+}
+
+/// Returns `spec.devices.requests` of a ResourceClaim.
+pub fn requests(claim: &ResourceClaim) -> &[DeviceRequest] {
+    requested(claim).and_then(|devices| devices.requests.as_deref()).unwrap_or_default()
+}
 
 /// The ResourceClaim that an entry of a pod's `resourceClaims` refers to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

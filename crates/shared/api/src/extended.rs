@@ -20,7 +20,7 @@ const MAX_PREFIX: usize = 200;
 pub fn class_of<'a>(resource: &str, classes: impl Iterator<Item = &'a DeviceClass>) -> Option<&'a str> {
     let serves = |class: &&DeviceClass| match resource.strip_prefix(IMPLICIT) {
         Some(name) => class.metadata.name.as_deref() == Some(name),
-        None => class.spec.extended_resource_name.as_deref() == Some(resource),
+        None => class.spec.as_ref().and_then(|spec| spec.extended_resource_name.as_deref()) == Some(resource),
     };
     let rank = |class: &&'a DeviceClass| {
         (class.metadata.creation_timestamp.as_ref().map(|at| at.0), Reverse(class.metadata.name.as_deref()))

@@ -14,7 +14,6 @@ pub mod names;
 pub mod node_features;
 pub mod objectmeta;
 pub mod printers;
-pub mod promoted;
 pub mod quantity;
 pub mod rbac;
 pub mod resources;
@@ -22,6 +21,7 @@ pub mod selector;
 pub mod status;
 pub mod table;
 pub mod volumes;
+pub mod workloads;
 
 pub use field::{ErrorList, Path};
 pub use k8s_openapi;

@@ -4,7 +4,6 @@
 //! watch expires, the informer relists and reports the differences like any other change, including deletions.
 
 mod cached;
-mod newer_fields;
 #[cfg(test)]
 mod packing_tests;
 mod pruning;
@@ -317,7 +316,6 @@ impl<K: Resource + Clone + DeserializeOwned + Send + Sync> Cache for State<K> {
     }
 
     fn add_page(&mut self, json: &str) -> serde_json::Result<ListMeta> {
-        let json = &*newer_fields::stashed::<K>(json);
         if let Some((items, metadata)) = self.fields.and_then(|fields| pruning::list(json, fields)) {
             for item in items {
                 self.step_with(Event::InitApply(codec::from_slice(&item)?), Some(&item));
@@ -336,7 +334,6 @@ impl<K: Resource + Clone + DeserializeOwned + Send + Sync> Cache for State<K> {
     }
 
     fn apply_event(&mut self, json: &str, is_deleted: bool) -> serde_json::Result<Option<String>> {
-        let json = &*newer_fields::stashed::<K>(json);
         // For a malformed line, the decoder tells whether it was cut off.
         let pruned = self.fields.and_then(|fields| pruning::event(json, fields));
         let object: K = pruned.as_deref().map_or_else(|| codec::from_event(json), codec::from_slice)?;

@@ -1,7 +1,7 @@
 //! Finds the API fields that are behind feature gates, in JSON objects.
 //!
-//! The Rust types are those of 1.36, so they lack the *newer* fields that later versions added. `data/fields.txt`, which
-//! `xtask tables` generates, lists those, the 1.36 fields whose gates can be switched, and the fields that lead to either.
+//! `data/fields.txt`, which `xtask tables` generates, lists the fields that 1.37 added or removed, the other fields
+//! whose gates can be switched, and the fields that lead to any of those.
 
 use std::collections::HashMap;
 use std::sync::LazyLock;
@@ -15,10 +15,8 @@ const TABLE: &str = include_str!("../data/fields.txt");
 enum Member {
     /// An object, or a list of objects, of this type.
     Parent(&'static str),
-    Gated {
-        gate: &'static str,
-        is_newer: bool,
-    },
+    /// A field behind this gate.
+    Gated(&'static str),
 }
 
 type Members = Vec<(&'static str, Member)>;
@@ -29,7 +27,7 @@ static TYPES: LazyLock<HashMap<&str, Members>> = LazyLock::new(|| {
         let words = Vec::from_iter(line.split(' '));
         let member = match words[2..] {
             ["contains", name] => Member::Parent(name),
-            [class, gate] => Member::Gated { gate, is_newer: class == "newer" },
+            ["gate", gate] => Member::Gated(gate),
             _ => panic!("the built-in table of gated fields has four columns: {line:?}"),
         };
         types.entry(words[0]).or_default().push((words[1], member));
@@ -39,23 +37,20 @@ static TYPES: LazyLock<HashMap<&str, Members>> = LazyLock::new(|| {
 
 /// One step from an object towards a field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Step {
+enum Step {
     Field(&'static str),
     Item(usize),
 }
 
 /// A gated field that is set in an object.
 #[derive(Clone, Debug, PartialEq)]
-#[non_exhaustive]
 pub struct Found {
     /// Upstream's name of the gate. It need not be a [`crate::Gate`].
     pub gate: &'static str,
-    /// Whether the Rust types lack the field.
-    pub is_newer: bool,
     /// The field's value.
     pub value: Value,
-    pub(crate) parents: Vec<Step>,
-    pub(crate) name: &'static str,
+    parents: Vec<Step>,
+    name: &'static str,
 }
 
 impl Found {
@@ -94,7 +89,7 @@ impl Found {
     }
 }
 
-pub(crate) fn descend<'a>(object: &'a mut Value, steps: &[Step]) -> Option<&'a mut Value> {
+fn descend<'a>(object: &'a mut Value, steps: &[Step]) -> Option<&'a mut Value> {
     steps.iter().try_fold(object, |value, step| match step {
         Step::Field(name) => value.get_mut(name),
         Step::Item(index) => value.get_mut(index),
@@ -117,9 +112,7 @@ fn collect(kind: &str, object: &Value, parents: &mut Vec<Step>, found: &mut Vec<
     for &(name, member) in TYPES.get(kind).into_iter().flatten() {
         let Some(value) = object.get(name).filter(|value| !value.is_null()) else { continue };
         match member {
-            Member::Gated { gate, is_newer } => {
-                found.push(Found { gate, is_newer, value: value.clone(), parents: parents.clone(), name });
-            }
+            Member::Gated(gate) => found.push(Found { gate, value: value.clone(), parents: parents.clone(), name }),
             Member::Parent(inner) => {
                 parents.push(Step::Field(name));
                 for (index, item) in value.as_array().into_iter().flatten().enumerate() {
@@ -136,20 +129,6 @@ fn collect(kind: &str, object: &Value, parents: &mut Vec<Step>, found: &mut Vec<
     }
 }
 
-/// Returns the name of each newer field that a type can contain, with the name of the field that holds it.
-pub(crate) fn newer_names(kind: &str, holder: &'static str) -> Vec<(&'static str, &'static str)> {
-    let names = |&(name, member): &(&'static str, Member)| match member {
-        Member::Parent(inner) => newer_names(inner, name),
-        Member::Gated { is_newer, .. } => Vec::from_iter(is_newer.then_some((holder, name))),
-    };
-    TYPES.get(kind).into_iter().flatten().flat_map(names).collect()
-}
-
-/// Returns the types that can contain gated fields.
-pub(crate) fn kinds() -> impl Iterator<Item = &'static str> {
-    TYPES.keys().copied()
-}
-
 #[cfg(test)]
 mod tests {
     use serde_json::json;
@@ -162,14 +141,10 @@ mod tests {
         let job = json!({"spec": {"template": {"spec": {"volumes": volumes, "evictionResponders": null}}}});
         let found = find("Job", &job);
         assert_eq!(
-            Vec::from_iter(found.iter().map(|field| (field.pointer(), field.gate, field.is_newer))),
+            Vec::from_iter(found.iter().map(|field| (field.pointer(), field.gate))),
             [
-                (
-                    "/spec/template/spec/volumes/0/projected/sources/0/podCertificate".into(),
-                    "PodCertificateRequest",
-                    false
-                ),
-                ("/spec/template/spec/volumes/1/emptyDir/mode".into(), "EmptyDirVolumeMode", true),
+                ("/spec/template/spec/volumes/0/projected/sources/0/podCertificate".into(), "PodCertificateRequest"),
+                ("/spec/template/spec/volumes/1/emptyDir/mode".into(), "EmptyDirVolumeMode"),
             ]
         );
         assert_eq!(found[1].path(), "spec.template.spec.volumes[1].emptyDir.mode");

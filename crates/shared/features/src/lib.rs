@@ -5,7 +5,6 @@
 
 #![deny(missing_docs)]
 
-pub mod carry;
 pub mod fields;
 mod gate;
 mod version;

@@ -3,8 +3,8 @@
 mod betas;
 mod facts;
 mod kinds;
-mod newer;
 mod read;
+mod removed;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};

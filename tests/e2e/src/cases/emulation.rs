@@ -1,4 +1,4 @@
-//! The kubelet under `--emulated-version`, and pod fields that the Rust types lack.
+//! The kubelet under `--emulated-version`, and pod fields behind feature gates.
 
 use std::process::Command;
 

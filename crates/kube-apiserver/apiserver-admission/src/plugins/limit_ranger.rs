@@ -42,9 +42,7 @@ pub async fn apply_defaults(a: &Attributes<'_>, object: &mut Value) -> Result<bo
     let mut pod = codec::from_value::<Pod>(object).map_err(ApiError::internal)?;
     let changed = limits::default(&ranges, &mut pod).map_err(|why| a.refuse(meta::name_or_prefix(object), &why))?;
     if changed {
-        let newer = features::fields::find("Pod", object);
         *object = codec::to_value(&pod).map_err(ApiError::internal)?;
-        newer.iter().for_each(|field| field.restore(object));
     }
     Ok(changed)
 }

@@ -36,7 +36,7 @@ pub fn schemas(objects: Vec<FlowSchema>) -> Vec<Schema> {
 
 impl Schema {
     fn new(object: FlowSchema) -> Self {
-        let spec = object.spec.unwrap_or_default();
+        let spec = object.spec;
         Self {
             name: object.metadata.name.unwrap_or_default(),
             uid: object.metadata.uid.unwrap_or_default(),

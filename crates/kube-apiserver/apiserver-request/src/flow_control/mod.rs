@@ -250,19 +250,18 @@ fn width(info: &RequestInfo, objects: usize) -> usize {
 }
 
 fn shares(level: &PriorityLevelConfiguration) -> i32 {
-    let spec = level.spec.as_ref();
-    let exempt = spec.and_then(|spec| spec.exempt.as_ref()).and_then(|exempt| exempt.nominal_concurrency_shares);
-    let limited = spec.and_then(|spec| spec.limited.as_ref()).and_then(|limited| limited.nominal_concurrency_shares);
+    let exempt = level.spec.exempt.as_ref().and_then(|exempt| exempt.nominal_concurrency_shares);
+    let limited = level.spec.limited.as_ref().and_then(|limited| limited.nominal_concurrency_shares);
     limited.or(exempt).unwrap_or(0).max(0)
 }
 
 fn limits(level: &PriorityLevelConfiguration, total: usize, all: i64) -> Option<Limits> {
-    let limited = level.spec.as_ref().filter(|spec| spec.type_ == "Limited")?.limited.clone().unwrap_or_default();
+    let limited = (level.spec.type_ == "Limited").then(|| level.spec.limited.clone().unwrap_or_default())?;
     let count = |number: i64| usize::try_from(number).unwrap_or(0);
     let seats = count((i64::try_from(total).unwrap_or(i64::MAX) * i64::from(shares(level)) + all - 1) / all);
     let part = |percent: i32| (seats * count(percent.into()) + 50) / 100;
-    let queuing = limited.limit_response.filter(|response| response.type_ == "Queue").map(|response| {
-        let queuing = response.queuing.unwrap_or_default();
+    let queuing = (limited.limit_response.type_ == "Queue").then(|| {
+        let queuing = limited.limit_response.queuing.unwrap_or_default();
         let number = |value: Option<i32>| count(value.unwrap_or(1).into()).max(1);
         Queuing {
             queues: number(queuing.queues),

@@ -90,11 +90,10 @@ async fn settle(api: &dyn WriteContext) -> Result<(), ApiError> {
     }
     for schema in &schemas {
         let name = schema.metadata.name.as_deref().unwrap_or_default();
-        let level =
-            schema.spec.as_ref().map(|spec| spec.priority_level_configuration.name.as_str()).unwrap_or_default();
+        let level = schema.spec.priority_level_configuration.name.as_str();
         let condition = dangling(level, known.contains(level));
         let told = schema.status.iter().flat_map(|status| status.conditions.iter().flatten());
-        let mut told = told.filter(|told| told.type_.as_deref() == Some("Dangling"));
+        let mut told = told.filter(|told| told.type_ == "Dangling");
         if told.any(|told| {
             [told.status.as_deref(), told.message.as_deref()] == ["status", "message"].map(|of| condition[of].as_str())
         }) {

@@ -1,4 +1,4 @@
-//! `--emulated-version`, and the fields that the Rust types lack.
+//! `--emulated-version`, and the fields behind feature gates.
 
 use serde_json::{Value, json};
 

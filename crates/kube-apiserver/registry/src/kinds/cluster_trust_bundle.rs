@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use api::promoted::ClusterTrustBundle;
+use k8s_openapi::api::certificates::v1::ClusterTrustBundle;
 
 use crate::strategy::{Context, Strategy};
 use crate::validation::certificate::{bundle_name, parse};

@@ -16,12 +16,12 @@ impl Strategy for Rules {
 
     fn validate_create(&self, object: &ControllerRevision, _ctx: &Context) -> ErrorList {
         let mut errs = ErrorList::new();
-        if object.data.is_none() {
+        if object.data.0.is_null() {
             errs.push(Error::required(&Path::new("data"), "data is mandatory"));
-        } else if object.data.as_ref().is_some_and(|data| !data.0.is_object()) {
+        } else if !object.data.0.is_object() {
             errs.push(Error::required(&Path::new("data"), "data must be a valid JSON object"));
         }
-        non_negative(object.revision, &Path::new("revision"), &mut errs);
+        non_negative(object.revision.unwrap_or_default(), &Path::new("revision"), &mut errs);
         errs
     }
 

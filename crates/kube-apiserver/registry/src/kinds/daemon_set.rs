@@ -23,7 +23,7 @@ impl Strategy for Rules {
     const PREPARE_KEEPS_SPEC: bool = true;
 
     fn default(&self, object: &mut DaemonSet) {
-        let spec = object.spec.get_or_insert_with(DaemonSetSpec::default);
+        let spec = &mut object.spec;
         let strategy = spec.update_strategy.get_or_insert_with(DaemonSetUpdateStrategy::default);
         fill_text(&mut strategy.type_, "RollingUpdate");
         if text(&strategy.type_) == "RollingUpdate" {
@@ -47,21 +47,20 @@ impl Strategy for Rules {
 
     fn prepare_update(&self, new: &mut DaemonSet, old: &DaemonSet, ctx: &Context) {
         reset_spec_or_status!(new, old, ctx);
-        let template = |set: &DaemonSet| set.spec.as_ref().map(|spec| spec.template.clone());
         let annotation = |set: &DaemonSet| template_generation(set).parse::<i64>().ok();
         // A value that is not a number is left for validation to reject, unless it was already stored.
         if annotation(new).is_none() && annotation(old).is_some() {
             return;
         }
         let before = annotation(old).unwrap_or(1);
-        let generation = if template(new) == template(old) { before } else { before.saturating_add(1) };
+        let generation = if new.spec.template == old.spec.template { before } else { before.saturating_add(1) };
         let annotations = new.metadata.annotations.get_or_insert_default();
         annotations.insert(TEMPLATE_GENERATION.to_owned(), generation.to_string());
     }
 
     fn validate_create(&self, object: &DaemonSet, _ctx: &Context) -> ErrorList {
         let mut errs = validate_generation(object);
-        validate(&object.spec.clone().unwrap_or_default(), &mut errs);
+        validate(&object.spec, &mut errs);
         errs
     }
 
@@ -71,14 +70,13 @@ impl Strategy for Rules {
             validate_status(&new.status.clone().unwrap_or_default(), old, &mut errs);
             return errs;
         }
-        let (new, old) = (new.spec.clone().unwrap_or_default(), old.spec.clone().unwrap_or_default());
-        validate(&new, &mut errs);
-        check::same_selector(&new.selector, &old.selector, &mut errs);
+        validate(&new.spec, &mut errs);
+        check::same_selector(&new.spec.selector, &old.spec.selector, &mut errs);
         errs
     }
 
     fn warnings(&self, object: &DaemonSet) -> Vec<String> {
-        object.spec.as_ref().map(|s| warnings::template(&s.template, &spec().child("template"))).unwrap_or_default()
+        warnings::template(&object.spec.template, &spec().child("template"))
     }
 
     fn has_generation(&self) -> bool {

@@ -21,7 +21,7 @@ impl Strategy for Rules {
     const STATUS_NEEDS_SPEC: bool = false;
 
     fn default(&self, object: &mut Deployment) {
-        let spec = object.spec.get_or_insert_with(DeploymentSpec::default);
+        let spec = &mut object.spec;
         fill(&mut spec.replicas, 1);
         fill(&mut spec.revision_history_limit, 10);
         fill(&mut spec.progress_deadline_seconds, 600);
@@ -55,7 +55,7 @@ impl Strategy for Rules {
 
     fn validate_create(&self, object: &Deployment, _ctx: &Context) -> ErrorList {
         let mut errs = ErrorList::new();
-        validate(&object.spec.clone().unwrap_or_default(), &mut errs);
+        validate(&object.spec, &mut errs);
         rollback(object, &mut errs);
         errs
     }
@@ -67,15 +67,13 @@ impl Strategy for Rules {
             return errs;
         }
         rollback(new, &mut errs);
-        let empty = DeploymentSpec::default();
-        let [new, old] = [new, old].map(|object| object.spec.as_ref().unwrap_or(&empty));
-        validate(new, &mut errs);
-        check::same_selector(&new.selector, &old.selector, &mut errs);
+        validate(&new.spec, &mut errs);
+        check::same_selector(&new.spec.selector, &old.spec.selector, &mut errs);
         errs
     }
 
     fn warnings(&self, object: &Deployment) -> Vec<String> {
-        warnings::workload(&object.metadata, object.spec.as_ref().map(|s| &s.template), &spec().child("template"))
+        warnings::workload(&object.metadata, Some(&object.spec.template), &spec().child("template"))
     }
 
     fn has_generation(&self) -> bool {

@@ -12,17 +12,19 @@ impl Strategy for Rules {
 
     const PREPARES: bool = false;
 
-    fn default(&self, _object: &mut DeviceClass) {}
+    fn default(&self, object: &mut DeviceClass) {
+        object.spec.get_or_insert_default();
+    }
 
     fn validate_create(&self, object: &DeviceClass, _ctx: &Context) -> ErrorList {
         let mut errs = ErrorList::new();
-        device::class(&object.spec, None, &spec(), &mut errs);
+        device::class(&object.spec.clone().unwrap_or_default(), None, &spec(), &mut errs);
         errs
     }
 
     fn validate_update(&self, new: &DeviceClass, old: &DeviceClass, _ctx: &Context) -> ErrorList {
         let mut errs = ErrorList::new();
-        device::class(&new.spec, Some(&old.spec), &spec(), &mut errs);
+        device::class(&new.spec.clone().unwrap_or_default(), old.spec.as_ref(), &spec(), &mut errs);
         errs
     }
 

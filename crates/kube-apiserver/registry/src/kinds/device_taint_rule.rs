@@ -1,7 +1,7 @@
 //! DeviceTaintRule: a taint for all devices that match a selector.
 
-use api::promoted::DeviceTaintRule;
 use k8s_openapi::api::resource::v1::DeviceTaint;
+use k8s_openapi::api::resource::v1::DeviceTaintRule;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use crate::defaults::fill;

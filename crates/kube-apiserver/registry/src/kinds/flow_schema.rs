@@ -23,7 +23,7 @@ impl Strategy for Rules {
     const PREPARE_KEEPS_SPEC: bool = true;
 
     fn default(&self, object: &mut FlowSchema) {
-        fill_number(&mut object.spec.get_or_insert_default().matching_precedence, 1000);
+        fill_number(&mut object.spec.matching_precedence, 1000);
     }
 
     fn prepare_create(&self, object: &mut FlowSchema, _ctx: &Context) {
@@ -37,7 +37,7 @@ impl Strategy for Rules {
 
     fn validate_create(&self, object: &FlowSchema, _ctx: &Context) -> ErrorList {
         let mut errs = ErrorList::new();
-        let of = object.spec.clone().unwrap_or_default();
+        let of = &object.spec;
         let precedence = of.matching_precedence.unwrap_or_default();
         let at = spec().child("matchingPrecedence");
         if precedence <= 0 {
@@ -68,7 +68,7 @@ impl Strategy for Rules {
     fn validate_update(&self, new: &FlowSchema, _old: &FlowSchema, ctx: &Context) -> ErrorList {
         let mut errs = self.validate_create(new, ctx);
         let conditions = new.status.iter().flat_map(|of| of.conditions.iter().flatten());
-        let types: Vec<_> = conditions.map(|of| text(&of.type_)).collect();
+        let types: Vec<_> = conditions.map(|of| of.type_.as_str()).collect();
         condition::types(&types, &status().child("conditions"), &mut errs);
         errs
     }

@@ -72,7 +72,6 @@ pub mod workload;
 use std::collections::HashMap;
 use std::sync::{LazyLock, Mutex, PoisonError};
 
-use api::promoted;
 use features::Features;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
@@ -94,23 +93,11 @@ const fn row<T: k8s_openapi::Resource>(strategy: &'static dyn Erased) -> Row {
 }
 
 macro_rules! table {
-    ($($module:ident: $($path:ident)::+,)*) => { &[$(row::<k8s_openapi::$($path)::+>(&Ratchet($module::Rules))),*] };
+    ($($module:ident: $kind:ty,)*) => { &[$(row::<$kind>(&Ratchet($module::Rules))),*] };
 }
 
-/// The kinds that every version has.
+/// The stored kinds of all versions.
 pub static TABLE: &[Row] = schema::stored_kinds!(table);
-
-static PROMOTED: &[Row] = &[
-    row::<promoted::ClusterTrustBundle>(&Ratchet(cluster_trust_bundle::Rules)),
-    row::<promoted::DeviceTaintRule>(&Ratchet(device_taint_rule::Rules)),
-    row::<promoted::PodCertificateRequest>(&Ratchet(pod_certificate_request::Rules)),
-    row::<promoted::StorageVersionMigration>(&Ratchet(storage_version_migration::Rules)),
-];
-
-/// Returns the stored kinds of all versions.
-pub(crate) fn rows() -> impl Iterator<Item = &'static Row> {
-    TABLE.iter().chain(PROMOTED)
-}
 
 /// Returns the rules of a built-in kind in 1.36, or `None` for any other kind.
 pub fn strategy_for(group: &str, version: &str, kind: &str) -> Option<&'static dyn Erased> {
@@ -124,7 +111,7 @@ pub fn strategy_with(features: Features, group: &str, version: &str, kind: &str)
     static BUILT: LazyLock<Mutex<Built>> = LazyLock::new(Mutex::default);
     let is_beta = matches!((group, version), ("resource.k8s.io", "v1beta2") | (_, "v1beta1"));
     let stored_version = if is_beta { "v1" } else { version };
-    let row = rows().find(|row| (row.group, row.version, row.kind) == (group, stored_version, kind))?;
+    let row = TABLE.iter().find(|row| (row.group, row.version, row.kind) == (group, stored_version, kind))?;
     let build = || -> Option<&'static dyn Erased> {
         let rules = Box::leak(Box::new(Gated::new(features, row.kind, variant(features, row))));
         if is_beta { beta::of(row, version, rules) } else { Some(rules) }
@@ -182,7 +169,7 @@ mod tests {
 
     #[test]
     fn zero_values_are_filled_for_every_row() {
-        let rows = Vec::from_iter(rows().map(|row| [row.group, row.version, row.kind]));
+        let rows = Vec::from_iter(TABLE.iter().map(|row| [row.group, row.version, row.kind]));
         assert_eq!(rows, crate::strategy::zero_values::KINDS);
     }
 

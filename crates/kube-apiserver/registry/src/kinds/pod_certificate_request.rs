@@ -3,14 +3,14 @@
 //! The admission chain checks the signer's `sign` permission.
 
 use api::field::Kind;
-use api::promoted::PodCertificateRequest;
 use jiff::{SignedDuration, Timestamp};
-use k8s_openapi::ByteString;
 use k8s_openapi::api::certificates::v1beta1::{
     PodCertificateRequestSpec as Spec, PodCertificateRequestStatus as Status,
 };
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
+use k8s_openapi::{ByteString, Metadata, NamespaceResourceScope, Resource};
 use pki::pod_key::{PublicKey, Refusal};
+use serde::{Deserialize, Serialize};
 use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::GeneralName;
 
@@ -31,6 +31,38 @@ const MAX_CLOCK_SKEW: SignedDuration = SignedDuration::from_mins(5);
 const REFRESH_MARGIN: SignedDuration = SignedDuration::from_mins(10);
 const ISSUED: &str = "Issued";
 const OUTCOMES: [&str; 3] = [ISSUED, "Denied", "Failed"];
+
+/// The stored form: a v1 object that also keeps the fields that only v1beta1 has.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(super) struct PodCertificateRequest {
+    api_version: String,
+    kind: String,
+    metadata: ObjectMeta,
+    spec: Spec,
+    status: Option<Status>,
+}
+
+impl Resource for PodCertificateRequest {
+    const API_VERSION: &'static str = "certificates.k8s.io/v1";
+    const GROUP: &'static str = "certificates.k8s.io";
+    const KIND: &'static str = "PodCertificateRequest";
+    const VERSION: &'static str = "v1";
+    const URL_PATH_SEGMENT: &'static str = "podcertificaterequests";
+    type Scope = NamespaceResourceScope;
+}
+
+impl Metadata for PodCertificateRequest {
+    type Ty = ObjectMeta;
+
+    fn metadata(&self) -> &ObjectMeta {
+        &self.metadata
+    }
+
+    fn metadata_mut(&mut self) -> &mut ObjectMeta {
+        &mut self.metadata
+    }
+}
 
 pub(super) struct Rules;
 

@@ -1,6 +1,6 @@
 //! PodGroup: pods that are scheduled together (KEP-4671). Its spec is immutable.
 
-use k8s_openapi::api::scheduling::v1alpha2::{PodGroup, PodGroupSchedulingPolicy, PodGroupTemplateReference};
+use api::workloads::{PodGroup, PodGroupSchedulingPolicy, PodGroupTemplateReference};
 use serde_json::Value;
 
 use super::{keep_metadata, reset_spec_or_status};

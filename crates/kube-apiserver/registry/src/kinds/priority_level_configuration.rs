@@ -19,7 +19,7 @@ impl Strategy for Rules {
     const PREPARE_KEEPS_SPEC: bool = true;
 
     fn default(&self, object: &mut PriorityLevelConfiguration) {
-        let spec = object.spec.get_or_insert_default();
+        let spec = &mut object.spec;
         if spec.type_ == "Exempt" {
             let exempt = spec.exempt.get_or_insert_default();
             fill(&mut exempt.nominal_concurrency_shares, 0);
@@ -28,7 +28,7 @@ impl Strategy for Rules {
         let Some(limited) = &mut spec.limited else { return };
         fill(&mut limited.nominal_concurrency_shares, 30);
         fill(&mut limited.lendable_percent, 0);
-        if let Some(queuing) = limited.limit_response.as_mut().and_then(|response| response.queuing.as_mut()) {
+        if let Some(queuing) = &mut limited.limit_response.queuing {
             fill_number(&mut queuing.hand_size, 8);
             fill_number(&mut queuing.queues, 64);
             fill_number(&mut queuing.queue_length_limit, 50);
@@ -46,7 +46,7 @@ impl Strategy for Rules {
 
     fn validate_create(&self, object: &PriorityLevelConfiguration, _ctx: &Context) -> ErrorList {
         let mut errs = ErrorList::new();
-        let of = object.spec.clone().unwrap_or_default();
+        let of = &object.spec;
         let exempt = text(&object.metadata.name) == "exempt";
         supported(&of.type_, &["Exempt", "Limited"], &spec().child("type"), &mut errs);
         if exempt != (of.type_ == "Exempt") {
@@ -79,7 +79,7 @@ impl Strategy for Rules {
     ) -> ErrorList {
         let mut errs = self.validate_create(new, ctx);
         let conditions = new.status.iter().flat_map(|of| of.conditions.iter().flatten());
-        let types: Vec<_> = conditions.map(|of| text(&of.type_)).collect();
+        let types: Vec<_> = conditions.map(|of| of.type_.as_str()).collect();
         condition::types(&types, &status().child("conditions"), &mut errs);
         errs
     }
@@ -109,7 +109,7 @@ fn check(limited: &LimitedPriorityLevelConfiguration, path: &Path, errs: &mut Er
         let at = path.child("borrowingLimitPercent");
         errs.push(Error::invalid(&at, borrows, "if specified, must be a non-negative integer"));
     }
-    let response = limited.limit_response.clone().unwrap_or_default();
+    let response = &limited.limit_response;
     let path = path.child("limitResponse");
     supported(&response.type_, &["Queue", "Reject"], &path.child("type"), errs);
     match (&response.queuing, response.type_.as_str()) {

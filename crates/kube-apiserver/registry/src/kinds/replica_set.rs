@@ -19,7 +19,7 @@ impl Strategy for Rules {
     const STATUS_NEEDS_SPEC: bool = false;
 
     fn default(&self, object: &mut ReplicaSet) {
-        let spec = object.spec.get_or_insert_with(ReplicaSetSpec::default);
+        let spec = &mut object.spec;
         fill(&mut spec.replicas, 1);
         template::template(spec.template.get_or_insert_default());
         object.status.get_or_insert_default();
@@ -39,7 +39,7 @@ impl Strategy for Rules {
 
     fn validate_create(&self, object: &ReplicaSet, _ctx: &Context) -> ErrorList {
         let mut errs = ErrorList::new();
-        validate(&object.spec.clone().unwrap_or_default(), &mut errs);
+        validate(&object.spec, &mut errs);
         errs
     }
 
@@ -58,15 +58,13 @@ impl Strategy for Rules {
             maybe_non_negative(s.terminating_replicas, &status().child("terminatingReplicas"), &mut errs);
             return errs;
         }
-        let empty = ReplicaSetSpec::default();
-        let [new, old] = [new, old].map(|object| object.spec.as_ref().unwrap_or(&empty));
-        validate(new, &mut errs);
-        check::same_selector(&new.selector, &old.selector, &mut errs);
+        validate(&new.spec, &mut errs);
+        check::same_selector(&new.spec.selector, &old.spec.selector, &mut errs);
         errs
     }
 
     fn warnings(&self, object: &ReplicaSet) -> Vec<String> {
-        let template = object.spec.as_ref().and_then(|s| s.template.as_ref());
+        let template = object.spec.template.as_ref();
         warnings::workload(&object.metadata, template, &spec().child("template"))
     }
 

@@ -17,7 +17,7 @@ impl Strategy for Rules {
 
     /// Upstream always writes the status out.
     fn default(&self, object: &mut ResourceClaim) {
-        defaults::claim(&mut object.spec);
+        defaults::claim(object.spec.get_or_insert_default());
         let status = object.status.get_or_insert_default();
         let Some(allocation) = &mut status.allocation else { return };
         for result in allocation.devices.get_or_insert_default().results.iter_mut().flatten() {
@@ -39,7 +39,7 @@ impl Strategy for Rules {
 
     fn validate_create(&self, object: &ResourceClaim, _ctx: &Context) -> ErrorList {
         let mut errs = ErrorList::new();
-        device::claim::spec(&object.spec, &spec(), &mut errs);
+        object.spec.iter().for_each(|claim| device::claim::spec(claim, &spec(), &mut errs));
         errs
     }
 

@@ -15,16 +15,18 @@ impl Strategy for Rules {
 
     /// Upstream always writes the metadata out.
     fn default(&self, object: &mut ResourceClaimTemplate) {
-        object.spec.metadata.get_or_insert_default();
-        defaults::claim(&mut object.spec.spec);
+        let template = object.spec.get_or_insert_default();
+        template.metadata.get_or_insert_default();
+        defaults::claim(template.spec.get_or_insert_default());
     }
 
     fn validate_create(&self, object: &ResourceClaimTemplate, _ctx: &Context) -> ErrorList {
         let mut errs = ErrorList::new();
-        if let Some(metadata) = &object.spec.metadata {
+        let template = object.spec.clone().unwrap_or_default();
+        if let Some(metadata) = &template.metadata {
             volume::claim_metadata(metadata, &spec(), &mut errs);
         }
-        device::claim::spec(&object.spec.spec, &spec().child("spec"), &mut errs);
+        device::claim::spec(&template.spec.unwrap_or_default(), &spec().child("spec"), &mut errs);
         errs
     }
 

@@ -72,7 +72,6 @@ fn prepare(device: &mut Device, ctx: &Context) {
     for taint in device.taints.iter_mut().flatten() {
         fill(&mut taint.time_added, Time(ctx.now));
     }
-    device.node_allocatable_resource_mappings = None;
     for attribute in device.attributes.iter_mut().flat_map(|all| all.values_mut()) {
         (attribute.bools, attribute.ints, attribute.strings, attribute.versions) = (None, None, None, None);
     }
@@ -82,6 +81,5 @@ fn prepare(device: &mut Device, ctx: &Context) {
 fn is_prepared(device: &Device) -> bool {
     let mut attributes = device.attributes.iter().flat_map(|all| all.values());
     device.taints.iter().flatten().all(|taint| taint.time_added.is_some())
-        && device.node_allocatable_resource_mappings.is_none()
         && attributes.all(|it| it.bools.is_none() && it.ints.is_none() && it.strings.is_none() && it.versions.is_none())
 }

@@ -31,7 +31,7 @@ impl Strategy for Rules {
     const PREPARE_KEEPS_SPEC: bool = true;
 
     fn default(&self, object: &mut StatefulSet) {
-        let spec = object.spec.get_or_insert_with(StatefulSetSpec::default);
+        let spec = &mut object.spec;
         fill_text(&mut spec.pod_management_policy, "OrderedReady");
         let strategy = spec.update_strategy.get_or_insert_with(StatefulSetUpdateStrategy::default);
         if text(&strategy.type_).is_empty() {
@@ -69,8 +69,8 @@ impl Strategy for Rules {
 
     fn validate_create(&self, object: &StatefulSet, _ctx: &Context) -> ErrorList {
         let mut errs = ErrorList::new();
-        validate(&object.spec.clone().unwrap_or_default(), &mut errs);
-        object.spec.iter().for_each(|of| validate_fixed(of, &mut errs));
+        validate(&object.spec, &mut errs);
+        validate_fixed(&object.spec, &mut errs);
         errs
     }
 
@@ -80,16 +80,15 @@ impl Strategy for Rules {
             validate_status(new, old, &mut errs);
             return errs;
         }
-        let (new, old) = (new.spec.clone().unwrap_or_default(), old.spec.clone().unwrap_or_default());
-        validate(&new, &mut errs);
-        if masked(&new, &old) != old {
+        validate(&new.spec, &mut errs);
+        if masked(&new.spec, &old.spec) != old.spec {
             errs.push(Error::forbidden(&spec(), ONLY));
         }
         errs
     }
 
     fn warnings(&self, object: &StatefulSet) -> Vec<String> {
-        let Some(s) = &object.spec else { return Vec::new() };
+        let s = &object.spec;
         let mut found = warnings::template(&s.template, &spec().child("template"));
         for (path, claim) in items(&s.volume_claim_templates, &spec().child("volumeClaimTemplates")) {
             found.extend(claim.spec.iter().flat_map(|of| warnings::claim(of, &path)));

@@ -1,6 +1,6 @@
 //! StorageVersionMigration: a request to rewrite all stored objects of one resource.
 
-use api::promoted::StorageVersionMigration;
+use k8s_openapi::api::storagemigration::v1::StorageVersionMigration;
 
 use crate::strategy::{Context, Strategy};
 use crate::validation::{Error, ErrorList, IMMUTABLE, Path, condition, json, spec, status};
@@ -10,8 +10,9 @@ pub(super) struct Rules;
 impl Strategy for Rules {
     type Object = StorageVersionMigration;
 
-    /// Upstream always writes the status out.
+    /// Upstream always writes the spec and the status out.
     fn default(&self, object: &mut StorageVersionMigration) {
+        object.spec.get_or_insert_default();
         object.status.get_or_insert_default();
     }
 
@@ -25,7 +26,8 @@ impl Strategy for Rules {
     }
 
     fn validate_create(&self, object: &StorageVersionMigration, _ctx: &Context) -> ErrorList {
-        let (target, path, mut errs) = (&object.spec.resource, spec().child("resource"), ErrorList::new());
+        let target = object.spec.clone().unwrap_or_default().resource;
+        let (path, mut errs) = (spec().child("resource"), ErrorList::new());
         if target.resource.is_empty() {
             errs.push(Error::required(&path.child("resource"), "resource is required to be set"));
         }

@@ -1,6 +1,6 @@
 //! Workload: the immutable templates from which controllers create PodGroups (KEP-4671).
 
-use k8s_openapi::api::scheduling::v1alpha2::{PodGroupTemplate, TypedLocalObjectReference, Workload};
+use api::workloads::{PodGroupTemplate, TypedLocalObjectReference, Workload};
 
 use super::pod_group::policy;
 use crate::strategy::{Context, Strategy};

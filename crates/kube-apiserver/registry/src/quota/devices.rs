@@ -21,7 +21,7 @@ pub fn is_measured(name: &str) -> bool {
 pub fn usage(claim: &ResourceClaim) -> Amounts {
     let mut amounts = Amounts::default();
     amounts.set_count("count/resourceclaims.resource.k8s.io", 1);
-    for request in claim.spec.devices.iter().flat_map(|devices| devices.requests.iter().flatten()) {
+    for request in api::devices::requests(claim) {
         amounts.add(&at_most(request));
     }
     amounts
@@ -33,7 +33,7 @@ pub fn as_extended(claim: &ResourceClaim, classes: &[&DeviceClass], pod: Option<
     let (by_class, mut amounts) = (usage(claim), Amounts::default());
     for (class, count) in by_class.iter().filter_map(|(name, count)| Some((name.strip_suffix(OF_CLASS)?, count))) {
         amounts.set(format!("requests.{IMPLICIT}{class}"), count);
-        let served = classes.iter().filter_map(|class| class.spec.extended_resource_name.as_deref());
+        let served = classes.iter().filter_map(|class| class.spec.as_ref()?.extended_resource_name.as_deref());
         for resource in served.filter(|resource| class_of(resource, classes.iter().copied()) == Some(class)) {
             amounts.set(format!("requests.{resource}"), count);
         }

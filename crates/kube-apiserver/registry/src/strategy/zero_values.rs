@@ -6,7 +6,6 @@
 use std::collections::HashMap;
 use std::sync::LazyLock;
 
-use api::promoted;
 use schema::{Field, Node, Scalar, Schemas, Shape};
 use serde_json::{Map, Value, json};
 
@@ -26,15 +25,7 @@ const fn gvk<T: k8s_openapi::Resource>() -> [&'static str; 3] {
 }
 
 macro_rules! stored_gvks {
-    ($($module:ident: $($path:ident)::+,)*) => {
-        &[
-            $(gvk::<k8s_openapi::$($path)::+>(),)*
-            gvk::<promoted::ClusterTrustBundle>(),
-            gvk::<promoted::DeviceTaintRule>(),
-            gvk::<promoted::PodCertificateRequest>(),
-            gvk::<promoted::StorageVersionMigration>(),
-        ]
-    };
+    ($($module:ident: $kind:ty,)*) => { &[$(gvk::<$kind>()),*] };
 }
 
 /// The group, version and kind of each row in `kinds`, where a test compares the two.

@@ -108,9 +108,13 @@ fn source(v: &Volume, is_pod: bool, path: &Path, errs: &mut ErrorList) {
 }
 
 fn empty_dir(v: &Volume, path: &Path, errs: &mut ErrorList) {
-    let Some(limit) = v.empty_dir.as_ref().and_then(|e| e.size_limit.as_ref()) else { return };
-    if resources::value(&limit.0).is_some_and(|q| q.is_negative()) {
+    let Some(source) = &v.empty_dir else { return };
+    if source.size_limit.as_ref().and_then(|limit| resources::value(&limit.0)).is_some_and(|q| q.is_negative()) {
         errs.push(Error::forbidden(&path.child("sizeLimit"), "SizeLimit field must be a valid resource quantity"));
+    }
+    if let Some(mode @ (..0 | 0o2000..)) = source.mode {
+        let detail = "must be a number between 0 and 01777 (octal), both inclusive";
+        errs.push(Error::invalid(&path.child("mode"), mode, detail));
     }
 }
 

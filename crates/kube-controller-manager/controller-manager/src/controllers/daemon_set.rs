@@ -48,9 +48,7 @@ pub fn build(setup: &mut Setup) -> Built {
 }
 
 fn adopters(caches: &Caches, orphan: &impl Meta) -> Vec<Key> {
-    let selects = |set: &&Arc<DaemonSet>| {
-        set.spec.as_ref().is_some_and(|spec| selector::matches(&spec.selector, orphan.meta().labels.as_ref()))
-    };
+    let selects = |set: &&Arc<DaemonSet>| selector::matches(&set.spec.selector, orphan.meta().labels.as_ref());
     caches.daemon_sets.list_in(orphan.namespace()).iter().filter(selects).map(|set| Key::of(set.as_ref())).collect()
 }
 

@@ -39,9 +39,8 @@ pub fn build(setup: &mut Setup) -> Built {
 }
 
 fn adopters(deployments: &Cache<Deployment>, set: &ReplicaSet) -> Vec<Key> {
-    let selects = |deployment: &&Arc<Deployment>| {
-        deployment.spec.as_ref().is_some_and(|spec| selector::matches(&spec.selector, set.meta().labels.as_ref()))
-    };
+    let selects =
+        |deployment: &&Arc<Deployment>| selector::matches(&deployment.spec.selector, set.meta().labels.as_ref());
     deployments.list_in(set.namespace()).iter().filter(selects).map(|deployment| Key::of(deployment.as_ref())).collect()
 }
 
@@ -63,7 +62,7 @@ fn waiting_for(caches: &Caches, pod: &Pod) -> Option<Key> {
 
 /// Only the `Recreate` strategy needs the pods.
 fn recreates(deployment: &Deployment) -> bool {
-    deployment.spec.as_ref().and_then(|spec| spec.strategy.as_ref()?.type_.as_deref()) == Some("Recreate")
+    deployment.spec.strategy.as_ref().and_then(|strategy| strategy.type_.as_deref()) == Some("Recreate")
 }
 
 impl Controller for DeploymentController {

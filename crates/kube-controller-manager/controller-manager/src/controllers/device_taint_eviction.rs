@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::devices::{allocation, claims_of, results};
-use api::promoted::DeviceTaintRule;
 use client::{Change, Key};
 use controllers::device_taint_eviction::{self, Observed, evicting_rules, has_no_execute_taint};
 use controllers::device_taint_rule::{self, Cluster};
@@ -15,6 +14,7 @@ use controllers::meta::Meta;
 use controllers::{Failure, Plan, pods};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::resource::v1::DeviceTaintRule;
 use k8s_openapi::api::resource::v1::{ResourceClaim, ResourceSlice};
 use parking_lot::Mutex;
 

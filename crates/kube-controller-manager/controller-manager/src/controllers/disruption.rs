@@ -144,9 +144,9 @@ impl DisruptionController {
         let (key, caches) = (Key::new(&budget.namespace, &owner.name), &self.caches);
         let is_it = |found: &ObjectMeta| found.uid.as_ref() == Some(&owner.uid);
         let replicas = match owner.kind.as_str() {
-            "ReplicaSet" => caches.replica_sets.get(&key).filter(|of| is_it(of.meta()))?.spec.as_ref()?.replicas,
-            "StatefulSet" => caches.stateful_sets.get(&key).filter(|of| is_it(of.meta()))?.spec.as_ref()?.replicas,
-            "Deployment" => caches.deployments.get(&key).filter(|of| is_it(of.meta()))?.spec.as_ref()?.replicas,
+            "ReplicaSet" => caches.replica_sets.get(&key).filter(|of| is_it(of.meta()))?.spec.replicas,
+            "StatefulSet" => caches.stateful_sets.get(&key).filter(|of| is_it(of.meta()))?.spec.replicas,
+            "Deployment" => caches.deployments.get(&key).filter(|of| is_it(of.meta()))?.spec.replicas,
             _ => caches.replication_controllers.get(&key).filter(|of| is_it(of.meta()))?.spec.as_ref()?.replicas,
         };
         Some(replicas.unwrap_or(1))

@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
-use api::promoted::{ClusterTrustBundle, PodCertificateRequest};
 use client::Key;
 use controllers::metrics::{Sample, TRUST_BUNDLE_DURATION, TRUST_BUNDLE_SYNCS};
 use controllers::{Failure, Plan, pod_certificates};
 use features::Gate;
 use jiff::Timestamp;
+use k8s_openapi::api::certificates::v1::ClusterTrustBundle;
+use k8s_openapi::api::certificates::v1::PodCertificateRequest;
 
 use super::{Built, Setup, built};
 use crate::informers::Cache;

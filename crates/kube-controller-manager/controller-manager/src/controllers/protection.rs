@@ -4,6 +4,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use api::workloads::PodGroup;
 use client::kube::{Api, Client};
 use client::{Change, Key};
 use controllers::meta::Meta as _;
@@ -13,7 +14,6 @@ use features::Gate;
 use futures::future::BoxFuture;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
-use k8s_openapi::api::scheduling::v1alpha2::PodGroup;
 use k8s_openapi::api::storage::v1::VolumeAttributesClass;
 use parking_lot::Mutex;
 

@@ -42,8 +42,7 @@ impl Controller for ReplicaSetController {
         let Some(set) = self.sets.get(key) else { return Plan::default() };
         let pods = self.indexes.pods.candidates(set.uid(), &key.namespace);
         // The pods of sibling ReplicaSets are needed only to rank pods for a scale-down.
-        let shrinks =
-            pods.len() > usize::try_from(set.spec.as_ref().and_then(|s| s.replicas).unwrap_or(1)).unwrap_or(0);
+        let shrinks = pods.len() > usize::try_from(set.spec.replicas.unwrap_or(1)).unwrap_or(0);
         let related: Vec<Arc<Pod>> = match set.controller().filter(|_| shrinks) {
             Some(owner) => {
                 let siblings = self.indexes.replica_sets.of(&owner.uid);

@@ -42,9 +42,7 @@ pub fn build(setup: &mut Setup) -> Built {
     work.on_owned::<StatefulSet, ControllerRevision>(&mut setup.informers.controller_revisions);
     let sets = setup.caches.stateful_sets.clone();
     work.on_orphan(&mut setup.informers.pods, move |pod| {
-        let selects = |set: &&Arc<StatefulSet>| {
-            set.spec.as_ref().is_some_and(|spec| selector::matches(&spec.selector, pod.meta().labels.as_ref()))
-        };
+        let selects = |set: &&Arc<StatefulSet>| selector::matches(&set.spec.selector, pod.meta().labels.as_ref());
         sets.list_in(pod.namespace()).iter().filter(selects).map(|set| Key::of(set.as_ref())).collect()
     });
     let (sets, waker) = (setup.caches.stateful_sets.clone(), work.clone());
@@ -83,13 +81,13 @@ impl Controller for StatefulSetController {
     fn plan(&self, key: &Key, _failure: Option<&Failure>, now: Timestamp) -> Plan {
         let Some(mut set) = self.caches.stateful_sets.get(key) else { return Plan::default() };
         if !self.honors_max_unavailable
-            && let Some(spec) = &mut Arc::make_mut(&mut set).spec
-            && let Some(rolling) = spec.update_strategy.as_mut().and_then(|strategy| strategy.rolling_update.as_mut())
+            && let Some(strategy) = &mut Arc::make_mut(&mut set).spec.update_strategy
+            && let Some(rolling) = &mut strategy.rolling_update
         {
             rolling.max_unavailable = None;
         }
         let in_namespace = |name: &str| Key::new(&key.namespace, name);
-        let has_templates = set.spec.as_ref().is_some_and(|spec| spec.volume_claim_templates.is_some());
+        let has_templates = set.spec.volume_claim_templates.is_some();
         let observed = Observed {
             set: &set,
             pods: &self.indexes.pods.candidates(set.uid(), &key.namespace),

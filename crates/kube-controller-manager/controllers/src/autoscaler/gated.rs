@@ -6,15 +6,12 @@
 
 use std::time::Duration;
 
-use features::{Gate, carry};
+use features::Gate;
 use k8s_openapi::api::autoscaling::v2::HorizontalPodAutoscaler;
-use serde_json::Value;
 
 use super::HpaSync;
-use crate::plan::{Op, Verb};
 
 const SCALED_TO_ZERO: &str = "ScaledToZero";
-const GENERATION: &str = "observedGeneration";
 /// How long to wait for the stored condition to reach the informer cache.
 const CONDITION_DELAY: Duration = Duration::from_secs(1);
 
@@ -43,7 +40,7 @@ impl HpaSync<'_> {
 
     /// Resets the condition if the target has replicas and keeps some, also after a user scaled it up.
     pub(super) fn reset_zero(&mut self, rescaled: Option<i32>) {
-        if self.is_set(SCALED_TO_ZERO) || rescaled.unwrap_or(self.observed.scale.wanted) == 0 {
+        if self.set_conditions.contains(&SCALED_TO_ZERO) || rescaled.unwrap_or(self.observed.scale.wanted) == 0 {
             return;
         }
         if !self.features.is_on(Gate::HPAScaleToZero) {
@@ -55,42 +52,25 @@ impl HpaSync<'_> {
         }
     }
 
-    /// Returns whether a condition of this sync is stored with another generation.
+    /// Returns whether the status must be written.
     ///
-    /// A missing value causes no write, because the API server drops the field if its own gate is off.
-    pub(super) fn has_stale_generation(&self) -> bool {
-        let stash = self.hpa.metadata.self_link.as_deref();
-        let stored = |type_: &&str| carry::get(stash, &["status", "conditions", type_, GENERATION]);
-        self.set_conditions.iter().filter_map(stored).any(|stored| stored.as_i64() != self.generation())
-    }
-
-    /// Returns the status update. Conditions that this sync did not set keep their stored generation.
-    pub(super) fn status_update(&self) -> Op {
-        let mut op = Op::update_status(&self.shown);
-        if let Verb::Update { object, .. } = &mut op.verb {
-            let all = object.pointer_mut("/status/conditions").and_then(Value::as_array_mut).into_iter().flatten();
-            let set = all.filter(|condition| condition["type"].as_str().is_some_and(|type_| self.is_set(type_)));
-            for condition in set.filter_map(Value::as_object_mut) {
-                condition.remove(GENERATION);
-                condition.extend(self.generation().map(|generation| (GENERATION.to_owned(), generation.into())));
-            }
+    /// A condition that is stored without a generation causes no write, because the API server drops the field if its
+    /// own gate is off.
+    pub(super) fn has_status_changed(&self) -> bool {
+        let mut status = self.shown.status.clone();
+        let stored = self.hpa.status.iter().flat_map(|status| status.conditions.iter().flatten());
+        let wanted = status.iter_mut().flat_map(|status| status.conditions.iter_mut().flatten());
+        for (wanted, stored) in wanted.zip(stored) {
+            wanted.observed_generation = stored.observed_generation.and(wanted.observed_generation);
         }
-        op
-    }
-
-    fn is_set(&self, type_: &str) -> bool {
-        self.set_conditions.contains(&type_)
-    }
-
-    fn generation(&self) -> Option<i64> {
-        self.hpa.metadata.generation.filter(|_| self.features.is_on(Gate::HPAGeneration))
+        status != self.hpa.status
     }
 }
 
 #[cfg(test)]
 mod tests {
     use features::{Features, Version};
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::super::{CustomMetrics, Observed, Scale, ScaleHistory, Usage, Values, WarmUp, plan};
     use super::*;
@@ -114,8 +94,7 @@ mod tests {
 
         /// Runs one sync, and returns whether it wrote the status.
         fn sync(&mut self, jobs: i64) -> bool {
-            let mut cached = self.hpa.clone();
-            carry::stash("HorizontalPodAutoscaler", &mut cached);
+            let cached = self.hpa.clone();
             let observed = Observed {
                 scale: &Scale { wanted: self.replicas, current: self.replicas },
                 pods: &[],
@@ -179,7 +158,7 @@ mod tests {
         (fixture.hpa["metadata"]["generation"], fixture.replicas) = (2.into(), 0);
         assert_eq!([fixture.sync(2), fixture.sync(2)], [true, false]);
         let generations = |fixture: &Fixture| {
-            ["ScalingActive", "ScalingLimited"].map(|it| fixture.condition(it)[GENERATION].as_i64())
+            ["ScalingActive", "ScalingLimited"].map(|it| fixture.condition(it)["observedGeneration"].as_i64())
         };
         assert_eq!(generations(&fixture), [Some(2), Some(1)]);
         (fixture.features, fixture.replicas) = (Features::DEFAULT, 2);

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use api::quantity::Quantity;
-use features::Features;
+use features::{Features, Gate};
 use jiff::Timestamp;
 use k8s_openapi::api::autoscaling::v2::{
     HorizontalPodAutoscaler, HorizontalPodAutoscalerCondition, HorizontalPodAutoscalerSpec, MetricStatus,
@@ -18,7 +18,7 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity as Text;
 
 use crate::meta::time;
 use crate::metrics::COMPUTATIONS;
-use crate::plan::{Plan, normal, reference, warning};
+use crate::plan::{Op, Plan, normal, reference, warning};
 
 pub mod behavior;
 pub mod custom;
@@ -147,6 +147,7 @@ impl<'a> HpaSync<'a> {
             reason: Some(reason.to_owned()),
             message: Some(message.to_owned()),
             last_transition_time: Some(since.unwrap_or_else(|| time(self.now))),
+            observed_generation: self.hpa.metadata.generation.filter(|_| self.features.is_on(Gate::HPAGeneration)),
         };
         match conditions.iter_mut().find(|condition| condition.type_ == kind) {
             Some(condition) => *condition = new_condition,
@@ -290,9 +291,9 @@ impl<'a> HpaSync<'a> {
     }
 
     fn write_status(&mut self) {
-        if self.shown.status != self.hpa.status || self.has_stale_generation() {
+        if self.has_status_changed() {
             let failed = warning(&reference(self.hpa), "FailedUpdateStatus", "{error}");
-            self.plan.push(self.status_update().on_failure(failed));
+            self.plan.push(Op::update_status(&self.shown).on_failure(failed));
         }
     }
 

@@ -66,7 +66,7 @@ pub fn new_backoff() -> Backoff {
 
 pub fn plan(observed: &Observed, backoff: &mut Backoff, now: jiff::Timestamp) -> Plan {
     let mut plan = Plan::default();
-    let (set, Some(spec)) = (observed.set, &observed.set.spec) else { return plan };
+    let (set, spec) = (observed.set, &observed.set.spec);
     if selector::is_empty(&spec.selector) {
         let message = "This daemon set is selecting all pods. A non-empty selector is required.";
         plan.events.push(warning(&reference(set), "SelectingAll", message));
@@ -138,7 +138,7 @@ fn by_node(pods: &[Arc<Pod>]) -> ByNode<'_> {
 
 impl<'a> DaemonSetSync<'a> {
     fn min_ready_seconds(&self) -> i32 {
-        self.set.spec.as_ref().and_then(|spec| spec.min_ready_seconds).unwrap_or_default()
+        self.set.spec.min_ready_seconds.unwrap_or_default()
     }
 
     fn available(&self, pod: &Pod) -> bool {

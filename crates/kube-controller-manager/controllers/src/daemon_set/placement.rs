@@ -21,7 +21,7 @@ pub struct Eligibility {
 
 pub fn decide(set: &DaemonSet, node: &Node) -> Eligibility {
     let no = Eligibility { should_run: false, should_continue: false };
-    let Some(spec) = set.spec.as_ref().and_then(|spec| spec.template.spec.as_ref()) else { return no };
+    let Some(spec) = set.spec.template.spec.as_ref() else { return no };
     let elsewhere = spec.node_name.as_deref().is_some_and(|name| !name.is_empty() && name != node.name());
     if elsewhere || !node_match::fits_affinity(spec, node) {
         return no;
@@ -66,7 +66,7 @@ fn with_default_tolerations(spec: &PodSpec) -> Vec<Toleration> {
 }
 
 pub fn pod_for(set: &DaemonSet, node: &str, hash: &str) -> Pod {
-    let template = set.spec.as_ref().map(|spec| spec.template.clone()).unwrap_or_default();
+    let template = set.spec.template.clone();
     let mut pod = pods::from_template(&template, set);
     let labels = pod.metadata.labels.get_or_insert_default();
     if let Some(generation) = set.annotation(TEMPLATE_GENERATION) {

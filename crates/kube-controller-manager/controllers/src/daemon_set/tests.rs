@@ -112,7 +112,7 @@ fn rolling(surge: i32) -> DaemonSet {
 
 /// The nodes are `a`, `b` and the tainted `t`. A pod's name is its node followed by its properties.
 fn run(set: &DaemonSet, names: &[&str], backoff: &mut Backoff) -> Plan {
-    let template = set.spec.clone().unwrap_or_default().template;
+    let template = set.spec.clone().template;
     let current = Arc::new(revision::ensure(set, &template, &[], None, &|_| false).expect("no collision").revision);
     let pods = Vec::from_iter(names.iter().map(|name| described(name, revision::hash_of(&current))));
     let nodes = [("a", "PreferNoSchedule"), ("b", "PreferNoSchedule"), ("t", "NoSchedule")].map(|(name, effect)| {

@@ -18,7 +18,7 @@ struct NodePods<'a> {
 
 impl<'a> DaemonSetSync<'a> {
     fn rolling(&self) -> Option<RollingUpdateDaemonSet> {
-        let strategy = self.set.spec.as_ref()?.update_strategy.clone().unwrap_or_default();
+        let strategy = self.set.spec.update_strategy.clone().unwrap_or_default();
         (strategy.type_.as_deref() != Some("OnDelete")).then(|| strategy.rolling_update.unwrap_or_default())
     }
 

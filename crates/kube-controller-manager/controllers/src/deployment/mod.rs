@@ -54,7 +54,7 @@ struct Rollout<'a> {
 
 pub fn plan(observed: &Observed, now: jiff::Timestamp) -> Plan {
     let deployment = observed.deployment;
-    let Some(spec) = &deployment.spec else { return Plan::default() };
+    let spec = &deployment.spec;
     if selector::is_empty(&spec.selector) {
         return reject_empty_selector(deployment);
     }
@@ -101,7 +101,7 @@ fn reject_empty_selector(deployment: &Deployment) -> Plan {
 impl<'a> Rollout<'a> {
     fn new(observed: &Observed<'a>, mine: &[Arc<ReplicaSet>], now: jiff::Timestamp) -> Self {
         let deployment = observed.deployment;
-        let replicas = deployment.spec.as_ref().and_then(|spec| spec.replicas).unwrap_or(1);
+        let replicas = deployment.spec.replicas.unwrap_or(1);
         let (max_surge, max_unavailable) = limits(deployment, replicas);
         let (new, old) = sets::split(deployment, mine);
         Self {
@@ -169,7 +169,7 @@ impl<'a> Rollout<'a> {
 
 /// Resolves maxSurge and maxUnavailable. If both are zero the rollout could not proceed, so one pod may be unavailable.
 fn limits(deployment: &Deployment, replicas: i32) -> (i32, i32) {
-    let strategy = deployment.spec.as_ref().and_then(|spec| spec.strategy.as_ref());
+    let strategy = deployment.spec.strategy.as_ref();
     if strategy.and_then(|strategy| strategy.type_.as_deref()) == Some("Recreate") {
         return (0, 0);
     }

@@ -21,10 +21,10 @@ pub fn requested_rollback(deployment: &Deployment, sets: &[Arc<ReplicaSet>]) -> 
         number => Some(number),
     };
     let (about, name, mut back) = (reference(deployment), deployment.name(), deployment.clone());
-    let (annotations, template) = (back.metadata.annotations.as_mut()?, &mut back.spec.as_mut()?.template);
+    let (annotations, template) = (back.metadata.annotations.as_mut()?, &mut back.spec.template);
     annotations.remove(ROLLBACK_TO);
     let set = sets.iter().find(|set| Some(revision(set.as_ref())) == wanted);
-    let event = match (wanted, set.and_then(|set| Some((set, set.spec.as_ref()?.template.as_ref()?)))) {
+    let event = match (wanted, set.and_then(|set| Some((set, set.spec.template.as_ref()?)))) {
         (None, _) => warning(&about, NOT_FOUND, "Unable to find last revision."),
         (_, None) => warning(&about, NOT_FOUND, "Unable to find the revision to rollback to."),
         (_, Some((_, old))) if same_template(Some(old), Some(template)) => {

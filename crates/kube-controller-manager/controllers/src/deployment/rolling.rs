@@ -20,13 +20,8 @@ impl Rollout<'_> {
 
     /// How many replicas the new set may have now, given that it has `current`.
     pub(super) fn new_set_replicas(&self, current: i32) -> i32 {
-        let recreate = self
-            .deployment
-            .spec
-            .as_ref()
-            .and_then(|spec| spec.strategy.as_ref())
-            .and_then(|strategy| strategy.type_.as_deref())
-            == Some("Recreate");
+        let recreate =
+            self.deployment.spec.strategy.as_ref().and_then(|strategy| strategy.type_.as_deref()) == Some("Recreate");
         if recreate {
             return self.replicas;
         }
@@ -62,7 +57,7 @@ impl Rollout<'_> {
         if target == current && !marked {
             return (set, false);
         }
-        set.spec.get_or_insert_default().replicas = Some(target);
+        set.spec.replicas = Some(target);
         // An earlier update of the same set in this plan carries the same resourceVersion: this one replaces it.
         self.plan
             .ops
@@ -154,9 +149,7 @@ impl Rollout<'_> {
         });
         if saturated {
             self.scale_down_all_old();
-        } else if self.deployment.spec.as_ref().and_then(|spec| spec.strategy.as_ref()).and_then(|s| s.type_.as_deref())
-            != Some("Recreate")
-        {
+        } else if self.deployment.spec.strategy.as_ref().and_then(|s| s.type_.as_deref()) != Some("Recreate") {
             self.scale_proportionally();
         }
     }

@@ -33,7 +33,7 @@ pub const NOT_COPIED: [&str; 6] = [
 const MAX_HISTORY_CHARS: usize = 2000;
 
 pub fn replicas(set: &ReplicaSet) -> i32 {
-    set.spec.as_ref().and_then(|spec| spec.replicas).unwrap_or(1)
+    set.spec.replicas.unwrap_or(1)
 }
 
 /// Returns the available pods that the ReplicaSet will keep. The status lags behind the spec, so it may count pods that
@@ -51,8 +51,8 @@ pub fn revision(set: &impl Meta) -> i64 {
 pub fn split(deployment: &Deployment, mine: &[Arc<ReplicaSet>]) -> (Option<ReplicaSet>, Vec<ReplicaSet>) {
     let mut sets: Vec<&Arc<ReplicaSet>> = mine.iter().collect();
     sets.sort_by(|a, b| a.created().cmp(&b.created()).then_with(|| a.name().cmp(b.name())));
-    let template = deployment.spec.as_ref().map(|spec| &spec.template);
-    let new = sets.iter().position(|set| same_template(template, set.spec.as_ref().and_then(|s| s.template.as_ref())));
+    let template = Some(&deployment.spec.template);
+    let new = sets.iter().position(|set| same_template(template, set.spec.template.as_ref()));
     let old = sets.iter().enumerate().filter(|(index, _)| Some(*index) != new).map(|(_, set)| (***set).clone());
     (new.map(|index| (**sets[index]).clone()), old.collect())
 }
@@ -80,14 +80,12 @@ impl Rollout<'_> {
     pub(super) fn sync_revisions(&mut self) {
         let next = self.old.iter().map(revision).max().unwrap_or_default().saturating_add(1);
         let Some(new) = &mut self.new else { return };
-        let min_ready_seconds = self.deployment.spec.as_ref().and_then(|spec| spec.min_ready_seconds);
+        let min_ready_seconds = self.deployment.spec.min_ready_seconds;
         let before = new.metadata.annotations.clone();
         annotate(new, self.deployment, next);
         let mut changed = new.metadata.annotations != before;
-        if let Some(new_spec) = &mut new.spec
-            && new_spec.min_ready_seconds.unwrap_or_default() != min_ready_seconds.unwrap_or_default()
-        {
-            new_spec.min_ready_seconds = min_ready_seconds;
+        if new.spec.min_ready_seconds.unwrap_or_default() != min_ready_seconds.unwrap_or_default() {
+            new.spec.min_ready_seconds = min_ready_seconds;
             changed = true;
         }
         let number = new.annotation(REVISION).map(str::to_owned);
@@ -133,7 +131,7 @@ impl Rollout<'_> {
             return;
         }
         let count = self.new_set_replicas(0);
-        set.spec.get_or_insert_default().replicas = Some(count);
+        set.spec.replicas = Some(count);
         annotate(&mut set, self.deployment, next);
         mark_scale(&mut set, self.replicas, self.replicas + self.max_surge);
         let failed = warning(&reference(self.deployment), "ReplicaSetCreateError", failure_message(set.name()));
@@ -155,7 +153,7 @@ impl Rollout<'_> {
 
     /// Deletes the oldest empty sets beyond the history limit.
     pub(super) fn clean_up(&mut self) {
-        let limit = self.deployment.spec.as_ref().and_then(|spec| spec.revision_history_limit).unwrap_or(10);
+        let limit = self.deployment.spec.revision_history_limit.unwrap_or(10);
         let Ok(limit) = usize::try_from(limit) else { return };
         let mut old: Vec<&ReplicaSet> = self.old.iter().filter(|set| !set.deleting()).collect();
         if old.len() <= limit {
@@ -179,7 +177,7 @@ pub(super) fn is_settled_and_empty(set: &ReplicaSet) -> bool {
 }
 
 fn fresh_set(deployment: &Deployment, collision_count: Option<i32>) -> ReplicaSet {
-    let spec = deployment.spec.clone().unwrap_or_default();
+    let spec = deployment.spec.clone();
     let hash = hash::compute(&spec.template, collision_count);
     let mut template = spec.template;
     let labels = template.metadata.get_or_insert_default().labels.get_or_insert_default();
@@ -197,12 +195,12 @@ fn fresh_set(deployment: &Deployment, collision_count: Option<i32>) -> ReplicaSe
             owner_references: Some(vec![controller_reference(deployment)]),
             ..ObjectMeta::default()
         },
-        spec: Some(ReplicaSetSpec {
+        spec: ReplicaSetSpec {
             replicas: Some(0),
             min_ready_seconds: spec.min_ready_seconds,
             selector,
             template: Some(template),
-        }),
+        },
         status: None,
     }
 }

@@ -16,7 +16,7 @@ const NO_DEADLINE: i32 = i32::MAX;
 
 impl Rollout<'_> {
     fn deadline(&self) -> Option<i32> {
-        let seconds = self.deployment.spec.as_ref().and_then(|spec| spec.progress_deadline_seconds);
+        let seconds = self.deployment.spec.progress_deadline_seconds;
         seconds.filter(|seconds| *seconds != NO_DEADLINE)
     }
 
@@ -38,7 +38,7 @@ impl Rollout<'_> {
         if !self.has_deadline() {
             return;
         }
-        let paused = self.deployment.spec.as_ref().and_then(|spec| spec.paused) == Some(true);
+        let paused = self.deployment.spec.paused == Some(true);
         let reason = self.status_condition(PROGRESSING).and_then(|condition| condition.reason.clone());
         match (paused, reason.as_deref()) {
             (_, Some(TIMED_OUT)) => {}
@@ -119,7 +119,7 @@ impl Rollout<'_> {
         } else if progressing(&before, status) {
             let message = format!("{subject} is progressing.");
             let since = current
-                .filter(|condition| condition.status == "True")
+                .filter(|condition| condition.status.as_deref() == Some("True"))
                 .and_then(|condition| condition.last_transition_time.clone());
             remove(status, PROGRESSING);
             set_condition(status, PROGRESSING, "True", "ReplicaSetUpdated", message, self.now);
@@ -148,13 +148,13 @@ impl Rollout<'_> {
     fn copy_failures(&self, status: &mut DeploymentStatus) {
         let failure = self.new.iter().chain(&self.old).find_map(|set| {
             let conditions = set.status.as_ref()?.conditions.as_ref()?;
-            conditions.iter().find(|condition| condition.type_ == REPLICA_FAILURE).cloned()
+            conditions.iter().find(|condition| condition.type_.as_deref() == Some(REPLICA_FAILURE)).cloned()
         });
         match failure {
             Some(failure) => set_condition(
                 status,
                 REPLICA_FAILURE,
-                &failure.status,
+                failure.status.as_deref().unwrap_or_default(),
                 &failure.reason.unwrap_or_default(),
                 failure.message.unwrap_or_default(),
                 self.now,
@@ -202,16 +202,16 @@ fn progressing(before: &DeploymentStatus, after: &DeploymentStatus) -> bool {
 }
 
 fn find<'a>(status: &'a DeploymentStatus, kind: &str) -> Option<&'a DeploymentCondition> {
-    status.conditions.iter().flatten().find(|condition| condition.type_ == kind)
+    status.conditions.iter().flatten().find(|condition| condition.type_.as_deref() == Some(kind))
 }
 
 fn find_mut<'a>(status: &'a mut DeploymentStatus, kind: &str) -> Option<&'a mut DeploymentCondition> {
-    status.conditions.iter_mut().flatten().find(|condition| condition.type_ == kind)
+    status.conditions.iter_mut().flatten().find(|condition| condition.type_.as_deref() == Some(kind))
 }
 
 fn remove(status: &mut DeploymentStatus, kind: &str) {
     if let Some(conditions) = &mut status.conditions {
-        conditions.retain(|condition| condition.type_ != kind);
+        conditions.retain(|condition| condition.type_.as_deref() != Some(kind));
     }
 }
 
@@ -225,14 +225,15 @@ fn set_condition(
     now: jiff::Timestamp,
 ) {
     let current = find(status, kind).cloned();
-    if current.as_ref().is_some_and(|old| old.status == value && old.reason.as_deref() == Some(reason)) {
+    if current.as_ref().is_some_and(|old| old.status.as_deref() == Some(value) && old.reason.as_deref() == Some(reason))
+    {
         return;
     }
-    let since = current.filter(|old| old.status == value).and_then(|old| old.last_transition_time);
+    let since = current.filter(|old| old.status.as_deref() == Some(value)).and_then(|old| old.last_transition_time);
     remove(status, kind);
     status.conditions.get_or_insert_default().push(DeploymentCondition {
-        type_: kind.into(),
-        status: value.into(),
+        type_: Some(kind.into()),
+        status: Some(value.into()),
         reason: Some(reason.into()),
         message: Some(message),
         last_update_time: Some(time(now)),

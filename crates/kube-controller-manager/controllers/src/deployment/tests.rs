@@ -131,7 +131,7 @@ fn a_taken_name_raises_the_collision_count() {
 #[test]
 fn a_rollout_that_stands_still_times_out() {
     let mut stuck = deployment(2, rolling(json!(1), json!(0)));
-    stuck.spec.get_or_insert_default().progress_deadline_seconds = Some(60);
+    stuck.spec.progress_deadline_seconds = Some(60);
     stuck.status = Some(object(json!({
         "observedGeneration": 1, "replicas": 3, "updatedReplicas": 1, "readyReplicas": 2, "availableReplicas": 2,
         "unavailableReplicas": 1, "terminatingReplicas": 0,
@@ -144,7 +144,7 @@ fn a_rollout_that_stands_still_times_out() {
     let progressing = conditions.iter().find(|condition| condition["type"] == "Progressing").expect("there");
     assert_eq!(progressing["reason"], "ProgressDeadlineExceeded");
     assert_eq!(progressing["message"], "ReplicaSet \"web-v2\" has timed out progressing.");
-    stuck.spec.get_or_insert_default().progress_deadline_seconds = Some(2000);
+    stuck.spec.progress_deadline_seconds = Some(2000);
     assert_eq!(run(&stuck, &sets).requeue_after.map(|after| after.as_secs()), Some(1001));
     stuck.metadata.deletion_timestamp = Some(crate::meta::time(at(0)));
     assert_eq!(run(&stuck, &sets).requeue_after, None, "nothing would come of the deadline");
@@ -173,13 +173,13 @@ fn a_vast_surge_is_not_filled_by_a_scaling() {
 #[test]
 fn a_refused_set_is_reported_until_it_is_there() {
     let mut web = deployment(0, rolling(json!(1), json!(0)));
-    web.spec.get_or_insert_default().progress_deadline_seconds = Some(60);
+    web.spec.progress_deadline_seconds = Some(60);
     let failure = Failure { reason: "FailedCreate", message: "quota".into() };
     let observed = Observed { deployment: &web, sets: &[], pods: &[], name_taken: &|_| false, failure: Some(&failure) };
     let refused = status(&plan(&observed, at(1000))).expect("written");
     assert_eq!(refused["conditions"][0]["reason"], "ReplicaSetCreateError");
     web.status = Some(object(refused));
-    web.spec.get_or_insert_default().replicas = Some(1);
+    web.spec.replicas = Some(1);
     let made = status(&run(&web, &[set("v2", 0, 0, 1)])).expect("written");
     assert_eq!(made["conditions"][0]["reason"], "NewReplicaSetCreated");
 }

@@ -43,7 +43,7 @@ pub fn pod(set: &StatefulSet, template: &PodTemplateSpec, revision: &str, ordina
     labels.insert(HASH_LABEL.into(), revision.into());
     let spec = pod.spec.get_or_insert_default();
     spec.hostname = Some(name.clone());
-    spec.subdomain = set.spec.as_ref().and_then(|spec| spec.service_name.clone()).filter(|name| !name.is_empty());
+    spec.subdomain = set.spec.service_name.clone().filter(|name| !name.is_empty());
     attach_claims(set, ordinal, spec.volumes.get_or_insert_default());
     spec.volumes = spec.volumes.take().filter(|volumes| !volumes.is_empty());
     pod.metadata.name = Some(name);
@@ -64,7 +64,7 @@ pub(super) fn repair(set: &StatefulSet, pod: &Pod, ordinal: i32) -> Option<Op> {
 
 /// Puts a volume for each of the ordinal's PVCs first, replacing any volume with the name of a claim template.
 fn attach_claims(set: &StatefulSet, ordinal: i32, volumes: &mut Vec<Volume>) {
-    for template in set.spec.iter().flat_map(|spec| spec.volume_claim_templates.iter().flatten()).rev() {
+    for template in set.spec.volume_claim_templates.iter().flatten().rev() {
         volumes.retain(|volume| volume.name != template.name());
         volumes.insert(
             0,

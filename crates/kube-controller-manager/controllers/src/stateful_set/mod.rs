@@ -55,7 +55,7 @@ struct StatefulSetSync<'a> {
 /// Plans the next step of a StatefulSet. `can_expand` reports whether a StorageClass allows volume expansion.
 pub fn plan(features: Features, observed: &Observed, can_expand: &dyn Fn(&str) -> bool, now: jiff::Timestamp) -> Plan {
     let mut plan = Plan::default();
-    let (set, Some(spec)) = (observed.set, &observed.set.spec) else { return plan };
+    let (set, spec) = (observed.set, &observed.set.spec);
     if selector::is_empty(&spec.selector) {
         return plan;
     }

@@ -17,8 +17,7 @@ fn run(spec: Value, pods: &[Given], claims: &[Arc<PersistentVolumeClaim>]) -> Pl
     });
     full.as_object_mut().expect("an object").extend(spec.as_object().expect("an object").clone());
     let mut set: StatefulSet = object(json!({"metadata": {"name": "db", "namespace": "ns", "uid": "u"}, "spec": full}));
-    let Some(revision::Ensured { revision, .. }) =
-        revision::ensure(&set, &set.spec.clone().unwrap_or_default().template, &[], None, &|_| false)
+    let Some(revision::Ensured { revision, .. }) = revision::ensure(&set, &set.spec.template, &[], None, &|_| false)
     else {
         panic!("nothing collides")
     };
@@ -87,7 +86,7 @@ fn pods_have_names_of_their_own() {
         "spec": {"selector": {}, "serviceName": "svc", "template": {"spec": {"containers": [], "volumes": [{"name": "e"}]}},
             "volumeClaimTemplates": [{"metadata": {"name": "data"}, "spec": {}}]},
     }));
-    let template = set.spec.clone().unwrap_or_default().template;
+    let template = set.spec.clone().template;
     let pod = identity::pod(&set, &template, "db-abc", 3);
     let spec = pod.spec.clone().expect("stamped");
     assert_eq!((pod.name(), pod.label("apps.kubernetes.io/pod-index")), ("db-3", Some("3")));

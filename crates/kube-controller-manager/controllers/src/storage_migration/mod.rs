@@ -10,8 +10,8 @@
 use std::time::Duration;
 
 use api::meta;
-use api::promoted::StorageVersionMigration as Migration;
 use jiff::Timestamp;
+use k8s_openapi::api::storagemigration::v1::StorageVersionMigration as Migration;
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use serde_json::{Value, json};
@@ -41,7 +41,8 @@ pub enum Step<'a> {
 
 /// Returns a migration's resource as `plural.group`, which is also the name of a CRD.
 pub fn resource(migration: &Migration) -> String {
-    format!("{}.{}", migration.spec.resource.resource, migration.spec.resource.group)
+    let target = migration.spec.clone().unwrap_or_default().resource;
+    format!("{}.{}", target.resource, target.group)
 }
 
 /// Returns whether a migration has succeeded or failed.

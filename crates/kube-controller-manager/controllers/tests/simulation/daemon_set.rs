@@ -101,7 +101,7 @@ fn scenario(seed: u64) {
     world.put(&new(surge, unavailable));
     settle(&mut world, |_| {});
     world.edit(NAME, |set: &mut DaemonSet| {
-        let template = &mut set.spec.get_or_insert_default().template;
+        let template = &mut set.spec.template;
         template.spec.get_or_insert_default().containers[0].image = Some("v2".into());
     });
     settle(&mut world, |world| {

@@ -76,7 +76,7 @@ fn available(world: &World) -> i32 {
 }
 
 fn wanted_total(world: &World) -> i32 {
-    world.list::<ReplicaSet>().iter().filter_map(|set| set.spec.as_ref()?.replicas).sum()
+    world.list::<ReplicaSet>().iter().filter_map(|set| set.spec.replicas).sum()
 }
 
 fn settle(world: &mut World, check: impl Fn(&World)) {
@@ -87,7 +87,7 @@ fn settle(world: &mut World, check: impl Fn(&World)) {
         let done = status.conditions.iter().flatten().any(|condition| {
             condition.reason.as_deref() == Some("NewReplicaSetAvailable") && status.unavailable_replicas.is_none()
         });
-        let spec = world.get::<Deployment>(NAME).and_then(|found| found.spec).expect("it exists");
+        let spec = world.get::<Deployment>(NAME).map(|found| found.spec).expect("it exists");
         let deployment = world.get::<Deployment>(NAME).expect("it exists");
         if done
             && status.observed_generation == Some(deployment.generation())
@@ -104,7 +104,7 @@ fn settle(world: &mut World, check: impl Fn(&World)) {
 fn set_image(world: &mut World, image: &str) {
     let image = image.to_owned();
     world.edit(NAME, |found: &mut Deployment| {
-        let spec = &mut found.spec.get_or_insert_default().template;
+        let spec = &mut found.spec.template;
         spec.spec.get_or_insert_default().containers[0].image = Some(image);
     });
 }
@@ -123,11 +123,8 @@ fn roll(seed: u64) {
             assert!(available(world) >= replicas - unavailable, "never more than maxUnavailable below");
         });
     }
-    let new: Vec<Arc<ReplicaSet>> = world
-        .list::<ReplicaSet>()
-        .into_iter()
-        .filter(|set| set.spec.as_ref().is_some_and(|s| s.replicas != Some(0)))
-        .collect();
+    let new: Vec<Arc<ReplicaSet>> =
+        world.list::<ReplicaSet>().into_iter().filter(|set| set.spec.replicas != Some(0)).collect();
     assert_eq!(new.len(), 1);
     // v1, v2, v3, and v2 again: the second set was reused and got the next number.
     assert_eq!(new[0].annotation(deployment::REVISION), Some("4"));
@@ -150,7 +147,7 @@ fn scale(seed: u64) {
         step(&mut world);
     }
     let target = world.rng.random_range(0..12);
-    world.edit(NAME, |found: &mut Deployment| found.spec.get_or_insert_default().replicas = Some(target));
+    world.edit(NAME, |found: &mut Deployment| found.spec.replicas = Some(target));
     settle(&mut world, |world| assert!(wanted_total(world) <= target.max(4) + 2));
 }
 
@@ -162,7 +159,7 @@ fn scaling_in_the_middle_of_a_rollout_settles() {
 fn recreate(seed: u64) {
     let mut world = World::new(seed);
     let mut first = new(3, 0, 0);
-    first.spec.get_or_insert_default().strategy = serde_json::from_value(json!({"type": "Recreate"})).expect("valid");
+    first.spec.strategy = serde_json::from_value(json!({"type": "Recreate"})).expect("valid");
     world.put(&first);
     settle(&mut world, |_| {});
     set_image(&mut world, "v2");

@@ -61,7 +61,7 @@ fn settle(world: &mut World, check: impl Fn(&World)) {
         }
         check(world);
         let found = world.get::<StatefulSet>(NAME).expect("it exists");
-        let wanted = found.spec.as_ref().and_then(|spec| spec.replicas).unwrap_or(1);
+        let wanted = found.spec.replicas.unwrap_or(1);
         let status = found.status.clone().unwrap_or_default();
         let settled = status.observed_generation == Some(found.generation())
             && status.replicas == wanted
@@ -91,14 +91,14 @@ fn ordered(seed: u64) {
     world.put(&new(replicas, "OrderedReady"));
     settle(&mut world, check_order);
     world.edit(NAME, |set: &mut StatefulSet| {
-        let template = &mut set.spec.get_or_insert_default().template;
+        let template = &mut set.spec.template;
         template.spec.get_or_insert_default().containers[0].image = Some("v2".into());
     });
     settle(&mut world, |world| {
         let ready = ordinals(world, |pod| pods::is_ready(pod) && !pod.deleting());
         assert!(i32::try_from(ready.len()).expect("few") >= replicas - 1, "one at a time: {ready:?}");
     });
-    world.edit(NAME, |set: &mut StatefulSet| set.spec.get_or_insert_default().replicas = Some(1));
+    world.edit(NAME, |set: &mut StatefulSet| set.spec.replicas = Some(1));
     settle(&mut world, |world| {
         let all = ordinals(world, |_| true);
         assert_eq!(all, (0..i32::try_from(all.len()).expect("few")).collect::<Vec<_>>(), "the highest go first");
@@ -119,7 +119,7 @@ fn parallel(seed: u64) {
     let mut world = World::new(seed);
     world.put(&new(4, "Parallel"));
     settle(&mut world, |_| {});
-    world.edit(NAME, |set: &mut StatefulSet| set.spec.get_or_insert_default().replicas = Some(2));
+    world.edit(NAME, |set: &mut StatefulSet| set.spec.replicas = Some(2));
     settle(&mut world, |_| {});
     assert_eq!(ordinals(&world, |_| true), [0, 1]);
 }

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use api::workloads::PodGroup;
 use k8s_openapi::api::core::v1::PodExtendedResourceClaimStatus;
-use k8s_openapi::api::scheduling::v1alpha2::PodGroup;
 use scheduling::PodInfo;
 
 use super::binder::Binders;

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use api::workloads::PodGroup;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use k8s_openapi::api::resource::v1::{DeviceClass, ResourceClaim};
-use k8s_openapi::api::scheduling::v1alpha2::PodGroup;
 use scheduling::devices::Devices;
 use scheduling::key::Key;
 use scheduling::labels::Labels;

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Instant;
 
-use k8s_openapi::api::scheduling::v1alpha2::PodGroup;
+use api::workloads::PodGroup;
 use scheduling::plugins::volume_binding;
 use scheduling::post_filter::{Nomination, PostFilter};
 use scheduling::storage::Claims;

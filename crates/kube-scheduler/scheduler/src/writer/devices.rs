@@ -105,10 +105,8 @@ impl Writer {
     }
 
     async fn put_status(&self, claims: &Api<ResourceClaim>, claim: ResourceClaim) -> kube::Result<ResourceClaim> {
-        let mut body = serde_json::to_value(&claim).map_err(kube::Error::SerdeError)?;
-        features::carry::restore(&mut body);
         self.throttle().await;
-        claims.replace_subresource("status", name(&claim), &PostParams::default(), &body).await
+        claims.replace_subresource("status", name(&claim), &PostParams::default(), &claim).await
     }
 }
 

@@ -1,7 +1,7 @@
 //! Writes the PodGroupScheduled condition.
 
+use api::workloads::PodGroup;
 use jiff::Timestamp;
-use k8s_openapi::api::scheduling::v1alpha2::PodGroup;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::Api;
 use kube::api::{Patch, PatchParams};

@@ -252,8 +252,9 @@ impl<'a> Search<'a> {
 
     /// Whether the device satisfies its ResourceClaim's constraints, given the devices picked so far.
     fn meets_constraints(&self, of: Alternative<'_>, offer: &PoolDevice) -> bool {
-        let constraints =
-            self.found.wanted[of.claim].claim.spec.devices.iter().flat_map(|of| of.constraints.iter().flatten());
+        let constraints = api::devices::requested(self.found.wanted[of.claim].claim)
+            .into_iter()
+            .flat_map(|of| of.constraints.iter().flatten());
         constraints.filter(|constraint| of.subrequest.is_among(&constraint.requests)).all(|constraint| {
             let name = constraint.match_attribute.as_ref().or(constraint.distinct_attribute.as_ref());
             let Some((name, own)) = name.and_then(|name| Some((name, offer.attribute(name)?))) else { return false };
@@ -279,7 +280,9 @@ impl Allocation<'_> {
                 opaque: given.opaque.clone(),
             }));
         }
-        let own = self.wanted[claim].claim.spec.devices.iter().flat_map(|devices| devices.config.iter().flatten());
+        let own = api::devices::requested(self.wanted[claim].claim)
+            .into_iter()
+            .flat_map(|devices| devices.config.iter().flatten());
         let own = own.filter(|given| {
             given.requests.is_none() || picks.iter().any(|pick| pick.of.subrequest.is_among(&given.requests))
         });
@@ -313,6 +316,7 @@ impl Pick<'_> {
             binding_failure_conditions: device.binding_failure_conditions.clone(),
             share_id: is_shared.then(|| uuid(seed)),
             consumed_capacity: is_shared.then(|| amounts.collect()),
+            skip_node_operations: None,
         }
     }
 }

@@ -54,7 +54,8 @@ impl<'a> Extended<'a> {
     /// none.
     pub fn claim(&self, node: &NodeInfo) -> Option<Cow<'a, Claim>> {
         let requests = Some(self.requests_on(node).requests).filter(|requests| !requests.is_empty())?;
-        let spec = ResourceClaimSpec { devices: Some(DeviceClaim { requests: Some(requests), ..Default::default() }) };
+        let devices = Some(DeviceClaim { requests: Some(requests), ..Default::default() });
+        let spec = Some(ResourceClaimSpec { devices });
         let does = |known: &&Claim| known.object.spec == spec && known.object.metadata.deletion_timestamp.is_none();
         if let Some(known) = self.known.filter(does) {
             return Some(Cow::Borrowed(known));
@@ -167,7 +168,7 @@ mod tests {
         let pod = pod("p", json!({"spec": {"initContainers": init, "containers": [counting("c", 2)]}}));
         let node = &node("a", json!({}));
         let claim = Extended::new(&devices, &pod).and_then(|of| of.claim(node)).expect("a claim");
-        let requests = claim.object.spec.devices.iter().flat_map(|devices| devices.requests.iter().flatten());
+        let requests = api::devices::requests(&claim.object).iter();
         let counts =
             requests.filter_map(|request| Some(format!("{}={}", request.name, request.exactly.as_ref()?.count?)));
         assert_eq!(

@@ -21,11 +21,8 @@ pub(super) struct Class {
 
 impl Class {
     pub fn new(class: &DeviceClass) -> Self {
-        Self {
-            object: class.clone(),
-            selectors: compiled(&class.spec.selectors),
-            config: class.spec.config.clone().unwrap_or_default(),
-        }
+        let spec = class.spec.clone().unwrap_or_default();
+        Self { object: class.clone(), selectors: compiled(&spec.selectors), config: spec.config.unwrap_or_default() }
     }
 }
 
@@ -51,7 +48,7 @@ pub(crate) struct PendingClaim<'a> {
 
 impl<'a> PendingClaim<'a> {
     pub fn new(claim: &'a Claim, devices: &'a Devices) -> Result<Self, String> {
-        let requests = || claim.object.spec.devices.iter().flat_map(|devices| devices.requests.iter().flatten());
+        let requests = || api::devices::requests(&claim.object).iter();
         let subrequests = claim.subrequests.get_or_init(|| requests().map(alternatives).collect());
         let with_class = |subrequest: &'a Subrequest| match devices.classes.get(&*subrequest.class) {
             Some(class) => Ok((subrequest, &**class)),
@@ -83,6 +80,7 @@ fn alternatives(request: &DeviceRequest) -> Result<Vec<Subrequest>, String> {
         allocation_mode: exact.allocation_mode,
         capacity: exact.capacity,
         count: exact.count,
+        derived_attributes: exact.derived_attributes,
         device_class_name: exact.device_class_name,
         selectors: exact.selectors,
         tolerations: exact.tolerations,

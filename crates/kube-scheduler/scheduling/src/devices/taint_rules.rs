@@ -1,8 +1,8 @@
 //! DeviceTaintRules: taints that an administrator puts on devices, in addition to those in ResourceSlices.
 
-use api::promoted::DeviceTaintRule;
 use k8s_openapi::api::resource::v1::DeviceTaint;
-use k8s_openapi::api::resource::v1beta2::DeviceTaintSelector;
+use k8s_openapi::api::resource::v1::DeviceTaintRule;
+use k8s_openapi::api::resource::v1::DeviceTaintSelector;
 use serde::{Deserialize, Serialize};
 
 use super::Devices;

@@ -55,7 +55,7 @@ pub async fn build(deps: &dyn ContainerDeps, wanted: &ContainerRequest<'_>) -> R
     let ContainerRequest { pod, container, .. } = *wanted;
     security::check_non_root(pod, container, wanted.image)?;
     // Admission does not see ephemeral containers that are added later, nor pods that another kubelet started.
-    podsync::newer_fields::check_supported(pod, Some(&container.name)).map_err(|reason| reason.message)?;
+    podsync::gated_fields::check_supported(pod, Some(&container.name)).map_err(|reason| reason.message)?;
     let environment = interruptible(environment(deps, wanted)).await??;
     let expand = |words| podsync::expand::expand_all(words, |name| environment.text(name));
     let (command, args) = (expand(&container.command)?, expand(&container.args)?);

@@ -56,6 +56,7 @@ impl Images {
         let mut request = TokenRequest::default();
         request.metadata.uid.clone_from(&account.uid);
         request.spec = Some(TokenRequestSpec {
+            attestations: None,
             audiences: Some(vec![attributes.service_account_token_audience.clone()]),
             bound_object_ref: Some(BoundObjectReference {
                 api_version: Some("v1".into()),

@@ -4,13 +4,13 @@ use std::hash::{BuildHasher as _, RandomState};
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::promoted::PodCertificateRequest;
 use client::recorder::Type;
 use client::{Change, Informer};
 use daemon::CancellationToken;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::ByteString;
-use k8s_openapi::api::certificates::v1beta1::PodCertificateRequestSpec;
+use k8s_openapi::api::certificates::v1::PodCertificateRequest;
+use k8s_openapi::api::certificates::v1::PodCertificateRequestSpec;
 use k8s_openapi::api::core::v1::{Node, Pod, PodCertificateProjection, PodSpec, ServiceAccount};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use kube::api::{Api, PostParams};
@@ -270,7 +270,6 @@ impl Issuer {
             max_expiration_seconds: self.source.max_expiration_seconds,
             stub_pkc_s10_request: ByteString(stub.to_vec()),
             unverified_user_annotations: self.source.user_annotations.clone(),
-            ..PodCertificateRequestSpec::default()
         };
         let owner =
             OwnerReference { api_version: "v1".into(), kind: "Pod".into(), name, uid, ..OwnerReference::default() };
@@ -279,7 +278,10 @@ impl Issuer {
             owner_references: Some(vec![owner]),
             ..ObjectMeta::default()
         };
-        let created = self.requests().create(&PostParams::default(), &PodCertificateRequest::new(metadata, spec)).await;
+        let created = self
+            .requests()
+            .create(&PostParams::default(), &PodCertificateRequest { metadata, spec, status: None })
+            .await;
         let created = created.map_err(|error| format!("failed to create a PodCertificateRequest: {error}"))?;
         Ok(created.metadata.name.unwrap_or_default())
     }

@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use api::promoted::ClusterTrustBundle;
 use api::selector::Selector;
 use client::{Change, Informer};
 use daemon::CancellationToken;
+use k8s_openapi::api::certificates::v1::ClusterTrustBundle;
 use k8s_openapi::api::core::v1::ClusterTrustBundleProjection as Source;
 use kube::runtime::watcher;
 use parking_lot::Mutex;

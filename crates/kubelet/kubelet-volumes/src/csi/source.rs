@@ -222,8 +222,12 @@ impl Source {
         for asked in self.rules.token_requests.iter().flatten() {
             let (audience, expiration_seconds) = (Some(asked.audience.clone()), asked.expiration_seconds);
             // The path is only a cache key. It is absolute, so it cannot collide with that of a projected file.
-            let wanted =
-                ServiceAccountTokenProjection { audience, expiration_seconds, path: format!("/{}", asked.audience) };
+            let wanted = ServiceAccountTokenProjection {
+                audience,
+                expiration_seconds,
+                path: format!("/{}", asked.audience),
+                user: None,
+            };
             let token = deps.tokens().get(pod, &self.name, &wanted).await.map_err(|error| error.to_string())?;
             tokens.insert(asked.audience.clone(), json!({"token": token.text, "expirationTimestamp": token.expires}));
         }

@@ -1,4 +1,4 @@
-//! The columns of the kinds in [`crate::promoted`].
+//! The columns of the kinds that became stable in 1.37.
 
 use serde_json::Value;
 

@@ -1,4 +1,4 @@
-//! The kinds of [`crate::promoted`], each behind its feature gate.
+//! The kinds that became stable in 1.37, each behind its feature gate.
 
 use features::{Features, Gate, Version};
 

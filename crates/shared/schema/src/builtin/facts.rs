@@ -1,4 +1,4 @@
-//! Schema details of Kubernetes 1.36 that the generated types lack: merge strategies, significant zero values, enums
+//! Schema details that the generated types lack: merge strategies, significant zero values, enums
 //! and defaults.
 
 use std::collections::{HashMap, HashSet};

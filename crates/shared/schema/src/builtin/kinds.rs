@@ -1,6 +1,5 @@
 //! The root types of the built-in schemas. All other types are reached from them.
 
-use api::promoted::{self, Promoted};
 use k8s_openapi::Resource;
 use k8s_openapi::api::{
     authentication::v1 as authentication, authorization::v1 as authorization, autoscaling::v1 as autoscaling_v1,
@@ -12,6 +11,8 @@ use schemars::{JsonSchema, Schema, SchemaGenerator};
 
 use crate::node::Gvk;
 
+pub(super) const REF_PREFIX: &str = "#/$defs/";
+
 /// One root: a kind and how its schema is made.
 pub(super) struct Root {
     pub gvk: Option<Gvk>,
@@ -21,11 +22,6 @@ pub(super) struct Root {
 fn kind<T: Resource + JsonSchema>() -> Root {
     let gvk = Gvk::new(T::GROUP, T::VERSION, T::KIND);
     Root { gvk: Some(gvk), schema: |generator| generator.subschema_for::<T>() }
-}
-
-/// A stable kind whose schema is that of its beta type.
-fn promoted<T: Promoted<Beta: JsonSchema>>() -> Root {
-    Root { gvk: Some(Gvk::new(T::GROUP, T::VERSION, T::KIND)), ..part::<T::Beta>() }
 }
 
 /// A type that is no kind by itself.
@@ -39,16 +35,12 @@ fn delete_options() -> Root {
 }
 
 macro_rules! roots {
-    ($($module:ident: $($path:ident)::+,)*) => { vec![$(kind::<k8s_openapi::$($path)::+>()),*] };
+    ($($module:ident: $kind:ty,)*) => { vec![$(kind::<$kind>()),*] };
 }
 
 pub(super) fn all() -> Vec<Root> {
     let mut all = crate::stored_kinds!(roots);
     all.extend([
-        promoted::<promoted::ClusterTrustBundle>(),
-        promoted::<promoted::DeviceTaintRule>(),
-        promoted::<promoted::PodCertificateRequest>(),
-        promoted::<promoted::StorageVersionMigration>(),
         kind::<core::Binding>(),
         kind::<core::ComponentStatus>(),
         kind::<authentication::SelfSubjectReview>(),

@@ -8,10 +8,9 @@ use serde_json::{Map, Value};
 
 use super::Schemas;
 use super::facts::Facts;
-use super::kinds::Root;
+use super::kinds::{REF_PREFIX, Root};
 use crate::node::{Definition, Field, Gvk, Node, Object, Scalar, Shape};
 
-pub(super) const REF_PREFIX: &str = "#/$defs/";
 const QUANTITY: &str = "io.k8s.apimachinery.pkg.api.resource.Quantity";
 const MICRO_TIME: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.MicroTime";
 
@@ -22,10 +21,10 @@ pub(super) fn read(roots: Vec<Root>) -> Schemas {
         let schema = (root.schema)(&mut generator);
         let name = schema.as_value().get("$ref").and_then(Value::as_str).and_then(|r| r.strip_prefix(REF_PREFIX));
         if let (Some(name), Some(gvk)) = (name, root.gvk) {
-            gvks.entry(super::newer::stable_name(name)).or_default().push(gvk);
+            gvks.entry(name.to_owned()).or_default().push(gvk);
         }
     }
-    let bodies = super::newer::extend(generator.take_definitions(false));
+    let bodies = super::removed::add(generator.take_definitions(false));
     let mut texts = Texts::default();
     let empty = |name: &String| {
         let gvks = gvks.remove(name).unwrap_or_default();

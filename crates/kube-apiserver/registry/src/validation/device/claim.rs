@@ -94,6 +94,7 @@ fn alternative(sub: &DeviceSubRequest, path: &Path, errs: &mut ErrorList) {
         allocation_mode: sub.allocation_mode.clone(),
         capacity: sub.capacity.clone(),
         count: sub.count,
+        derived_attributes: sub.derived_attributes.clone(),
         device_class_name: sub.device_class_name.clone(),
         selectors: sub.selectors.clone(),
         tolerations: sub.tolerations.clone(),

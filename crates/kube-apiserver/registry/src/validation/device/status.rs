@@ -58,7 +58,7 @@ pub fn update(new: &ResourceClaim, old: &ResourceClaim, path: &Path, errs: &mut 
     let at = path.child("allocation");
     match (&now.allocation, &before.allocation) {
         (Some(now), Some(before)) => immutable(now, before, &at, errs),
-        (Some(now), None) => allocation(now, &Requests::of(new.spec.devices.as_ref()), &at, errs),
+        (Some(now), None) => allocation(now, &Requests::of(api::devices::requested(new)), &at, errs),
         _ => {}
     }
 }
