@@ -81,7 +81,7 @@ pub fn workloads_keep_the_mode_of_an_empty_dir(c: &Cluster) -> anyhow::Result<()
     c.k("delete deployment/deployment statefulset/statefulset daemonset/daemonset cronjob/modes").map(drop)
 }
 
-pub fn static_pods_keep_newer_fields(c: &Cluster) -> anyhow::Result<()> {
+pub fn static_pods_keep_gated_fields(c: &Cluster) -> anyhow::Result<()> {
     let dir = c.k(&format!("get --raw {KUBELET}/configz"))?.parse::<serde_json::Value>()?;
     let dir = dir["kubeletconfig"]["staticPodPath"].as_str().unwrap_or_default();
     for (name, mount) in [("private", ""), ("noexec", "bindMountOptions: [noexec]")] {

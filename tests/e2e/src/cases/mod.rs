@@ -159,7 +159,7 @@ cases![ALL:
     volumes::selinux_labels_reach_the_driver_or_the_runtime,
     volumes::selinux_mounts_outlive_a_change_of_version,
     emulation::workloads_keep_the_mode_of_an_empty_dir,
-    emulation::static_pods_keep_newer_fields,
+    emulation::static_pods_keep_gated_fields,
     emulation::a_kubelet_changes_its_version_and_restarts_nothing,
     workloads::an_autoscaler_follows_the_load,
     workloads::daemon_sets_cover_the_nodes,

@@ -85,6 +85,7 @@ pub const ALL: &[Case] = cases![
     living::the_last_release_is_upgraded_and_back,
     rollback::rollback_checks_its_preconditions,
     versions::versions_of_an_upgraded_cluster_change_only_on_request,
+    versions::fields_of_1_37_cause_no_rollout_in_an_upgrade,
     versions::versions_of_a_fleet_change_from_one_place,
     trouble::three_hosts_have_metrics_while_one_has_none,
     trouble::three_hosts_believe_no_other_proxy_and_no_right_that_has_ended,

@@ -9,6 +9,7 @@ use super::machines::Hosts;
 use crate::cluster::contains;
 
 const OLD_RELEASE: &str = "5fa2c5be";
+const FIRST_WITH_1_37: &str = "edc004fe";
 const CP: &str = "cp-1";
 const WORKER: &str = "node-1";
 const STORED: &str = "kubectl -n kube-system get configmap kubeadm-config -o yaml";
@@ -50,19 +51,25 @@ fn containers(h: &Hosts) -> anyhow::Result<Vec<String>> {
         .collect()
 }
 
-pub fn versions_of_an_upgraded_cluster_change_only_on_request(h: &Hosts) -> anyhow::Result<()> {
+/// Creates a cluster of two hosts from the package of an earlier release.
+fn create_from(h: &Hosts, commit: &str, configuration: &str) -> anyhow::Result<()> {
     let releases = std::env::var("COXSWAIN_RELEASE").context("run hack/test hosts")?;
-    let old = releases.split(':').find(|path| path.contains(OLD_RELEASE));
+    let old = releases.split(':').find(|path| path.contains(commit));
     h.clear()?;
-    std::fs::copy(old.context("COXSWAIN_RELEASE lacks the last release")?, h.shared().join("coxswain_0_any.deb"))?;
-    std::fs::write(h.shared().join("kubeadm.yaml"), CONFIGURATION)?;
+    let package = h.shared().join("coxswain_0_any.deb");
+    std::fs::copy(old.with_context(|| format!("COXSWAIN_RELEASE lacks {commit}"))?, package)?;
+    std::fs::write(h.shared().join("kubeadm.yaml"), configuration)?;
     h.package("1")?;
     for host in [CP, WORKER] {
         h.boot(host)?;
         h.install(host, "0")?;
         if host == CP { h.sh(host, INIT).map(drop) } else { join(h, host, CP) }?;
     }
-    h.sh(CP, DEPLOY)?;
+    h.sh(CP, DEPLOY).map(drop)
+}
+
+pub fn versions_of_an_upgraded_cluster_change_only_on_request(h: &Hosts) -> anyhow::Result<()> {
+    create_from(h, OLD_RELEASE, CONFIGURATION)?;
     let (inventory, before) = (Inventory::create(h)?, containers(h)?);
     ensure!(!before.concat().is_empty(), "no containers were found");
     let step = |version: &str, work: &dyn Fn() -> anyhow::Result<()>| {
@@ -79,6 +86,56 @@ pub fn versions_of_an_upgraded_cluster_change_only_on_request(h: &Hosts) -> anyh
     well(h)?;
     step("1.36", &|| [WORKER, CP].iter().try_for_each(|host| h.sh(host, "kubeadm upgrade rollback").map(drop)))?;
     h.awaits(CP, "test $(kubectl get nodes | grep -c 'Ready.*+coxswain$') = 2").map(drop)
+}
+
+/// The first release with 1.37 had no Rust types for that version's fields, and hashed them in another form.
+pub fn fields_of_1_37_cause_no_rollout_in_an_upgrade(h: &Hosts) -> anyhow::Result<()> {
+    const SPEC: &str = "{volumes: [{name: v, emptyDir: {mode: 0750}}], containers: [{name: c, image: 'busybox:1.36',
+        command: [sh, -c, 'stat -c %a /v; exec sleep infinity'], volumeMounts: [{name: v, mountPath: /v}]}]}";
+    const IDENTITIES: &str = "kubectl get pods,replicasets,controllerrevisions -l mode \
+        -o custom-columns=:metadata.name,:metadata.uid,:status.containerStatuses[*].containerID";
+    let gate = "apiServer: {extraArgs: [{name: feature-gates, value: EmptyDirVolumeMode=true}]}\n";
+    let configuration = CONFIGURATION.replace("failSwapOn", "featureGates: {EmptyDirVolumeMode: true}\nfailSwapOn");
+    create_from(h, FIRST_WITH_1_37, &(configuration + gate))?;
+    for kind in ["Deployment", "StatefulSet", "DaemonSet"] {
+        let (name, labels) = (kind.to_lowercase(), format!("{{mode: {kind}}}"));
+        let spec = format!(
+            "{{selector: {{matchLabels: {labels}}}, template: {{metadata: {{labels: {labels}}}, spec: {SPEC}}}}}"
+        );
+        let object = format!("{{apiVersion: apps/v1, kind: {kind}, metadata: {{name: {name}}}, spec: {spec}}}");
+        h.sh(CP, &format!("kubectl create -f - <<END\n---\n{object}\nEND"))?;
+    }
+    let pod =
+        format!("{{apiVersion: v1, kind: Pod, metadata: {{name: static, labels: {{mode: static}}}}, spec: {SPEC}}}");
+    h.sh(
+        WORKER,
+        &format!("mkdir -p /etc/kubernetes/manifests; cat >/etc/kubernetes/manifests/static.yaml <<END\n{pod}\nEND"),
+    )?;
+    let have_mode = |count: u8| h.awaits(CP, &format!("test $(kubectl logs -l mode | grep -c 750) = {count}"));
+    have_mode(4)?;
+    h.sh(CP, "kubectl wait --for=condition=Ready pods -l mode")?;
+    let inventory = Inventory::create(h)?;
+    let state = || anyhow::Ok((containers(h)?, h.awaits(CP, IDENTITIES)?));
+    let before = state()?;
+    let step = |work: &dyn Fn() -> anyhow::Result<()>| {
+        load::during(&h.kubeconfig(CP), work)?;
+        is_at(h, "1.37")?;
+        // A scaled workload shows that the controllers are running again.
+        for (replicas, pods) in [(2, 6), (1, 4)] {
+            h.sh(CP, &format!("kubectl scale deployment/deployment statefulset/statefulset --replicas={replicas}"))?;
+            have_mode(pods)?;
+        }
+        inventory.verify(h)?;
+        let after = state()?;
+        ensure!(after == before, "a pod or revision was replaced:\n{before:?}\n{after:?}");
+        Ok(())
+    };
+    step(&|| {
+        [CP, WORKER]
+            .iter()
+            .try_for_each(|host| h.install(host, "1").and_then(|()| h.sh(host, "kubeadm upgrade apply").map(drop)))
+    })?;
+    step(&|| [WORKER, CP].iter().try_for_each(|host| h.sh(host, "kubeadm upgrade rollback").map(drop)))
 }
 
 fn upgrade_packages(h: &Hosts) -> anyhow::Result<()> {

@@ -44,6 +44,43 @@ async fn gated_fields_that_upstream_stored_survive_updates() {
 }
 
 #[tokio::test]
+async fn stored_fields_that_1_37_removed_survive_updates_and_cannot_be_added() {
+    let h = Harness::start().await;
+    let (c, mut store) = (h.admin(), etcd_client::Client::connect([&h.store_url], None).await.expect("the store"));
+    let mut pod = pod("a");
+    pod["metadata"] = json!({"name": "a", "namespace": "default", "uid": "u"});
+    pod["status"]["nodeAllocatableResourceClaimStatuses"] =
+        json!([{"resourceClaimName": "c", "resources": {"cpu": "2"}}]);
+    let device = json!({"name": "d", "nodeAllocatableResourceMappings": {"cpu": {"allocationMultiplier": "2"}}});
+    let pool = json!({"name": "p", "generation": 1, "resourceSliceCount": 1});
+    let spec = json!({"driver": "example.com", "nodeName": "n", "pool": pool, "devices": [device]});
+    let slice = json!({"apiVersion": "resource.k8s.io/v1", "kind": "ResourceSlice", "metadata": {"name": "a", "uid": "u"}, "spec": spec});
+    let (slices, mappings) =
+        ("/apis/resource.k8s.io/v1/resourceslices", "/spec/devices/0/nodeAllocatableResourceMappings");
+    for (key, collection, object, field) in [
+        (
+            "pods/default/a",
+            "/api/v1/namespaces/default/pods",
+            pod,
+            "/status/nodeAllocatableResourceClaimStatuses/0/resources",
+        ),
+        ("resourceslices/a", slices, slice, mappings),
+    ] {
+        store.put(format!("/registry/{key}"), format!("{object}\n"), None).await.expect("written");
+        let path = format!("{collection}/a");
+        let mut read = c.get(&path).await.1;
+        assert_eq!(read.pointer(field), object.pointer(field), "{read}");
+        read["metadata"]["labels"] = json!({"by": "put"});
+        let put = c.put(&path, &read).await;
+        for (code, kept) in [put, c.patch(&path, "merge", &json!({"metadata": {"labels": {"by": "patch"}}})).await] {
+            assert_eq!((code, kept.pointer(field)), (200, object.pointer(field)), "{kept}");
+        }
+    }
+    let (code, made) = c.post(slices, &json!({"metadata": {"name": "b"}, "spec": spec})).await;
+    assert_eq!((code, made.pointer(mappings)), (201, None), "{made}");
+}
+
+#[tokio::test]
 async fn protobuf_in_the_store_is_served_and_nonsense_is_not_taken_for_nothing() {
     let h = Harness::start().await;
     let mut store = etcd_client::Client::connect([&h.store_url], None).await.expect("the store");
