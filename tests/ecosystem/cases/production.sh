@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# One cluster runs the products in ../production together. $addons/previous has the programs and units of release 5fa2c5be.
+# One cluster runs the products in ../production together. $addons/previous has the programs and units of release 0.2.0.
 # software: Calico 3.32.1, cert-manager 1.21.1, CloudNativePG 1.30.0, Flux 2.9, kube-prometheus-stack 88.5.3, Kyverno 1.19.0, Velero 1.18.2
 # checks: Each does its job after an upgrade, a power cycle of all hosts, and a restore from an older backup
 # needs: previous/bin previous/systemd calico/manifest.yaml calico/cni calico/node calico/kube-controllers

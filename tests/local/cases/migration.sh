@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # A cluster directory of format version 1 resumes with its objects and with the data of every kind of volume.
 #
-# If COXSWAIN_OLD_BIN names the directory of the programs that hack/up builds at 8da634bc, they write the directory.
+# If COXSWAIN_OLD_BIN names the directory of the programs that hack/up builds in release 0.1.0, they write the directory.
 # Otherwise the current programs write it, and its record is reduced to the fields of version 1.
 # shellcheck source=tests/local/lib.sh
 . "$(dirname "$0")/../lib.sh"

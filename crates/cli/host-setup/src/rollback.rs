@@ -28,8 +28,8 @@ const P521: &[u8] = &[0x06, 0x05, 0x2b, 0x81, 0x04, 0x00, 0x23];
 /// The releases that differ in their preconditions, oldest first.
 #[derive(Clone, Copy, Debug, PartialEq, PartialOrd)]
 enum Generation {
-    Release8da634bc,
-    Release25aef262,
+    V0_1_0,
+    V0_1_1,
     Later,
 }
 
@@ -38,8 +38,8 @@ impl Generation {
     fn of(version: &str, help: &str) -> Self {
         match (version.trim_end().ends_with("+coxswain"), help.starts_with("Founds, joins")) {
             (false, _) => Self::Later,
-            (true, false) => Self::Release25aef262,
-            (true, true) => Self::Release8da634bc,
+            (true, false) => Self::V0_1_1,
+            (true, true) => Self::V0_1_0,
         }
     }
 }
@@ -94,7 +94,7 @@ pub fn check(
                 )
             }));
         }
-        if generation == Generation::Release8da634bc {
+        if generation == Generation::V0_1_0 {
             obstacles.extend(api.list("/api/v1/services")?.iter().filter_map(pool_finalizer));
         }
         anyhow::Ok(())
@@ -239,8 +239,8 @@ mod tests {
     #[test]
     fn releases_are_recognized_by_their_version_and_help() {
         for (version, help, expected) in [
-            ("kubeadm v1.36.0+coxswain\n", "Founds, joins, upgrades", Generation::Release8da634bc),
-            ("kubeadm v1.36.0+coxswain\n", "Create, join, upgrade", Generation::Release25aef262),
+            ("kubeadm v1.36.0+coxswain\n", "Founds, joins, upgrades", Generation::V0_1_0),
+            ("kubeadm v1.36.0+coxswain\n", "Create, join, upgrade", Generation::V0_1_1),
             ("kubeadm v1.36.0+coxswain.0.2.0.5fa2c5be0000\n", "Create, join, upgrade", Generation::Later),
         ] {
             assert_eq!(Generation::of(version, help), expected);

@@ -59,7 +59,7 @@ fn members(client: &mut Client) -> Option<Vec<IpAddr>> {
 /// Makes the restored store at `own` fence the members of the backup's `epoch`, and of any later one up to `now`.
 pub fn record_restore(own: IpAddr, epoch: &str, old: &[IpAddr], now: Timestamp) -> anyhow::Result<()> {
     let (mut client, old) = (member::connect(own)?, Vec::from_iter(old.iter().map(IpAddr::to_string)));
-    // Members of release edc004fe ask only for the key of their own epoch.
+    // Members of release 0.2.1 ask only for the key of their own epoch.
     within(client.put(key(epoch), "see kubeadm restore", None))?;
     within(client.put(key(&now.to_string()), old.join(" "), None)).map(drop)
 }

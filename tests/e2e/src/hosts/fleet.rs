@@ -11,6 +11,7 @@ use super::load;
 use super::machines::{Hosts, NAMES, address};
 use crate::cluster::{PATIENCE, contains, eventually};
 
+/// The commit of release 0.2.0.
 const OLD_RELEASE: &str = "5fa2c5be";
 const CP: &str = "cp-1";
 const CONTROL_PLANES: [&str; 3] = [CP, "cp-2", "cp-3"];

@@ -8,6 +8,7 @@ use super::load;
 use super::machines::Hosts;
 use crate::cluster::contains;
 
+/// The commit of release 0.2.0.
 const OLD_RELEASE: &str = "5fa2c5be";
 const CP: &str = "cp-1";
 const WORKER: &str = "node-1";

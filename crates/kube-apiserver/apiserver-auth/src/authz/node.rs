@@ -163,7 +163,7 @@ impl Nodes {
         let on_node = |cache: &Cache| cache.get(name).is_some_and(|entry| entry.value()["spec"]["nodeName"] == node);
         let found = match &*asked.resource {
             "pods" => self.pods.get(&format!("{namespace}/{name}")).is_some_and(|pod| self.runs_on(&pod, node)),
-            // A missing PV must be denied: on a 404, kubelets up to release 25aef262 delete the volume's directory.
+            // A missing PV must be denied: on a 404, kubelets up to release 0.1.1 delete the volume's directory.
             "persistentvolumes" => self
                 .volumes
                 .get(name)
