@@ -60,13 +60,11 @@ pub fn cluster_faults(source: &dyn Source, now: Timestamp) -> Result<Vec<Cluster
     for (kind, check) in CHECKS {
         let Some(table) = cx.checked(kind.plural, inventory.table(kind, "")) else { continue };
         for object in table.rows.iter().map(|row| row.parse(kind)) {
-            examine(&mut cx, &object, &mut |cx| check(cx, &object));
+            examine(&mut cx, &object, |cx| check(cx, &object));
         }
     }
     let pods = inventory.table(POD, "")?;
-    pod_network::unhealthy(&mut cx, &pods, &mut |cx, pod, events| {
-        examine(cx, pod, &mut |cx| check_setup(cx, pod, events))
-    });
+    pod_network::unhealthy(&mut cx, &pods, &mut |cx, pod, events| examine(cx, pod, |cx| check_setup(cx, pod, events)));
     pod_network::check_addresses(&mut cx, &pods);
     pod_network::check_probes(&mut cx, &pods);
     silence::mark(&mut cx);
@@ -78,23 +76,21 @@ pub fn cluster_faults(source: &dyn Source, now: Timestamp) -> Result<Vec<Cluster
     Ok(diagnosis.findings.iter().map(describe).collect())
 }
 
-fn examine(cx: &mut Investigation<'_>, object: &Value, check: &mut dyn FnMut(&mut Investigation<'_>)) {
+fn examine(cx: &mut Investigation<'_>, object: &Value, check: impl FnOnce(&mut Investigation<'_>)) {
     let first = cx.findings.len();
-    cx.within(object, &mut |cx| check(cx));
+    cx.within(object, check);
     cx.findings[first..].iter_mut().for_each(|problem| problem.affects.push(Reference::to(object)));
 }
 
 fn describe(problem: &Problem) -> ClusterFault {
-    let name =
-        |it: &Reference| if it.namespace.is_empty() { it.to_string() } else { format!("{it} in {}", it.namespace) };
     let mut summary = problem.summary.clone();
     summary.extend(problem.evidence.first().map(|line| format!(". {}", line.trim_end_matches('.'))));
     if problem.affects.len() > 1 {
-        summary += &format!(". Affects {}", text::list(problem.affects.iter().map(name)));
+        summary += &format!(". Affects {}", text::list(problem.affects.iter().map(Reference::with_namespace)));
     }
     ClusterFault {
         check: format!("{:?}", problem.cause),
-        object: escape(&name(&problem.object)),
+        object: escape(&problem.object.with_namespace()),
         summary: escape(&summary),
         fix: (!problem.fix.is_empty()).then(|| escape(&problem.fix)),
     }

@@ -23,7 +23,7 @@ mod syntax;
 mod tests;
 
 pub use changes::change::describe_deletion;
-pub use cluster::source::{Connection, Kind, Query, Resource, Source};
+pub use cluster::source::{Connection, Kind, NAMESPACE, NODE, POD, Query, Resource, Source};
 pub use diagnose::{explain, explain_absence};
 pub use evidence::missing::suggest_name;
 pub use faults::{ClusterFault, cluster_faults};
@@ -32,4 +32,4 @@ pub use findings::problem::{Change, Problem};
 pub use findings::report::{Cause, Reference, Unchecked, Verdict};
 pub use scan::scan;
 pub use syntax::destination::Destination;
-pub use syntax::text::{escape, json_text, shell_word};
+pub use syntax::text::{escape, json_text};

@@ -77,7 +77,7 @@ pub fn scan(source: &dyn Source, namespace: Option<&str>, now: Timestamp) -> Res
     }
     examine_custom(&mut cx, &inventory, namespace);
     let pods = inventory.table(source::POD, scope)?;
-    cx.optional(&mut |cx| {
+    cx.optional(|cx| {
         pod_network::check_addresses(cx, &pods);
         pod_network::check_probes(cx, &pods);
         pod_network::check_logs(cx);

@@ -39,7 +39,6 @@ pub struct Args {
     timeline: timeline::Args,
 }
 
-/// The output format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Format {
     /// Diffs, or YAML for a single version.
@@ -108,10 +107,6 @@ impl History {
     }
 }
 
-/// Runs the command.
-///
-/// # Errors
-///
 /// Fails if the API server has no history or denies access, if it knows neither the object nor the revision, or if a
 /// manifest of a Secret is requested.
 pub async fn run(api: &dyn Transport, namespace: &str, args: &Args, format: Format) -> Result<Output, Error> {

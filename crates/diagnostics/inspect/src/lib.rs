@@ -17,10 +17,9 @@ mod why;
 mod yaml;
 
 pub use connect::ConnectArgs;
-pub use diagnosis::{ClusterFault, Diagnosis, Resource, Verdict, escape, json_text, shell_word};
-pub use discovery::resolve;
+pub use diagnosis::{ClusterFault, Diagnosis, Verdict, escape, json_text};
 pub use overrides::Overrides;
-pub use target::{Target, TargetArgs};
-pub use transport::{BoxError, Error, Transport, credentials_error, get_bytes, get_json};
+pub use target::Target;
+pub use transport::{BoxError, Error, Transport};
 pub use why::{cluster_faults, explain, scan};
 pub use yaml::yaml_text;

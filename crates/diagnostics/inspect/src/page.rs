@@ -25,3 +25,7 @@ pub fn select(item: &[u8], fields: skim::Fields) -> Result<Value, String> {
     skim::prune(&mut Skim::new(item), fields, &mut kept).map_err(|_| "invalid list response".to_owned())?;
     parse(&kept)
 }
+
+pub fn array_field(body: &[u8], name: &str) -> Result<Vec<Value>, String> {
+    Ok(parse(body)?.get_mut(name).and_then(Value::as_array_mut).map(std::mem::take).unwrap_or_default())
+}

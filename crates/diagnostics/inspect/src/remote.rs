@@ -7,7 +7,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use diagnosis::{Connection, Kind, Query, Resource, Source};
+use diagnosis::{Connection, Kind, NODE, POD, Query, Resource, Source};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 use skim::Fields;
@@ -41,14 +41,6 @@ const MAX_FILTER_BYTES: usize = 4 << 10;
 const ANY: &str = "application/json, */*";
 const METADATA: &str = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1, application/json";
 const AGGREGATED: &str = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList, application/json";
-pub const POD: Kind<'static> = Kind { group: "", version: "v1", kind: "Pod", plural: "pods" };
-const NODE: Kind<'static> = Kind { kind: "Node", plural: "nodes", ..POD };
-const CRD: Kind<'static> = Kind {
-    group: "apiextensions.k8s.io",
-    kind: "CustomResourceDefinition",
-    plural: "customresourcedefinitions",
-    ..POD
-};
 const TIMELINE: Kind<'static> =
     Kind { group: "history.coxswain.io", version: "v1", kind: "Timeline", plural: "timeline" };
 
@@ -145,11 +137,7 @@ impl Remote {
 
     fn timeline(&self, namespace: &str, filter: &str) -> Result<Vec<Value>, String> {
         match self.body("history", TIMELINE.path(namespace, "") + "?limit=2000" + filter, EVIDENCE_TIME) {
-            Ok(body) => Ok(page::parse(&body)?
-                .get_mut("changes")
-                .and_then(Value::as_array_mut)
-                .map(std::mem::take)
-                .unwrap_or_default()),
+            Ok(body) => page::array_field(&body, "changes"),
             Err(Error::Api { code: 404, .. }) => Err("the API server keeps no history".to_owned()),
             Err(error) => Err(error.to_string()),
         }
@@ -208,7 +196,7 @@ impl Source for Remote {
         let (group, time) =
             if kind.group == "metrics.k8s.io" { ("metrics", METRICS_TIME) } else { ("object", TIME_LIMIT) };
         match self.body(group, kind.path(namespace, name), time).and_then(|body| parse(&body)) {
-            Ok(object) => Ok(Some(with_type(object, kind))),
+            Ok(object) => Ok(Some(kind.add_type_meta(object))),
             Err(Error::Api { code: 404, .. }) => Ok(None),
             Err(error) => Err(error.to_string()),
         }
@@ -216,7 +204,7 @@ impl Source for Remote {
 
     fn list(&self, query: Query<'_>, visit: &mut dyn FnMut(Value)) -> Result<(), String> {
         const KEPT: Fields = Fields::Except(&[("metadata", Fields::Except(&[("managedFields", Fields::None)]))]);
-        self.pages(query, ANY, &mut |item| page::select(item, KEPT).map(|item| visit(with_type(item, query.kind))))
+        self.pages(query, ANY, &mut |item| page::select(item, KEPT).map(|item| visit(query.kind.add_type_meta(item))))
     }
 
     fn list_json(&self, query: Query<'_>, visit: Visitor<'_>) -> Result<(), String> {
@@ -267,7 +255,7 @@ impl Source for Remote {
             return Ok(kinds);
         }
         // Servers before v1.30 have no aggregated discovery.
-        Ok(self.names(CRD.within(""))?.iter().filter_map(|(_, name)| self.resolve(name).ok()).collect())
+        self.crd_kinds()
     }
 
     fn prefetch(&self, queries: &[Query<'_>]) {
@@ -295,8 +283,7 @@ impl Source for Remote {
 
     fn versions(&self, kind: Kind<'_>, namespace: &str, name: &str) -> Result<Vec<Value>, String> {
         let body = self.body("history", kind.path(namespace, name) + "/history", EVIDENCE_TIME);
-        let mut history = page::parse(&body.map_err(|error| error.to_string())?)?;
-        Ok(history.get_mut("versions").and_then(Value::as_array_mut).map(std::mem::take).unwrap_or_default())
+        page::array_field(&body.map_err(|error| error.to_string())?, "versions")
     }
 
     fn kubelet(&self, node: &str, path: &str) -> Result<String, String> {
@@ -330,13 +317,4 @@ pub fn proxy_result(code: u16, message: &str, port: u16) -> Option<Connection> {
         .iter()
         .any(|it| failure.contains(it))
         .then_some(Connection::Accepted)
-}
-
-/// Adds the type, which list items lack.
-pub fn with_type(mut object: Value, kind: Kind<'_>) -> Value {
-    if object["metadata"].is_object() {
-        object["apiVersion"] = kind.api_version().into();
-        object["kind"] = kind.kind.into();
-    }
-    object
 }

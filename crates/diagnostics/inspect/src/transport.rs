@@ -8,11 +8,9 @@ use http_body_util::BodyExt as _;
 use kube::client::Body;
 use serde_json::Value;
 
-pub const JSON: &str = "application/json";
 pub const MAX_RESPONSE_BYTES: usize = 16 << 20;
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Any error of a [`Transport`].
 pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 /// Sends requests to an API server as one user.
@@ -60,14 +58,15 @@ impl Error {
     }
 }
 
-/// Reads a JSON document. Fails like [`get_bytes`], or if the body is not JSON.
-pub async fn get_json(api: &dyn Transport, path: &str) -> Result<Value, Error> {
-    parse(&get_bytes(api, path, JSON).await?)
+/// Reads a JSON document and its headers. Fails on an error status, after [`Transport::timeout`], or beyond 16 MiB.
+pub async fn get_response(api: &dyn Transport, path: &str) -> Result<Response<Value>, Error> {
+    let response = fetch(api, path, "application/json", MAX_RESPONSE_BYTES).await?.ok_or_else(too_large)?;
+    let (head, body) = response.into_parts();
+    Ok(Response::from_parts(head, parse(&body)?))
 }
 
-/// Reads a response body. Fails on an error status, after [`Transport::timeout`], or beyond 16 MiB.
-pub async fn get_bytes(api: &dyn Transport, path: &str, accept: &str) -> Result<Vec<u8>, Error> {
-    Ok(fetch(api, path, accept, MAX_RESPONSE_BYTES).await?.ok_or_else(too_large)?.into_body())
+pub async fn get_json(api: &dyn Transport, path: &str) -> Result<Value, Error> {
+    get_response(api, path).await.map(Response::into_body)
 }
 
 pub fn too_large() -> Error {
@@ -109,29 +108,8 @@ pub async fn fetch(
 
 fn failed(error: &(dyn std::error::Error + 'static)) -> Error {
     let chain = || std::iter::successors(Some(error), |error| error.source());
-    if let Some(error) = chain().find(|error| error.is::<client::outbound::CredentialError>()) {
-        return Error::Transport(error.to_string());
-    }
-    Error::Transport(match chain().find_map(|error| error.downcast_ref()) {
-        Some(error) => credentials_error(error),
+    Error::Transport(match chain().find(|error| error.is::<client::outbound::CredentialError>()) {
+        Some(error) => error.to_string(),
         None => format!("failed to reach the API server: {}", chain().last().unwrap_or(error)),
     })
-}
-
-/// Describes a failure to get credentials.
-///
-/// kube's own messages quote the plugin's environment and output, which may hold credentials.
-pub fn credentials_error(error: &kube::client::AuthError) -> String {
-    use kube::client::AuthError::{AuthExecParse, AuthExecRun};
-    match error {
-        AuthExecRun { out, .. } => {
-            format!(
-                "the exec credential plugin failed ({}) {}",
-                out.status,
-                String::from_utf8_lossy(&out.stderr).trim()
-            )
-        }
-        AuthExecParse(_) => "the exec credential plugin did not print a valid ExecCredential".to_owned(),
-        other => format!("failed to get credentials: {other}"),
-    }
 }

@@ -1,13 +1,13 @@
 //! Runs a diagnosis or a scan against an API server.
 
-use diagnosis::{ClusterFault, Destination, Diagnosis, Kind, Resource};
+use diagnosis::{ClusterFault, Destination, Diagnosis, NAMESPACE, POD, Resource};
 use jiff::Timestamp;
 use serde_json::Value;
 
 use crate::discovery::resolve;
-use crate::remote::{self, with_type};
-use crate::target::{Target, is_path_segment};
-use crate::transport::{Error, JSON, MAX_RESPONSE_BYTES, Transport, fetch, get_json, parse, too_large};
+use crate::remote;
+use crate::target::{Target, valid_namespace};
+use crate::transport::{Error, Transport, get_json, get_response};
 
 /// Diagnoses an object or, with `to`, a connection from a pod. `flags` are added to the suggested commands.
 ///
@@ -25,7 +25,7 @@ pub async fn explain(
     if to.is_some() && (&*resource.group, &*resource.kind) != ("", "Pod") {
         return Err(Error::Invalid(format!("the source of a connection must be a Pod, not a {}", resource.kind)));
     }
-    let namespace = if resource.namespaced { valid(namespace)? } else { "" };
+    let namespace = if resource.namespaced { valid_namespace(namespace)? } else { "" };
     let (object, now) = match read(api, &resource.path(namespace, &target.name)).await {
         Err(Error::Api { code: 404, message }) => {
             if to.is_none()
@@ -37,7 +37,7 @@ pub async fn explain(
         }
         other => other?,
     };
-    let object = with_type(object, resource.as_kind());
+    let object = resource.as_kind().add_type_meta(object);
     remote::run(api, move |source| diagnosis::explain(source, &object, to.as_ref(), now))
         .await
         .map(|it| with_flags(it, flags))
@@ -45,7 +45,7 @@ pub async fn explain(
 
 /// Diagnoses the custom resource that should have created a missing object, if there is one and it is failing.
 async fn explain_absence(api: &dyn Transport, resource: Resource, namespace: &str, name: &str) -> Option<Diagnosis> {
-    let now = read(api, "/version").await.map_or_else(|_| Timestamp::now(), |(_, now)| now);
+    let now = server_time(api).await;
     let (namespace, name) = (namespace.to_owned(), name.to_owned());
     remote::run(api, move |source| diagnosis::explain_absence(source, resource.as_kind(), &namespace, &name, now))
         .await
@@ -61,8 +61,8 @@ fn with_flags(mut diagnosis: Diagnosis, flags: &[String]) -> Diagnosis {
 ///
 /// Fails if the namespace does not exist or its pods cannot be listed. Other failed reads are listed in the result.
 pub async fn scan(api: &dyn Transport, namespace: Option<&str>, flags: &[String]) -> Result<Diagnosis, Error> {
-    let scope = namespace.map(valid).transpose()?.unwrap_or_default();
-    let (_, now) = read(api, &(remote::POD.path(scope, "") + "?limit=1")).await?;
+    let scope = namespace.map(valid_namespace).transpose()?.unwrap_or_default();
+    let (_, now) = read(api, &(POD.path(scope, "") + "?limit=1")).await?;
     // A mistyped namespace would look healthy.
     if namespace.is_some()
         && let Some(error) = missing_namespace(api, scope).await
@@ -78,30 +78,25 @@ pub async fn scan(api: &dyn Transport, namespace: Option<&str>, flags: &[String]
 ///
 /// Reads no logs, history or custom kinds. Fails if pods cannot be listed, or if another read fails and no fault was found.
 pub async fn cluster_faults(api: &dyn Transport) -> Result<Vec<ClusterFault>, Error> {
-    let (_, now) = read(api, &(remote::POD.path("", "") + "?limit=1")).await?;
+    let (_, now) = read(api, &(POD.path("", "") + "?limit=1")).await?;
     remote::run(api, move |source| diagnosis::cluster_faults(source, now)).await?.map_err(Error::Transport)
 }
 
 /// The API server's error, if the namespace does not exist and the user may know that.
 pub async fn missing_namespace(api: &dyn Transport, name: &str) -> Option<Error> {
-    let path = Kind { kind: "Namespace", plural: "namespaces", ..remote::POD }.path("", name);
-    get_json(api, &path).await.err().filter(|error| error.code() == 404)
-}
-
-fn valid(namespace: &str) -> Result<&str, Error> {
-    if is_path_segment(namespace) {
-        Ok(namespace)
-    } else {
-        Err(Error::Invalid(format!("invalid namespace {namespace:?}")))
-    }
+    get_json(api, &NAMESPACE.path("", name)).await.err().filter(|error| error.code() == 404)
 }
 
 /// Also returns the server's time, so that a wrong local clock does not change the ages of events.
 async fn read(api: &dyn Transport, path: &str) -> Result<(Value, Timestamp), Error> {
-    let response = fetch(api, path, JSON, MAX_RESPONSE_BYTES).await?.ok_or_else(too_large)?;
+    let response = get_response(api, path).await?;
     let date = response.headers().get(http::header::DATE);
     let now = date.and_then(|date| jiff::fmt::rfc2822::DateTimeParser::new().parse_timestamp(date).ok());
-    Ok((parse(response.body())?, now.unwrap_or_else(Timestamp::now)))
+    Ok((response.into_body(), now.unwrap_or_else(Timestamp::now)))
+}
+
+async fn server_time(api: &dyn Transport) -> Timestamp {
+    read(api, "/version").await.map_or_else(|_| Timestamp::now(), |(_, now)| now)
 }
 
 async fn not_found(
@@ -116,7 +111,7 @@ async fn not_found(
         message += &format!(" in namespace {namespace}");
     }
     let (namespace, name) = (namespace.to_owned(), target.name.clone());
-    let (flags, now) = (flags.to_vec(), read(api, "/version").await.map_or_else(|_| Timestamp::now(), |(_, now)| now));
+    let (flags, now) = (flags.to_vec(), server_time(api).await);
     let hint = remote::run(api, move |source| {
         diagnosis::describe_deletion(source, resource.as_kind(), &namespace, &name, &flags, now)
             .or_else(|| diagnosis::suggest_name(source, resource.as_kind(), &namespace, &name).ok()?)

@@ -178,9 +178,9 @@ impl Culprit {
 /// Whether a deleted NetworkPolicy, RoleBinding or ReferenceGrant allowed something for the objects of the problem.
 fn granted(cx: &mut Investigation<'_>, deleted: &Value, problem: &Problem) -> bool {
     if deleted["kind"] != "NetworkPolicy" {
-        let names = deleted.items("/subjects").map(|subject| format!("ServiceAccount {}", subject.text("/name")));
+        let mut names = deleted.items("/subjects").map(|subject| format!("ServiceAccount {}", subject.text("/name")));
         let is_from = |from: &Value| problem.path.iter().any(|step| from["namespace"] == step.namespace);
-        return names.into_iter().any(|it| mentions(&problem.summary, &it)) || deleted.items("/spec/from").any(is_from);
+        return names.any(|it| mentions(&problem.summary, &it)) || deleted.items("/spec/from").any(is_from);
     }
     let Ok(selector) = api::selector::Selector::from_value(deleted.at("/spec/podSelector")) else { return false };
     let steps = problem.path.iter().filter(|step| step.namespace == deleted.namespace());
@@ -201,19 +201,16 @@ fn failed_before(cx: &mut Investigation<'_>, change: &Value, earlier: &[Value], 
     let age = cx.age(change, "/time");
     let previous = earlier.iter().rfind(|other| other["uid"] == change["uid"]);
     let ages = age + 1..previous.map_or(i64::MAX, |previous| cx.age(previous, "/time"));
-    let mut has_failed = false;
-    cx.optional(&mut |cx| {
-        has_failed = Events::notable(cx, &problem.object.namespace, Key::Any).iter().any(|event| {
-            let first = event.age + event.span;
-            let is_previous = change["kind"] == "Deployment"
-                && event.name.rsplitn(3, '-').last() == change["name"].as_str()
-                && ages.contains(&first);
-            let is_own =
-                change["kind"] != "StatefulSet" && event.name == problem.object.name && first > age + SLACK_SECONDS;
-            event.message.starts_with(message) && (is_previous || is_own) && event.age <= age + BACK_OFF_SECONDS
-        });
-    });
-    has_failed
+    let events = cx.read_optional(|cx| Events::notable(cx, &problem.object.namespace, Key::Any));
+    events.iter().any(|event| {
+        let first = event.age + event.span;
+        let is_previous = change["kind"] == "Deployment"
+            && event.name.rsplitn(3, '-').last() == change["name"].as_str()
+            && ages.contains(&first);
+        let is_own =
+            change["kind"] != "StatefulSet" && event.name == problem.object.name && first > age + SLACK_SECONDS;
+        event.message.starts_with(message) && (is_previous || is_own) && event.age <= age + BACK_OFF_SECONDS
+    })
 }
 
 /// Whether a workload's template was rolled out and worked, so that something later broke it.
@@ -239,13 +236,8 @@ fn worked_after(
         _ if strength > Strength::Possible || age < PROVEN_SECONDS => false,
         _ => {
             let owner = problem.object.name.rsplit_once('-').unwrap_or_default().0;
-            let mut has_warned = false;
-            cx.optional(&mut |cx| {
-                let events = Events::notable(cx, &problem.object.namespace, Key::PodsOf(owner));
-                has_warned =
-                    events.iter().any(|it| it.is_warning && (age - PROVEN_SECONDS..=age).contains(&(it.age + it.span)));
-            });
-            !has_warned
+            let events = cx.read_optional(|cx| Events::notable(cx, &problem.object.namespace, Key::PodsOf(owner)));
+            !events.iter().any(|it| it.is_warning && (age - PROVEN_SECONDS..=age).contains(&(it.age + it.span)))
         }
     }
 }

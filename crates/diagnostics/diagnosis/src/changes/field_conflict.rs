@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Value, json};
 
 use crate::changes::change;
+use crate::changes::correlation;
 use crate::cluster::object::Object as _;
 use crate::cluster::table::Key;
 use crate::evidence::events::Events;
@@ -26,10 +27,7 @@ pub fn check_history(cx: &mut Investigation<'_>, namespace: &str) {
     let mut writes: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for change in changes.iter().filter(|it| !DERIVED.contains(&it.text("/kind")) && !it.flag("/redacted")) {
         for field in change.items("/fields").filter(|field| !field.text("/path").contains("last-applied")) {
-            writes
-                .entry((crate::changes::correlation::object(change), field.text("/path")))
-                .or_default()
-                .push((change, field));
+            writes.entry((correlation::object(change), field.text("/path"))).or_default().push((change, field));
         }
     }
     for ((object, path), writes) in writes {
@@ -47,7 +45,7 @@ pub fn check_history(cx: &mut Investigation<'_>, namespace: &str) {
         let certainty = if writers.len() > 1 { Certainty::Certain } else { Certainty::Latent };
         let metadata = json!({"namespace": object.namespace, "name": object.name});
         let affects = Vec::from_iter(cx.is_scan().then(|| object.clone()));
-        cx.within(&json!({"apiVersion": object.api_version, "kind": object.kind, "metadata": metadata}), &mut |cx| {
+        cx.within(&json!({"apiVersion": object.api_version, "kind": object.kind, "metadata": metadata}), |cx| {
             cx.suspect(certainty, Cause::FieldConflict, &summary(&object, path))
                 .fact(format!("It was reverted {reverts} times, between the values {}", text::list(&values)))
                 .fact(format!("Writers: {}", text::list(&writers)))
@@ -68,7 +66,7 @@ pub fn check_scaling(cx: &mut Investigation<'_>, deployment: &Value) {
     if deployment.int("/metadata/generation") <= 2 * MIN_REVERTS as i64 {
         return;
     }
-    let events = Events::notable(cx, deployment.namespace(), Key::Parent(deployment.text("/metadata/uid")));
+    let events = Events::notable_of(cx, deployment);
     let repeated = |verb| {
         events.latest(|it| it.message.starts_with(verb) && it.count >= MIN_REVERTS as i64 && it.age < ONGOING_SECONDS)
     };

@@ -111,13 +111,6 @@ pub fn strength(object: &Reference, field: &Value, problem: &Problem) -> Option<
     }
 }
 
-impl Reference {
-    /// Whether the kind belongs to an operator.
-    pub(crate) fn is_custom(&self) -> bool {
-        self.api_version.split_once('/').is_some_and(|(group, _)| group.contains('.') && !group.ends_with(".k8s.io"))
-    }
-}
-
 impl Field<'_> {
     /// Whether the field, or one inside an added or removed item, has one of `names` in its name.
     fn has(&self, names: &[&str]) -> bool {

@@ -35,9 +35,9 @@ pub fn check_workload(cx: &mut Investigation<'_>, workload: &Value) {
     let (first, mut is_served) = (cx.findings.len(), workload.at("/spec/replicas") == 0 || workload.is_finished());
     for service in &services {
         let before = cx.findings.len();
-        cx.tentatively(Certainty::Latent, &mut |cx| {
+        cx.tentatively(Certainty::Latent, |cx| {
             if !cx.follow(service) {
-                cx.within(service, &mut |cx| check_service(cx, service));
+                cx.within(service, |cx| check_service(cx, service));
             }
         });
         is_served |= cx.findings[before..].iter().all(|problem| problem.certainty == Certainty::Advice);
@@ -47,7 +47,7 @@ pub fn check_workload(cx: &mut Investigation<'_>, workload: &Value) {
     }
     if workload["kind"] != "Pod" {
         let autoscalers = autoscaler::of(cx, workload);
-        cx.tentatively(Certainty::Latent, &mut |cx| _ = cx.follow_all(&autoscalers));
+        cx.tentatively(Certainty::Latent, |cx| cx.follow_all(&autoscalers));
     }
 }
 
@@ -62,11 +62,11 @@ pub fn check_service(cx: &mut Investigation<'_>, service: &Value) {
     };
     for kind in [INGRESS, HTTP_ROUTE] {
         let routes = cx.select(kind.within(namespace), &leads_here).unwrap_or_default();
-        cx.tentatively(Certainty::Advice, &mut |cx| _ = cx.follow_all(&routes));
+        cx.tentatively(Certainty::Advice, |cx| cx.follow_all(&routes));
     }
     let (mut clients, selector) = (BTreeMap::new(), service.selector());
     cx.list(POD.within(namespace), &mut |pod| {
-        if clients.len() < MAX_CLIENTS && !pod.is_finished() && !pod.is_deleted() && !pod.is_selected_by(&selector) {
+        if clients.len() < MAX_CLIENTS && pod.is_active() && !pod.is_selected_by(&selector) {
             clients.insert(pod.at("/metadata/ownerReferences/0/uid").as_str().unwrap_or(pod.name()).to_owned(), pod);
         }
     });
@@ -78,14 +78,12 @@ pub fn check_service(cx: &mut Investigation<'_>, service: &Value) {
             continue;
         };
         let first = cx.findings.len();
-        cx.tentatively(Certainty::Latent, &mut |cx| {
-            cx.within(pod, &mut |cx| {
+        cx.tentatively(Certainty::Latent, |cx| {
+            cx.within(pod, |cx| {
                 connection::check_service(cx, pod, service, address.port);
                 connection::check_dns(cx, &mut Default::default(), &connection::as_running(pod));
             });
         });
-        for problem in &mut cx.findings[first..] {
-            problem.fact(format!("Pod {} uses {address}, according to {}", pod.name(), setting.origin));
-        }
+        cx.add_fact_from(first, &format!("Pod {} uses {address}, according to {}", pod.name(), setting.origin));
     }
 }

@@ -92,9 +92,7 @@ pub fn trace(cx: &mut Investigation<'_>, object: &Value, first: usize) {
     for index in first..end {
         if !std::mem::replace(&mut cx.findings[index].trace.is_traced, true) {
             if cx.findings[index].object == Reference::to(object) {
-                cx.optional(&mut |cx| {
-                    _ = surge::trace(cx, object, index).or_else(|| mutation::trace(cx, object, index))
-                });
+                cx.optional(|cx| surge::trace(cx, object, index).or_else(|| mutation::trace(cx, object, index)));
             }
             producer::trace(cx, index);
             if matches!(object.text("/kind"), "Pod" | "Node") {
@@ -119,8 +117,8 @@ fn run_checks(cx: &mut Investigation<'_>, object: &Value) {
         |stage| RULES.iter().filter(move |it| it.0 == stage && it.1 == group && it.2.contains(&kind)).map(|it| it.3);
     let default: Check = if is_custom { resource::check } else { conditions::check };
     let mut found = cx.finds(|cx| checks(Main).next().unwrap_or(default)(cx, object));
-    found |= cx.optional(&mut |cx| checks(Optional).for_each(|check| check(cx, object)));
-    if !found && cx.is_first() && !cx.is_scan() {
-        cx.optional(&mut |cx| checks(Fallback).for_each(|check| check(cx, object)));
+    found |= cx.optional(|cx| checks(Optional).for_each(|check| check(cx, object)));
+    if !found && cx.is_target() {
+        cx.optional(|cx| checks(Fallback).for_each(|check| check(cx, object)));
     }
 }

@@ -10,6 +10,7 @@ use jiff::Timestamp;
 use serde_json::Value;
 
 use crate::cluster::object::Object as _;
+use crate::cluster::source::NODE_LEASES;
 use crate::cluster::source::{Connection, Kind, NOTABLE_EVENTS, POD, Query, Resource, Source};
 use crate::cluster::table::{Key, Table};
 
@@ -29,16 +30,10 @@ const MAX_EXTRA_BYTES: usize = 4 << 20;
 /// The error of a read beyond the limits of a scan.
 pub const LIMIT_REACHED: &str = "the scan reached its limit; name a namespace or an object";
 
-struct Cache<T>(RefCell<BTreeMap<String, Result<T, String>>>);
+type Cache<T> = RefCell<BTreeMap<String, Result<T, String>>>;
 
-impl<T: Clone> Cache<T> {
-    fn new() -> Self {
-        Self(RefCell::default())
-    }
-
-    fn read(&self, key: String, read: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
-        self.0.borrow_mut().entry(key).or_insert_with(read).clone()
-    }
+fn cached<T: Clone>(cache: &Cache<T>, key: String, read: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
+    cache.borrow_mut().entry(key).or_insert_with(read).clone()
 }
 
 /// Namespaces and names, sorted.
@@ -72,12 +67,12 @@ impl<'a> Inventory<'a> {
             namespace,
             now,
             is_large: false,
-            tables: Cache::new(),
-            names: Cache::new(),
-            objects: Cache::new(),
-            logs: Cache::new(),
-            connections: Cache::new(),
-            resources: Cache::new(),
+            tables: Cache::default(),
+            names: Cache::default(),
+            objects: Cache::default(),
+            logs: Cache::default(),
+            connections: Cache::default(),
+            resources: Cache::default(),
             bytes: Cell::new(0),
             reads: Cell::new(0),
             samples: RefCell::default(),
@@ -111,7 +106,7 @@ impl<'a> Inventory<'a> {
     fn newer(&self, kind: Kind<'_>, namespace: &str, name: &str) -> Option<Value> {
         let read =
             || Ok(self.sample("unlisted objects").and_then(|()| self.source.get(kind, namespace, name)).ok().flatten());
-        self.objects.read(kind.path(namespace, name), read).ok()?
+        cached(&self.objects, kind.path(namespace, name), read).ok()?
     }
 
     fn keep(&self, bytes: usize) {
@@ -124,7 +119,7 @@ impl<'a> Inventory<'a> {
 
     fn load(&self, query: Query<'_>, is_extra: bool) -> Result<Rc<Table>, String> {
         let Query { kind, namespace, labels, fields } = query;
-        self.tables.read(format!("{} {} {namespace} {labels} {fields}", kind.plural, kind.group), || {
+        cached(&self.tables, format!("{} {} {namespace} {labels} {fields}", kind.plural, kind.group), || {
             let free = MAX_BYTES.saturating_sub(self.bytes.get());
             let (source, max_bytes) = if is_extra { (self.remote()?, MAX_EXTRA_BYTES) } else { (self.source, free) };
             Table::load(source, query, max_bytes, self.now).inspect(|table| self.keep(table.bytes)).map(Rc::new)
@@ -141,7 +136,7 @@ impl<'a> Inventory<'a> {
     /// The sorted namespaces and names of a kind, including those in `namespace`.
     pub fn all_names(&self, kind: Kind<'_>, namespace: &str) -> Result<Names, String> {
         let scope = if self.covers(namespace) { self.namespace } else { namespace };
-        self.names.read(format!("{} {scope}", kind.plural), || {
+        cached(&self.names, format!("{} {scope}", kind.plural), || {
             let source = if self.covers(namespace) { self.source } else { self.remote()? };
             let mut names = source.names(kind.within(scope))?;
             names.sort();
@@ -190,7 +185,7 @@ impl Source for Inventory<'_> {
         match kind.kind {
             _ if name.is_empty() => return Ok(None),
             // A scan needs the Lease of every node, so those are listed.
-            "Lease" if namespace != crate::cluster::source::NODE_LEASES => {}
+            "Lease" if namespace != NODE_LEASES => {}
             "PodMetrics" => {}
             _ if !self.covers(namespace) && !namespace.is_empty() => {}
             "ConfigMap" | "Secret" if self.exists(kind, namespace, name) == Some(false) => return Ok(None),
@@ -205,7 +200,7 @@ impl Source for Inventory<'_> {
                 }
             }
         }
-        self.objects.read(kind.path(namespace, name), || {
+        cached(&self.objects, kind.path(namespace, name), || {
             let object = self.remote()?.get(kind, namespace, name)?;
             Ok(object.inspect(|object| self.keep(object.to_string().len())))
         })
@@ -218,7 +213,7 @@ impl Source for Inventory<'_> {
     fn names(&self, query: Query<'_>) -> Result<Vec<(String, String)>, String> {
         if !query.fields.is_empty() {
             let key = format!("{} {} {}", query.kind.plural, query.namespace, query.fields);
-            return Ok(self.names.read(key, || self.remote()?.names(query).map(Rc::new))?.to_vec());
+            return Ok(cached(&self.names, key, || self.remote()?.names(query).map(Rc::new))?.to_vec());
         }
         let all = self.all_names(query.kind, query.namespace)?;
         let rest = &all[all.partition_point(|(namespace, _)| namespace.as_str() < query.namespace)..];
@@ -227,18 +222,19 @@ impl Source for Inventory<'_> {
     }
 
     fn logs(&self, namespace: &str, pod: &str, container: &str, previous: bool) -> Result<String, String> {
-        self.logs.read(format!("{namespace} {pod} {container} {previous}"), || {
+        cached(&self.logs, format!("{namespace} {pod} {container} {previous}"), || {
             self.remote()?.logs(namespace, pod, container, previous).inspect(|log| self.keep(log.len()))
         })
     }
 
     fn resolve(&self, name: &str) -> Result<Resource, String> {
-        self.resources.read(name.to_owned(), || self.remote()?.resolve(name))
+        cached(&self.resources, name.to_owned(), || self.remote()?.resolve(name))
     }
 
     fn connect(&self, namespace: &str, pod: &str, port: u16, is_http: bool) -> Result<Connection, String> {
-        self.connections
-            .read(format!("{namespace} {pod} {port}"), || self.remote()?.connect(namespace, pod, port, is_http))
+        cached(&self.connections, format!("{namespace} {pod} {port}"), || {
+            self.remote()?.connect(namespace, pod, port, is_http)
+        })
     }
 
     fn versions(&self, kind: Kind<'_>, namespace: &str, name: &str) -> Result<Vec<Value>, String> {

@@ -21,12 +21,10 @@ pub trait Object {
         !self.at(pointer).is_null()
     }
 
-    /// A string.
     fn text(&self, pointer: &str) -> &str {
         self.at(pointer).as_str().unwrap_or_default()
     }
 
-    /// An integer.
     fn int(&self, pointer: &str) -> i64 {
         self.at(pointer).as_i64().unwrap_or_default()
     }
@@ -46,7 +44,6 @@ pub trait Object {
         self.scalar(pointer).parse::<api::quantity::Quantity>().ok().map(|quantity| quantity.as_f64())
     }
 
-    /// The elements of a list.
     fn items(&self, pointer: &str) -> std::slice::Iter<'_, Value> {
         self.at(pointer).as_array().map(Vec::as_slice).unwrap_or_default().iter()
     }
@@ -61,14 +58,20 @@ pub trait Object {
         self.at(pointer).as_i64().map_or_else(|| self.text(pointer).to_owned(), |number| number.to_string())
     }
 
-    /// `metadata.name`.
     fn name(&self) -> &str {
         self.text("/metadata/name")
     }
 
-    /// `metadata.namespace`.
     fn namespace(&self) -> &str {
         self.text("/metadata/namespace")
+    }
+
+    fn uid(&self) -> &str {
+        self.text("/metadata/uid")
+    }
+
+    fn created(&self) -> Option<Timestamp> {
+        self.time("/metadata/creationTimestamp")
     }
 
     /// The API group, which is empty for the core group.
@@ -76,7 +79,6 @@ pub trait Object {
         self.text("/apiVersion").split_once('/').map_or("", |(group, _)| group)
     }
 
-    /// `status.phase`.
     fn phase(&self) -> &str {
         self.text("/status/phase")
     }
@@ -91,6 +93,15 @@ pub trait Object {
         self.has("/metadata/deletionTimestamp")
     }
 
+    /// Whether a pod is neither finished nor being deleted.
+    fn is_active(&self) -> bool {
+        !self.is_finished() && !self.is_deleted()
+    }
+
+    fn is_headless(&self) -> bool {
+        self.text("/spec/clusterIP") == "None"
+    }
+
     /// Whether it has the condition `Ready=True`.
     fn is_ready(&self) -> bool {
         self.condition("Ready", "True").is_some()
@@ -101,7 +112,6 @@ pub trait Object {
         self.items("/metadata/ownerReferences").any(|reference| reference["uid"] == owner["metadata"]["uid"])
     }
 
-    /// Whether its labels match.
     fn is_selected_by(&self, selector: &Selector) -> bool {
         selector.matches_by(|key| self.at("/metadata/labels")[key].as_str())
     }

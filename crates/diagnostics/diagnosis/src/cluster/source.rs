@@ -25,13 +25,7 @@ pub trait Source {
 
     /// Like [`Self::list`], with each object as JSON text. Fails with the first error of `visit`.
     fn list_json(&self, query: Query<'_>, visit: &mut dyn FnMut(&[u8]) -> Result<(), String>) -> Result<(), String> {
-        let mut result = Ok(());
-        self.list(query, &mut |object| {
-            if result.is_ok() {
-                result = visit(object.to_string().as_bytes());
-            }
-        })?;
-        result
+        try_list(self, query, &mut |object| visit(object.to_string().as_bytes()))
     }
 
     /// Lists the namespaces and names of objects.
@@ -43,6 +37,11 @@ pub trait Source {
 
     /// The resource types that can be listed, in their preferred versions. Built-in ones may be left out.
     fn kinds(&self) -> Result<Vec<Resource>, String> {
+        self.crd_kinds()
+    }
+
+    /// The resource types of CRDs, with one discovery lookup for each.
+    fn crd_kinds(&self) -> Result<Vec<Resource>, String> {
         // A CRD that is not established has no objects to list.
         Ok(self.names(CRD.within(""))?.iter().filter_map(|(_, name)| self.resolve(name).ok()).collect())
     }
@@ -92,23 +91,17 @@ pub enum Connection {
     TimedOut,
 }
 
-/// A resource type from discovery.
+/// A resource type from discovery. The core group is empty.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Resource {
-    /// Empty for the core group.
     pub group: String,
-    /// For example, `v1`.
     pub version: String,
-    /// For example, `Pod`.
     pub kind: String,
-    /// For example, `pods`.
     pub plural: String,
-    /// False for a cluster-scoped type.
     pub namespaced: bool,
 }
 
 impl Resource {
-    /// Borrows the names of this type.
     pub fn as_kind(&self) -> Kind<'_> {
         Kind { group: &self.group, version: &self.version, kind: &self.kind, plural: &self.plural }
     }
@@ -119,21 +112,16 @@ impl Resource {
     }
 }
 
-/// The names of a resource type.
+/// The names of a resource type, borrowed. The core group is empty.
 #[derive(Clone, Copy, Debug)]
 pub struct Kind<'a> {
-    /// Empty for the core group.
     pub group: &'a str,
-    /// For example, `v1`.
     pub version: &'a str,
-    /// For example, `Pod`.
     pub kind: &'a str,
-    /// For example, `pods`.
     pub plural: &'a str,
 }
 
 impl<'a> Kind<'a> {
-    /// The `apiVersion` of its objects.
     pub fn api_version(self) -> String {
         if self.group.is_empty() { self.version.to_owned() } else { format!("{}/{}", self.group, self.version) }
     }
@@ -148,6 +136,15 @@ impl<'a> Kind<'a> {
         present.map(|segment| format!("/{}", percent_encoding::utf8_percent_encode(segment, ENCODED))).collect()
     }
 
+    /// Adds `apiVersion` and `kind`, which list items lack.
+    pub fn add_type_meta(self, mut object: Value) -> Value {
+        if object.is_object() {
+            object["apiVersion"] = self.api_version().into();
+            object["kind"] = self.kind.into();
+        }
+        object
+    }
+
     /// Selects the objects of a namespace, or of the cluster if `namespace` is empty.
     pub fn within(self, namespace: &'a str) -> Query<'a> {
         Query { kind: self, namespace, labels: "", fields: "" }
@@ -157,9 +154,7 @@ impl<'a> Kind<'a> {
 /// A list request. An empty namespace or selector matches everything.
 #[derive(Clone, Copy, Debug)]
 pub struct Query<'a> {
-    /// The type to list.
     pub kind: Kind<'a>,
-    /// Empty for all namespaces.
     pub namespace: &'a str,
     /// A label selector.
     pub labels: &'a str,
@@ -168,13 +163,26 @@ pub struct Query<'a> {
 }
 
 impl<'a> Query<'a> {
-    /// Sets the label selector.
     pub fn labels(self, labels: &'a str) -> Self {
         Self { labels, ..self }
     }
 
-    /// Sets the field selector.
     pub fn fields(self, fields: &'a str) -> Self {
         Self { fields, ..self }
     }
+}
+
+/// Like [`Source::list`], but fails with the first error of `visit`.
+pub fn try_list(
+    source: &(impl Source + ?Sized),
+    query: Query<'_>,
+    visit: &mut dyn FnMut(&Value) -> Result<(), String>,
+) -> Result<(), String> {
+    let mut result = Ok(());
+    source.list(query, &mut |object| {
+        if result.is_ok() {
+            result = visit(&object);
+        }
+    })?;
+    result
 }

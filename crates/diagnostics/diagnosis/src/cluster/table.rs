@@ -61,9 +61,7 @@ const INDEXED: Fields = Only(&[
 /// Selects objects without parsing the others.
 #[derive(Clone, Copy)]
 pub enum Key<'a> {
-    /// Every object.
     Any,
-    /// The object's name.
     Name(&'a str),
     /// A label's key and value.
     Label(&'a str, &'a str),
@@ -95,11 +93,9 @@ impl Key<'_> {
     }
 }
 
-/// One object.
 pub struct Row {
     json: String,
     namespace: String,
-    /// `metadata.name`.
     pub name: String,
     /// Equal healthy pods that were left out.
     copies: usize,
@@ -112,10 +108,8 @@ pub struct Row {
 impl Row {
     /// The object, with its type and its number of [`COPIES`].
     pub fn parse(&self, kind: Kind<'_>) -> Value {
-        let mut object: Value = self.json.parse().unwrap_or_default();
+        let mut object = kind.add_type_meta(self.json.parse().unwrap_or_default());
         if object.is_object() {
-            object["apiVersion"] = kind.api_version().into();
-            object["kind"] = kind.kind.into();
             object[COPIES] = self.copies.into();
         }
         object

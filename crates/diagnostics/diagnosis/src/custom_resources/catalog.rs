@@ -55,10 +55,7 @@ impl Entry {
 }
 
 fn typed(json: &str, resource: &Resource) -> Option<Value> {
-    let mut object = json.parse().ok().filter(Value::is_object)?;
-    object["apiVersion"] = resource.as_kind().api_version().into();
-    object["kind"] = resource.kind.clone().into();
-    Some(object)
+    json.parse().ok().filter(Value::is_object).map(|object| resource.as_kind().add_type_meta(object))
 }
 
 pub type Listing = Result<Rc<Vec<Entry>>, String>;
@@ -112,7 +109,7 @@ impl<'a> Catalog<'a> {
 
     fn entry(&self, resource: &Rc<Resource>, json: &[u8]) -> Option<Entry> {
         let (mut object, mut kept) = (typed(&table::prune(json, SUMMARY)?, resource)?, None);
-        if status::needs_attention(&object) || self.warned.contains(object.text("/metadata/uid")) {
+        if status::needs_attention(&object) || self.warned.contains(object.uid()) {
             let json = table::prune(json, table::KEPT)?;
             self.bytes.update(|bytes| bytes + json.len());
             (object, kept) = (typed(&json, resource)?, Some(json));

@@ -46,3 +46,7 @@ pub fn is_built_in(group: &str) -> bool {
 pub fn is_same_project(group: &str, other: &str) -> bool {
     group.rsplit('.').take(2).eq(other.rsplit('.').take(2))
 }
+
+pub fn has_custom_owner(object: &Value) -> bool {
+    object.items("/metadata/ownerReferences").any(|owner| !is_built_in(owner.group()))
+}

@@ -9,7 +9,7 @@ use serde_json::Value;
 pub fn last_write(object: &Value) -> Option<Timestamp> {
     let has_data = |write: &&Value| write.has("/fieldsV1/f:data") || write.has("/fieldsV1/f:stringData");
     let writes = object.items("/metadata/managedFields").filter(has_data);
-    writes.filter_map(|write| write.time("/time")).max().max(object.time("/metadata/creationTimestamp"))
+    writes.filter_map(|write| write.time("/time")).max().max(object.created())
 }
 
 /// The object as it was at `time`, if the history has it. A Secret has its keys, but not its values.

@@ -59,16 +59,18 @@ pub struct Events(Vec<Event>);
 impl Events {
     /// Selects by UID, which leaves out the events of an earlier object with the same name.
     pub fn of(cx: &mut Investigation<'_>, object: &Value) -> Self {
-        let uid = object.text("/metadata/uid");
-        Self::read(cx, object.namespace(), &format!("involvedObject.uid={uid}"), Key::Parent(uid))
+        Self::read(cx, object.namespace(), &format!("involvedObject.uid={}", object.uid()), Key::Parent(object.uid()))
     }
 
-    /// May leave out the events of an ordinary pod start, and so costs a scan no request.
+    /// Leaves out the events of an ordinary pod start. A scan has listed these events, so it needs no further request.
     pub fn notable(cx: &mut Investigation<'_>, namespace: &str, key: Key<'_>) -> Self {
-        match key {
-            Key::Parent(uid) if !cx.is_scan() => Self::read(cx, namespace, &format!("involvedObject.uid={uid}"), key),
-            _ => Self::read(cx, namespace, NOTABLE_EVENTS, key),
-        }
+        Self::read(cx, namespace, NOTABLE_EVENTS, key)
+    }
+
+    /// Like [`Self::of`], but a scan uses [`Self::notable`].
+    pub fn notable_of(cx: &mut Investigation<'_>, object: &Value) -> Self {
+        let key = Key::Parent(object.uid());
+        if cx.is_scan() { Self::read(cx, object.namespace(), NOTABLE_EVENTS, key) } else { Self::of(cx, object) }
     }
 
     fn read(cx: &mut Investigation<'_>, namespace: &str, fields: &str, key: Key<'_>) -> Self {
@@ -89,7 +91,7 @@ impl Events {
 
     /// Drops the events from before an object was created.
     pub fn since(&mut self, object: &Value, now: Timestamp) {
-        let created = object.time("/metadata/creationTimestamp");
+        let created = object.created();
         self.0.retain(|event| created.is_none() || event.age <= elapsed(created, now));
     }
 

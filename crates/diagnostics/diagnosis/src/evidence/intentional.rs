@@ -15,7 +15,7 @@ const HOST_DAEMONS: [&str; 4] = ["etcd", "kube-controller-manager", "kube-proxy"
 /// Whether a Service exists only to let Prometheus find a daemon that many clusters run outside pods.
 pub fn is_for_host_daemon(service: &Value) -> bool {
     service.namespace() == "kube-system"
-        && service.text("/spec/clusterIP") == "None"
+        && service.is_headless()
         && service.pairs("/spec/selector").iter().any(|(_, value)| HOST_DAEMONS.contains(value))
 }
 
@@ -46,7 +46,7 @@ pub fn is_spare(cx: &mut Investigation<'_>, service: &Value) -> bool {
 /// Whether an operator moves the pods of a PodDisruptionBudget itself when their node is cordoned, as CloudNativePG
 /// does with a primary that has a replica.
 pub fn is_operator_budget(cx: &mut Investigation<'_>, budget: &Value) -> bool {
-    let is_owned = budget.items("/metadata/ownerReferences").any(|owner| !operators::is_built_in(owner.group()));
+    let is_owned = operators::has_custom_owner(budget);
     let is_for_primary = budget.pairs("/spec/selector/matchLabels").iter().any(|it| PRIMARY.contains(&it.1));
     budget.int("/status/currentHealthy") >= budget.int("/status/expectedPods").max(1)
         && (is_owned || budget.has("/spec/selector/matchLabels/cnpg.io~1cluster"))

@@ -47,6 +47,22 @@ struct Step {
     trace: Trace,
 }
 
+impl Step {
+    fn new(object: &Value) -> Self {
+        let (reference, metadata) = (Reference::to(object), &object["metadata"]);
+        let mut trace = Trace { created: object.created(), ..Trace::default() };
+        (trace.owner, trace.silenced_causes) = (Link::to_owner(object), silenced_causes(object).to_owned());
+        trace.scope = match metadata["ownerReferences"][0]["uid"].as_str().filter(|_| reference.kind == "Pod") {
+            Some(owner) => {
+                trace.inputs.extend(Reference::workload(object));
+                owner.to_owned()
+            }
+            None => format!("{} {} {}", reference.kind, reference.namespace, reference.name),
+        };
+        Self { object: reference, trace }
+    }
+}
+
 pub struct Investigation<'a> {
     pub source: &'a dyn Source,
     /// In a scan, the same as `source`.
@@ -106,9 +122,9 @@ impl<'a> Investigation<'a> {
         self.inventory.is_some()
     }
 
-    /// Whether no other object led to the current one.
-    pub fn is_first(&self) -> bool {
-        self.path.len() == 1
+    /// Whether the current object is the one that the user named.
+    pub fn is_target(&self) -> bool {
+        self.path.len() == 1 && !self.is_scan()
     }
 
     /// Whether the user named the current object, or a client or route led to it. Otherwise it may be unused.
@@ -141,15 +157,20 @@ impl<'a> Investigation<'a> {
 
     /// Runs a check whose failed reads do not prevent the verdict `Healthy`, and drops its notes. Returns whether it
     /// found a cause.
-    pub fn optional(&mut self, check: &mut dyn FnMut(&mut Self)) -> bool {
+    pub fn optional<T>(&mut self, check: impl FnOnce(&mut Self) -> T) -> bool {
+        self.finds(|cx| cx.read_optional(check))
+    }
+
+    /// Like [`Self::optional`], but returns the result of `read`.
+    pub fn read_optional<T>(&mut self, read: impl FnOnce(&mut Self) -> T) -> T {
         let outer = std::mem::replace(&mut self.is_optional, true);
-        let found = self.finds(check);
+        let result = read(self);
         self.is_optional = outer;
-        found
+        result
     }
 
     /// Runs an optional check whose results are no more certain than `ceiling`.
-    pub fn tentatively(&mut self, ceiling: Certainty, check: &mut dyn FnMut(&mut Self)) {
+    pub fn tentatively<T>(&mut self, ceiling: Certainty, check: impl FnOnce(&mut Self) -> T) {
         let (outer, causes) = (self.ceiling, self.causes);
         self.ceiling = outer.min(ceiling);
         self.optional(check);
@@ -159,8 +180,9 @@ impl<'a> Investigation<'a> {
         }
     }
 
-    /// Marks the finding at `index` as the effect of any cause that `check` finds.
-    pub fn trace(&mut self, index: usize, check: impl FnOnce(&mut Self)) {
+    /// Marks the last finding as an effect if `check` finds a cause.
+    pub fn explain_last_finding<T>(&mut self, check: impl FnOnce(&mut Self) -> T) {
+        let index = self.findings.len() - 1;
         self.findings[index].trace.is_effect = self.finds(check);
     }
 
@@ -176,7 +198,7 @@ impl<'a> Investigation<'a> {
             return false;
         }
         self.visited.insert(reference.clone(), (false, self.ceiling));
-        let found = self.within(object, &mut |cx| (cx.rules)(cx, object));
+        let found = self.within(object, |cx| (cx.rules)(cx, object));
         self.visited.insert(reference, (found, self.ceiling));
         found
     }
@@ -187,25 +209,15 @@ impl<'a> Investigation<'a> {
     }
 
     /// Runs `check` with `object` as the current object. Returns whether it found a cause.
-    pub fn within(&mut self, object: &Value, check: &mut dyn FnMut(&mut Self)) -> bool {
-        let (reference, metadata) = (Reference::to(object), &object["metadata"]);
-        let mut trace = Trace { created: metadata.time("/creationTimestamp"), ..Trace::default() };
-        (trace.owner, trace.silenced_causes) = (Link::to_owner(object), silenced_causes(object).to_owned());
-        trace.scope = match metadata["ownerReferences"][0]["uid"].as_str().filter(|_| reference.kind == "Pod") {
-            Some(owner) => {
-                trace.inputs.extend(Reference::workload(object));
-                owner.to_owned()
-            }
-            None => format!("{} {} {}", reference.kind, reference.namespace, reference.name),
-        };
-        self.path.push(Step { object: reference, trace });
+    pub fn within<T>(&mut self, object: &Value, check: impl FnOnce(&mut Self) -> T) -> bool {
+        self.path.push(Step::new(object));
         let found = self.finds(check);
         self.path.pop();
         found
     }
 
     /// Returns whether `check` found a cause.
-    pub fn finds(&mut self, check: impl FnOnce(&mut Self)) -> bool {
+    pub fn finds<T>(&mut self, check: impl FnOnce(&mut Self) -> T) -> bool {
         let before = self.causes;
         check(self);
         self.causes > before
@@ -247,6 +259,13 @@ impl<'a> Investigation<'a> {
         &mut self.findings[index]
     }
 
+    /// Adds a line of evidence to the findings from index `first` on.
+    pub fn add_fact_from(&mut self, first: usize, line: &str) {
+        for problem in &mut self.findings[first..] {
+            problem.fact(line.to_owned());
+        }
+    }
+
     /// Records a sentence whose subject is the current object. A scan leaves it out.
     pub fn note(&mut self, predicate: &str) {
         if !self.is_scan() {
@@ -262,12 +281,8 @@ impl<'a> Investigation<'a> {
 
     fn add_note(&mut self, predicate: &str) {
         let object = self.current();
-        let place = if self.is_scan() && !object.namespace.is_empty() {
-            format!(" in {}", object.namespace)
-        } else {
-            String::new()
-        };
-        let mut note = format!("{object}{place} {}.", predicate.trim_end().trim_end_matches('.'));
+        let object = if self.is_scan() { object.with_namespace() } else { object.to_string() };
+        let mut note = format!("{object} {}.", predicate.trim_end().trim_end_matches('.'));
         text::shorten(&mut note);
         let notes = &mut self.remarks.notes;
         if !self.is_optional && notes.len() < MAX_REMARKS && !notes.contains(&note) {
@@ -283,7 +298,7 @@ impl<'a> Investigation<'a> {
     }
 
     pub fn not_examined(&mut self, what: &str, reason: &str) {
-        self.optional(&mut |cx| cx.unchecked(what, reason));
+        self.optional(|cx| cx.unchecked(what, reason));
     }
 
     /// Like [`Self::checked`], for optional evidence.

@@ -141,9 +141,7 @@ fn owners(object: &Value) -> impl Iterator<Item = Reference> {
 /// Reads an object of a common built-in kind as optional evidence.
 pub fn read(cx: &mut Investigation<'_>, object: &Reference) -> Option<Value> {
     let kind = KINDS.into_iter().find(|kind| kind.kind == object.kind && !object.is_custom())?;
-    let mut found = None;
-    cx.optional(&mut |cx| found = cx.get(kind, &object.namespace, &object.name).found());
-    found
+    cx.read_optional(|cx| cx.get(kind, &object.namespace, &object.name).found())
 }
 
 /// The manager of an object or of the workload that it comes from, and the object that it manages.

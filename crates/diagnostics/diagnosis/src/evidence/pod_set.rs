@@ -41,14 +41,14 @@ impl PodSet {
     }
 
     pub fn add(&mut self, pod: Value, now: Timestamp) {
-        if !pod.is_deleted() && !pod.is_finished() {
+        if pod.is_active() {
             let count = 1 + pod[COPIES].as_i64().unwrap_or(0);
             self.active += count;
             self.ready += count * i64::from(pod.is_ready());
         }
         let is_suspect = if pod.is_deleted() { is_overdue(&pod, now) } else { !is_healthy(&pod, now) };
         if !is_suspect {
-            if !pod.is_deleted() && !pod.is_finished() {
+            if pod.is_active() {
                 self.add_healthy(pod);
             }
             return;

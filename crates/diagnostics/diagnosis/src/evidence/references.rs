@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use jiff::Timestamp;
 use serde_json::Value;
 
+use crate::cluster::health;
 use crate::cluster::inventory::LIMIT_REACHED;
 use crate::cluster::object::{Object as _, containers, secret_value, statuses};
 use crate::cluster::source::{CONFIG_MAP, SECRET};
@@ -111,9 +112,7 @@ pub fn check_running(cx: &mut Investigation<'_>, pod: &Value, with_keys: bool) {
     }
     let first = cx.findings.len();
     check_objects(cx, pod, with_keys);
-    for finding in &mut cx.findings[first..] {
-        finding.fact("The pod is ready now, but it cannot start again without this".to_owned());
-    }
+    cx.add_fact_from(first, "The pod is ready now, but it cannot start again without this");
 }
 
 fn check_keys(cx: &mut Investigation<'_>, object: &Value, usage: &Use<'_>) {
@@ -124,7 +123,7 @@ fn check_keys(cx: &mut Investigation<'_>, object: &Value, usage: &Use<'_>) {
             .fact(format!("Required by {}", usage.user))
             .fact(format!("Available keys: {}", text::list(&present)))
             .facts(typos::suggest(key, present.iter().copied()))
-            .shared(&format!("{} {key}", object.text("/metadata/uid")))
+            .shared(&format!("{} {key}", object.uid()))
             .blame([Reference::to(object)])
             .fix("Add the key, correct its name, or mark the reference optional.")
             .next(Reference::to(object).kubectl("describe"));
@@ -133,9 +132,8 @@ fn check_keys(cx: &mut Investigation<'_>, object: &Value, usage: &Use<'_>) {
 
 /// Masks the values of the pod's Secrets in the findings from `first` on, since programs and probes may print them.
 pub fn mask_secrets(cx: &mut Investigation<'_>, pod: &Value, first: usize) {
-    let could_have_values = |status: &Value| {
-        crate::cluster::health::has_run(status) || status.text("/state/waiting/reason").ends_with("ContainerError")
-    };
+    let could_have_values =
+        |status: &Value| health::has_run(status) || status.text("/state/waiting/reason").ends_with("ContainerError");
     if first < cx.findings.len() && statuses(pod).any(could_have_values) {
         let mut problems = cx.findings.split_off(first);
         let lines = problems.iter_mut().flat_map(|it| it.evidence.iter_mut().chain(&mut it.logs));

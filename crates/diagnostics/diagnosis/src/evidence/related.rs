@@ -1,10 +1,11 @@
-//! Reads the objects that are related to a custom resource. A failed read only limits the evidence.
+//! Reads related objects. For those of a custom resource, a failed read does not prevent the verdict `Healthy`.
 
 use std::rc::Rc;
 
 use serde_json::Value;
 
 use crate::cluster::object::Object as _;
+use crate::cluster::source::ENDPOINT_SLICE;
 use crate::cluster::source::Resource;
 use crate::custom_resources::catalog::Entry;
 use crate::custom_resources::links::Link;
@@ -61,12 +62,11 @@ pub fn resolve(cx: &mut Investigation<'_>, link: &Link, from: &str) -> Option<Re
 
 /// Reads the target of a link. A link to a namespaced kind that has no namespace cannot be checked.
 pub fn get(cx: &mut Investigation<'_>, resource: &Resource, link: &Link) -> Lookup {
-    let mut lookup = Lookup::Unchecked;
-    if !resource.namespaced || !link.namespace.is_empty() {
-        let namespace = if resource.namespaced { &link.namespace } else { "" };
-        cx.optional(&mut |cx| lookup = cx.get(resource.as_kind(), namespace, &link.name));
+    if resource.namespaced && link.namespace.is_empty() {
+        return Lookup::Unchecked;
     }
-    lookup
+    let namespace = if resource.namespaced { &link.namespace } else { "" };
+    cx.read_optional(|cx| cx.get(resource.as_kind(), namespace, &link.name))
 }
 
 pub fn find(cx: &mut Investigation<'_>, link: &Link, from: &str) -> Option<Value> {
@@ -78,4 +78,9 @@ pub fn find(cx: &mut Investigation<'_>, link: &Link, from: &str) -> Option<Value
 pub fn owner(cx: &mut Investigation<'_>, object: &Value) -> Option<Value> {
     let reference = object.items("/metadata/ownerReferences").find(|owner| !is_built_in(owner.group()))?;
     find(cx, &Link::new(object, reference, "")?, reference.group())
+}
+
+pub fn endpoint_slices(cx: &mut Investigation<'_>, service: &Value, visit: &mut dyn FnMut(Value)) -> Option<()> {
+    let labels = format!("kubernetes.io/service-name={}", service.name());
+    cx.list(ENDPOINT_SLICE.within(service.namespace()).labels(&labels), visit)
 }

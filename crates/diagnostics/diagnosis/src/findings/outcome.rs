@@ -6,8 +6,11 @@ use std::fmt;
 
 use serde::Serialize;
 
+use crate::findings::command_flags;
+use crate::findings::overview;
 use crate::findings::problem::{Certainty, Problem};
 use crate::findings::report::{Cause, Reference, Unchecked, Verdict};
+use crate::findings::risk;
 use crate::syntax::address::mentions;
 use crate::syntax::text::{self, escape};
 
@@ -114,8 +117,8 @@ impl Diagnosis {
     /// Adds a flag, such as `--context=NAME`, to every suggested command.
     pub fn add_flag(&mut self, flag: &str) {
         for problem in self.findings.iter_mut().chain(&mut self.suspicions).chain(&mut self.silenced) {
-            crate::findings::command_flags::add(&mut problem.command, flag);
-            crate::findings::command_flags::add(&mut problem.undo, flag);
+            command_flags::add(&mut problem.command, flag);
+            command_flags::add(&mut problem.undo, flag);
         }
     }
 }
@@ -127,7 +130,7 @@ fn is_repetition(suspicion: &Problem, findings: &[Problem]) -> bool {
         // An operator logs each failure of its resources.
         let is_named = mentions(line, name) && (mentions(line, namespace) || mentions(line, kind));
         let is_quoted = || suspicion.trace.is_effect && finding.evidence.iter().any(|it| it.contains(line));
-        let error = crate::findings::overview::error_field(line).replace("\\\"", "\"");
+        let error = overview::error_field(line).replace("\\\"", "\"");
         let is_in_status = error.len() >= MIN_ERROR_BYTES && finding.evidence.iter().any(|it| it.contains(&error));
         ((is_named || is_in_status) && finding.object.is_custom()) || is_quoted()
     };
@@ -151,7 +154,7 @@ fn merge(mut problems: Vec<Problem>) -> Vec<Problem> {
         let position = *positions.entry((new.cause as usize, root)).or_insert(merged.len());
         let Some(old) = merged.get_mut(position) else {
             new.evidence.iter_mut().chain(&mut new.logs).chain([&mut new.summary]).for_each(text::shorten);
-            crate::findings::risk::guard(&mut new.fix);
+            risk::guard(&mut new.fix);
             merged.push(new);
             continue;
         };
@@ -175,13 +178,19 @@ impl fmt::Display for Diagnosis {
             writeln!(f, "Silenced by annotation: {}.{hint}", self.silenced.len())?;
         }
         if self.is_scan {
-            crate::findings::overview::write(f, self.findings.iter().chain(&self.suspicions), &self.unchecked)?;
+            overview::write(f, self.findings.iter().chain(&self.suspicions), &self.unchecked)?;
         }
         self.findings.iter().chain(&self.suspicions).try_for_each(|problem| write!(f, "\n{problem}"))?;
         self.silenced
             .iter()
             .filter(|_| self.shows_silenced)
             .try_for_each(|problem| write!(f, "\n(Silenced) {problem}"))?;
-        crate::findings::report::footer(f, &self.notes, &self.unchecked, &self.not_examined)
+        let mut footer = Vec::from_iter(self.notes.iter().map(|note| format!("Note: {note}")));
+        footer.extend(self.unchecked.iter().map(|it| format!("Could not check {}: {}", it.what, it.reason)));
+        footer.extend(self.not_examined.iter().map(|what| format!("Did not examine {what}")));
+        if !footer.is_empty() {
+            writeln!(f)?;
+        }
+        footer.iter().try_for_each(|line| writeln!(f, "{}", escape(line)))
     }
 }

@@ -142,25 +142,31 @@ impl fmt::Display for Problem {
         let suffix = if self.trace.is_effect { " (an effect)" } else { "" };
         writeln!(f, "{prefix}{:?}: {}{suffix}", self.cause, escape(&self.summary))?;
         if self.path.len() > 1 {
-            section(f, "Where:", &[Vec::from_iter(self.path.iter().map(Reference::to_string)).join(" > ")])?;
+            section(f, "Where:", [Vec::from_iter(self.path.iter().map(Reference::to_string)).join(" > ")])?;
         }
         if !self.also_affects.is_empty() {
-            section(f, "Also:", &[text::list(&self.also_affects)])?;
+            section(f, "Also:", [text::list(&self.also_affects)])?;
         }
         section(f, "Evidence:", &self.evidence)?;
-        section(f, "Log:", &Vec::from_iter(logs.iter().map(|line| format!("| {}", line.replace('\t', "    ")))))?;
-        section(f, "Fix:", std::slice::from_ref(&self.fix))?;
-        section(f, "Next:", std::slice::from_ref(&self.command))?;
+        section(f, "Log:", logs.iter().map(|line| format!("| {}", line.replace('\t', "    "))))?;
+        section(f, "Fix:", [&self.fix])?;
+        section(f, "Next:", [&self.command])?;
         if !self.affects.is_empty() {
-            let names = self.affects.iter().map(|object| match object.namespace.as_str() {
-                "" => object.to_string(),
-                namespace => format!("{object} in {namespace}"),
-            });
-            section(f, "Affects:", &[text::list(names)])?;
+            section(f, "Affects:", [text::list(self.affects.iter().map(Reference::with_namespace))])?;
         }
         if let Some(change) = &self.change {
-            section(f, "Change:", &[std::slice::from_ref(&change.summary), &change.fields[..]].concat())?;
+            section(f, "Change:", [&change.summary].into_iter().chain(&change.fields))?;
         }
-        section(f, "Undo:", std::slice::from_ref(&self.undo))
+        section(f, "Undo:", [&self.undo])
     }
+}
+
+/// Writes the lines that are not empty, with `label` before the first.
+fn section(
+    f: &mut fmt::Formatter<'_>,
+    mut label: &str,
+    lines: impl IntoIterator<Item = impl AsRef<str>>,
+) -> fmt::Result {
+    let mut lines = lines.into_iter().filter(|line| !line.as_ref().is_empty());
+    lines.try_for_each(|line| writeln!(f, "  {:10}{}", std::mem::take(&mut label), escape(line.as_ref())))
 }

@@ -1,4 +1,4 @@
-//! The verdicts, causes and object references of a diagnosis, and the layout of its text.
+//! The verdicts, causes and object references of a diagnosis.
 
 use std::fmt;
 
@@ -128,6 +128,20 @@ impl Reference {
         })
     }
 
+    pub(crate) fn workload_or_pod(pod: &Value) -> Self {
+        Self::workload(pod).unwrap_or_else(|| Self::to(pod))
+    }
+
+    /// For example, `pod/a in default`.
+    pub(crate) fn with_namespace(&self) -> String {
+        if self.namespace.is_empty() { self.to_string() } else { format!("{self} in {}", self.namespace) }
+    }
+
+    /// Whether the kind is a custom resource.
+    pub(crate) fn is_custom(&self) -> bool {
+        self.api_version.split_once('/').is_some_and(|(group, _)| group.contains('.') && !group.ends_with(".k8s.io"))
+    }
+
     pub(crate) fn kubectl(&self, verb: &str) -> String {
         text::kubectl(verb, &self.to_string(), &self.namespace)
     }
@@ -141,24 +155,4 @@ impl fmt::Display for Reference {
             _ => write!(f, "{kind}/{}", self.name),
         }
     }
-}
-
-pub fn footer(
-    f: &mut fmt::Formatter<'_>,
-    notes: &[String],
-    unchecked: &[Unchecked],
-    not_examined: &[String],
-) -> fmt::Result {
-    let mut lines = Vec::from_iter(notes.iter().map(|note| format!("Note: {note}")));
-    lines.extend(unchecked.iter().map(|Unchecked { what, reason }| format!("Could not check {what}: {reason}")));
-    lines.extend(not_examined.iter().map(|what| format!("Did not examine {what}")));
-    if !lines.is_empty() {
-        writeln!(f)?;
-    }
-    lines.iter().try_for_each(|line| writeln!(f, "{}", escape(line)))
-}
-
-pub fn section(f: &mut fmt::Formatter<'_>, mut label: &str, lines: &[String]) -> fmt::Result {
-    let mut lines = lines.iter().filter(|line| !line.is_empty());
-    lines.try_for_each(|line| writeln!(f, "  {:10}{}", std::mem::take(&mut label), escape(line)))
 }

@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use super::change::{Change, Field};
 use super::helm::{self, Operation};
-use crate::target::is_path_segment;
+use crate::target::valid_namespace;
 use crate::transport::{Error, Transport, get_json};
 
 // A doc comment would replace the command's help.
@@ -51,10 +51,7 @@ pub struct Timeline {
 pub async fn fetch(api: &dyn Transport, namespace: &str, args: &Args) -> Result<Value, Error> {
     let mut path = "/apis/history.coxswain.io/v1".to_owned();
     if !args.all_namespaces {
-        if !is_path_segment(namespace) {
-            return Err(Error::Invalid(format!("invalid namespace {namespace:?}")));
-        }
-        path += &format!("/namespaces/{}", utf8_percent_encode(namespace, NON_ALPHANUMERIC));
+        path += &format!("/namespaces/{}", utf8_percent_encode(valid_namespace(namespace)?, NON_ALPHANUMERIC));
     }
     path += &format!("/timeline?controllers={}", args.controllers);
     path.extend(args.since.map(|seconds| format!("&sinceSeconds={seconds}")));
@@ -62,7 +59,8 @@ pub async fn fetch(api: &dyn Transport, namespace: &str, args: &Args) -> Result<
     match get_json(api, &path).await {
         Ok(response) if response["kind"] == "Timeline" => Ok(response),
         Ok(_) | Err(Error::Api { code: 404, .. }) => {
-            let message = "the API server has no timeline; it needs Coxswain's kube-apiserver 0.2 or later".to_owned();
+            let message =
+                "the API server has no timeline; it needs Coxswain's kube-apiserver 0.1.1 or later".to_owned();
             Err(Error::Api { code: 404, message })
         }
         Err(error) => Err(error),

@@ -18,10 +18,7 @@ use crate::syntax::text::{self, kubectl};
 /// Reports why a controller's last create request failed, if it did.
 pub fn check(cx: &mut Investigation<'_>, owner: &Value) {
     // Most controllers in a scan have no such event, and need no request of their own.
-    let may_have_event = !cx.is_scan()
-        || Events::notable(cx, owner.namespace(), Key::Parent(owner.text("/metadata/uid")))
-            .latest(|it| it.is_warning)
-            .is_some();
+    let may_have_event = !cx.is_scan() || Events::notable_of(cx, owner).latest(|it| it.is_warning).is_some();
     let events = may_have_event.then(|| Events::of(cx, owner));
     // The condition keeps the first error, while events have the latest.
     let event = events.and_then(|it| it.unresolved(&["FailedCreate"], &["SuccessfulCreate"]).map(Event::describe));
@@ -35,22 +32,25 @@ pub fn report(cx: &mut Investigation<'_>, owner: &Value, error: String) {
     let after = |prefix: &str, end: char| error.split_once(prefix).and_then(|(_, rest)| rest.split(end).next());
     let (namespace, index) = (owner.namespace(), cx.findings.len());
     let blocks = format!("blocks {}", Reference::to(owner));
+    let report_quota = |cx: &mut Investigation<'_>, quota: &str, fix: &str| {
+        cx.report(Cause::Quota, &format!("ResourceQuota {quota} {blocks}"))
+            .shared(&format!("{namespace} {quota}"))
+            .blame([Reference::named(RESOURCE_QUOTA, namespace, quota)])
+            .fix(fix)
+            .next(kubectl("describe", &format!("resourcequota/{quota}"), namespace));
+    };
     if let Some(webhook) = after("admission webhook \"", '"') {
         report_webhook(cx, webhook, &format!("Admission webhook {webhook} {blocks}"), true);
     } else if let Some(webhook) = after("failed calling webhook \"", '"') {
         report_webhook(cx, webhook, &format!("Admission webhook {webhook} cannot be called, which {blocks}"), false);
     } else if let Some(quota) = after("exceeded quota: ", ',') {
-        cx.report(Cause::Quota, &format!("ResourceQuota {quota} {blocks}"))
-            .shared(&format!("{namespace} {quota}"))
-            .blame([Reference::named(RESOURCE_QUOTA, namespace, quota)])
-            .fix("Raise the quota, or reduce what the namespace requests.")
-            .next(kubectl("describe", &format!("resourcequota/{quota}"), namespace));
+        report_quota(cx, quota, "Raise the quota, or reduce what the namespace requests.");
     } else if let Some(quota) = after("failed quota: ", ':') {
-        cx.report(Cause::Quota, &format!("ResourceQuota {quota} {blocks}"))
-            .shared(&format!("{namespace} {quota}"))
-            .blame([Reference::named(RESOURCE_QUOTA, namespace, quota)])
-            .fix("Set the requests and limits that the quota requires, or add a LimitRange with defaults.")
-            .next(kubectl("describe", &format!("resourcequota/{quota}"), namespace));
+        report_quota(
+            cx,
+            quota,
+            "Set the requests and limits that the quota requires, or add a LimitRange with defaults.",
+        );
     } else if let Some(level) = after("violates PodSecurity \"", '"') {
         cx.report(Cause::PodSecurity, &format!("Pod Security level {level} of namespace {namespace} {blocks}"))
             .blame([Reference::named(NAMESPACE, "", namespace)])
@@ -102,13 +102,9 @@ fn report_webhook(cx: &mut Investigation<'_>, name: &str, summary: &str, has_ans
     if !has_answered && !service.is_null() {
         finding.shared(name);
         let first = cx.findings.len();
-        cx.trace(first - 1, |cx| {
-            cx.within(&configuration, &mut |cx| {
-                _ = service::follow(cx, service.text("/namespace"), service.text("/name"))
-            });
+        cx.explain_last_finding(|cx| {
+            cx.within(&configuration, |cx| service::follow(cx, service.text("/namespace"), service.text("/name")));
         });
-        cx.findings[first..]
-            .iter_mut()
-            .for_each(|problem| _ = problem.fact(format!("Admission webhook {name} needs it")));
+        cx.add_fact_from(first, &format!("Admission webhook {name} needs it"));
     }
 }

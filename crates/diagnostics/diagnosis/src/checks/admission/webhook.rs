@@ -14,14 +14,12 @@ pub fn check(cx: &mut Investigation<'_>, configuration: &Value) {
             "Ignore" => (Certainty::Latent, "is skipped"),
             _ => (Certainty::Certain, "rejects the requests that it matches"),
         };
-        cx.tentatively(certainty, &mut |cx| {
+        cx.tentatively(certainty, |cx| {
             let found = service::follow(cx, target.text("/namespace"), target.text("/name"));
             if let Some(found) = found.filter(|found| !found.has("/spec/externalName") && target.has("/port")) {
                 service::require_port(cx, &found, &target.scalar("/port"), None);
             }
         });
-        for problem in &mut cx.findings[first..] {
-            problem.fact(format!("Without its server, webhook {} {effect}", webhook.text("/name")));
-        }
+        cx.add_fact_from(first, &format!("Without its server, webhook {} {effect}", webhook.text("/name")));
     }
 }

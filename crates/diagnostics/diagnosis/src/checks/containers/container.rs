@@ -72,9 +72,7 @@ pub fn note_restarts(cx: &mut Investigation<'_>, status: &Value) {
 }
 
 pub fn check(cx: &mut Investigation<'_>, pod: &Value, status: &Value, events: &Events) {
-    let name = status.text("/name");
-    let spec = containers(pod).find(|spec| spec["name"] == name).unwrap_or(&Value::Null);
-    let container = Container { pod, name, spec, status, events };
+    let container = Container::new(pod, status, events);
     let (current, last) = (status.at("/state/terminated"), status.at("/lastState/terminated"));
     let keeps_failing = status.int("/restartCount") > 1 || last["reason"] == "OOMKilled";
     match status.text("/state/waiting/reason") {
@@ -103,10 +101,8 @@ pub fn lacks_sandbox(pod: &Value) -> bool {
 
 /// Describes the last exit of a container that runs again.
 pub fn suspect_restart(cx: &mut Investigation<'_>, pod: &Value, status: &Value, events: &Events, certainty: Certainty) {
-    let name = status.text("/name");
-    let spec = containers(pod).find(|spec| spec["name"] == name).unwrap_or(&Value::Null);
-    let container = Container { pod, name, spec, status, events };
-    cx.tentatively(certainty, &mut |cx| container.report_exit(cx, status.at("/lastState/terminated")));
+    let container = Container::new(pod, status, events);
+    cx.tentatively(certainty, |cx| container.report_exit(cx, status.at("/lastState/terminated")));
     if let Some(problem) = cx.findings.last_mut().filter(|problem| problem.cause == Cause::CrashLoop) {
         problem.cause = Cause::Restarting;
         problem.summary = format!("{} is running again after an exit", container.title());
@@ -121,7 +117,13 @@ struct Container<'a> {
     events: &'a Events,
 }
 
-impl Container<'_> {
+impl<'a> Container<'a> {
+    fn new(pod: &'a Value, status: &'a Value, events: &'a Events) -> Self {
+        let name = status.text("/name");
+        let spec = containers(pod).find(|spec| spec["name"] == name).unwrap_or(&Value::Null);
+        Self { pod, name, spec, status, events }
+    }
+
     fn is_init(&self) -> bool {
         self.pod.items("/spec/initContainers").any(|spec| spec["name"] == self.name)
     }

@@ -79,7 +79,7 @@ fn follow(cx: &mut Investigation<'_>, program: &Program<'_>, address: &Address, 
     let certainty = if has_failed { Certainty::Certain } else { Certainty::Latent };
     match resolve(cx, pod, address) {
         Target::Service(service) => {
-            cx.tentatively(certainty, &mut |cx| {
+            cx.tentatively(certainty, |cx| {
                 connection::check_service(cx, pod, &service, address.port);
                 peer_dns::check(cx, pod, &service, host);
             });
@@ -96,7 +96,7 @@ fn follow(cx: &mut Investigation<'_>, program: &Program<'_>, address: &Address, 
                 (false, false) => return,
                 _ => program.certainty(Certainty::Advice),
             };
-            cx.tentatively(certainty, &mut |cx| {
+            cx.tentatively(certainty, |cx| {
                 missing::report(cx, Cause::MissingService, SERVICE, namespace, name).fix(&format!(
                     "Create the Service, or correct the address. In another namespace, it is {name}.NAMESPACE."
                 ));

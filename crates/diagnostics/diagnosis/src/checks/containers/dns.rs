@@ -58,8 +58,8 @@ pub fn check(cx: &mut Investigation<'_>, program: &Program<'_>) {
         // Nothing shows that the program resolves names.
         None if certainty == Certainty::Advice => {}
         None => {
-            cx.tentatively(certainty, &mut |cx| {
-                _ = connection::check_dns(cx, &mut Policies::default(), &connection::as_running(pod))
+            cx.tentatively(certainty, |cx| {
+                connection::check_dns(cx, &mut Policies::default(), &connection::as_running(pod))
             });
             if lookup_error.is_some() && cx.findings.len() == first {
                 check_resolver(cx, program);
@@ -85,7 +85,7 @@ fn check_resolver(cx: &mut Investigation<'_>, program: &Program<'_>) {
                 .shared("cluster")
                 .fix("Enable the DNS add-on, or install CoreDNS.");
         }
-        Some([server, ..]) => _ = cx.within(server, &mut |cx| service::check_backends(cx, server, &[])),
+        Some([server, ..]) => _ = cx.within(server, |cx| service::check_backends(cx, server, &[])),
         None => {}
     }
 }

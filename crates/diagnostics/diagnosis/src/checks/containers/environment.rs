@@ -75,7 +75,7 @@ fn check_source(cx: &mut Investigation<'_>, program: &Program<'_>, parent: &Valu
                     && (program.symptom.is_some()
                         || (!cx.is_scan() && missing::hint(cx, kind, namespace, name).is_some())) =>
             {
-                cx.tentatively(program.certainty(Certainty::Advice), &mut |cx| {
+                cx.tentatively(program.certainty(Certainty::Advice), |cx| {
                     missing::report(cx, cause, kind, namespace, name)
                         .fact("The reference is optional, so the container started without it".to_owned());
                 });
@@ -107,7 +107,7 @@ fn check_content(cx: &mut Investigation<'_>, program: &Program<'_>, object: &Val
     if object["kind"] != "Secret" {
         return;
     }
-    cx.tentatively(Certainty::Latent, &mut |cx| certificate::check_validity(cx, object));
+    cx.tentatively(Certainty::Latent, |cx| certificate::check_validity(cx, object));
     for key in keys.iter().filter(|key| mount.is_null() && source["key"].as_str().is_none_or(|only| only == **key)) {
         let value = secret_value(object, key);
         if value.ends_with('\n') && value.lines().count() == 1 {

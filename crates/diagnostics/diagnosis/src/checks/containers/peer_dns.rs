@@ -18,7 +18,7 @@ pub fn check(cx: &mut Investigation<'_>, client: &Value, service: &Value, host: 
             format!("its subdomain (the StatefulSet's serviceName) is {:?}", pod.text("/spec/subdomain")),
             headless,
         ),
-        Lookup::Found(_) if service.text("/spec/clusterIP") != "None" => {
+        Lookup::Found(_) if !service.is_headless() => {
             (Certainty::Advice, format!("Service {} is not headless", service.name()), headless)
         }
         Lookup::Found(pod) if is_waiting && !pod.is_ready() && !service.flag("/spec/publishNotReadyAddresses") => {

@@ -28,11 +28,11 @@ pub fn check_binding(cx: &mut Investigation<'_>, binding: &Value) {
     if binding.name().starts_with("system:") {
         return;
     }
-    cx.tentatively(if cx.is_scan() { Certainty::Latent } else { Certainty::Certain }, &mut |cx| {
+    cx.tentatively(if cx.is_scan() { Certainty::Latent } else { Certainty::Certain }, |cx| {
         let (kind, namespace, name) = role(binding);
         missing::require(cx, Cause::MissingReference, kind, namespace, name);
     });
-    cx.tentatively(Certainty::Latent, &mut |cx| {
+    cx.tentatively(Certainty::Latent, |cx| {
         for (namespace, name) in accounts(binding) {
             missing::require(cx, Cause::MissingReference, SERVICE_ACCOUNT, namespace, name);
         }
@@ -52,7 +52,7 @@ pub fn check_program(cx: &mut Investigation<'_>, program: &Program<'_>) {
         if is_own && !cx.is_scan() {
             let is_bound = |binding: &Value| accounts(binding).any(|it| it == (namespace, account));
             let bindings = cx.select(ROLE_BINDING.within(namespace), &is_bound).unwrap_or_default();
-            cx.tentatively(program.certainty(Certainty::Advice), &mut |cx| _ = cx.follow_all(&bindings));
+            cx.tentatively(program.certainty(Certainty::Advice), |cx| cx.follow_all(&bindings));
         }
         return;
     };

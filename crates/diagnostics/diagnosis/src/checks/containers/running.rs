@@ -28,7 +28,7 @@ const CHECKS: [fn(&mut Investigation<'_>, &Program<'_>); 9] = [
 pub fn check(cx: &mut Investigation<'_>, pod: &Value, status: &Value, symptom: Option<usize>) {
     let name = status.text("/name");
     let Some(spec) = containers(pod).find(|spec| spec["name"] == name).filter(|_| !cx.is_tentative()) else { return };
-    cx.optional(&mut |cx| {
+    cx.optional(|cx| {
         let symptom = symptom.or_else(|| container_log::check(cx, pod, spec));
         let errors = symptom.map(|index| cx.findings[index].trace.errors.clone()).unwrap_or_default();
         let program = Program { pod, spec, name, settings: program::settings(cx, pod, spec), errors, symptom };

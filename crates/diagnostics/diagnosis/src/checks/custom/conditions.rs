@@ -41,9 +41,7 @@ pub fn check(cx: &mut Investigation<'_>, object: &Value) {
                 .is_effect = found;
             if object["kind"] == "APIService" && object.has("/spec/service") {
                 let target = object.at("/spec/service");
-                cx.trace(cx.findings.len() - 1, |cx| {
-                    _ = service::follow(cx, target.text("/namespace"), target.text("/name"))
-                });
+                cx.explain_last_finding(|cx| service::follow(cx, target.text("/namespace"), target.text("/name")));
             }
         }
     }
@@ -58,9 +56,7 @@ pub fn check(cx: &mut Investigation<'_>, object: &Value) {
 pub fn dependents(cx: &mut Investigation<'_>, owner: &Value) -> Vec<Value> {
     let kinds = [DEPLOYMENT, STATEFUL_SET, DAEMON_SET, REPLICA_SET, JOB, POD, SERVICE, PVC];
     let lists = kinds.map(|kind| {
-        cx.select_by(kind.within(owner.namespace()), &[Key::Parent(owner.text("/metadata/uid"))], &|object| {
-            object.is_owned_by(owner)
-        })
+        cx.select_by(kind.within(owner.namespace()), &[Key::Parent(owner.uid())], &|object| object.is_owned_by(owner))
     });
     lists.into_iter().flatten().flatten().collect()
 }

@@ -26,7 +26,7 @@ pub fn check(cx: &mut Investigation<'_>, monitor: &Value) {
     if !cx.is_scan() {
         check_targets(cx, monitor);
     }
-    cx.optional(&mut |cx| check_selected(cx, monitor));
+    cx.optional(|cx| check_selected(cx, monitor));
 }
 
 fn check_targets(cx: &mut Investigation<'_>, monitor: &Value) -> Option<()> {

@@ -29,12 +29,9 @@ pub fn check(cx: &mut Investigation<'_>, object: &Value) {
 
 /// Returns whether the user named the object, and nothing shows its health.
 pub fn check_status(cx: &mut Investigation<'_>, object: &Value) -> bool {
-    let (failures, mut events) = (status::failures(object), None);
-    cx.optional(&mut |cx| {
-        events = Some(Events::notable(cx, object.namespace(), Key::Parent(object.text("/metadata/uid"))));
-    });
+    let (failures, events) = (status::failures(object), cx.read_optional(|cx| Events::notable_of(cx, object)));
     // Kyverno records other objects' violations as events of the policy.
-    let warning = events.as_ref().and_then(|it| it.latest(|it| it.is_warning && it.reason != "PolicyViolation"));
+    let warning = events.latest(|it| it.is_warning && it.reason != "PolicyViolation");
     let is_stopped = status::is_unprocessed(object) && check_unprocessed(cx, object);
     if status::is_suspended(object) {
         cx.note("is suspended");
@@ -44,7 +41,7 @@ pub fn check_status(cx: &mut Investigation<'_>, object: &Value) -> bool {
         return false;
     }
     // A healthy object that another one refers to explains nothing, and a scan reaches its workloads anyway.
-    let (is_named, progress) = (cx.is_first() && !cx.is_scan(), status::progress(object));
+    let (is_named, progress) = (cx.is_target(), status::progress(object));
     let dependents = if is_named || progress.is_some() { dependents(cx, object) } else { Vec::new() };
     if is_named && object.has("/spec/schedule") && !status::is_suspended(object) && check_schedule(cx, object) {
         return false;
@@ -100,9 +97,9 @@ fn trace(cx: &mut Investigation<'_>, object: &Value, failures: &[Failure], warni
     let is_effect = lacks_input || (has_broken_part && is_overall);
     let main = failures.iter().find(|failure| !failure.is_overall && has_broken_part).unwrap_or(&failures[0]);
     let summary = format!("{} reports {}", Reference::to(object), main.state);
-    if is_effect && (cx.is_scan() || !cx.is_first()) {
+    if is_effect && !cx.is_target() {
         let fact = evidence.first().map_or(summary, |line| format!("{}: {line}", Reference::to(object)));
-        return cx.findings[first..].iter_mut().for_each(|problem| _ = problem.fact(fact.clone()));
+        return cx.add_fact_from(first, &fact);
     }
     if !is_effect && !status::is_unprocessed(object) {
         // Its status may be from before the controller stopped.
@@ -182,7 +179,7 @@ fn dependents(cx: &mut Investigation<'_>, object: &Value) -> Vec<Value> {
         let namespace = object.at("/spec/targetNamespace").as_str().unwrap_or(object.namespace());
         for kind in [DEPLOYMENT, STATEFUL_SET, DAEMON_SET, JOB] {
             let query = kind.within(namespace).labels(&labels);
-            cx.optional(&mut |cx| all.extend(cx.select(query, &|_| true).unwrap_or_default()));
+            cx.optional(|cx| all.extend(cx.select(query, &|_| true).unwrap_or_default()));
         }
     }
     all
@@ -203,13 +200,12 @@ fn check_schedule(cx: &mut Investigation<'_>, schedule: &Value) -> bool {
     if follow_inputs(cx, schedule, "") {
         return true;
     }
-    let created = |run: &Value| run.time("/metadata/creationTimestamp");
-    let Some(failed) = failing_children(cx, schedule).into_iter().max_by_key(created) else { return false };
+    let Some(failed) = failing_children(cx, schedule).into_iter().max_by_key(Value::created) else { return false };
     let mut is_last = true;
     for kind in related::kinds(cx, &|it| it.group == failed.group() && failed["kind"] == it.kind) {
         cx.list(kind.as_kind().within(schedule.namespace()), &mut |run| {
             let has_succeeded = status::is_ready(&run) && !status::needs_attention(&run);
-            is_last &= !(has_succeeded && is_child(&run, schedule) && created(&run) > created(&failed));
+            is_last &= !(has_succeeded && is_child(&run, schedule) && run.created() > failed.created());
         });
     }
     is_last && cx.follow(&failed)

@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 
 use crate::checks::network::policy::{self, Decision, Endpoint, Policies, addresses};
 use crate::checks::network::service;
+use crate::cluster::health;
 use crate::cluster::object::{Object as _, containers, protocol};
 use crate::cluster::source::{POD, SERVICE};
 use crate::evidence::investigation::{Investigation, Lookup};
@@ -73,7 +74,7 @@ pub fn as_running(pod: &Value) -> Value {
 fn has_address(cx: &mut Investigation<'_>, pod: &Value) -> bool {
     let has_address = !pod.is_finished() && addresses(pod).next().is_some();
     if !has_address && !cx.follow(pod) {
-        cx.within(pod, &mut |cx| cx.unexplained("is not running, so the connection cannot be evaluated"));
+        cx.within(pod, |cx| cx.unexplained("is not running, so the connection cannot be evaluated"));
     }
     has_address
 }
@@ -82,7 +83,7 @@ fn of_pod(cx: &mut Investigation<'_>, pod: &Value, to: &Destination) -> Option<V
     if !has_address(cx, pod) {
         return None;
     }
-    if !crate::cluster::health::is_healthy(pod, cx.now) {
+    if !health::is_healthy(pod, cx.now) {
         cx.follow(pod);
     }
     let wanted = to.port.as_deref()?;
@@ -121,8 +122,8 @@ fn of_service(cx: &mut Investigation<'_>, service: &Value, to: &Destination) -> 
     }
     // A headless Service does not translate or restrict ports.
     let number = to.port.as_ref().and_then(|port| port.parse().ok());
-    if number.is_some() && service.text("/spec/clusterIP") == "None" {
-        cx.within(service, &mut |cx| service::check_backends(cx, service, &[]));
+    if number.is_some() && service.is_headless() {
+        cx.within(service, |cx| service::check_backends(cx, service, &[]));
         return endpoints(cx, service, to.protocol.unwrap_or("TCP"), &|_| number);
     }
     let port = match (&to.port, service.items("/spec/ports").as_slice()) {
@@ -136,7 +137,7 @@ fn of_service(cx: &mut Investigation<'_>, service: &Value, to: &Destination) -> 
             return None;
         }
     };
-    let found = cx.within(service, &mut |cx| service::check_backends(cx, service, std::slice::from_ref(port)));
+    let found = cx.within(service, |cx| service::check_backends(cx, service, std::slice::from_ref(port)));
     let mut endpoints = endpoints(cx, service, protocol(port), &|slice| target_port(slice, port))?;
     endpoints.iter_mut().for_each(|endpoint| endpoint.service_port = port.scalar("/port").parse().ok());
     if endpoints.is_empty() && !found {

@@ -39,7 +39,7 @@ pub fn check_backend(cx: &mut Investigation<'_>, service: &Value, ports: &[Value
         return true;
     };
     let certainty = match absent.iter().map(|(certainty, _)| *certainty).max() {
-        None if service.text("/spec/clusterIP") == "None" => Certainty::Advice,
+        None if service.is_headless() => Certainty::Advice,
         None => Certainty::Certain,
         Some(certainty) => certainty,
     };

@@ -13,6 +13,7 @@ use netpolicy::pods::Pods;
 use netpolicy::rule::{Protocol, Rule};
 use serde_json::{Value, json};
 
+use crate::checks::network::port;
 use crate::cluster::object::{Object as _, decode, protocol};
 use crate::cluster::source::{NAMESPACE, NETWORK_POLICY};
 use crate::evidence::investigation::Investigation;
@@ -66,11 +67,8 @@ pub struct Denial {
 impl Denial {
     /// See [`blamed`].
     pub fn blamed(&self) -> impl Iterator<Item = Reference> {
-        self.policies
-            .iter()
-            .map(String::as_str)
-            .chain([""])
-            .map(|name| Reference::named(NETWORK_POLICY, &self.namespace, name))
+        let names = self.policies.iter().map(String::as_str).chain([""]);
+        names.map(|name| Reference::named(NETWORK_POLICY, &self.namespace, name))
     }
 
     pub fn command(&self) -> String {
@@ -183,7 +181,7 @@ pub fn blamed(policies: &[Value]) -> impl Iterator<Item = Reference> {
 pub fn opens(rule: &Value, port: u16, over: &str, pod: Option<&Value>) -> bool {
     let includes = |listed: &Value| match &listed["port"] {
         Value::Null => true,
-        name @ Value::String(_) => pod.is_none_or(|pod| crate::checks::network::port::number(pod, name) == Some(port)),
+        name @ Value::String(_) => pod.is_none_or(|pod| port::number(pod, name) == Some(port)),
         first => (first.int("")..=first.int("").max(listed.int("/endPort"))).contains(&port.into()),
     };
     !rule.has("/ports/0") || rule.items("/ports").any(|listed| protocol(listed) == over && includes(listed))

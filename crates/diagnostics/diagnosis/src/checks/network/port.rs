@@ -6,8 +6,10 @@ use crate::cluster::object::{Object as _, containers, protocol, statuses};
 use crate::cluster::source::Connection;
 use crate::evidence::investigation::Investigation;
 use crate::evidence::program::{self, Program};
+use crate::evidence::references;
 use crate::findings::problem::{Certainty, Problem};
 use crate::findings::report::Cause;
+use crate::findings::report::Reference;
 use crate::syntax::{address, text};
 
 const MAX_PORTS: usize = 5;
@@ -109,15 +111,9 @@ fn report_refused<'c>(cx: &'c mut Investigation<'_>, pod: &Value, port: u16, cer
         Cause::PortClosed,
         &format!("Pod {} is ready, but refuses connections on port {port}", pod.name()),
     );
+    problem.trace.inputs.extend(references::objects(pod).chain(Reference::workload(pod)));
     problem
-        .trace
-        .inputs
-        .extend(crate::evidence::references::objects(pod).chain(crate::findings::report::Reference::workload(pod)));
-    problem
-        .shared(&format!(
-            "{} {port}",
-            pod.at("/metadata/ownerReferences/0/uid").as_str().unwrap_or(pod.text("/metadata/uid"))
-        ))
+        .shared(&format!("{} {port}", pod.at("/metadata/ownerReferences/0/uid").as_str().unwrap_or(pod.uid())))
         .facts(evidence)
         .fix("Make the program listen on this port on all addresses (0.0.0.0), or use the port that it listens on.")
         .next(text::kubectl("logs", pod.name(), pod.namespace()))
@@ -125,7 +121,7 @@ fn report_refused<'c>(cx: &'c mut Investigation<'_>, pod: &Value, port: u16, cer
 
 /// Checks that a ready pod serves the Service's `ports`.
 pub fn check_backend(cx: &mut Investigation<'_>, service: &Value, ports: &[Value], pod: &Value) {
-    if service.text("/spec/clusterIP") == "None" || ports.is_empty() || !cx.sample(WHAT) {
+    if service.is_headless() || ports.is_empty() || !cx.sample(WHAT) {
         return;
     }
     let tcp = ports.iter().filter(|port| protocol(port) == "TCP").take(MAX_PORTS);

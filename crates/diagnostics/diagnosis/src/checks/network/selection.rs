@@ -23,6 +23,10 @@ pub fn nearly_matches(selector: &Selector, pod: &Value) -> bool {
     matches!(failing[..], [term] if terms.len() > 1 || term.values.iter().any(|value| is_typo(&term.key, value)))
 }
 
+pub fn describe_closest(pod: &Value) -> String {
+    format!("The closest pod, {}, has labels {}", pod.name(), text::labels(pod))
+}
+
 pub struct Unmatched {
     /// Describes a pod that was probably meant.
     pub hint: Option<String>,
@@ -39,7 +43,7 @@ pub fn unmatched(cx: &mut Investigation<'_>, namespace: &str, selector: &Selecto
     }
     cx.list(POD.within(namespace), &mut |pod| {
         if hint.is_none() && nearly_matches(selector, &pod) {
-            hint = Some(format!("The closest pod, {}, has labels {}", pod.name(), text::labels(&pod)));
+            hint = Some(describe_closest(&pod));
         }
     });
     Some(Unmatched { hint })
@@ -49,7 +53,7 @@ pub fn unmatched(cx: &mut Investigation<'_>, namespace: &str, selector: &Selecto
 pub fn check(cx: &mut Investigation<'_>, object: &Value) {
     let selector = Selector::from_value(object["spec"].get("podSelector").unwrap_or(object.at("/spec/selector")));
     // An operator sets the selector for the pods that it runs, and its resource says why there are none.
-    let is_owned = object.items("/metadata/ownerReferences").any(|owner| !operators::is_built_in(owner.group()));
+    let is_owned = operators::has_custom_owner(object);
     let Some(selector) = selector.ok().filter(|_| !is_owned) else { return };
     if let Some(Unmatched { hint }) = unmatched(cx, object.namespace(), &selector)
         && !intentional::is_scaled_to_zero(cx, object.namespace(), &selector)

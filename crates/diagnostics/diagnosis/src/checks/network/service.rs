@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
+use crate::checks::network::selection;
 use crate::checks::network::{isolation, port, traffic};
 use crate::checks::operators::producer;
 use crate::cluster::object::{Object as _, containers, protocol};
@@ -12,6 +13,7 @@ use crate::cluster::table::Key;
 use crate::custom_resources::{operators, status};
 use crate::evidence::investigation::Investigation;
 use crate::evidence::pod_set::PodSet;
+use crate::evidence::related;
 use crate::evidence::{intentional, missing};
 use crate::findings::problem::Certainty;
 use crate::findings::report::{Cause, Reference};
@@ -59,8 +61,7 @@ pub fn ready_endpoints(
     service: &Value,
     visit: &mut dyn FnMut(&Value, &Value),
 ) -> Option<()> {
-    let labels = format!("kubernetes.io/service-name={}", service.name());
-    cx.list(ENDPOINT_SLICE.within(service.namespace()).labels(&labels), &mut |slice| {
+    related::endpoint_slices(cx, service, &mut |slice| {
         let ready = slice.items("/endpoints").filter(|endpoint| endpoint.at("/conditions/ready") != false);
         ready.for_each(|endpoint| visit(&slice, endpoint));
     })
@@ -68,7 +69,7 @@ pub fn ready_endpoints(
 
 pub fn check(cx: &mut Investigation<'_>, service: &Value) {
     if service.text("/spec/type") == "ExternalName" {
-        cx.optional(&mut |cx| check_alias(cx, service.text("/spec/externalName")));
+        cx.optional(|cx| check_alias(cx, service.text("/spec/externalName")));
         return cx.note(&format!("is a DNS alias for {} and needs no endpoints", service.text("/spec/externalName")));
     }
     check_backends(cx, service, service.items("/spec/ports").as_slice());
@@ -147,7 +148,7 @@ pub fn check_backends(cx: &mut Investigation<'_>, service: &Value, ports: &[Valu
     if lacks_endpoints {
         cx.unexplained("has no ready endpoints");
     }
-    cx.optional(&mut |cx| {
+    cx.optional(|cx| {
         let mut is_too_wide = false;
         for pod in &pods.healthy {
             // A policy may drop the connection, and a scan cannot wait for each timeout.
@@ -189,7 +190,7 @@ fn report_no_pods(cx: &mut Investigation<'_>, service: &Value) {
         let scales = |it: &Value| it.text("/spec/scaleTargetRef/name") == workload.name;
         // A user who names the workload gets a note. A scan ignores it if an operator or autoscaler may have done this.
         let mut is_intended = !cx.is_scan() || workloads[0].has("/metadata/ownerReferences/0");
-        cx.optional(&mut |cx| is_intended |= !cx.select(HPA.within(namespace), &scales).unwrap_or_default().is_empty());
+        cx.optional(|cx| is_intended |= !cx.select(HPA.within(namespace), &scales).unwrap_or_default().is_empty());
         if is_off && !is_needed && is_intended {
             return;
         }
@@ -220,31 +221,28 @@ fn report_no_pods(cx: &mut Investigation<'_>, service: &Value) {
         );
         return;
     }
-    let mut closest = (0, String::new(), None);
+    let (mut best_score, mut closest) = (0, None);
     cx.list(POD.within(namespace), &mut |pod| {
-        let score =
-            similarity(service, &pod) + usize::from(crate::checks::network::selection::nearly_matches(&selector, &pod));
-        if score > closest.0 && !pod.is_finished() && !pod.is_deleted() {
-            closest = (
-                score,
-                format!("The closest pod, {}, has labels {}", pod.name(), text::labels(&pod)),
-                Reference::workload(&pod).or_else(|| Some(Reference::to(&pod))),
-            );
+        let score = similarity(service, &pod) + usize::from(selection::nearly_matches(&selector, &pod));
+        if score > best_score && pod.is_active() {
+            (best_score, closest) = (score, Some(pod));
         }
     });
-    if closest.0 == 0
+    let mut hint = closest.as_ref().map(selection::describe_closest);
+    if closest.is_none()
         && !cx.is_scan()
         && let Ok(elsewhere) = cx.source.names(POD.within("").labels(&selector.to_string()))
         && let Some((other, name)) = elsewhere.iter().find(|(other, _)| other != namespace)
     {
-        closest.1 = format!("Pod {name} in namespace {other} matches, but a Service selects only in its own namespace");
+        hint =
+            Some(format!("Pod {name} in namespace {other} matches, but a Service selects only in its own namespace"));
     }
     let namesakes =
         [SERVICE, DEPLOYMENT, STATEFUL_SET, DAEMON_SET].map(|kind| Reference::named(kind, namespace, service.name()));
     cx.report(Cause::NoEndpoints, &summary)
         .blame(namesakes)
-        .blame(closest.2)
-        .fact(closest.1)
+        .blame(closest.as_ref().map(Reference::workload_or_pod))
+        .facts(hint)
         .fix("Correct the selector or the pods' labels.")
         .next(kubectl("get", "pods", namespace) + " --show-labels");
 }
@@ -252,7 +250,7 @@ fn report_no_pods(cx: &mut Investigation<'_>, service: &Value) {
 /// Follows a Service without pods to the custom resource that should create them. Returns whether that explains it.
 fn follow_operator(cx: &mut Investigation<'_>, service: &Value, summary: &str) -> bool {
     let Some(operator) = producer::of_pods(cx, service) else {
-        let is_owned = service.items("/metadata/ownerReferences").any(|owner| !operators::is_built_in(owner.group()));
+        let is_owned = operators::has_custom_owner(service);
         return is_owned.then(|| cx.unexplained("has no endpoints, and its owner could not be read")).is_some();
     };
     let (reference, is_owned) = (Reference::to(&operator), service.is_owned_by(&operator));
@@ -318,7 +316,7 @@ impl PodPorts {
             |(number, _, name): &(i64, String, String)| port["targetPort"] == *number || port["targetPort"] == *name;
         let fix = match port["targetPort"].as_i64() {
             // Clients of a headless Service connect to the pods directly.
-            Some(_) if service.text("/spec/clusterIP") == "None" => return,
+            Some(_) if service.is_headless() => return,
             Some(number) if protocol(port) == "TCP" && self.probed.contains(&number) => return,
             _ if self.declared.iter().any(|declared| is_target(declared) && is_unused(declared)) => {
                 "Set the protocol of the Service's port to the one that the pods declare."

@@ -10,6 +10,7 @@ use crate::cluster::source::{ENDPOINT_SLICE, NODE};
 use crate::evidence::events::{Event, Events};
 use crate::evidence::investigation::Investigation;
 use crate::evidence::pod_set::PodSet;
+use crate::evidence::related;
 use crate::findings::problem::Certainty;
 use crate::findings::report::{Cause, Reference};
 use crate::syntax::text;
@@ -43,20 +44,14 @@ pub fn check_load_balancer(cx: &mut Investigation<'_>, service: &Value) {
     }
 }
 
-fn slices(cx: &mut Investigation<'_>, service: &Value, visit: &mut dyn FnMut(Value)) -> Option<()> {
-    cx.list(
-        ENDPOINT_SLICE.within(service.namespace()).labels(&format!("kubernetes.io/service-name={}", service.name())),
-        visit,
-    )
-}
-
 /// kube-proxy matches the ports of a Service with those of its endpoints by name.
 pub fn check_manual_ports(cx: &mut Investigation<'_>, service: &Value, ports: &[Value]) -> Option<()> {
     let mut names = BTreeSet::new();
-    slices(cx, service, &mut |slice| names.extend(slice.items("/ports").map(|port| port.scalar("/name"))))?;
+    related::endpoint_slices(cx, service, &mut |slice| {
+        names.extend(slice.items("/ports").map(|port| port.scalar("/name")))
+    })?;
     names.first()?;
-    let port =
-        ports.iter().find(|port| !names.contains(port.text("/name")) && service.text("/spec/clusterIP") != "None")?;
+    let port = ports.iter().find(|port| !names.contains(port.text("/name")) && !service.is_headless())?;
     cx.report(
         Cause::WrongPort,
         &format!("No EndpointSlice of Service {} has a port named {:?}", service.name(), port.text("/name")),
@@ -81,30 +76,30 @@ pub fn blame_selector(
     if is_declared || port::is_open(cx, pod, first)? {
         return None;
     }
-    let mut others = pods.healthy.iter().filter(|other| owner(other) != owner(pod));
+    let mut others =
+        pods.healthy.iter().filter(|other| Reference::workload_or_pod(other) != Reference::workload_or_pod(pod));
     let server = others.find(|other| port::is_open(cx, other, first) == Some(true))?;
     let label = text::lasting_labels(server).into_iter().find(|(key, value)| pod["metadata"]["labels"][key] != *value);
     let step =
         label.map_or("Narrow the selector".to_owned(), |(key, value)| format!("Add {key}={value} to the selector"));
-    let (problem, wrong) = (&mut cx.findings[index], owner(pod));
+    let (problem, wrong) = (&mut cx.findings[index], Reference::workload_or_pod(pod));
     problem.summary =
         format!("Service {} also selects {wrong}, which refuses connections on port {target}", service.name());
     problem
         .fact(format!("The selector {} matches pod {}", service.selector(), pod.name()))
-        .fix(&format!("{step}, to match only {}. If {wrong} should get requests, make it listen.", owner(server)))
+        .fix(&format!(
+            "{step}, to match only {}. If {wrong} should get requests, make it listen.",
+            Reference::workload_or_pod(server)
+        ))
         .next(Reference::to(service).kubectl("describe"));
     Some(())
-}
-
-fn owner(pod: &Value) -> Reference {
-    Reference::workload(pod).unwrap_or_else(|| Reference::to(pod))
 }
 
 /// Finds traffic that reaches unrelated pods.
 pub fn check_workloads(cx: &mut Investigation<'_>, service: &Value, pods: &PodSet) {
     let workloads = BTreeSet::from_iter(pods.healthy.iter().map(Reference::workload));
     if workloads.len() > 1 {
-        let owners = pods.healthy.iter().map(owner);
+        let owners = pods.healthy.iter().map(Reference::workload_or_pod);
         let summary = format!("The selector {} matches the pods of several workloads", service.selector());
         cx.suspect(Certainty::Advice, Cause::Misconfigured, &summary)
             .fact(format!("Traffic is split between {}", text::list(BTreeSet::from_iter(owners))))
@@ -121,7 +116,7 @@ pub fn check_traffic_policy(cx: &mut Investigation<'_>, service: &Value) {
     };
     let nodes = cx.available("nodes", cx.source.names(NODE.within(""))).unwrap_or_default();
     let mut without = BTreeSet::from_iter(nodes.iter().map(|(_, name)| name.as_str()));
-    let listed = slices(cx, service, &mut |slice| {
+    let listed = related::endpoint_slices(cx, service, &mut |slice| {
         slice.items("/endpoints").for_each(|it| _ = without.remove(it.text("/nodeName")))
     });
     if listed.is_some() && !without.is_empty() {

@@ -21,7 +21,7 @@ pub fn check_budget(cx: &mut Investigation<'_>, budget: &Value) {
         // Until a node is drained, such a budget breaks nothing.
         let effect = "allows no evictions, so it blocks drains";
         if cx.is_scan() {
-            cx.tentatively(Certainty::Latent, &mut |cx| report(cx, budget, effect))
+            cx.tentatively(Certainty::Latent, |cx| report(cx, budget, effect))
         } else {
             report(cx, budget, effect)
         }
@@ -38,7 +38,7 @@ pub fn check_overlap(cx: &mut Investigation<'_>, budget: &Value) {
     }
     cx.list(POD.within(namespace).labels(&selector.to_string()), &mut |pod| {
         let names = Vec::from_iter(budgets.iter().filter(|it| pod.is_selected_by(&it.1)).map(|it| &it.0));
-        if names.len() > 1 && !pod.is_finished() && !pod.is_deleted() {
+        if names.len() > 1 && pod.is_active() {
             overlap.get_or_insert((pod, text::list(names)));
         }
     });
@@ -100,7 +100,7 @@ pub fn check_drain(cx: &mut Investigation<'_>, node: &Value) {
             cx.unexplained(&format!("waits for an operator to move the primary role away from {pods}"));
             continue;
         }
-        cx.within(&budget, &mut |cx| report(cx, &budget, &format!("blocks the drain: {pods} cannot be evicted")));
+        cx.within(&budget, |cx| report(cx, &budget, &format!("blocks the drain: {pods} cannot be evicted")));
     }
     for PodToEvict { pod, budgets, .. } in evictees.iter().filter(|evictee| evictee.budgets.len() > 1) {
         report_overlap(cx, Certainty::Certain, pod, &text::list(budgets));
@@ -123,7 +123,7 @@ fn report(cx: &mut Investigation<'_>, budget: &Value, effect: &str) {
     let error = budget.condition("DisruptionAllowed", "False").filter(|condition| condition["reason"] == "SyncFailed");
     cx.report(Cause::DisruptionBudget, &format!("PodDisruptionBudget {} {effect}", budget.name()))
         .fact(format!("{healthy} of {expected} pods are healthy, and {field}: {value} requires {desired}"))
-        .shared(budget.text("/metadata/uid"))
+        .shared(budget.uid())
         .facts(error.map(text::condition))
         .fix(match field {
             _ if desired < expected => "Fix the unhealthy pods, or relax the budget.",
@@ -133,6 +133,6 @@ fn report(cx: &mut Investigation<'_>, budget: &Value, effect: &str) {
     if healthy < expected
         && let Some(pods) = PodSet::of(cx, budget, &mut |pod| !pod.is_finished())
     {
-        cx.trace(cx.findings.len() - 1, |cx| _ = pods.follow(cx));
+        cx.explain_last_finding(|cx| pods.follow(cx));
     }
 }

@@ -35,17 +35,17 @@ pub fn trace(cx: &mut Investigation<'_>, object: &Value, index: usize) {
     }
     let node = if object["kind"] == "Node" { object.name() } else { object.text("/spec/nodeName") };
     let (certainty, first) = (problem.certainty, cx.findings.len());
-    cx.tentatively(certainty, &mut |cx| {
+    cx.tentatively(certainty, |cx| {
         let search = |cx: &mut Investigation<'_>| cx.select(DAEMON_SET.within(""), &is_broken).unwrap_or_default();
         for plugin in cx.remember("CNI plugins".to_owned(), search).iter() {
             let mut is_here = |pod: &Value| pod.text("/spec/nodeName") == node && !pod.is_ready();
             let Some(pods) = PodSet::of(cx, plugin, &mut is_here) else { continue };
-            if cx.within(plugin, &mut |cx| _ = pods.follow(cx)) {
+            if cx.within(plugin, |cx| pods.follow(cx)) {
                 let plugin = Reference::to(plugin);
                 let problem = cx.findings[index].fix(&format!("Fix the CNI plugin {plugin} on node {node} first."));
                 problem.trace.is_effect = true;
                 let fact = format!("{plugin} is the CNI plugin, so other pods on node {node} may have no network");
-                cx.findings[first..].iter_mut().for_each(|cause| _ = cause.fact(fact.clone()));
+                cx.add_fact_from(first, &fact);
             }
         }
     });

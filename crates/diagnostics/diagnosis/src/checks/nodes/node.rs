@@ -46,9 +46,9 @@ fn check_pressure(cx: &mut Investigation<'_>, node: &Value) {
 
 /// Reports a node that is under pressure, and returns whether it did.
 pub fn follow_pressure(cx: &mut Investigation<'_>, name: &str) -> bool {
-    cx.optional(&mut |cx| {
+    cx.optional(|cx| {
         if let Some(node) = cx.get(NODE, "", name).found() {
-            cx.within(&node, &mut |cx| check_pressure(cx, &node));
+            cx.within(&node, |cx| check_pressure(cx, &node));
         }
     })
 }
@@ -56,14 +56,14 @@ pub fn follow_pressure(cx: &mut Investigation<'_>, name: &str) -> bool {
 /// Traces the last finding to the pod's node, if `message` says that the node evicted or rejected the pod.
 pub fn trace_eviction(cx: &mut Investigation<'_>, name: &str, message: &str) {
     if message.contains("The node was low on resource") || message.contains("The node had condition") {
-        cx.trace(cx.findings.len() - 1, |cx| _ = follow_pressure(cx, name));
+        cx.explain_last_finding(|cx| follow_pressure(cx, name));
     }
 }
 
 /// Reports a pod's node if it is missing or not Ready, and returns whether it did.
 pub fn follow_readiness(cx: &mut Investigation<'_>, name: &str) -> bool {
     match cx.get(NODE, "", name) {
-        Lookup::Found(node) => cx.within(&node, &mut |cx| check_readiness(cx, &node)),
+        Lookup::Found(node) => cx.within(&node, |cx| check_readiness(cx, &node)),
         Lookup::Missing => {
             cx.report(Cause::NodeNotReady, &format!("The pod is assigned to node {name}, which does not exist"))
                 .shared(name)

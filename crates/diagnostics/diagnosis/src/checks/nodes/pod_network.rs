@@ -32,7 +32,7 @@ pub fn unhealthy(
     let all = pods.rows.iter().filter(|row| row.is_unhealthy).map(|row| row.parse(POD));
     for pod in all.filter(|pod| pod.has("/spec/nodeName") && !pod.is_deleted()).take(MAX_UNHEALTHY) {
         if is_ready(cx, pod.text("/spec/nodeName")) {
-            let events = Events::notable(cx, pod.namespace(), Key::Parent(pod.text("/metadata/uid")));
+            let events = Events::notable_of(cx, pod);
             visit(cx, &pod, &events);
         }
     }
@@ -43,8 +43,7 @@ fn is_ready(cx: &mut Investigation<'_>, node: &str) -> bool {
 }
 
 fn workload(pod: &Value) -> Reference {
-    let owner = pod.has("/metadata/ownerReferences/0/uid").then(|| Reference::workload(pod)).flatten();
-    owner.unwrap_or_else(|| Reference::to(pod))
+    if pod.has("/metadata/ownerReferences/0/uid") { Reference::workload_or_pod(pod) } else { Reference::to(pod) }
 }
 
 /// Reports running pods that have the same IP.
@@ -66,11 +65,11 @@ pub fn check_addresses(cx: &mut Investigation<'_>, pods: &Table) {
         };
         let found = holders.iter().filter_map(|[namespace, name, _]| cx.get(POD, namespace, name).found());
         let mut users = Vec::from_iter(found.filter(uses_address));
-        users.sort_by_key(|pod| pod.time("/metadata/creationTimestamp"));
+        users.sort_by_key(|pod| pod.created());
         let [_, .., newest] = &users[..] else { continue };
         let names = text::list(users.iter().map(|pod| format!("{}/{}", pod.namespace(), pod.name())));
         let nodes = text::list(BTreeSet::from_iter(users.iter().map(|pod| pod.text("/spec/nodeName"))));
-        cx.within(newest, &mut |cx| {
+        cx.within(newest, |cx| {
             cx.report(Cause::DuplicatePodIP, &format!("Running pods {names} have the same IP address {address}"))
                 .shared("cluster")
                 .fact(format!("They run on {nodes}"))
@@ -109,7 +108,7 @@ pub fn check_probes(cx: &mut Investigation<'_>, pods: &Table) {
                 || blocked.iter().all(|(_, pod, _)| *pod != problem.object)
         });
         let summary = format!("Node {name} cannot connect to the pods of {}", text::count(workloads.len(), "workload"));
-        cx.within(&node, &mut |cx| {
+        cx.within(&node, |cx| {
             cx.report(Cause::PodNetwork, &summary)
                 .facts(workloads.values().take(MIN_WORKLOADS).map(|line| line.to_string()))
                 .fix(FIX)
@@ -153,7 +152,7 @@ pub fn check_logs(cx: &mut Investigation<'_>) {
     }
     let summary = format!("The pods of {} workloads cannot reach the API or DNS Service", workloads.len());
     let nodes = text::list(BTreeSet::from_iter(blocked.iter().map(|(_, pod, _)| pod.text("/spec/nodeName"))));
-    cx.within(&node, &mut |cx| {
+    cx.within(&node, |cx| {
         cx.suspect(Certainty::Symptom, Cause::PodNetwork, &summary)
             .fact(format!("Pod {}/{} logged: {line}", pod.namespace(), pod.name()))
             .fact(format!("The pods that were examined run on {nodes}"))

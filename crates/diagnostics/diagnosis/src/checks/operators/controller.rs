@@ -15,7 +15,7 @@ const MAX_CANDIDATES: usize = 5;
 
 /// Returns whether a cause was found. A controller that is not found may run outside the cluster.
 pub fn check(cx: &mut Investigation<'_>, object: &Value) -> bool {
-    cx.optional(&mut |cx| {
+    cx.optional(|cx| {
         let key = format!("controller of {}.{}", object.text("/kind"), object.group());
         let workloads = cx.remember(key, |cx| find(cx, object));
         if workloads.iter().any(|workload| workload.int("/status/readyReplicas") > 0) {
@@ -24,7 +24,7 @@ pub fn check(cx: &mut Investigation<'_>, object: &Value) -> bool {
         for workload in workloads.iter() {
             let (first, reference) = (cx.findings.len(), Reference::to(workload));
             if workload.at("/spec/replicas") == 0 {
-                cx.within(workload, &mut |cx| {
+                cx.within(workload, |cx| {
                     cx.report(Cause::NoController, &format!("The operator {reference} is scaled to zero"))
                         .blame([reference.clone()])
                         .fix("Scale it up, unless it was stopped on purpose.");
@@ -34,7 +34,7 @@ pub fn check(cx: &mut Investigation<'_>, object: &Value) -> bool {
             }
             let effect =
                 format!("{reference} in {} is the controller of {}", reference.namespace, Reference::to(object));
-            cx.findings[first..].iter_mut().for_each(|problem| _ = problem.fact(effect.clone()));
+            cx.add_fact_from(first, &effect);
         }
     })
 }

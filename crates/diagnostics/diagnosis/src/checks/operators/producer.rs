@@ -25,8 +25,8 @@ pub fn trace(cx: &mut Investigation<'_>, index: usize) {
     let Some(wanted) = blamed.filter(|_| certainty > Certainty::Advice) else { return };
     let Some((object, is_certain)) = find(cx, &wanted, is_missing) else { return };
     let (producer, mut found) = (Reference::to(&object), false);
-    cx.tentatively(certainty, &mut |cx| {
-        found = cx.follow(&object) || (is_missing && cx.within(&object, &mut |cx| _ = controller::check(cx, &object)));
+    cx.tentatively(certainty, |cx| {
+        found = cx.follow(&object) || (is_missing && cx.within(&object, |cx| controller::check(cx, &object)));
     });
     let problem = &mut cx.findings[index];
     if !is_certain {
@@ -39,7 +39,7 @@ pub fn trace(cx: &mut Investigation<'_>, index: usize) {
             .next(producer.kubectl("describe"));
         problem.trace.is_effect = found;
         let effect = format!("As a result: {}", problem.summary);
-        cx.findings[first..].iter_mut().for_each(|cause| _ = cause.fact(effect.clone()));
+        cx.add_fact_from(first, &effect);
     }
 }
 
@@ -138,5 +138,5 @@ pub fn check_managers(cx: &mut Investigation<'_>, workload: &Value) {
         managers.extend(entry.suspect().filter(|it| links::inputs(it).iter().any(is_workload)));
     });
     managers.retain(status::needs_attention);
-    cx.tentatively(Certainty::Latent, &mut |cx| _ = cx.follow_all(&managers));
+    cx.tentatively(Certainty::Latent, |cx| cx.follow_all(&managers));
 }

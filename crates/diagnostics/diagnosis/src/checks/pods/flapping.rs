@@ -18,7 +18,7 @@ const RECENT_SECONDS: i64 = 120;
 const STARTED_SECONDS: i64 = 30;
 
 pub fn check(cx: &mut Investigation<'_>, pod: &Value) {
-    let events = Events::notable(cx, pod.namespace(), Key::Parent(pod.text("/metadata/uid")));
+    let events = Events::notable_of(cx, pod);
     statuses(pod).for_each(|status| check_restarts(cx, pod, status, &events));
     let ready_for = pod.condition("Ready", "True").map_or(0, |ready| cx.age(ready, "/lastTransitionTime"));
     for event in events.iter().filter(|it| it.is_warning && it.count >= MIN_FAILURES && it.age < RECENT_SECONDS) {

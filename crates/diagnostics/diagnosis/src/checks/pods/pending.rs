@@ -67,7 +67,7 @@ fn report_unschedulable(cx: &mut Investigation<'_>, pod: &Value, scheduler: &str
         if let Some(name) = pinned.or(pod.at("/spec/nodeSelector/kubernetes.io~1hostname").as_str())
             && matches!(cx.read(NODE, "", name), Ok(Some(_)))
         {
-            cx.trace(cx.findings.len() - 1, |cx| _ = node::follow_readiness(cx, name));
+            cx.explain_last_finding(|cx| node::follow_readiness(cx, name));
         }
         return;
     };

@@ -63,7 +63,7 @@ fn check_ready(cx: &mut Investigation<'_>, pod: &Value) {
     let is_sampled = cx.sample("the logs, usage and settings of all ready pods");
     references::check_running(cx, pod, is_sampled);
     let first = cx.findings.len();
-    cx.optional(&mut |cx| {
+    cx.optional(|cx| {
         flapping::check(cx, pod);
         for status in statuses(pod).filter(|status| is_sampled && status.has("/state/running")) {
             running::check(cx, pod, status, None);
@@ -77,8 +77,7 @@ fn check_node_event(cx: &mut Investigation<'_>, pod: &Value) -> bool {
     if pod.is_ready() || pod.condition("ContainersReady", "True").is_none() {
         return false;
     }
-    let (node, events) =
-        (pod.text("/spec/nodeName"), Events::notable(cx, pod.namespace(), Key::Parent(pod.text("/metadata/uid"))));
+    let (node, events) = (pod.text("/spec/nodeName"), Events::notable_of(cx, pod));
     let event = events.latest(|event| event.reason == "NodeNotReady").filter(|_| cx.read(NODE, "", node).is_err());
     event
         .map(|event| {

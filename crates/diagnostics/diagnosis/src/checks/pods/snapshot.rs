@@ -14,7 +14,9 @@ use scheduling::storage::Storage;
 use scheduling::{NodeInfo, PodInfo, Snapshot};
 use serde_json::Value;
 
+use crate::checks::storage::volume;
 use crate::cluster::object::{Object as _, decode};
+use crate::cluster::source::try_list;
 use crate::cluster::source::{NAMESPACE, NODE, POD, PV, PVC, Query, STORAGE_CLASS, Source};
 use crate::evidence::investigation::Investigation;
 
@@ -73,20 +75,6 @@ fn within_limit(count: usize, limit: usize, what: &str) -> Result<(), String> {
     if count > limit { Err(format!("the limit is {limit} {what}")) } else { Ok(()) }
 }
 
-fn try_list(
-    source: &dyn Source,
-    query: Query<'_>,
-    visit: &mut dyn FnMut(&Value) -> Result<(), String>,
-) -> Result<(), String> {
-    let mut result = Ok(());
-    source.list(query, &mut |object| {
-        if result.is_ok() {
-            result = visit(&object);
-        }
-    })?;
-    result
-}
-
 /// Whether a filter may need more of `other` than its requests.
 fn interacts(pod: &PodInfo, other: &PodInfo) -> bool {
     let selects = |terms: &[AffinityTerm], of: &PodInfo| terms.iter().any(|term| term.selector.matches(&of.labels));
@@ -127,7 +115,7 @@ fn storage(source: &dyn Source, pod: &PodInfo) -> Result<Storage, String> {
     for name in &pod.claims {
         let Some(claim) = source.get(PVC, &pod.namespace, name)? else { continue };
         storage.claims.insert((pod.namespace.clone(), name.clone()), Arc::new(decode(&claim)?));
-        let (bound, class) = (claim.text("/spec/volumeName"), crate::checks::storage::volume::class_name(&claim));
+        let (bound, class) = (claim.text("/spec/volumeName"), volume::class_name(&claim));
         if let Some(volume) = source.get(PV, "", bound)? {
             storage.volumes.insert(bound.into(), Arc::new(decode(&volume)?));
         } else if let Some(found) = source.get(STORAGE_CLASS, "", class)? {
@@ -136,9 +124,7 @@ fn storage(source: &dyn Source, pod: &PodInfo) -> Result<Storage, String> {
     }
     if !storage.classes.is_empty() {
         try_list(source, PV.within(""), &mut |volume| {
-            if volume.phase() == "Available"
-                && storage.classes.contains_key(crate::checks::storage::volume::class_name(volume))
-            {
+            if volume.phase() == "Available" && storage.classes.contains_key(volume::class_name(volume)) {
                 storage.volumes.insert(volume.name().into(), Arc::new(decode(volume)?));
             }
             within_limit(storage.volumes.len(), MAX_VOLUMES, "available PersistentVolumes")

@@ -18,7 +18,7 @@ pub fn check(cx: &mut Investigation<'_>, namespace: &str, name: &str, port: &str
     let is_broken = cx.finds(|cx| found = service::follow(cx, namespace, name));
     let Some(service) = found.filter(|service| !service.has("/spec/externalName")) else { return };
     if let Some(port) = service::require_port(cx, &service, port, None).filter(|_| !is_broken) {
-        cx.optional(&mut |cx| _ = check_policies(cx, &service, port, class));
+        cx.optional(|cx| check_policies(cx, &service, port, class));
     }
 }
 
@@ -29,14 +29,12 @@ fn check_policies(cx: &mut Investigation<'_>, service: &Value, port: &Value, cla
     }
     // No API names a class's pods, but charts label them after it.
     let names = format!("app.kubernetes.io/name in ({class},ingress-{class},{class}-ingress)");
-    let is_proxy = |pod: &Value| {
-        !pod.is_finished() && !pod.is_deleted() && pod.text("/metadata/labels/app.kubernetes.io~1name") != "nginx"
-    };
+    let is_proxy = |pod: &Value| pod.is_active() && pod.text("/metadata/labels/app.kubernetes.io~1name") != "nginx";
     let proxies = if class.is_empty() { None } else { cx.select(POD.within("").labels(&names), &is_proxy) };
     if let Some(proxy) = proxies.unwrap_or_default().into_iter().max_by_key(|pod| pod.is_ready()) {
-        cx.tentatively(Certainty::Symptom, &mut |cx| {
+        cx.tentatively(Certainty::Symptom, |cx| {
             if proxy.is_ready() {
-                cx.within(&proxy, &mut |cx| {
+                cx.within(&proxy, |cx| {
                     connection::check_service(cx, &proxy, service, port.scalar("/port").parse().ok())
                 });
             } else {

@@ -19,7 +19,7 @@ fn target<'a>(from: &'a Value, reference: &'a Value, kind: &str) -> Option<(&'a 
 }
 
 pub fn check(cx: &mut Investigation<'_>, gateway: &Value) {
-    let found = cx.optional(&mut |cx| {
+    let found = cx.optional(|cx| {
         missing::require(cx, Cause::MissingReference, GATEWAY_CLASS, "", gateway.text("/spec/gatewayClassName"));
         for listener in gateway.items("/spec/listeners") {
             for (namespace, name) in
@@ -41,7 +41,7 @@ pub fn check_route(cx: &mut Investigation<'_>, route: &Value) {
         let mut class = String::new();
         for parent in route.items("/spec/parentRefs") {
             let Some((namespace, name)) = target(route, parent, "Gateway") else { continue };
-            cx.optional(&mut |cx| {
+            cx.optional(|cx| {
                 if let Some(gateway) = missing::require(cx, Cause::MissingReference, GATEWAY, namespace, name) {
                     class = gateway.scalar("/spec/gatewayClassName");
                     check_attachment(cx, route, parent, &gateway);

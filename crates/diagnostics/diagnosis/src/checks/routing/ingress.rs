@@ -37,9 +37,7 @@ pub fn check(cx: &mut Investigation<'_>, ingress: &Value) {
     if ingress.has("/status/loadBalancer/ingress/0") {
         return;
     }
-    if !class.is_empty()
-        && cx.finds(|cx| _ = missing::require(cx, Cause::MissingIngressClass, INGRESS_CLASS, "", class))
-    {
+    if !class.is_empty() && cx.finds(|cx| missing::require(cx, Cause::MissingIngressClass, INGRESS_CLASS, "", class)) {
         return;
     }
     cx.unexplained("has no address. Check that an ingress controller serves its class");

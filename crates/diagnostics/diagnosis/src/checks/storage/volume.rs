@@ -46,7 +46,7 @@ pub fn check_pod(cx: &mut Investigation<'_>, pod: &Value) {
         let Some(name) = claim_name(pod, volume) else { continue };
         match cx.get(PVC, namespace, &name) {
             Lookup::Found(claim) if claim.is_deleted() => _ = cx.follow(&claim),
-            Lookup::Found(claim) => _ = cx.within(&claim, &mut |cx| check_for_pod(cx, &claim, pod)),
+            Lookup::Found(claim) => _ = cx.within(&claim, |cx| check_for_pod(cx, &claim, pod)),
             Lookup::Missing if is_being_replaced(cx, namespace, &name) => {
                 cx.report(Cause::VolumeFailed, &format!("PVC {name} is being replaced by a volume move")).fix(&format!(
                     "Wait for the move. If its command has ended, run `kubeadm volumes move {namespace}/{name}` to finish it."
@@ -134,8 +134,8 @@ fn check_binding(cx: &mut Investigation<'_>, claim: &Value) -> Binding {
     let (name, class, volume) = (claim.name(), class_name(claim), claim.text("/spec/volumeName"));
     match claim.phase() {
         "Bound" => {
-            cx.optional(&mut |cx| volume_node::check_claim(cx, claim));
-            cx.optional(&mut |cx| check_local(cx, claim));
+            cx.optional(|cx| volume_node::check_claim(cx, claim));
+            cx.optional(|cx| check_local(cx, claim));
         }
         "Lost" => {
             cx.report(Cause::UnboundPVC, &format!("PVC {name} lost its PersistentVolume {volume}"))
@@ -190,7 +190,7 @@ fn check_local(cx: &mut Investigation<'_>, claim: &Value) {
         cx.report(Cause::VolumeFailed, &format!("PVC {name} {why}"))
             .fix(&format!("Wait for the move. If its command has ended, run {command}` to finish it."));
     }
-    let events = Events::notable(cx, claim.namespace(), Key::Parent(claim.text("/metadata/uid")));
+    let events = Events::notable_of(cx, claim);
     if let Some(event) = events.unresolved(&["VolumeOverRequest"], &["VolumeWithinRequest"]) {
         cx.report(
             Cause::VolumeOverRequest,
@@ -207,7 +207,7 @@ fn check_local(cx: &mut Investigation<'_>, claim: &Value) {
 fn check_class(cx: &mut Investigation<'_>, claim: &Value, class: &Value) -> Binding {
     let has_node = claim.has("/metadata/annotations/volume.kubernetes.io~1selected-node");
     match class.text("/provisioner") {
-        "kubernetes.io/no-provisioner" if cx.is_within("Pod") && cx.optional(&mut |cx| check_static(cx, claim)) => {}
+        "kubernetes.io/no-provisioner" if cx.is_within("Pod") && cx.optional(|cx| check_static(cx, claim)) => {}
         _ if class["volumeBindingMode"] == "WaitForFirstConsumer" && !has_node => return Binding::WaitsForPod,
         "kubernetes.io/no-provisioner" => check_static(cx, claim),
         provisioner => check_provisioning(cx, claim, Some(provisioner)),
@@ -251,7 +251,7 @@ fn check_static(cx: &mut Investigation<'_>, claim: &Value) {
         return check_provisioning(cx, claim, None);
     }
     if let [only] = &matching[..]
-        && cx.within(only, &mut |cx| volume_node::check(cx, only))
+        && cx.within(only, |cx| volume_node::check(cx, only))
     {
         return;
     }

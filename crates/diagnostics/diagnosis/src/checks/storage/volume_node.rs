@@ -2,6 +2,7 @@
 
 use serde_json::Value;
 
+use crate::checks::nodes::fit;
 use crate::cluster::object::{Object as _, decode};
 use crate::cluster::source::{NODE, PV};
 use crate::cluster::table::Key;
@@ -21,7 +22,7 @@ pub fn requirements(volume: &Value) -> String {
 
 pub fn check_claim(cx: &mut Investigation<'_>, claim: &Value) {
     if let Some(volume) = claim.at("/spec/volumeName").as_str().and_then(|name| cx.get(PV, "", name).found()) {
-        cx.within(&volume, &mut |cx| check(cx, &volume));
+        cx.within(&volume, |cx| check(cx, &volume));
     }
 }
 
@@ -44,7 +45,7 @@ pub fn check(cx: &mut Investigation<'_>, volume: &Value) {
     let Ok(pod) = decode(&serde_json::json!({"spec": {"containers": [], "affinity": affinity}})) else { return };
     let (pod, mut has_node) = (scheduling::PodInfo::new(&pod), false);
     let listed = cx.list_by(NODE.within(""), key.as_slice(), &mut |node| {
-        let fits = |node| crate::checks::nodes::fit::placement(&pod, &scheduling::NodeInfo::new(&node)).0.is_empty();
+        let fits = |node| fit::placement(&pod, &scheduling::NodeInfo::new(&node)).0.is_empty();
         has_node = has_node || decode(&node).ok().is_none_or(fits);
     });
     if listed.is_some() && !has_node {

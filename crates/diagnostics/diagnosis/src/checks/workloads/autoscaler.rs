@@ -22,16 +22,16 @@ pub fn of(cx: &mut Investigation<'_>, workload: &Value) -> Vec<Value> {
 }
 
 pub fn check(cx: &mut Investigation<'_>, autoscaler: &Value) {
-    if cx.optional(&mut |cx| _ = check_target(cx, autoscaler)) {
+    if cx.optional(|cx| check_target(cx, autoscaler)) {
         return;
     }
     conditions::check(cx, autoscaler);
     // Limits that the user chose are worth a mention only when the autoscaler itself is in question.
-    let is_named = cx.is_first() && !cx.is_scan();
+    let is_target = cx.is_target();
     let (name, most) = (autoscaler.name(), autoscaler.int("/spec/maxReplicas"));
     for (direction, certainty) in [("scaleUp", Certainty::Latent), ("scaleDown", Certainty::Advice)] {
         if autoscaler.at("/spec/behavior")[direction]["selectPolicy"] == "Disabled"
-            && (is_named || direction == "scaleUp")
+            && (is_target || direction == "scaleUp")
         {
             cx.suspect(
                 certainty,
@@ -45,7 +45,7 @@ pub fn check(cx: &mut Investigation<'_>, autoscaler: &Value) {
         }
     }
     let is_held = |it: &&Value| matches!(it.text("/reason"), "ScalingDisabled" | "ScaleUpLimit" | "ScaleUpStabilized");
-    if let Some(condition) = autoscaler.items("/status/conditions").find(is_held).filter(|_| is_named) {
+    if let Some(condition) = autoscaler.items("/status/conditions").find(is_held).filter(|_| is_target) {
         cx.suspect(
             Certainty::Advice,
             Cause::Misconfigured,
@@ -83,7 +83,7 @@ fn check_target(cx: &mut Investigation<'_>, autoscaler: &Value) -> Option<()> {
             Cause::FieldConflict,
             &format!("HorizontalPodAutoscalers {names} all set the replicas of {reference}"),
         )
-        .shared(target.text("/metadata/uid"))
+        .shared(target.uid())
         .fix("Keep one autoscaler, and give it all the metrics.");
     }
     let pod = target.at("/spec/template/spec");

@@ -37,7 +37,7 @@ fn check_schedule(cx: &mut Investigation<'_>, cron_job: &Value) -> Option<()> {
     let (text, zone) = (cron_job.text("/spec/schedule"), time_zone(cron_job.text("/spec/timeZone")).ok());
     let is_exact = zone.is_some() || text.starts_with("@every") || text.ends_with(" * * * *");
     let (schedule, zone) = (Schedule::parse(text).ok()?, zone.unwrap_or(TimeZone::UTC));
-    let last = cron_job.time("/status/lastScheduleTime").or(cron_job.time("/metadata/creationTimestamp"))?;
+    let last = cron_job.time("/status/lastScheduleTime").or(cron_job.created())?;
     let Some(due) = schedule.next(last, &zone) else {
         cx.report(Cause::NeverRuns, &format!("The schedule {text:?} never fires, because it matches no date"))
             .fix("Correct spec.schedule. Its fields are minute, hour, day of month, month and day of week.");
@@ -77,7 +77,7 @@ fn check_schedule(cx: &mut Investigation<'_>, cron_job: &Value) -> Option<()> {
         )
         .fix(limit);
     } else if policy == "Replace" && active > 0 {
-        let since = cron_job.time("/status/lastSuccessfulTime").or(cron_job.time("/metadata/creationTimestamp"))?;
+        let since = cron_job.time("/status/lastSuccessfulTime").or(cron_job.created())?;
         if is_exact && schedule.next(since, &zone)? < last {
             let summary =
                 "The previous run did not succeed; concurrencyPolicy: Replace deletes a Job when the next is due";

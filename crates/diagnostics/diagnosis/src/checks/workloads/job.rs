@@ -15,7 +15,7 @@ use crate::syntax::text;
 pub fn check(cx: &mut Investigation<'_>, job: &Value) {
     if job.condition("Complete", "True").or(job.condition("SuccessCriteriaMet", "True")).is_some() {
         if !cx.is_scan() {
-            cx.optional(&mut |cx| follow_finished(cx, job, "Succeeded"));
+            cx.optional(|cx| follow_finished(cx, job, "Succeeded"));
         }
         return cx.note("completed successfully");
     }
@@ -46,10 +46,10 @@ pub fn check(cx: &mut Investigation<'_>, job: &Value) {
         return;
     }
     half_done.iter().for_each(|pod| suspect_sidecar(cx, pod));
-    cx.optional(&mut |cx| _ = pods.follow_healthy(cx));
+    cx.optional(|cx| pods.follow_healthy(cx));
     if job.int("/status/failed") > job.int("/status/succeeded") {
         let certainty = if job.int("/status/failed") > 1 { Certainty::Symptom } else { Certainty::Advice };
-        cx.tentatively(certainty, &mut |cx| follow_finished(cx, job, "Failed"));
+        cx.tentatively(certainty, |cx| follow_finished(cx, job, "Failed"));
     }
     if pods.active == 0 {
         cx.unexplained("has not finished and has no active pod")
@@ -102,30 +102,28 @@ pub fn check_cron_job(cx: &mut Investigation<'_>, cron_job: &Value) {
         return cx.note("is suspended");
     }
     rejection::check(cx, cron_job);
-    let created = |job: &Value| job.time("/metadata/creationTimestamp");
     let (mut latest, mut failed): (Option<Value>, Option<Value>) = (None, None);
-    let listed =
-        cx.list_by(JOB.within(cron_job.namespace()), &[Key::Parent(cron_job.text("/metadata/uid"))], &mut |job| {
-            if job.is_owned_by(cron_job)
-                && job.condition("Failed", "True").is_some()
-                && failed.as_ref().and_then(created) < created(&job)
-            {
-                failed = Some(job.clone());
-            }
-            if job.is_owned_by(cron_job) && latest.as_ref().is_none_or(|latest| created(latest) < created(&job)) {
-                latest = Some(job);
-            }
-        });
+    let listed = cx.list_by(JOB.within(cron_job.namespace()), &[Key::Parent(cron_job.uid())], &mut |job| {
+        if !job.is_owned_by(cron_job) {
+            return;
+        }
+        if job.condition("Failed", "True").is_some() && failed.as_ref().and_then(Value::created) < job.created() {
+            failed = Some(job.clone());
+        }
+        if latest.as_ref().is_none_or(|latest| latest.created() < job.created()) {
+            latest = Some(job);
+        }
+    });
     // The history limits may have removed a later, successful Job.
     let success = cron_job.time("/status/lastSuccessfulTime");
-    match latest.filter(|job| job.condition("Failed", "True").is_none() || created(job) >= success) {
+    match latest.filter(|job| job.condition("Failed", "True").is_none() || job.created() >= success) {
         _ if listed.is_none() => {}
         Some(job) => {
             // A run that has only started says nothing about the failure before it.
             let has_cause = cx.follow(&job);
             if !has_cause && job.condition("Complete", "True").is_none() {
-                failed.take_if(|failed| created(failed) < success);
-                cx.tentatively(Certainty::Symptom, &mut |cx| _ = cx.follow_all(failed.as_slice()));
+                failed.take_if(|failed| failed.created() < success);
+                cx.tentatively(Certainty::Symptom, |cx| cx.follow_all(failed.as_slice()));
             }
         }
         None if cron_job.time("/status/lastScheduleTime") > success => {

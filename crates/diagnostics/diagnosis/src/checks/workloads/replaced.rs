@@ -43,8 +43,7 @@ fn losses(cx: &mut Investigation<'_>, owner: &Value, events: &Events) -> BTreeMa
         if pod.is_finished() && pod.has("/status/reason") && pod.is_owned_by(owner) {
             let ends = statuses(&pod).map(|status| status.time("/state/terminated/finishedAt"));
             let transitions = pod.items("/status/conditions").map(|condition| condition.time("/lastTransitionTime"));
-            let age =
-                elapsed(ends.chain(transitions).chain([pod.time("/metadata/creationTimestamp")]).max().flatten(), now);
+            let age = elapsed(ends.chain(transitions).chain([pod.created()]).max().flatten(), now);
             let fields = ["/metadata/uid", "/metadata/name", "/status/reason", "/status/message", "/spec/nodeName"];
             let [uid, pod, reason, message, node] = fields.map(|at| pod.scalar(at));
             losses.insert(uid, Loss { age, pod, reason, message, node });

@@ -2,6 +2,7 @@
 
 use serde_json::Value;
 
+use crate::checks::nodes::fit;
 use crate::cluster::object::{Object as _, decode};
 use crate::cluster::source::{NODE, SERVICE};
 use crate::evidence::investigation::{Investigation, Lookup};
@@ -36,14 +37,13 @@ pub fn check_service(cx: &mut Investigation<'_>, set: &Value) {
     if name.is_empty() {
         return;
     }
-    let is_headless = |service: &Value| service.text("/spec/clusterIP") == "None";
     let problem = match cx.get(SERVICE, set.namespace(), name) {
         Lookup::Missing => "does not exist, so the pods have no DNS names",
-        Lookup::Found(service) if !is_headless(&service) => "is not headless, so the pods may have no DNS names",
+        Lookup::Found(service) if !service.is_headless() => "is not headless, so the pods may have no DNS names",
         _ => return,
     };
     let meant =
-        cx.select(SERVICE.within(set.namespace()), &|it| is_headless(it) && template.is_selected_by(&it.selector()));
+        cx.select(SERVICE.within(set.namespace()), &|it| it.is_headless() && template.is_selected_by(&it.selector()));
     let hint = meant.unwrap_or_default().first().map(|service| format!("Did you mean {}?", service.name()));
     if hint.is_some() || !cx.is_scan() {
         let certainty = if hint.is_some() { Certainty::Latent } else { Certainty::Advice };
@@ -69,7 +69,7 @@ pub fn check_nodes(cx: &mut Investigation<'_>, set: &Value) {
         let is_usual =
             |key: &str| key.starts_with("node.kubernetes.io/") || (!runs_nowhere && key.starts_with("node-role."));
         node.taints = node.taints.iter().filter(|taint| !is_usual(&taint.key)).cloned().collect();
-        let (labels, taints) = crate::checks::nodes::fit::placement(&pod, &node);
+        let (labels, taints) = fit::placement(&pod, &node);
         if runs_nowhere || (labels.is_empty() && !taints.is_empty()) {
             reasons.push(format!("{} ({})", node.name, [labels, taints].concat().join("; ")));
         }

@@ -107,7 +107,7 @@ pub fn check(cx: &mut Investigation<'_>, workload: &Value) {
 fn check_observed(cx: &mut Investigation<'_>, workload: &Value) {
     if workload.int("/status/observedGeneration") < workload.int("/metadata/generation") {
         cx.unexplained("has a change that kube-controller-manager has not processed yet");
-        cx.optional(&mut |cx| {
+        cx.optional(|cx| {
             let Some(lease) = cx.get(LEASE, "kube-system", "kube-controller-manager").found() else { return };
             let age = cx.age(&lease, "/spec/renewTime");
             if age > LEADERLESS_SECONDS.max(lease.int("/spec/leaseDurationSeconds")) {
