@@ -37,16 +37,16 @@ pub struct Access {
 }
 
 impl Access {
-    /// Completes when the stream must be closed.
-    pub async fn lost(self) {
+    /// Completes when the session ends or access is revoked, so that the stream must be closed.
+    pub async fn revoked(self) {
         let reason = tokio::select! {
             () = self.session.ended() => return,
-            reason = self.denied() => reason,
+            reason = self.review_until_denied() => reason,
         };
         tracing::info!(user = self.session.user_name(), path = self.path.uri.path(), reason, "closing a stream");
     }
 
-    async fn denied(&self) -> &'static str {
+    async fn review_until_denied(&self) -> &'static str {
         let mut failures = 0;
         while failures < MAX_FAILED_REVIEWS {
             tokio::time::sleep(if self.path.is_terminal { TERMINAL_INTERVAL } else { STREAM_INTERVAL }).await;
@@ -75,16 +75,16 @@ impl Access {
     }
 }
 
-/// A response body that fails when access is lost.
+/// A response body that fails when access is revoked.
 pub struct GuardedBody {
     body: kube::client::Body,
-    lost: Option<MaybeDone<BoxFuture<'static, ()>>>,
+    revoked: Option<MaybeDone<BoxFuture<'static, ()>>>,
 }
 
 /// Applies the [`Access`] in the response's extensions, if there is one, to its body.
 pub fn guard(mut response: Response) -> http::Response<GuardedBody> {
-    let lost = response.extensions_mut().remove::<Access>().map(|access| maybe_done(access.lost().boxed()));
-    response.map(|body| GuardedBody { body, lost })
+    let revoked = response.extensions_mut().remove::<Access>().map(|access| maybe_done(access.revoked().boxed()));
+    response.map(|body| GuardedBody { body, revoked })
 }
 
 impl Body for GuardedBody {
@@ -92,7 +92,7 @@ impl Body for GuardedBody {
     type Error = BoxError;
 
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
-        if self.lost.as_mut().is_some_and(|lost| lost.poll_unpin(cx).is_ready()) {
+        if self.revoked.as_mut().is_some_and(|revoked| revoked.poll_unpin(cx).is_ready()) {
             return Poll::Ready(Some(Err("access to the stream has ended".into())));
         }
         Pin::new(&mut self.body).poll_frame(cx).map_err(BoxError::from)

@@ -15,7 +15,6 @@ const NONCE_PLACEHOLDER: &str = "__CSP_NONCE__";
 pub struct Asset {
     /// Relative to `web/dist`.
     pub path: &'static str,
-    /// The content.
     pub bytes: &'static [u8],
 }
 

@@ -146,7 +146,7 @@ impl Forward {
     async fn connection(&self, mut client: TcpStream) {
         let result = tokio::select! {
             result = Box::pin(tunnel::relay(&self.access.upstream, &self.access.path.uri, &mut client)) => result,
-            () = self.access.clone().lost() => Err(anyhow::anyhow!("access to the pod has ended")),
+            () = self.access.clone().revoked() => Err(anyhow::anyhow!("access to the pod has ended")),
         };
         *self.error.lock() = result.err().map(|error| format!("{error:#}"));
     }

@@ -180,7 +180,7 @@ impl Oidc {
     }
 
     /// Refreshes the session's ID token after half of its remaining lifetime. Returns when it has expired.
-    pub async fn keep_fresh(&self, mut grant: Grant, session: &Session) {
+    pub async fn refresh_until_expired(&self, mut grant: Grant, session: &Session) {
         let user = session.user_name();
         if grant.refresh_token.is_none() {
             tracing::warn!(user, "the issuer sent no refresh token; check --oidc-scopes and --oidc-auth-param");

@@ -89,7 +89,7 @@ pub async fn finish_oidc(
     let response = signed_in(upstream, &session, secret);
     tokio::spawn(async move {
         tokio::select! {
-            () = oidc.keep_fresh(grant, &session) => sessions.close(&session),
+            () = oidc.refresh_until_expired(grant, &session) => sessions.close(&session),
             () = session.ended() => {}
         }
     });

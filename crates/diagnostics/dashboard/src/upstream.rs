@@ -33,7 +33,7 @@ const MIN_RELOAD_INTERVAL: Duration = Duration::from_secs(10);
 pub struct Upstream {
     /// The namespace that the page shows first.
     pub namespace: String,
-    /// Makes suggested commands reach this cluster. Empty in a shared dashboard.
+    /// The flags that select this cluster in suggested commands. Empty in a shared dashboard.
     pub command_flags: Vec<String>,
     client: Mutex<kube::Client>,
     local: Option<Local>,
@@ -113,7 +113,7 @@ impl Local {
     }
 }
 
-/// The client of a shared dashboard. It reads no kubeconfig, so it has no identity that a user could borrow.
+/// The client of a shared dashboard. It reads no kubeconfig, so requests carry only the user's own credentials.
 fn anonymous_client(server: &http::Uri, flags: &Flags) -> anyhow::Result<kube::Client> {
     let mut config = kube::Config::new(server.clone());
     config.tls_server_name = flags.tls_server_name.clone();

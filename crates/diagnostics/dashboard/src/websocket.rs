@@ -115,7 +115,7 @@ impl WebSockets {
             open.inc();
             tokio::select! {
                 result = task => result.unwrap_or_else(|error| tracing::debug!(%error, "WebSocket failed")),
-                () = access.lost() => {}
+                () = access.revoked() => {}
             }
             open.dec();
             drop(permits);

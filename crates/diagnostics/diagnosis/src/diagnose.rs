@@ -21,10 +21,10 @@ use crate::syntax::destination::Destination;
 pub fn explain(source: &dyn Source, object: &Value, to: Option<&Destination>, now: Timestamp) -> Diagnosis {
     let (mut cx, reference) = (Investigation::new(source, now, rules::apply), Reference::to(object));
     let subject = if let Some(to) = to {
-        cx.within(object, |cx| connection::check(cx, object, to));
+        cx.with_object(object, |cx| connection::check(cx, object, to));
         format!("the connection from {reference} to {to}")
     } else if reference.kind == "Namespace" && object.group().is_empty() && !object.is_deleted() {
-        if let Some(mut diagnosis) = cx.checked("its pods", scan(source, Some(object.name()), now)) {
+        if let Some(mut diagnosis) = cx.or_unchecked("its pods", scan(source, Some(object.name()), now)) {
             for problem in diagnosis.findings.iter_mut().chain(&mut diagnosis.suspicions).chain(&mut diagnosis.silenced)
             {
                 problem.path.insert(0, reference.clone());
@@ -34,7 +34,7 @@ pub fn explain(source: &dyn Source, object: &Value, to: Option<&Destination>, no
         reference.to_string()
     } else {
         cx.follow(object);
-        cx.within(object, |cx| field_conflict::check_history(cx, object.namespace()));
+        cx.with_object(object, |cx| field_conflict::check_history(cx, object.namespace()));
         reference.to_string()
     };
     silence::mark(&mut cx);
@@ -53,9 +53,9 @@ pub fn explain_absence(
     let (mut cx, reference) = (Investigation::new(source, now, rules::apply), Reference::named(kind, namespace, name));
     producer::find(&mut cx, &reference, true)?;
     let object = json!({"apiVersion": reference.api_version, "kind": kind.kind, "metadata": reference});
-    cx.within(&object, |cx| {
+    cx.with_object(&object, |cx| {
         missing::report(cx, missing::cause(kind.kind), kind, namespace, name);
-        rules::trace(cx, &object, 0);
+        rules::find_root_causes(cx, &object, 0);
     });
     let subject = reference.to_string();
     (cx.findings.len() > 1).then(|| {

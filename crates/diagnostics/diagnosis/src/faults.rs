@@ -1,4 +1,4 @@
-//! The causes that lie in the cluster and not in a workload, found without logs, history or custom kinds.
+//! Finds faults of the cluster itself, as opposed to workloads, for `kubeadm doctor`. It reads no logs or history.
 
 use std::collections::BTreeSet;
 
@@ -21,7 +21,7 @@ use crate::findings::problem::Problem;
 use crate::findings::report::{Cause, Reference};
 use crate::syntax::text::{self, escape};
 
-/// A CNI plugin that is starting fails for a moment, and the kubelet retries.
+/// Setup failures are reported after this time, because a CNI plugin fails briefly while it starts.
 const SETUP_SECONDS: i64 = 20;
 
 const CHECKS: [(Kind<'static>, Check); 5] = [
@@ -32,7 +32,7 @@ const CHECKS: [(Kind<'static>, Check); 5] = [
     (source::PV, check_volume),
 ];
 
-/// A current cause that lies in the cluster. Each text is one line that is safe to print to a terminal.
+/// A current fault of the cluster. Each text is one line that is safe to print to a terminal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterFault {
     /// The name of the [`Cause`], which also silences it in the annotation `coxswain.io/why-silence`.
@@ -41,7 +41,7 @@ pub struct ClusterFault {
     pub object: String,
     /// The summary of the finding, followed by its first evidence.
     pub summary: String,
-    /// Advice that passes the same guard against harm as that of a scan.
+    /// Advice, with the same cautions about harmful steps as in a scan.
     pub fix: Option<String>,
 }
 
@@ -58,13 +58,15 @@ pub fn cluster_faults(source: &dyn Source, now: Timestamp) -> Result<Vec<Cluster
     // Only the annotation on the owner of a faulty object can need a custom kind.
     cx.catalog = Catalog::new(source, true, BTreeSet::new());
     for (kind, check) in CHECKS {
-        let Some(table) = cx.checked(kind.plural, inventory.table(kind, "")) else { continue };
+        let Some(table) = cx.or_unchecked(kind.plural, inventory.table(kind, "")) else { continue };
         for object in table.rows.iter().map(|row| row.parse(kind)) {
             examine(&mut cx, &object, |cx| check(cx, &object));
         }
     }
     let pods = inventory.table(POD, "")?;
-    pod_network::unhealthy(&mut cx, &pods, &mut |cx, pod, events| examine(cx, pod, |cx| check_setup(cx, pod, events)));
+    pod_network::visit_unhealthy(&mut cx, &pods, &mut |cx, pod, events| {
+        examine(cx, pod, |cx| check_setup(cx, pod, events))
+    });
     pod_network::check_addresses(&mut cx, &pods);
     pod_network::check_probes(&mut cx, &pods);
     silence::mark(&mut cx);
@@ -78,7 +80,7 @@ pub fn cluster_faults(source: &dyn Source, now: Timestamp) -> Result<Vec<Cluster
 
 fn examine(cx: &mut Investigation<'_>, object: &Value, check: impl FnOnce(&mut Investigation<'_>)) {
     let first = cx.findings.len();
-    cx.within(object, check);
+    cx.with_object(object, check);
     cx.findings[first..].iter_mut().for_each(|problem| problem.affects.push(Reference::to(object)));
 }
 
@@ -112,7 +114,7 @@ fn check_setup(cx: &mut Investigation<'_>, pod: &Value, events: &Events) {
 
 fn check_volume(cx: &mut Investigation<'_>, object: &Value) {
     let (claim, first) = (object.at("/spec/claimRef"), cx.findings.len());
-    if object.phase() != "Bound" || !cx.finds(|cx| volume_node::check(cx, object)) || !object.has("/spec/csi") {
+    if object.phase() != "Bound" || !cx.finds_cause(|cx| volume_node::check(cx, object)) || !object.has("/spec/csi") {
         return;
     }
     // A CSI volume may be in a zone that has nodes only while pods need them.
@@ -123,9 +125,9 @@ fn check_volume(cx: &mut Investigation<'_>, object: &Value) {
 }
 
 fn check_webhooks(cx: &mut Investigation<'_>, configuration: &Value) {
-    let is_closed =
+    let fails_closed =
         |it: &&Value| it["failurePolicy"] != "Ignore" && it.has("/rules/0") && it.has("/clientConfig/service");
-    for webhook in configuration.items("/webhooks").filter(is_closed) {
+    for webhook in configuration.items("/webhooks").filter(fails_closed) {
         let [namespace, name] = ["/namespace", "/name"].map(|at| webhook.at("/clientConfig/service").text(at));
         let mut endpoints = 0;
         let state = match cx.get(SERVICE, namespace, name) {
@@ -139,7 +141,7 @@ fn check_webhooks(cx: &mut Investigation<'_>, configuration: &Value) {
             _ => continue,
         };
         cx.report(Cause::Webhook, &format!("Webhook {} rejects the requests that it matches", webhook.text("/name")))
-            .shared(&format!("{namespace} {name}"))
+            .group_by(&format!("{namespace} {name}"))
             .fact(format!("Its Service {namespace}/{name} {state}"))
             .fix("Restore the webhook's server. If it was uninstalled, delete its configuration.");
     }
@@ -148,7 +150,7 @@ fn check_webhooks(cx: &mut Investigation<'_>, configuration: &Value) {
 fn check_api_service(cx: &mut Investigation<'_>, api: &Value) {
     if let Some(condition) = api.condition("Available", "False") {
         cx.report(Cause::Condition, &format!("APIService {} is not available", api.name()))
-            .shared(&format!("{} {}", api.text("/spec/service/namespace"), api.text("/spec/service/name")))
+            .group_by(&format!("{} {}", api.text("/spec/service/namespace"), api.text("/spec/service/name")))
             .fact(text::condition(condition))
             .fix(conditions::API_SERVICE_FIX);
     }

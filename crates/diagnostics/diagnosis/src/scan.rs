@@ -23,7 +23,7 @@ use crate::findings::report::Reference;
 use crate::syntax::text;
 
 /// A scan that cannot list one of these is inconclusive. Workloads come first, so that paths start at them.
-const REQUIRED: [Kind<'static>; 10] = [
+const REQUIRED_KINDS: [Kind<'static>; 10] = [
     source::DEPLOYMENT,
     source::STATEFUL_SET,
     source::DAEMON_SET,
@@ -35,7 +35,7 @@ const REQUIRED: [Kind<'static>; 10] = [
     source::SERVICE,
     source::PVC,
 ];
-const OPTIONAL: [Kind<'static>; 9] = [
+const OPTIONAL_KINDS: [Kind<'static>; 9] = [
     source::INGRESS,
     source::GATEWAY,
     source::HTTP_ROUTE,
@@ -49,7 +49,7 @@ const OPTIONAL: [Kind<'static>; 9] = [
 const CLUSTER_SCOPED: [Kind<'static>; 5] =
     [source::NAMESPACE, source::PV, source::API_SERVICE, source::VALIDATING_WEBHOOKS, source::MUTATING_WEBHOOKS];
 /// A backup or other run that ended this long ago is no longer reported.
-const HISTORY_SECONDS: i64 = 86_400;
+const MAX_RUN_AGE_SECONDS: i64 = 86_400;
 const CUSTOM_WARNINGS: &str = "type=Warning,involvedObject.kind!=Pod,reason!=PolicyViolation";
 /// The limit of problems before grouping.
 const MAX_PROBLEMS: usize = 20_000;
@@ -60,20 +60,21 @@ pub fn scan(source: &dyn Source, namespace: Option<&str>, now: Timestamp) -> Res
     let inventory = Inventory::new(source, scope, now)?;
     let mut cx = Investigation::new(&inventory, now, rules::apply);
     cx.inventory = Some(&inventory);
-    let warned = cx.available("the events of custom resources", warned(source, scope)).unwrap_or_default();
-    cx.catalog = Catalog::new(source, namespace.is_none(), warned);
+    let uids_with_warnings =
+        cx.or_not_examined("the events of custom resources", uids_with_warnings(source, scope)).unwrap_or_default();
+    cx.catalog = Catalog::new(source, namespace.is_none(), uids_with_warnings);
     let cluster_wide = |kinds: &'static [Kind<'static>]| kinds.iter().filter(|_| namespace.is_none());
-    for kind in cluster_wide(&[source::NODE]).chain(&REQUIRED) {
+    for kind in cluster_wide(&[source::NODE]).chain(&REQUIRED_KINDS) {
         let result = examine(&mut cx, &inventory, *kind, scope);
-        cx.checked(kind.plural, result);
+        cx.or_unchecked(kind.plural, result);
     }
-    for kind in OPTIONAL.iter().chain(cluster_wide(&CLUSTER_SCOPED)) {
+    for kind in OPTIONAL_KINDS.iter().chain(cluster_wide(&CLUSTER_SCOPED)) {
         let result = examine(&mut cx, &inventory, *kind, scope);
-        record(&mut cx, kind.plural, result);
+        record_list_error(&mut cx, kind.plural, result);
     }
-    // These are read only through the objects that use them, and are the kinds that encryption usually covers.
+    // Only the names are listed, to detect decryption failures. The content is read for the pods that use it.
     for kind in [source::SECRET, source::CONFIG_MAP] {
-        record(&mut cx, kind.plural, inventory.all_names(kind, scope).map(drop));
+        record_list_error(&mut cx, kind.plural, inventory.all_names(kind, scope).map(drop));
     }
     examine_custom(&mut cx, &inventory, namespace);
     let pods = inventory.table(source::POD, scope)?;
@@ -93,22 +94,22 @@ pub fn scan(source: &dyn Source, namespace: Option<&str>, now: Timestamp) -> Res
 
 /// Records a failed list of an optional kind. Unless the user may not read it or it is not served, the cluster may be at
 /// fault, and the scan is inconclusive.
-fn record(cx: &mut Investigation<'_>, what: &str, result: Result<(), String>) {
+fn record_list_error(cx: &mut Investigation<'_>, what: &str, result: Result<(), String>) {
     match result {
         Ok(()) => {}
-        Err(reason) if is_refusal(&reason) => cx.not_examined(what, &reason),
+        Err(reason) if is_forbidden_or_unserved(&reason) => cx.not_examined(what, &reason),
         Err(reason) => cx.unchecked(what, &reason),
     }
 }
 
-fn is_refusal(reason: &str) -> bool {
+fn is_forbidden_or_unserved(reason: &str) -> bool {
     ["forbidden", "403 Forbidden", "could not find the requested resource", "404 Not Found"]
         .iter()
         .any(|part| reason.contains(part))
 }
 
 /// The UIDs of the custom resources that have Warning events.
-fn warned(source: &dyn Source, namespace: &str) -> Result<BTreeSet<String>, String> {
+fn uids_with_warnings(source: &dyn Source, namespace: &str) -> Result<BTreeSet<String>, String> {
     let mut uids = BTreeSet::new();
     source.list(source::EVENT.within(namespace).fields(CUSTOM_WARNINGS), &mut |event| {
         let object = &event["involvedObject"];
@@ -118,30 +119,31 @@ fn warned(source: &dyn Source, namespace: &str) -> Result<BTreeSet<String>, Stri
 }
 
 fn examine_custom(cx: &mut Investigation<'_>, inventory: &Inventory<'_>, namespace: Option<&str>) {
-    let is_done = |it: &Resource| OPTIONAL.iter().any(|kind| kind.group == it.group && kind.kind == it.kind);
+    let is_done = |it: &Resource| OPTIONAL_KINDS.iter().any(|kind| kind.group == it.group && kind.kind == it.kind);
     let is_wanted = |it: &&Rc<Resource>| !is_done(it) && (it.namespaced || namespace.is_none());
     let kinds = cx.catalog.kinds().map(|all| Vec::from_iter(all.iter().filter(is_wanted).cloned()));
     let kinds = match kinds {
         Ok(kinds) => kinds,
-        Err(reason) => return record(cx, "custom resources", Err(reason)),
+        Err(reason) => return record_list_error(cx, "custom resources", Err(reason)),
     };
     let mut refused = Vec::new();
     for (kind, list) in kinds.iter().zip(cx.catalog.list(&kinds, namespace.unwrap_or_default())) {
         let (name, now) = (format!("{}.{}", kind.plural, kind.group), cx.now);
-        let is_current = |object: &Value| object.is_deleted() || elapsed(status::ended(object), now) < HISTORY_SECONDS;
+        let is_current =
+            |object: &Value| object.is_deleted() || elapsed(status::end_time(object), now) < MAX_RUN_AGE_SECONDS;
         let result = list.and_then(|list| {
             if monitor::is_monitor(kind) {
                 return examine(cx, inventory, kind.as_kind(), namespace.unwrap_or_default());
             }
-            list.iter().filter_map(Entry::suspect).filter(is_current).try_for_each(|object| {
-                // A controller retries such a run, and the owner's status has the outcome.
-                let owner = status::ended(&object).and_then(|_| related::owner(cx, &object));
+            list.iter().filter_map(Entry::failing_object).filter(is_current).try_for_each(|object| {
+                // The controller retries a finished run, so the owner's status has the outcome, if there is one.
+                let owner = status::end_time(&object).and_then(|_| related::owner(cx, &object));
                 if owner.is_some_and(|owner| status::has_state(&owner)) { Ok(()) } else { follow(cx, &object) }
             })
         });
         match result {
-            Err(reason) if is_refusal(&reason) => refused.push((name, reason)),
-            other => record(cx, &name, other),
+            Err(reason) if is_forbidden_or_unserved(&reason) => refused.push((name, reason)),
+            other => record_list_error(cx, &name, other),
         }
     }
     if let Some((_, reason)) = refused.first() {
@@ -167,9 +169,9 @@ fn follow(cx: &mut Investigation<'_>, object: &Value) -> Result<(), String> {
     if first >= MAX_PROBLEMS {
         return Err(LIMIT_REACHED.to_owned());
     }
-    cx.restart();
+    cx.reset_visited();
     cx.follow(object);
-    for mut problem in cx.findings.split_off(first).into_iter().filter(|problem| !problem.trace.is_effect) {
+    for mut problem in cx.findings.split_off(first).into_iter().filter(|problem| !problem.meta.is_effect) {
         problem.affects.push(Reference::to(object));
         cx.findings.push(problem);
     }

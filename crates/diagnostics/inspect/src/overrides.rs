@@ -69,7 +69,7 @@ fn parse_timeout(text: &str) -> Result<Duration, String> {
 }
 
 /// As in kubectl, an empty value is the same as no flag.
-fn given(flag: Option<&String>) -> Option<String> {
+fn non_empty(flag: Option<&String>) -> Option<String> {
     flag.filter(|value| !value.is_empty()).cloned()
 }
 
@@ -90,23 +90,23 @@ impl Overrides {
             ("as-uid", &self.as_uid),
         ];
         let single =
-            single.into_iter().filter_map(|(name, value)| Some(format!("--{name}={}", given(value.as_ref())?)));
+            single.into_iter().filter_map(|(name, value)| Some(format!("--{name}={}", non_empty(value.as_ref())?)));
         single.chain(self.as_group.iter().map(|group| format!("--as-group={group}"))).collect()
     }
 
     /// Whether the flags choose the API server, so that no context is needed.
     pub fn selects_cluster(&self) -> bool {
-        given(self.server.as_ref()).or(given(self.cluster.as_ref())).is_some()
+        non_empty(self.server.as_ref()).or(non_empty(self.cluster.as_ref())).is_some()
     }
 
     /// Whether the flags replace the credentials of the context.
     pub fn selects_user(&self) -> bool {
-        [&self.user, &self.token, &self.client_certificate].iter().any(|flag| given(flag.as_ref()).is_some())
+        [&self.user, &self.token, &self.client_certificate].iter().any(|flag| non_empty(flag.as_ref()).is_some())
     }
 
     /// Applies `--request-timeout` to a client.
     pub fn transport(&self, client: kube::Client) -> impl Transport {
-        Limited { client, timeout: self.request_timeout.filter(|timeout| !timeout.is_zero()) }
+        ClientWithTimeout { client, timeout: self.request_timeout.filter(|timeout| !timeout.is_zero()) }
     }
 
     /// Returns a kubeconfig with only the current context, its cluster and its user, as the flags change them.
@@ -114,8 +114,8 @@ impl Overrides {
         let name = config.current_context.clone().unwrap_or_default();
         let context = config.contexts.into_iter().find(|it| it.name == name).and_then(|it| it.context);
         let mut context = context.unwrap_or_default();
-        context.cluster = given(self.cluster.as_ref()).unwrap_or(context.cluster);
-        let user = given(self.user.as_ref()).or(context.user).unwrap_or_default();
+        context.cluster = non_empty(self.cluster.as_ref()).unwrap_or(context.cluster);
+        let user = non_empty(self.user.as_ref()).or(context.user).unwrap_or_default();
         let missing = |what: &str, name: &str| Error::Invalid(format!("the kubeconfig has no {what} {name:?}"));
 
         let mut cluster = match config.clusters.into_iter().find(|it| it.name == context.cluster) {
@@ -144,13 +144,13 @@ impl Overrides {
     }
 
     fn change_cluster(&self, cluster: &mut Cluster) -> Result<(), Error> {
-        if let Some(server) = given(self.server.as_ref()) {
+        if let Some(server) = non_empty(self.server.as_ref()) {
             // These describe the server of the kubeconfig.
             (cluster.server, cluster.tls_server_name, cluster.extensions) = (Some(server), None, None);
         }
-        cluster.tls_server_name = given(self.tls_server_name.as_ref()).or(cluster.tls_server_name.take());
+        cluster.tls_server_name = non_empty(self.tls_server_name.as_ref()).or(cluster.tls_server_name.take());
         let (ca, is_insecure) =
-            (given(self.certificate_authority.as_ref()), self.insecure_skip_tls_verify == Some(true));
+            (non_empty(self.certificate_authority.as_ref()), self.insecure_skip_tls_verify == Some(true));
         if ca.is_some() && is_insecure {
             let message = "--certificate-authority cannot be combined with --insecure-skip-tls-verify";
             return Err(Error::Invalid(message.to_owned()));
@@ -163,33 +163,33 @@ impl Overrides {
     }
 
     fn change_user(&self, info: &mut AuthInfo) {
-        if let Some(token) = given(self.token.as_ref()) {
+        if let Some(token) = non_empty(self.token.as_ref()) {
             (info.token, info.token_file) = (Some(token.into()), None);
         }
-        if let Some(file) = given(self.client_certificate.as_ref()) {
+        if let Some(file) = non_empty(self.client_certificate.as_ref()) {
             (info.client_certificate, info.client_certificate_data) = (Some(file), None);
         }
-        if let Some(file) = given(self.client_key.as_ref()) {
+        if let Some(file) = non_empty(self.client_key.as_ref()) {
             (info.client_key, info.client_key_data) = (Some(file), None);
         }
         // Like kubectl, send no credentials over plain HTTP, for example to `kubectl proxy`.
         if self.server.as_ref().is_some_and(|server| server.to_ascii_lowercase().starts_with("http://")) {
             *info = AuthInfo::default();
         }
-        info.impersonate = given(self.as_user.as_ref()).or(info.impersonate.take());
-        info.impersonate_uid = given(self.as_uid.as_ref()).or(info.impersonate_uid.take());
+        info.impersonate = non_empty(self.as_user.as_ref()).or(info.impersonate.take());
+        info.impersonate_uid = non_empty(self.as_uid.as_ref()).or(info.impersonate_uid.take());
         if !self.as_group.is_empty() {
             info.impersonate_groups = Some(self.as_group.clone());
         }
     }
 }
 
-struct Limited {
+struct ClientWithTimeout {
     client: kube::Client,
     timeout: Option<Duration>,
 }
 
-impl Transport for Limited {
+impl Transport for ClientWithTimeout {
     fn get<'a>(&'a self, path: &'a str, accept: &'a str) -> BoxFuture<'a, Result<http::Response<Body>, BoxError>> {
         Transport::get(&self.client, path, accept)
     }

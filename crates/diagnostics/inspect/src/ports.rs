@@ -10,7 +10,7 @@ const LATER_WAIT: Duration = Duration::from_secs(1);
 const SHORT_WAIT: Duration = Duration::from_millis(200);
 const CONFIRMATION_WAIT: Duration = Duration::from_secs(3);
 /// After this many timeouts, all waits are short.
-const PATIENT_TIMEOUTS: usize = 10;
+const TIMEOUTS_BEFORE_SHORT_WAIT: usize = 10;
 const MAX_TIMEOUTS: usize = 100;
 /// A port that is normally closed. A refused connection to it shows that the pod is reachable.
 const UNUSED_PORT: u16 = 1;
@@ -19,18 +19,18 @@ const UNUSED_PORT: u16 = 1;
 type Attempt<'a> = &'a dyn Fn(u16, bool, Duration) -> Result<Connection, String>;
 
 #[derive(Default)]
-pub struct Ports {
+pub struct PortProber {
     timeouts: usize,
-    /// Some API servers have no route to any pod.
+    /// Whether any pod has answered. Some API servers have no route to pods, so every connection times out.
     has_route: bool,
 }
 
-impl Ports {
+impl PortProber {
     pub fn check(&mut self, port: u16, is_http: bool, attempt: Attempt<'_>) -> Result<Connection, String> {
         let wait = match self.timeouts {
             0 => FIRST_WAIT,
             MAX_TIMEOUTS.. => return Err(format!("{MAX_TIMEOUTS} ports did not respond; name a Service")),
-            1..PATIENT_TIMEOUTS if self.has_route => LATER_WAIT,
+            1..TIMEOUTS_BEFORE_SHORT_WAIT if self.has_route => LATER_WAIT,
             _ => SHORT_WAIT,
         };
         let result = attempt(port, is_http, wait)?;
@@ -54,7 +54,7 @@ mod tests {
 
     #[test]
     fn unreachable_pods_cost_little_and_hide_no_closed_port() {
-        let (mut ports, waited) = (Ports::default(), std::cell::Cell::new(Duration::ZERO));
+        let (mut ports, waited) = (PortProber::default(), std::cell::Cell::new(Duration::ZERO));
         for _ in 0..10 {
             let result = ports.check(80, true, &|_, _, wait| {
                 waited.update(|sum| sum + wait);
@@ -76,7 +76,7 @@ mod tests {
                     _ => Refused,
                 })
             };
-            assert_eq!(Ports::default().check(80, true, &attempt), Ok(expected));
+            assert_eq!(PortProber::default().check(80, true, &attempt), Ok(expected));
         }
     }
 }

@@ -15,32 +15,33 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::discovery::{resolve, watchable};
 use crate::page;
-use crate::ports::Ports;
+use crate::ports::PortProber;
 use crate::target::is_path_segment;
 use crate::transport::{Error, MAX_RESPONSE_BYTES, Transport, fetch, parse, too_large};
 
 /// After this time, the remaining reads are reported as unchecked.
 const TIME_LIMIT: Duration = Duration::from_secs(120);
-const METRICS_TIME: Duration = Duration::from_secs(2);
+const METRICS_TIMEOUT: Duration = Duration::from_secs(2);
 /// For logs, statistics and the history.
-const EVIDENCE_TIME: Duration = Duration::from_secs(10);
+const EVIDENCE_TIMEOUT: Duration = Duration::from_secs(10);
 /// After this many timeouts, no more reads of that type are tried.
 const MAX_TIMEOUTS: usize = 2;
 const MAX_ROUND_TRIP: Duration = Duration::from_secs(1);
 const PAGE_ITEMS: usize = 250;
 /// A larger page is requested again with fewer items.
 const PAGE_BYTES: usize = 2 << 20;
-/// If the lines exceed `LOG_BYTES`, the next number is tried.
+/// The values of `tailLines` to try, until the log is smaller than `LOG_BYTES`.
 const LOG_LINES: [usize; 2] = [500, 10];
 const LOG_BYTES: usize = 256 << 10;
-/// During a rollout, the excluded resources would fill the timeline's limit.
+/// The query for controllers' recent writes. It excludes the resources that would fill the timeline during a rollout.
 const CONTROLLER_CHANGES: &str = "&controllers=true&sinceSeconds=300\
     &exclude=pods&exclude=replicasets&exclude=endpoints&exclude=endpointslices&exclude=nodes";
-/// Proxies refuse long URLs.
+/// The size limit of a namespace filter in the query, because proxies refuse long URLs.
 const MAX_FILTER_BYTES: usize = 4 << 10;
-const ANY: &str = "application/json, */*";
-const METADATA: &str = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1, application/json";
-const AGGREGATED: &str = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList, application/json";
+const ACCEPT_ANY: &str = "application/json, */*";
+const ACCEPT_METADATA: &str = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1, application/json";
+const ACCEPT_AGGREGATED_DISCOVERY: &str =
+    "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList, application/json";
 const TIMELINE: Kind<'static> =
     Kind { group: "history.coxswain.io", version: "v1", kind: "Timeline", plural: "timeline" };
 
@@ -51,7 +52,7 @@ pub async fn run<T: Send + 'static>(
 ) -> Result<T, Error> {
     let (reads, receiver) = mpsc::channel(1);
     let worker = tokio::task::spawn_blocking(move || {
-        work(&Remote {
+        work(&RemoteSource {
             reads,
             timeouts: RefCell::default(),
             ports: RefCell::default(),
@@ -69,7 +70,7 @@ type Visitor<'a> = &'a mut dyn FnMut(&[u8]) -> Result<(), String>;
 enum Body {
     Complete(Vec<u8>),
     TooLarge,
-    TooLate,
+    TimedOut,
 }
 
 enum Read {
@@ -85,7 +86,7 @@ async fn serve(api: &dyn Transport, mut reads: mpsc::Receiver<Read>) {
                 _ = reply.send(read_body(api, &path, accept, limit, time).await);
             }
             Read::Pages { paths, reply } => {
-                let pages = paths.iter().map(|path| read_body(api, path, ANY, PAGE_BYTES, TIME_LIMIT));
+                let pages = paths.iter().map(|path| read_body(api, path, ACCEPT_ANY, PAGE_BYTES, TIME_LIMIT));
                 _ = reply.send(Ok(futures::future::join_all(pages).await));
             }
             Read::Resource { name, reply } => _ = reply.send(resolve(api, &name).await),
@@ -96,21 +97,21 @@ async fn serve(api: &dyn Transport, mut reads: mpsc::Receiver<Read>) {
 async fn read_body(api: &dyn Transport, path: &str, accept: &str, limit: usize, time: Duration) -> Result<Body, Error> {
     match tokio::time::timeout(time, fetch(api, path, accept, limit)).await {
         Ok(result) => result.map(|response| response.map_or(Body::TooLarge, |it| Body::Complete(it.into_body()))),
-        Err(_) => Ok(Body::TooLate),
+        Err(_) => Ok(Body::TimedOut),
     }
 }
 
-struct Remote {
+struct RemoteSource {
     reads: mpsc::Sender<Read>,
     timeouts: RefCell<BTreeMap<&'static str, usize>>,
-    ports: RefCell<Ports>,
+    ports: RefCell<PortProber>,
     /// First pages by path. Each is used once.
     prefetched: RefCell<BTreeMap<String, Result<Body, Error>>>,
     /// The time of the fastest read so far.
     round_trip: Cell<Duration>,
 }
 
-impl Remote {
+impl RemoteSource {
     fn call<T>(&self, read: impl FnOnce(Reply<T>) -> Read) -> Result<T, Error> {
         let (reply, result) = oneshot::channel();
         let start = Instant::now();
@@ -126,17 +127,17 @@ impl Remote {
         let mut timeouts = self.timeouts.borrow_mut();
         let timeouts = timeouts.entry(group).or_default();
         if *timeouts < MAX_TIMEOUTS {
-            match self.call(|reply| Read::Body { path, accept: ANY, limit: MAX_RESPONSE_BYTES, time, reply })? {
+            match self.call(|reply| Read::Body { path, accept: ACCEPT_ANY, limit: MAX_RESPONSE_BYTES, time, reply })? {
                 Body::Complete(body) => return Ok(body),
                 Body::TooLarge => return Err(too_large()),
-                Body::TooLate => *timeouts += 1,
+                Body::TimedOut => *timeouts += 1,
             }
         }
         Err(Error::Transport(format!("no response within {time:?}")))
     }
 
     fn timeline(&self, namespace: &str, filter: &str) -> Result<Vec<Value>, String> {
-        match self.body("history", TIMELINE.path(namespace, "") + "?limit=2000" + filter, EVIDENCE_TIME) {
+        match self.body("history", TIMELINE.path(namespace, "") + "?limit=2000" + filter, EVIDENCE_TIMEOUT) {
             Ok(body) => page::array_field(&body, "changes"),
             Err(Error::Api { code: 404, .. }) => Err("the API server keeps no history".to_owned()),
             Err(error) => Err(error.to_string()),
@@ -188,13 +189,13 @@ fn list_path(query: Query<'_>, token: &str) -> String {
     path
 }
 
-impl Source for Remote {
+impl Source for RemoteSource {
     fn get(&self, kind: Kind<'_>, namespace: &str, name: &str) -> Result<Option<Value>, String> {
         if !is_path_segment(name) {
             return Ok(None);
         }
         let (group, time) =
-            if kind.group == "metrics.k8s.io" { ("metrics", METRICS_TIME) } else { ("object", TIME_LIMIT) };
+            if kind.group == "metrics.k8s.io" { ("metrics", METRICS_TIMEOUT) } else { ("object", TIME_LIMIT) };
         match self.body(group, kind.path(namespace, name), time).and_then(|body| parse(&body)) {
             Ok(object) => Ok(Some(kind.add_type_meta(object))),
             Err(Error::Api { code: 404, .. }) => Ok(None),
@@ -203,20 +204,22 @@ impl Source for Remote {
     }
 
     fn list(&self, query: Query<'_>, visit: &mut dyn FnMut(Value)) -> Result<(), String> {
-        const KEPT: Fields = Fields::Except(&[("metadata", Fields::Except(&[("managedFields", Fields::None)]))]);
-        self.pages(query, ANY, &mut |item| page::select(item, KEPT).map(|item| visit(query.kind.add_type_meta(item))))
+        const KEPT_FIELDS: Fields = Fields::Except(&[("metadata", Fields::Except(&[("managedFields", Fields::None)]))]);
+        self.pages(query, ACCEPT_ANY, &mut |item| {
+            page::select(item, KEPT_FIELDS).map(|item| visit(query.kind.add_type_meta(item)))
+        })
     }
 
     fn list_json(&self, query: Query<'_>, visit: Visitor<'_>) -> Result<(), String> {
-        self.pages(query, ANY, visit)
+        self.pages(query, ACCEPT_ANY, visit)
     }
 
     fn names(&self, query: Query<'_>) -> Result<Vec<(String, String)>, String> {
-        const KEPT: Fields =
+        const KEPT_FIELDS: Fields =
             Fields::Only(&[("metadata", Fields::Only(&[("namespace", Fields::All), ("name", Fields::All)]))]);
         let mut names = Vec::new();
-        self.pages(query, METADATA, &mut |item| {
-            let item = page::select(item, KEPT)?;
+        self.pages(query, ACCEPT_METADATA, &mut |item| {
+            let item = page::select(item, KEPT_FIELDS)?;
             let field = |name: &str| item["metadata"][name].as_str().unwrap_or_default().to_owned();
             names.push((field("namespace"), field("name")));
             Ok(())
@@ -231,7 +234,7 @@ impl Source for Remote {
         let mut log = Vec::new();
         for lines in LOG_LINES {
             log = self
-                .body("log", format!("{path}&tailLines={lines}"), EVIDENCE_TIME)
+                .body("log", format!("{path}&tailLines={lines}"), EVIDENCE_TIMEOUT)
                 .map_err(|error| error.to_string())?;
             if log.len() < LOG_BYTES {
                 break;
@@ -248,7 +251,8 @@ impl Source for Remote {
 
     fn kinds(&self) -> Result<Vec<Resource>, String> {
         let (path, limit) = ("/apis".to_owned(), MAX_RESPONSE_BYTES);
-        let body = self.call(|reply| Read::Body { path, accept: AGGREGATED, limit, time: TIME_LIMIT, reply });
+        let body =
+            self.call(|reply| Read::Body { path, accept: ACCEPT_AGGREGATED_DISCOVERY, limit, time: TIME_LIMIT, reply });
         if let Body::Complete(body) = body.map_err(|error| error.to_string())?
             && let Some(kinds) = watchable(&page::parse(&body)?)
         {
@@ -272,8 +276,8 @@ impl Source for Remote {
             let path = format!("{pods}/{scheme}:{}:{port}/proxy/", utf8_percent_encode(pod, NON_ALPHANUMERIC));
             // After a timeout, the client may need a new connection.
             let time = wait + 3 * self.round_trip.get();
-            match self.call(|reply| Read::Body { path, accept: ANY, limit: MAX_RESPONSE_BYTES, time, reply }) {
-                Ok(Body::TooLate) => Ok(Connection::TimedOut),
+            match self.call(|reply| Read::Body { path, accept: ACCEPT_ANY, limit: MAX_RESPONSE_BYTES, time, reply }) {
+                Ok(Body::TimedOut) => Ok(Connection::TimedOut),
                 Ok(_) => Ok(Connection::Accepted),
                 Err(Error::Api { code, message }) => proxy_result(code, &message, port).ok_or(message),
                 Err(error) => Err(error.to_string()),
@@ -282,12 +286,12 @@ impl Source for Remote {
     }
 
     fn versions(&self, kind: Kind<'_>, namespace: &str, name: &str) -> Result<Vec<Value>, String> {
-        let body = self.body("history", kind.path(namespace, name) + "/history", EVIDENCE_TIME);
+        let body = self.body("history", kind.path(namespace, name) + "/history", EVIDENCE_TIMEOUT);
         page::array_field(&body.map_err(|error| error.to_string())?, "versions")
     }
 
     fn kubelet(&self, node: &str, path: &str) -> Result<String, String> {
-        let body = self.body("kubelet", format!("{}/proxy/{path}", NODE.path("", node)), EVIDENCE_TIME);
+        let body = self.body("kubelet", format!("{}/proxy/{path}", NODE.path("", node)), EVIDENCE_TIMEOUT);
         Ok(String::from_utf8_lossy(&body.map_err(|error| error.to_string())?).into_owned())
     }
 
@@ -302,11 +306,11 @@ impl Source for Remote {
     }
 }
 
-/// Tells the pod's answer from a failure of the API server's proxy. `None` says nothing about the port.
+/// Classifies an error of the API server's pod proxy. Returns `None` if it does not show whether the port is open.
 pub fn proxy_result(code: u16, message: &str, port: u16) -> Option<Connection> {
     let message = message.to_lowercase();
     let Some(failure) = message.strip_prefix("error trying to reach service") else {
-        // The API server's own errors have a message.
+        // An error without a `Status` message is the pod's own HTTP response.
         return message.starts_with("the api server responded with").then_some(Connection::Http(code));
     };
     if failure.contains("connection refused") {

@@ -85,10 +85,10 @@ pub async fn fetch(
     limit: usize,
 ) -> Result<Option<Response<Vec<u8>>>, Error> {
     let exchange = async {
-        let (head, mut body) = api.get(path, accept).await.map_err(|error| failed(&*error))?.into_parts();
+        let (head, mut body) = api.get(path, accept).await.map_err(|error| transport_error(&*error))?.into_parts();
         let mut bytes = Vec::new();
         while let Some(frame) = body.frame().await {
-            let data = frame.map_err(|error| failed(&error))?.into_data().unwrap_or_default();
+            let data = frame.map_err(|error| transport_error(&error))?.into_data().unwrap_or_default();
             if bytes.len() + data.len() > limit {
                 return Ok(None);
             }
@@ -102,11 +102,11 @@ pub async fn fetch(
         Err(Error::Api { code: head.status.as_u16(), message })
     };
     let timeout = api.timeout();
-    let late = |_| Error::Transport(format!("the API server did not respond within {timeout:?}"));
-    tokio::time::timeout(timeout, exchange).await.map_err(late)?
+    let timed_out = |_| Error::Transport(format!("the API server did not respond within {timeout:?}"));
+    tokio::time::timeout(timeout, exchange).await.map_err(timed_out)?
 }
 
-fn failed(error: &(dyn std::error::Error + 'static)) -> Error {
+fn transport_error(error: &(dyn std::error::Error + 'static)) -> Error {
     let chain = || std::iter::successors(Some(error), |error| error.source());
     Error::Transport(match chain().find(|error| error.is::<client::outbound::CredentialError>()) {
         Some(error) => error.to_string(),

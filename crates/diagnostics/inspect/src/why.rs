@@ -74,7 +74,7 @@ pub async fn scan(api: &dyn Transport, namespace: Option<&str>, flags: &[String]
     result.map(|it| with_flags(it, flags)).map_err(|reason| Error::Transport(format!("failed to list pods: {reason}")))
 }
 
-/// Finds the current causes that lie in the cluster and not in a workload: one for each cause, worst first.
+/// Finds the current faults of the cluster itself, as opposed to workloads: one for each cause, worst first.
 ///
 /// Reads no logs, history or custom kinds. Fails if pods cannot be listed, or if another read fails and no fault was found.
 pub async fn cluster_faults(api: &dyn Transport) -> Result<Vec<ClusterFault>, Error> {

@@ -1,4 +1,4 @@
-//! Names the change that explains each problem, and how to revert it without harm.
+//! Adds to each problem the recent change that explains it, and a command that reverts the change if that is safe.
 
 use std::collections::BTreeSet;
 
@@ -23,19 +23,19 @@ pub fn author(change: &Value) -> &str {
     change["user"].as_str().unwrap_or(change.text("/manager"))
 }
 
-/// Completes the advice of every problem with the change that explains it, its undo, and the object's manager.
+/// Adds to each problem the change that explains it, its undo command, and the tool that manages the object.
 pub fn attach(cx: &mut Investigation<'_>, namespace: &str) {
-    let mut timeline = Timeline::new(read(cx, namespace));
+    let mut timeline = Timeline::new(read_changes(cx, namespace));
     let mut problems = std::mem::take(&mut cx.findings);
     for problem in &mut problems {
-        let culprit = is_wanted(problem).then(|| timeline.culprit(cx, problem)).flatten();
+        let culprit = needs_culprit(problem).then(|| timeline.culprit(cx, problem)).flatten();
         let names_manager = culprit.is_some_and(|culprit| describe(cx, &mut timeline, &culprit, problem));
         let is_deletion = matches!(problem.cause, Cause::Finalizer | Cause::StuckTerminating);
         if names_manager || is_deletion || problem.fix.is_empty() {
             continue;
         }
-        let own = (!problem.trace.names_place).then(|| managed_by::find(cx, &problem.object)).flatten();
-        if let Some((object, manager)) = own.or_else(|| managed_by::find(cx, problem.trace.blamed.first()?)) {
+        let own = (!problem.meta.fix_names_location).then(|| managed_by::find(cx, &problem.object)).flatten();
+        if let Some((object, manager)) = own.or_else(|| managed_by::find(cx, problem.meta.blamed.first()?)) {
             let place = manager.place_of(cx, &[&problem.summary]);
             problem.fix += &format!(" {object} is managed by {manager}: make any change to it {place}.");
         }
@@ -43,13 +43,13 @@ pub fn attach(cx: &mut Investigation<'_>, namespace: &str) {
     cx.findings = problems;
 }
 
-fn is_wanted(problem: &Problem) -> bool {
+fn needs_culprit(problem: &Problem) -> bool {
     problem.certainty > Certainty::Advice && problem.cause != Cause::FieldConflict
 }
 
-fn read(cx: &mut Investigation<'_>, namespace: &str) -> Vec<Value> {
-    let wanted = cx.findings.iter().filter(|problem| is_wanted(problem));
-    let involved = wanted.flat_map(|it| it.trace.blamed.iter().chain(&it.trace.inputs).chain(&it.path));
+fn read_changes(cx: &mut Investigation<'_>, namespace: &str) -> Vec<Value> {
+    let wanted = cx.findings.iter().filter(|problem| needs_culprit(problem));
+    let involved = wanted.flat_map(|it| it.meta.blamed.iter().chain(&it.meta.inputs).chain(&it.path));
     let namespaces = Vec::from_iter(BTreeSet::from_iter(involved.map(|object| object.namespace.as_str())));
     let own = || cx.source.changes(namespace, false);
     let changes = match namespace {
@@ -58,7 +58,7 @@ fn read(cx: &mut Investigation<'_>, namespace: &str) -> Vec<Value> {
         _ if namespaces != [namespace] => cx.source.changes_in(&namespaces).or_else(|_| own()),
         _ => own(),
     };
-    cx.available("recent changes", changes).unwrap_or_default()
+    cx.or_not_examined("recent changes", changes).unwrap_or_default()
 }
 
 fn summarize(change: &Value, now: Timestamp) -> String {
@@ -69,7 +69,7 @@ fn summarize(change: &Value, now: Timestamp) -> String {
 }
 
 /// The command that prints the version before a change.
-fn print_earlier(change: &Value) -> String {
+fn previous_version_command(change: &Value) -> String {
     let history = text::command("coxswain history", &object(change).to_string(), change.text("/namespace"));
     format!("{history} --before {}", text::shell_word(change.text("/resourceVersion")))
 }
@@ -88,11 +88,11 @@ pub fn describe_deletion(
     let change = changes.iter().rfind(is_own).filter(|change| operation(change) == "Deleted")?;
     let last = source.versions(kind, namespace, name).unwrap_or_default().pop().unwrap_or_default();
     let flags = String::from_iter(flags.iter().map(|flag| format!(" {}", text::shell_word(flag))));
-    let advice = match (risk::of_undo(kind.kind, "Deleted", &[], None), Manager::of(&last["object"])) {
+    let advice = match (risk::undo_harm(kind.kind, "Deleted", &[], None), Manager::of(&last["object"])) {
         _ if change.flag("/redacted") => String::new(),
         (Some(harm), _) => format!(". No undo is offered, because it {harm}"),
         (_, Some(manager)) => format!(". It was managed by {manager}: restore it {}", manager.place()),
-        _ => format!(". Undo: {}{flags} | kubectl apply -f -{flags}", print_earlier(change)),
+        _ => format!(". Undo: {}{flags} | kubectl apply -f -{flags}", previous_version_command(change)),
     };
     Some(summarize(change, now) + &advice)
 }
@@ -108,28 +108,28 @@ fn describe(cx: &mut Investigation<'_>, timeline: &mut Timeline, culprit: &Culpr
     let manager = current.as_ref().or(last).and_then(Manager::of);
     let mut summary = summarize(change, cx.now);
     if operation == "Deleted"
-        && let Some(hint) = problem.trace.hint.take()
+        && let Some(hint) = problem.meta.name_hint.take()
     {
         problem.evidence.retain(|line| *line != hint);
     }
     let mut names_manager = false;
-    if let Some(harm) = risk::of_undo(&object.kind, operation, &culprit.fields, Some(problem.cause)) {
+    if let Some(harm) = risk::undo_harm(&object.kind, operation, &culprit.fields, Some(problem.cause)) {
         summary += &format!(". No undo is offered, because it {harm}");
     } else if problem.cause == Cause::StaleConfiguration {
         // The new values are probably the intended ones.
     } else if let Some(manager) = &manager {
         let place = manager.place_of(cx, &Vec::from_iter(culprit.fields.iter().map(|field| field.text("/after"))));
-        summary += &through_manager(manager, place, &timeline.changes, culprit, problem);
+        summary += &advise_revert_via_manager(manager, place, &timeline.changes, culprit, problem);
         names_manager = true;
     } else if is_redacted {
-        // The summary says that there is no undo.
+        // `summarize` already says that Secret values cannot be restored.
     } else if operation == "Deleted" {
-        problem.undo = format!("{} | kubectl apply -f -", print_earlier(change));
+        problem.undo = format!("{} | kubectl apply -f -", previous_version_command(change));
         problem.fix(&format!("Restore {object} with the undo command, unless it was deleted on purpose."));
     } else {
         problem.undo = states.and_then(|states| undo_update(change, culprit, &states)).unwrap_or_default();
         let restart = if object.kind == "ConfigMap" { ", then restart the pods that use it" } else { "" };
-        lead(problem, &format!("Review or undo the change of {object}{restart}."));
+        prepend_fix(problem, &format!("Review or undo the change of {object}{restart}."));
     }
     let mut fields = Vec::from_iter(culprit.fields.iter().take(MAX_FIELDS).map(|field| {
         let shown = change.items("/fields").find(|it| it["path"] == field["path"]).unwrap_or(field);
@@ -144,12 +144,12 @@ fn describe(cx: &mut Investigation<'_>, timeline: &mut Timeline, culprit: &Culpr
     names_manager
 }
 
-fn lead(problem: &mut Problem, step: &str) {
+fn prepend_fix(problem: &mut Problem, step: &str) {
     problem.fix = format!("{step} {}", problem.fix).trim_end().to_owned();
 }
 
 /// Advises to revert a change through the object's manager. Returns more sentences for the change's summary.
-fn through_manager(
+fn advise_revert_via_manager(
     manager: &Manager,
     place: &str,
     changes: &[Value],
@@ -170,7 +170,7 @@ fn through_manager(
     if operation(change) == "Deleted" {
         problem.fix.clear();
     }
-    lead(problem, &format!("{} is managed by {manager}{step}.", object(change)));
+    prepend_fix(problem, &format!("{} is managed by {manager}{step}.", object(change)));
     let Some(rollback) = rollback else { return String::new() };
     if rollback.others.is_empty() {
         problem.undo = rollback.command;
@@ -187,5 +187,5 @@ fn undo_update(change: &Value, culprit: &Culprit, [before, after, current]: &[Va
     if patch.len() <= MAX_PATCH_BYTES {
         return Some(format!("{} --type=json -p {}", object(change).kubectl("patch"), text::shell_word(&patch)));
     }
-    (target == *before).then(|| format!("{} | kubectl replace -f -", print_earlier(change)))
+    (target == *before).then(|| format!("{} | kubectl replace -f -", previous_version_command(change)))
 }

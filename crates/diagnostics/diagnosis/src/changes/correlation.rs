@@ -1,4 +1,4 @@
-//! Chooses the change that explains a problem. A change that only came before the problem is not chosen.
+//! Chooses the change that explains a problem. Preceding the problem is not enough: the changed field must match it.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,18 +18,18 @@ use crate::findings::problem::Problem;
 use crate::findings::report::{Cause, Reference};
 use crate::syntax::address::mentions;
 
-/// Allows for a controller that acts before the change's time is recorded.
+/// Tolerance for comparing times: a controller can act on a change before its time is recorded.
 const SLACK_SECONDS: i64 = 5;
 /// A crash loop repeats its event at least this often.
 const BACK_OFF_SECONDS: i64 = 300;
 /// A version that has run this long without a warning is considered working.
-const PROVEN_SECONDS: i64 = 600;
+const STABLE_RUN_SECONDS: i64 = 600;
 /// The limit of changes whose timing is checked for one problem.
 const MAX_CANDIDATES: usize = 5;
 /// The limit of objects whose history is cached.
 const MAX_HISTORIES: usize = 20;
-/// Creating one of these can break what worked.
-const RESTRICTIONS: [&str; 5] =
+/// Kinds whose creation can break a working workload.
+const RESTRICTING_KINDS: [&str; 5] =
     ["NetworkPolicy", "ResourceQuota", "LimitRange", "ValidatingWebhookConfiguration", "MutatingWebhookConfiguration"];
 
 pub fn object(change: &Value) -> Reference {
@@ -57,7 +57,7 @@ pub struct Culprit {
 /// The changes of users, oldest first.
 pub struct Timeline {
     pub changes: Vec<Value>,
-    /// Positions by kind, namespace and name. An empty name stands for any deleted object of the kind.
+    /// Indexes into `changes`, by kind, namespace and name. An empty name stands for any deleted object of the kind.
     index: BTreeMap<[String; 3], Vec<usize>>,
     versions: BTreeMap<Reference, Rc<[Value]>>,
 }
@@ -85,7 +85,7 @@ impl Timeline {
         }
         let versions = self.versions.entry(object(change)).or_insert_with(|| {
             let versions = cx.source.versions(kind(change), change.text("/namespace"), change.text("/name"));
-            cx.available("earlier versions", versions).unwrap_or_default().into()
+            cx.or_not_examined("earlier versions", versions).unwrap_or_default().into()
         });
         let after = versions.iter().rposition(|version| version["resourceVersion"] == change["resourceVersion"])?;
         Some([&versions[after.checked_sub(1)?], &versions[after], versions.last()?].map(|it| it["object"].clone()))
@@ -93,7 +93,7 @@ impl Timeline {
 
     /// Prefers the change that explains the problem best, and then the latest.
     pub fn culprit(&mut self, cx: &mut Investigation<'_>, problem: &mut Problem) -> Option<Culprit> {
-        let involved = problem.trace.blamed.iter().chain(&problem.path).chain(&problem.trace.inputs);
+        let involved = problem.meta.blamed.iter().chain(&problem.path).chain(&problem.meta.inputs);
         let known = involved.filter_map(|it| self.index.get(&[&it.kind, &it.namespace, &it.name].map(String::clone)));
         let positions = BTreeSet::from_iter(known.flatten().copied());
         let mut rated = Vec::from_iter(positions.into_iter().filter_map(|position| self.rate(cx, position, problem)));
@@ -115,27 +115,27 @@ impl Timeline {
 
     fn rate(&mut self, cx: &mut Investigation<'_>, position: usize, problem: &Problem) -> Option<(Strength, Culprit)> {
         let change = self.changes[position].clone();
-        let (mut object, blamed) = (object(&change), &problem.trace.blamed);
-        // The timeline may have another version of the API than the checks.
+        let (mut object, blamed) = (object(&change), &problem.meta.blamed);
+        // The timeline may use another API version than the checks, so use theirs for comparisons.
         if let Some(known) = blamed.iter().chain(&problem.path).find(|it| it.kind == object.kind) {
             object.api_version.clone_from(&known.api_version);
         }
         let is_blamed = blamed.contains(&object);
-        let whole = |strength| (strength, Culprit { position, fields: Vec::new() });
+        let whole_object = |strength| (strength, Culprit { position, fields: Vec::new() });
         // Seconds from the creation of the failing object to the change.
-        let delay = change.time("/time").map_or(0, |time| elapsed(problem.trace.created, time));
+        let delay = change.time("/time").map_or(0, |time| elapsed(problem.meta.created, time));
         match operation(&change) {
             "Created" => {
-                return (is_blamed && RESTRICTIONS.contains(&&*object.kind) && delay > 0)
-                    .then(|| whole(Strength::Typical));
+                return (is_blamed && RESTRICTING_KINDS.contains(&&*object.kind) && delay > 0)
+                    .then(|| whole_object(Strength::Typical));
             }
-            "Deleted" if is_blamed => return Some(whole(Strength::Named)),
+            "Deleted" if is_blamed => return Some(whole_object(Strength::Named)),
             "Deleted" if blamed.iter().any(|it| it.kind == object.kind) => {
                 let [last, ..] = self.states(cx, position)?;
-                return granted(cx, &last, problem).then(|| whole(Strength::Typical));
+                return granted_access(cx, &last, problem).then(|| whole_object(Strength::Typical));
             }
-            // An effect is explained by another problem, not by a change.
-            "Updated" if is_blamed || !problem.trace.is_effect => {}
+            // A problem that is the effect of another one is matched only with changes of the objects that it blames.
+            "Updated" if is_blamed || !problem.meta.is_effect => {}
             _ => return None,
         }
         let all = (change.int("/omittedFields") > 0).then(|| self.states(cx, position)).flatten();
@@ -149,15 +149,18 @@ impl Timeline {
             (path, _) if path == "status" || path.starts_with("status.") => false,
             (path, Some(pod)) => references::may_read(pod, &object, path.split_once('.').unwrap_or_default().1),
             _ if problem.object.kind != "Pod" || is_blamed => true,
-            // A scale-up explains only the pods that it created, and a template only later pods.
+            // A scale-up explains only the pods that it created, and a template change only pods created after it.
             ("spec.replicas", _) => delay.abs() <= SLACK_SECONDS,
             (path, _) => !path.contains("emplate") || delay <= SLACK_SECONDS,
         };
         let rate = |field: &Value| relevance::strength(&object, field, problem).filter(|_| applies(field));
         let best = all.iter().filter_map(rate).max()?;
-        let unit = |field: &Value| revert::unit(field.text("/path"));
-        let units = BTreeSet::from_iter(all.iter().filter(|field| rate(field) == Some(best)).map(unit));
-        Some((best, Culprit { position, fields: all.iter().filter(|it| units.contains(&unit(it))).cloned().collect() }))
+        let group_of = |field: &Value| revert::field_group(field.text("/path"));
+        let groups = BTreeSet::from_iter(all.iter().filter(|field| rate(field) == Some(best)).map(group_of));
+        Some((
+            best,
+            Culprit { position, fields: all.iter().filter(|it| groups.contains(&group_of(it))).cloned().collect() },
+        ))
     }
 
     /// Whether the fields have their earlier values again.
@@ -176,7 +179,7 @@ impl Culprit {
 }
 
 /// Whether a deleted NetworkPolicy, RoleBinding or ReferenceGrant allowed something for the objects of the problem.
-fn granted(cx: &mut Investigation<'_>, deleted: &Value, problem: &Problem) -> bool {
+fn granted_access(cx: &mut Investigation<'_>, deleted: &Value, problem: &Problem) -> bool {
     if deleted["kind"] != "NetworkPolicy" {
         let mut names = deleted.items("/subjects").map(|subject| format!("ServiceAccount {}", subject.text("/name")));
         let is_from = |from: &Value| problem.path.iter().any(|step| from["namespace"] == step.namespace);
@@ -233,11 +236,11 @@ fn worked_after(
         Cause::Unschedulable | Cause::Quota | Cause::PodSecurity | Cause::Webhook | Cause::CreateRejected => true,
         Cause::ImagePull | Cause::PodSetup => true,
         // A pod without probes counts as available until it exits, so its events must confirm that it worked.
-        _ if strength > Strength::Possible || age < PROVEN_SECONDS => false,
+        _ if strength > Strength::Possible || age < STABLE_RUN_SECONDS => false,
         _ => {
             let owner = problem.object.name.rsplit_once('-').unwrap_or_default().0;
             let events = cx.read_optional(|cx| Events::notable(cx, &problem.object.namespace, Key::PodsOf(owner)));
-            !events.iter().any(|it| it.is_warning && (age - PROVEN_SECONDS..=age).contains(&(it.age + it.span)))
+            !events.iter().any(|it| it.is_warning && (age - STABLE_RUN_SECONDS..=age).contains(&(it.age + it.span)))
         }
     }
 }

@@ -4,10 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 
-use crate::changes::change;
-use crate::changes::correlation;
+use crate::changes::{change, correlation};
 use crate::cluster::object::Object as _;
-use crate::cluster::table::Key;
 use crate::evidence::events::Events;
 use crate::evidence::investigation::Investigation;
 use crate::findings::problem::Certainty;
@@ -17,15 +15,15 @@ use crate::syntax::text;
 /// Fewer reverts are normal: a change, its undo, and the change again.
 const MIN_REVERTS: usize = 3;
 const ONGOING_SECONDS: i64 = 120;
-/// These change back and forth as a result of other problems.
-const DERIVED: [&str; 5] = ["Endpoints", "EndpointSlice", "ReplicaSet", "Pod", "Node"];
+/// Kinds that change back and forth as a result of other problems, and so are ignored.
+const DERIVED_KINDS: [&str; 5] = ["Endpoints", "EndpointSlice", "ReplicaSet", "Pod", "Node"];
 const FIX: &str = "Let only one writer set the field. With an autoscaler, remove replicas from the applied manifest.";
 
 /// Checks the objects that the investigation has read, or all objects in a scan.
 pub fn check_history(cx: &mut Investigation<'_>, namespace: &str) {
-    let changes = cx.available("recent changes", cx.source.changes(namespace, true)).unwrap_or_default();
+    let changes = cx.or_not_examined("recent changes", cx.source.changes(namespace, true)).unwrap_or_default();
     let mut writes: BTreeMap<_, Vec<_>> = BTreeMap::new();
-    for change in changes.iter().filter(|it| !DERIVED.contains(&it.text("/kind")) && !it.flag("/redacted")) {
+    for change in changes.iter().filter(|it| !DERIVED_KINDS.contains(&it.text("/kind")) && !it.flag("/redacted")) {
         for field in change.items("/fields").filter(|field| !field.text("/path").contains("last-applied")) {
             writes.entry((correlation::object(change), field.text("/path"))).or_default().push((change, field));
         }
@@ -45,7 +43,7 @@ pub fn check_history(cx: &mut Investigation<'_>, namespace: &str) {
         let certainty = if writers.len() > 1 { Certainty::Certain } else { Certainty::Latent };
         let metadata = json!({"namespace": object.namespace, "name": object.name});
         let affects = Vec::from_iter(cx.is_scan().then(|| object.clone()));
-        cx.within(&json!({"apiVersion": object.api_version, "kind": object.kind, "metadata": metadata}), |cx| {
+        cx.with_object(&json!({"apiVersion": object.api_version, "kind": object.kind, "metadata": metadata}), |cx| {
             cx.suspect(certainty, Cause::FieldConflict, &summary(&object, path))
                 .fact(format!("It was reverted {reverts} times, between the values {}", text::list(&values)))
                 .fact(format!("Writers: {}", text::list(&writers)))

@@ -52,7 +52,7 @@ pub fn find(changes: &[Value], culprit: &Culprit, release: &str, namespace: &str
         } else if fields.is_empty() {
             continue;
         }
-        harm = harm.or_else(|| risk::of_undo(&object.kind, operation, &fields, None));
+        harm = harm.or_else(|| risk::undo_harm(&object.kind, operation, &fields, None));
     }
     let command =
         format!("helm rollback {} {} -n {}", text::shell_word(release), latest - 1, text::shell_word(namespace));

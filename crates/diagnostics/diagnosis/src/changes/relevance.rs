@@ -19,7 +19,7 @@ pub enum Strength {
 }
 
 /// Parts of the names of the fields that a running program depends on.
-const PROGRAM: [&str; 15] = [
+const PROGRAM_FIELDS: [&str; 15] = [
     "image",
     "command",
     "args",
@@ -36,8 +36,8 @@ const PROGRAM: [&str; 15] = [
     "runtimeClass",
     "enableServiceLinks",
 ];
-/// Parts of field names, and the words of the scheduler's reasons that they can lead to.
-const PLACEMENT: [(&[&str], &str); 5] = [
+/// Substrings of scheduling field names, each with a word of the scheduler's message that such a field can cause.
+const PLACEMENT_FIELDS: [(&[&str], &str); 5] = [
     (&["nodeSelector", "ffinity"], "affinity"),
     (&["toleration"], "taint"),
     (&["topologySpread"], "spread"),
@@ -75,8 +75,8 @@ struct Field<'a> {
 pub fn strength(object: &Reference, field: &Value, problem: &Problem) -> Option<Strength> {
     let field = Field { value: field, path: field.text("/path"), problem };
     let (kind, cause) = (&*object.kind, problem.cause);
-    let is_blamed = problem.trace.blamed.contains(object);
-    let is_owner = problem.trace.owner.as_ref().is_some_and(|it| it.is(kind, &object.namespace, &object.name));
+    let is_blamed = problem.meta.blamed.contains(object);
+    let is_owner = problem.meta.owner.as_ref().is_some_and(|it| it.is(kind, &object.namespace, &object.name));
     let service = problem.path.iter().rposition(|step| step.kind == "Service").unwrap_or(0);
     match cause {
         Cause::NodeNotReady | Cause::NodePressure | Cause::VolumeNodeLost => return None,
@@ -85,24 +85,26 @@ pub fn strength(object: &Reference, field: &Value, problem: &Problem) -> Option<
         _ => {}
     }
     match kind {
-        "Node" => field.of_node().then_some(Strength::Named),
+        "Node" => field.node_field_matches().then_some(Strength::Named),
         "Namespace" => (cause == Cause::PodSecurity && field.path.contains("pod-security.kubernetes.io/enforce"))
             .then_some(Strength::Typical),
         _ if field.path.starts_with("metadata") && !(kind == "Pod" && field.path.starts_with("metadata.labels")) => {
             None
         }
-        // A client explains the failure of a Service only if it has just started to use it.
-        _ if !is_blamed && problem.path[..service].contains(object) => field.refers().then_some(Strength::Named),
-        "ConfigMap" | "Secret" => field.of_data(is_blamed),
+        // A change of a client explains a Service's failure only if it made the client use that Service.
+        _ if !is_blamed && problem.path[..service].contains(object) => {
+            field.introduces_subject().then_some(Strength::Named)
+        }
+        "ConfigMap" | "Secret" => field.rate_data(is_blamed),
         "ResourceQuota" => {
             let resource = field.path.strip_prefix("spec.hard.")?;
             let is_reached = field.is_in_evidence(resource) || cause != Cause::Quota;
             (field.is_lowered() && is_reached).then_some(Strength::Typical)
         }
-        "Service" if is_blamed || problem.object.kind != "Pod" => field.of_service(),
-        _ if is_workload(kind) => field.of_workload(),
+        "Service" if is_blamed || problem.object.kind != "Pod" => field.rate_service(),
+        _ if is_workload(kind) => field.rate_workload(),
         _ if is_blamed => Some(Strength::Typical),
-        _ if field.refers() => Some(Strength::Named),
+        _ if field.introduces_subject() => Some(Strength::Named),
         // A resource that only refers to a failing one matters if the reference changed.
         _ if problem.object.is_custom() && object.kind != problem.object.kind && !is_blamed && !is_owner => {
             (field.value.text("/after") == problem.object.name).then_some(Strength::Possible)
@@ -114,7 +116,7 @@ pub fn strength(object: &Reference, field: &Value, problem: &Problem) -> Option<
 impl Field<'_> {
     /// Whether the field, or one inside an added or removed item, has one of `names` in its name.
     fn has(&self, names: &[&str]) -> bool {
-        // Users choose the names in brackets.
+        // Ignore the list item names in brackets, which are arbitrary.
         let path = String::from_iter(self.path.split(['[', ']']).step_by(2));
         let nested = ["/before", "/after"].map(|at| self.value.text(at)).into_iter().filter(|it| is_nested(it));
         nested.chain([path.as_str()]).any(|text| names.iter().any(|name| text.contains(name)))
@@ -141,8 +143,8 @@ impl Field<'_> {
     }
 
     /// Whether the new value introduces the object, key or port that the problem is about.
-    fn refers(&self) -> bool {
-        let Problem { cause, summary, path, trace, .. } = self.problem;
+    fn introduces_subject(&self) -> bool {
+        let Problem { cause, summary, path, meta, .. } = self.problem;
         let is_new =
             |name: &str| mentions(self.value.text("/after"), name) && !mentions(self.value.text("/before"), name);
         let is_subject = match cause {
@@ -151,10 +153,10 @@ impl Field<'_> {
             _ => false,
         };
         let services = path.iter().filter(|step| step.kind == "Service");
-        is_subject || trace.blamed.iter().chain(services).any(|object| is_new(&object.name))
+        is_subject || meta.blamed.iter().chain(services).any(|object| is_new(&object.name))
     }
 
-    /// Whether the log's errors have the variable, the key, or a new word of the value.
+    /// Whether a logged error mentions the variable, the key, or a word that the change added to the value.
     fn is_logged(&self) -> bool {
         let variable = self.path.split_once(".env[").and_then(|(_, rest)| rest.split(']').next());
         let words = self.new_words().filter(|_| !is_nested(self.value.text("/after")));
@@ -162,11 +164,11 @@ impl Field<'_> {
         names.any(|name| {
             name.len() >= MIN_LOGGED_BYTES
                 && !matches!(name, "true" | "false")
-                && self.problem.trace.errors.iter().any(|line| mentions(line, name))
+                && self.problem.meta.errors.iter().any(|line| mentions(line, name))
         })
     }
 
-    fn of_node(&self) -> bool {
+    fn node_field_matches(&self) -> bool {
         if self.problem.cause != Cause::Unschedulable {
             false
         } else if self.path == "spec.unschedulable" {
@@ -181,18 +183,18 @@ impl Field<'_> {
         }
     }
 
-    fn of_data(&self, is_blamed: bool) -> Option<Strength> {
+    fn rate_data(&self, is_blamed: bool) -> Option<Strength> {
         let (_, key) = self.path.split_once('.')?;
         match self.problem.cause {
             Cause::MissingKey => (is_blamed && missing_key(self.problem) == Some(key)).then_some(Strength::Named),
             Cause::ContainerStart => None,
-            _ if self.refers() || self.is_logged() => Some(Strength::Named),
+            _ if self.introduces_subject() || self.is_logged() => Some(Strength::Named),
             Cause::StaleConfiguration => Some(Strength::Possible),
             cause => (is_blamed || is_about_program(cause)).then_some(Strength::Possible),
         }
     }
 
-    fn of_service(&self) -> Option<Strength> {
+    fn rate_service(&self) -> Option<Strength> {
         let (typical, possible): (&[&str], &[&str]) = match self.problem.cause {
             Cause::WrongPort | Cause::PortClosed | Cause::HTTPError | Cause::NetworkPolicy => {
                 (&["ports"], &["selector"])
@@ -204,7 +206,7 @@ impl Field<'_> {
         if self.has(typical) { Some(Strength::Typical) } else { self.has(possible).then_some(Strength::Possible) }
     }
 
-    fn of_workload(&self) -> Option<Strength> {
+    fn rate_workload(&self) -> Option<Strength> {
         let (cause, summary) = (self.problem.cause, &self.problem.summary);
         if let Some((_, key)) = self.path.split_once("metadata.labels.") {
             let is_selected = match cause {
@@ -227,24 +229,24 @@ impl Field<'_> {
             };
         }
         if let Some((_, resource)) = self.path.split_once(".resources.") {
-            return self.of_resource(resource).then_some(Strength::Typical);
+            return self.resource_field_matches(resource).then_some(Strength::Typical);
         }
         let is_named = match cause {
             Cause::ImagePull => self.path.ends_with(".image") && mentions(summary, self.value.text("/after")),
-            _ if is_about_program(cause) => self.has(&PROGRAM) && self.is_logged(),
-            _ => self.refers(),
+            _ if is_about_program(cause) => self.has(&PROGRAM_FIELDS) && self.is_logged(),
+            _ => self.introduces_subject(),
         };
         if is_named {
             Some(Strength::Named)
         } else if self.is_typical() {
             Some(Strength::Typical)
         } else {
-            (is_about_program(cause) && self.has(&PROGRAM)).then_some(Strength::Possible)
+            (is_about_program(cause) && self.has(&PROGRAM_FIELDS)).then_some(Strength::Possible)
         }
     }
 
     /// `resource` is like `limits.memory`.
-    fn of_resource(&self, resource: &str) -> bool {
+    fn resource_field_matches(&self, resource: &str) -> bool {
         let (side, name) = resource.split_once('.').unwrap_or_default();
         let is_removed = !self.value.has("/after");
         match self.problem.cause {
@@ -281,7 +283,7 @@ impl Field<'_> {
             Cause::Forbidden => &["serviceAccount"],
             Cause::Unschedulable => {
                 let is_reason = |word: &str| self.problem.evidence.iter().any(|line| line.contains(word));
-                return PLACEMENT.iter().any(|(names, word)| self.has(names) && is_reason(word));
+                return PLACEMENT_FIELDS.iter().any(|(names, word)| self.has(names) && is_reason(word));
             }
             Cause::Webhook | Cause::CreateRejected => return self.is_in_evidence(leaf),
             Cause::Misconfigured | Cause::NeverFinishes | Cause::NeverRuns | Cause::NoEffect => {

@@ -12,7 +12,7 @@ const MAX_TESTED_BYTES: usize = 80;
 
 type Members<'a> = BTreeMap<&'a str, &'a Value>;
 /// Gets the path and both values of a changed field, and returns whether to revert it.
-type Pick<'a> = &'a mut dyn FnMut(&str, &Value, &Value) -> bool;
+type FieldFilter<'a> = &'a mut dyn FnMut(&str, &Value, &Value) -> bool;
 
 /// Lists all changed fields in the form of the timeline, which has only the first 20.
 pub fn fields(before: &Value, after: &Value) -> Vec<Value> {
@@ -26,8 +26,9 @@ pub fn fields(before: &Value, after: &Value) -> Vec<Value> {
     fields
 }
 
-/// Fields of the same unit are valid only together, such as a volume and its mounts, or a request and its limit.
-pub fn unit(path: &str) -> String {
+/// Names the group of fields that must be reverted together, such as a volume and its mounts, or a request and its
+/// limit.
+pub fn field_group(path: &str) -> String {
     let item = |list: &str| path.split_once(list).and_then(|(head, rest)| Some((head, rest.split_once(']')?.0)));
     if let Some((_, name)) = item(".volumes[").or_else(|| item(".volumeMounts[")) {
         format!("volume {name}")
@@ -51,8 +52,9 @@ pub fn apply(before: &Value, after: &Value, current: &Value, paths: &[&str]) -> 
     walk("", [before, after, current], &mut |path, _, _| paths.contains(&path))
 }
 
-/// Paths must match those of the API server's timeline. An absent value is null.
-fn walk(path: &str, [before, after, current]: [&Value; 3], pick: Pick<'_>) -> Value {
+/// Returns `current` with the changed fields that `should_revert` selects set back to `before`. An absent value is
+/// null. The paths must have the same format as in the API server's timeline.
+fn walk(path: &str, [before, after, current]: [&Value; 3], should_revert: FieldFilter<'_>) -> Value {
     let is_whole_item = path.ends_with(']') && (before.is_null() || after.is_null());
     let differing = |of: fn(&Value) -> Option<Members<'_>>| of(before).zip(of(after)).filter(|(a, b)| a != b);
     let keys = |old: &Members<'_>, new: &Members<'_>| {
@@ -65,7 +67,7 @@ fn walk(path: &str, [before, after, current]: [&Value; 3], pick: Pick<'_>) -> Va
         let mut object = current.as_object().cloned().unwrap_or_default();
         for key in keys(&old, &new) {
             let path = if path.is_empty() { key.clone() } else { format!("{path}.{key}") };
-            match walk(&path, [&before[&key], &after[&key], &current[&key]], pick) {
+            match walk(&path, [&before[&key], &after[&key], &current[&key]], should_revert) {
                 Value::Null => object.remove(&key),
                 value => object.insert(key, value),
             };
@@ -73,14 +75,14 @@ fn walk(path: &str, [before, after, current]: [&Value; 3], pick: Pick<'_>) -> Va
         result = if object.is_empty() && (before.is_null() || current.is_null()) { Value::Null } else { object.into() };
     } else if let Some((old, new)) = differing(named_items) {
         let mut items = current.as_array().cloned().unwrap_or_default();
-        // A restored item follows the one that it followed before.
+        // A restored item is inserted after its former predecessor.
         let mut next = 0;
         let added = elements(after).filter(|item| !old.contains_key(name(item)));
         for key in elements(before).chain(added).map(name) {
             let position = items.iter().position(|item| name(item) == key);
             let now = position.map_or(Value::Null, |position| items.remove(position));
             let [old, new] = [&old, &new].map(|items| items.get(key).copied().unwrap_or(&Value::Null));
-            let item = walk(&format!("{path}[{key}]"), [old, new, &now], pick);
+            let item = walk(&format!("{path}[{key}]"), [old, new, &now], should_revert);
             if !item.is_null() {
                 let position = position.unwrap_or(next.min(items.len()));
                 items.insert(position, item);
@@ -90,14 +92,14 @@ fn walk(path: &str, [before, after, current]: [&Value; 3], pick: Pick<'_>) -> Va
         result = if items.is_empty() && (before.is_null() || current.is_null()) { Value::Null } else { items.into() };
     } else if before.is_array() && after.is_array() && elements(before).len() == elements(after).len() {
         for (index, (old, new)) in elements(before).zip(elements(after)).enumerate() {
-            let item = walk(&format!("{path}[{index}]"), [old, new, &current[index]], pick);
+            let item = walk(&format!("{path}[{index}]"), [old, new, &current[index]], should_revert);
             // After a later change of the length, a position no longer identifies an item.
             if elements(current).len() == elements(after).len() {
                 result[index] = item;
             }
         }
     } else {
-        return if pick(path, before, after) { before.clone() } else { result };
+        return if should_revert(path, before, after) { before.clone() } else { result };
     }
     // A part that a later change removed stays removed.
     if current.is_null() && !after.is_null() { Value::Null } else { result }

@@ -14,7 +14,7 @@ use crate::syntax::text::{self, kubectl};
 
 pub fn check(cx: &mut Investigation<'_>, object: &Value) {
     let found = is_overdue(object, cx.now)
-        && cx.finds(|cx| {
+        && cx.finds_cause(|cx| {
             match (object.group(), object.text("/kind")) {
                 ("", "Namespace") => check_namespace(cx, object),
                 // The kubelet sets the grace period to zero once the containers have stopped.
@@ -37,19 +37,19 @@ pub fn check(cx: &mut Investigation<'_>, object: &Value) {
             .facts(hooks.map(|it| format!("Container {} has a preStop hook", it.text("/name"))))
             .fix("Make the program and its hooks exit on SIGTERM, or shorten the grace period.");
         }
-        cx.unexplained("is being deleted");
+        cx.note_unexplained("is being deleted");
     }
 }
 
-fn overdue(cx: &Investigation<'_>, object: &Value) -> String {
+fn overdue_text(cx: &Investigation<'_>, object: &Value) -> String {
     format!("Deletion has been due for {}", text::duration(cx.age(object, "/metadata/deletionTimestamp")))
 }
 
 fn check_pod(cx: &mut Investigation<'_>, pod: &Value) {
-    let (node, overdue) = (pod.text("/spec/nodeName"), overdue(cx, pod));
+    let (node, overdue_text) = (pod.text("/spec/nodeName"), overdue_text(cx, pod));
     if !node::follow_readiness(cx, node) {
         cx.report(Cause::StuckTerminating, &format!("The kubelet on node {node} has not finished stopping the pod"))
-            .fact(overdue)
+            .fact(overdue_text)
             .fix("Look in the kubelet's log for a container or volume that cannot be removed.");
     }
 }
@@ -76,9 +76,9 @@ fn check_finalizer(cx: &mut Investigation<'_>, object: &Value, finalizer: &str) 
         "customresourcecleanup.apiextensions.k8s.io" if follow_remaining(cx, object.name(), "") => return,
         _ => (None, "Restore the controller that handles this finalizer. If it was uninstalled, remove the finalizer."),
     };
-    let (reference, overdue) = (Reference::to(object), overdue(cx, object));
+    let (reference, overdue_text) = (Reference::to(object), overdue_text(cx, object));
     cx.report(Cause::Finalizer, &format!("Finalizer {finalizer} blocks the deletion of {reference}"))
-        .fact(overdue)
+        .fact(overdue_text)
         .facts(evidence)
         .fix(fix);
 }
@@ -114,7 +114,7 @@ fn check_namespace(cx: &mut Investigation<'_>, namespace: &Value) {
 
 /// Follows the objects of a resource type that are being deleted. Returns whether any led to a cause.
 fn follow_remaining(cx: &mut Investigation<'_>, resource: &str, namespace: &str) -> bool {
-    let Some(resource) = cx.checked(resource, cx.source.resolve(resource)) else { return false };
+    let Some(resource) = cx.or_unchecked(resource, cx.source.resolve(resource)) else { return false };
     let remaining = cx.select(resource.as_kind().within(namespace), &|object| object.is_deleted());
     cx.follow_all(&remaining.unwrap_or_default())
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
-use crate::checks::network::{connection, selection};
+use crate::checks::network::{connection, selectors};
 use crate::checks::routing::ingress;
 use crate::checks::workloads::autoscaler;
 use crate::cluster::object::Object as _;
@@ -19,25 +19,25 @@ const MAX_CLIENTS: usize = 20;
 /// The Services, routes and autoscalers of a workload or pod.
 pub fn check_workload(cx: &mut Investigation<'_>, workload: &Value) {
     let template = workload["spec"].get("template").unwrap_or(workload);
-    let is_meant = |service: &Value| {
+    let is_match = |service: &Value| {
         let selector = service.selector();
         template.is_selected_by(&selector)
             || service.name() == workload.name()
-            || selection::nearly_matches(&selector, template)
+            || selectors::nearly_matches(&selector, template)
     };
-    let mut services = cx.select(SERVICE.within(workload.namespace()), &is_meant).unwrap_or_default();
+    let mut services = cx.select(SERVICE.within(workload.namespace()), &is_match).unwrap_or_default();
     services.retain(|it| {
-        template.is_selected_by(&it.selector()) || selection::unmatched(cx, it.namespace(), &it.selector()).is_some()
+        template.is_selected_by(&it.selector()) || selectors::unmatched(cx, it.namespace(), &it.selector()).is_some()
     });
     if workload["kind"] == "Pod" {
-        services.retain(|it| template.is_selected_by(&it.selector()) || !intentional::is_spare(cx, it));
+        services.retain(|it| template.is_selected_by(&it.selector()) || !intentional::is_expected_empty(cx, it));
     }
     let (first, mut is_served) = (cx.findings.len(), workload.at("/spec/replicas") == 0 || workload.is_finished());
     for service in &services {
         let before = cx.findings.len();
-        cx.tentatively(Certainty::Latent, |cx| {
+        cx.cap_certainty(Certainty::Latent, |cx| {
             if !cx.follow(service) {
-                cx.within(service, |cx| check_service(cx, service));
+                cx.with_object(service, |cx| check_service(cx, service));
             }
         });
         is_served |= cx.findings[before..].iter().all(|problem| problem.certainty == Certainty::Advice);
@@ -47,22 +47,22 @@ pub fn check_workload(cx: &mut Investigation<'_>, workload: &Value) {
     }
     if workload["kind"] != "Pod" {
         let autoscalers = autoscaler::of(cx, workload);
-        cx.tentatively(Certainty::Latent, |cx| cx.follow_all(&autoscalers));
+        cx.cap_certainty(Certainty::Latent, |cx| cx.follow_all(&autoscalers));
     }
 }
 
 /// The routes to a Service, and the pods of its namespace whose settings name it.
 pub fn check_service(cx: &mut Investigation<'_>, service: &Value) {
     let (namespace, name) = (service.namespace(), service.name());
-    let is_meant = |backend: &Value| backend["name"] == name || typos::is_near(name, backend.text("/name"));
+    let is_match = |backend: &Value| backend["name"] == name || typos::is_near(name, backend.text("/name"));
     let leads_here = |route: &Value| {
         ingress::backends(route)
             .chain(route.items("/spec/rules").flat_map(|rule| rule.items("/backendRefs")))
-            .any(is_meant)
+            .any(is_match)
     };
     for kind in [INGRESS, HTTP_ROUTE] {
         let routes = cx.select(kind.within(namespace), &leads_here).unwrap_or_default();
-        cx.tentatively(Certainty::Advice, |cx| cx.follow_all(&routes));
+        cx.cap_certainty(Certainty::Advice, |cx| cx.follow_all(&routes));
     }
     let (mut clients, selector) = (BTreeMap::new(), service.selector());
     cx.list(POD.within(namespace), &mut |pod| {
@@ -78,8 +78,8 @@ pub fn check_service(cx: &mut Investigation<'_>, service: &Value) {
             continue;
         };
         let first = cx.findings.len();
-        cx.tentatively(Certainty::Latent, |cx| {
-            cx.within(pod, |cx| {
+        cx.cap_certainty(Certainty::Latent, |cx| {
+            cx.with_object(pod, |cx| {
                 connection::check_service(cx, pod, service, address.port);
                 connection::check_dns(cx, &mut Default::default(), &connection::as_running(pod));
             });

@@ -4,6 +4,6 @@ pub mod connection;
 pub mod isolation;
 pub mod policy;
 pub mod port;
-pub mod selection;
+pub mod selectors;
 pub mod service;
 pub mod traffic;

@@ -6,13 +6,13 @@ use crate::changes::field_conflict;
 use crate::checks::admission::{quota, webhook};
 use crate::checks::containers::rbac;
 use crate::checks::custom::{conditions, monitor, resource};
-use crate::checks::network::{isolation, selection, service};
+use crate::checks::network::{isolation, selectors, service};
 use crate::checks::nodes::{disruption, network_plugin, node};
 use crate::checks::operators::{controller, mutation, producer};
 use crate::checks::pods::pod;
 use crate::checks::routing::{certificate, gateway, ingress, route_rules};
 use crate::checks::storage::{volume, volume_node};
-use crate::checks::workloads::{autoscaler, cron, job, replaced, rollout, surge, template, workload};
+use crate::checks::workloads::{autoscaler, cron, job, lost_pods, rollout, surge, template, workload};
 use crate::checks::{deletion, dependents};
 use crate::cluster::object::Object as _;
 use crate::custom_resources::operators;
@@ -52,13 +52,13 @@ const RULES: &[(Stage, &str, &[&str], Check)] = &[
     (Main, "networking.k8s.io", &["Ingress"], ingress::check),
     (Main, "policy", &["PodDisruptionBudget"], disruption::check_budget),
     (Optional, "", &["PersistentVolume"], volume_node::check),
-    (Optional, "", &["ReplicationController"], replaced::check),
+    (Optional, "", &["ReplicationController"], lost_pods::check),
     (Optional, "", &["ResourceQuota"], quota::check),
     (Optional, "", &["Secret"], certificate::check_validity),
     (Optional, "admissionregistration.k8s.io", &["MutatingWebhookConfiguration"], webhook::check),
     (Optional, "admissionregistration.k8s.io", &["ValidatingWebhookConfiguration"], webhook::check),
     (Optional, "apps", &["Deployment"], field_conflict::check_scaling),
-    (Optional, "apps", &["ReplicaSet", "StatefulSet", "DaemonSet"], replaced::check),
+    (Optional, "apps", &["ReplicaSet", "StatefulSet", "DaemonSet"], lost_pods::check),
     (Optional, "apps", &["StatefulSet", "DaemonSet"], rollout::check_update),
     (Optional, "apps", &["StatefulSet"], rollout::check_service),
     (Optional, "apps", &["DaemonSet"], rollout::check_nodes),
@@ -67,9 +67,9 @@ const RULES: &[(Stage, &str, &[&str], Check)] = &[
     (Optional, "gateway.networking.k8s.io", &["HTTPRoute"], route_rules::check_route),
     (Optional, "networking.k8s.io", &["Ingress"], route_rules::check_ingress),
     (Optional, "networking.k8s.io", &["Ingress"], ingress::check_overlap),
-    (Optional, "networking.k8s.io", &["NetworkPolicy"], selection::check),
+    (Optional, "networking.k8s.io", &["NetworkPolicy"], selectors::check),
     (Optional, "networking.k8s.io", &["NetworkPolicy"], isolation::check_policy),
-    (Optional, "policy", &["PodDisruptionBudget"], selection::check),
+    (Optional, "policy", &["PodDisruptionBudget"], selectors::check),
     (Optional, "policy", &["PodDisruptionBudget"], disruption::check_overlap),
     (Optional, "rbac.authorization.k8s.io", &["RoleBinding", "ClusterRoleBinding"], rbac::check_binding),
     (Fallback, "", &["Pod"], volume::check_usage),
@@ -83,20 +83,23 @@ const RULES: &[(Stage, &str, &[&str], Check)] = &[
 pub fn apply(cx: &mut Investigation<'_>, object: &Value) {
     let first = cx.findings.len();
     run_checks(cx, object);
-    trace(cx, object, first);
+    find_root_causes(cx, object, first);
 }
 
-/// Looks for a rollout, admission, an operator or a CNI plugin behind the findings from `first` on, and puts such causes before them.
-pub fn trace(cx: &mut Investigation<'_>, object: &Value, first: usize) {
+/// Checks whether a rollout, a mutating webhook, an operator or a CNI plugin caused the findings from index `first` on.
+/// Any such cause is moved before them.
+pub fn find_root_causes(cx: &mut Investigation<'_>, object: &Value, first: usize) {
     let end = cx.findings.len();
     for index in first..end {
-        if !std::mem::replace(&mut cx.findings[index].trace.is_traced, true) {
+        if !std::mem::replace(&mut cx.findings[index].meta.has_root_cause_search, true) {
             if cx.findings[index].object == Reference::to(object) {
-                cx.optional(|cx| surge::trace(cx, object, index).or_else(|| mutation::trace(cx, object, index)));
+                cx.optional(|cx| {
+                    surge::correct_advice(cx, object, index).or_else(|| mutation::correct_advice(cx, object, index))
+                });
             }
-            producer::trace(cx, index);
+            producer::find_root_cause(cx, index);
             if matches!(object.text("/kind"), "Pod" | "Node") {
-                network_plugin::trace(cx, object, index);
+                network_plugin::find_root_cause(cx, object, index);
             }
         }
     }
@@ -107,7 +110,7 @@ fn run_checks(cx: &mut Investigation<'_>, object: &Value) {
     let is_custom = !operators::is_built_in(object.group());
     if object.is_deleted() {
         // Usually the controller removes the finalizers.
-        if cx.finds(|cx| deletion::check(cx, object)) && is_custom {
+        if cx.finds_cause(|cx| deletion::check(cx, object)) && is_custom {
             controller::check(cx, object);
         }
         return;
@@ -116,7 +119,7 @@ fn run_checks(cx: &mut Investigation<'_>, object: &Value) {
     let checks =
         |stage| RULES.iter().filter(move |it| it.0 == stage && it.1 == group && it.2.contains(&kind)).map(|it| it.3);
     let default: Check = if is_custom { resource::check } else { conditions::check };
-    let mut found = cx.finds(|cx| checks(Main).next().unwrap_or(default)(cx, object));
+    let mut found = cx.finds_cause(|cx| checks(Main).next().unwrap_or(default)(cx, object));
     found |= cx.optional(|cx| checks(Optional).for_each(|check| check(cx, object)));
     if !found && cx.is_target() {
         cx.optional(|cx| checks(Fallback).for_each(|check| check(cx, object)));

@@ -3,7 +3,7 @@
 pub mod autoscaler;
 pub mod cron;
 pub mod job;
-pub mod replaced;
+pub mod lost_pods;
 pub mod rollout;
 pub mod surge;
 pub mod template;

@@ -41,7 +41,7 @@ pub fn is_caused_by_node(pod: &Value, exit: &Value) -> bool {
     }
 }
 
-/// Whether a running container was recently OOM-killed, or has not yet clearly outlived a short previous run.
+/// Whether a running container was recently OOM-killed, or has not yet run for twice as long as its short previous run.
 pub fn is_unstable(pod: &Value, status: &Value, now: Timestamp) -> bool {
     let last = status.at("/lastState/terminated");
     let (Some(started), Some(finished)) = (status.time("/state/running/startedAt"), last.time("/finishedAt")) else {

@@ -10,22 +10,21 @@ use jiff::Timestamp;
 use serde_json::Value;
 
 use crate::cluster::object::Object as _;
-use crate::cluster::source::NODE_LEASES;
-use crate::cluster::source::{Connection, Kind, NOTABLE_EVENTS, POD, Query, Resource, Source};
+use crate::cluster::source::{Connection, Kind, NODE_LEASES, NOTABLE_EVENTS, POD, Query, Resource, Source};
 use crate::cluster::table::{Key, Table};
 
 /// A scan of more pods than this uses the second value of each limit below.
-const LARGE_PODS: usize = 1000;
+const LARGE_SCAN_PODS: usize = 1000;
 /// The limit of reads besides the list of each kind.
-const READS: [usize; 2] = [1000, 100];
-/// The limit of healthy workloads whose logs, usage and dependencies are examined, and of Services whose ports are.
-const SAMPLES: [usize; 2] = [200, 10];
+const MAX_READS: [usize; 2] = [1000, 100];
+/// The limit of each expensive check of healthy objects, such as reading logs or connecting to ports.
+const MAX_SAMPLES: [usize; 2] = [200, 10];
 /// The limit of pods that are decoded to run the scheduler's filters.
-const SCHEDULED_PODS: [usize; 2] = [3000, 0];
+const MAX_SCHEDULED_PODS: [usize; 2] = [3000, 0];
 /// The limit of objects and names that are visited without an index.
-const UNINDEXED: [usize; 2] = [100_000, 10_000];
+const MAX_UNINDEXED: [usize; 2] = [100_000, 10_000];
 const MAX_BYTES: usize = 96 << 20;
-/// The size of a list that only one check needs.
+/// The size limit of a list that only one check needs.
 const MAX_EXTRA_BYTES: usize = 4 << 20;
 /// The error of a read beyond the limits of a scan.
 pub const LIMIT_REACHED: &str = "the scan reached its limit; name a namespace or an object";
@@ -79,10 +78,10 @@ impl<'a> Inventory<'a> {
             scheduled_pods: Cell::new(0),
             unindexed: Cell::new(0),
         };
-        Ok(Self { is_large: inventory.table(POD, namespace)?.objects > LARGE_PODS, ..inventory })
+        Ok(Self { is_large: inventory.table(POD, namespace)?.objects > LARGE_SCAN_PODS, ..inventory })
     }
 
-    fn spend(&self, used: &Cell<usize>, amount: usize, limits: [usize; 2]) -> Result<(), String> {
+    fn charge(&self, used: &Cell<usize>, amount: usize, limits: [usize; 2]) -> Result<(), String> {
         if used.get() + amount > limits[usize::from(self.is_large)] {
             return Err(LIMIT_REACHED.to_owned());
         }
@@ -90,26 +89,26 @@ impl<'a> Inventory<'a> {
         Ok(())
     }
 
-    /// The underlying source, for one more read.
+    /// Counts one read against the limits, and returns the underlying source.
     fn remote(&self) -> Result<&dyn Source, String> {
-        self.spend(&self.bytes, 0, [MAX_BYTES; 2])?;
-        self.spend(&self.reads, 1, READS).map(|()| self.source)
+        self.charge(&self.bytes, 0, [MAX_BYTES; 2])?;
+        self.charge(&self.reads, 1, MAX_READS).map(|()| self.source)
     }
 
-    /// Permits one more expensive check of a healthy object. Each purpose has its own count.
+    /// Counts one expensive check of a healthy object against the limit. Each purpose has its own count.
     pub fn sample(&self, purpose: &'static str) -> Result<(), String> {
-        self.spend(self.samples.borrow_mut().entry(purpose).or_default(), 1, SAMPLES)
+        self.charge(self.samples.borrow_mut().entry(purpose).or_default(), 1, MAX_SAMPLES)
     }
 
-    /// Reads an object that is missing from its kind's list. It may have been created after that list, together with an
-    /// object in a later one.
-    fn newer(&self, kind: Kind<'_>, namespace: &str, name: &str) -> Option<Value> {
+    /// Reads an object that is missing from its kind's list. It may have been created after that list, and be
+    /// referenced by an object that was listed later.
+    fn read_unlisted(&self, kind: Kind<'_>, namespace: &str, name: &str) -> Option<Value> {
         let read =
             || Ok(self.sample("unlisted objects").and_then(|()| self.source.get(kind, namespace, name)).ok().flatten());
         cached(&self.objects, kind.path(namespace, name), read).ok()?
     }
 
-    fn keep(&self, bytes: usize) {
+    fn count_bytes(&self, bytes: usize) {
         self.bytes.set(self.bytes.get() + bytes);
     }
 
@@ -122,7 +121,7 @@ impl<'a> Inventory<'a> {
         cached(&self.tables, format!("{} {} {namespace} {labels} {fields}", kind.plural, kind.group), || {
             let free = MAX_BYTES.saturating_sub(self.bytes.get());
             let (source, max_bytes) = if is_extra { (self.remote()?, MAX_EXTRA_BYTES) } else { (self.source, free) };
-            Table::load(source, query, max_bytes, self.now).inspect(|table| self.keep(table.bytes)).map(Rc::new)
+            Table::load(source, query, max_bytes, self.now).inspect(|table| self.count_bytes(table.bytes)).map(Rc::new)
         })
     }
 
@@ -167,16 +166,16 @@ impl<'a> Inventory<'a> {
         };
         let rows = table.find(query.namespace, &keys);
         if keys.is_empty() {
-            self.spend(&self.unindexed, rows.len(), UNINDEXED)?;
+            self.charge(&self.unindexed, rows.len(), MAX_UNINDEXED)?;
         }
         rows.iter().map(|row| row.parse(query.kind)).filter(|it| it.is_selected_by(&selector)).for_each(visit);
         Ok(())
     }
 
-    /// Permits one more run of the scheduler's filters, which decodes the pods of `query`.
-    pub fn permit_snapshot(&self, query: Query<'_>) -> Result<(), String> {
-        self.spend(&self.scheduled_pods, 1, SCHEDULED_PODS)?;
-        self.spend(&self.scheduled_pods, self.load(query, true)?.objects, SCHEDULED_PODS)
+    /// Counts the pods of `query` against the limit, because a run of the scheduler's filters decodes them.
+    pub fn reserve_snapshot(&self, query: Query<'_>) -> Result<(), String> {
+        self.charge(&self.scheduled_pods, 1, MAX_SCHEDULED_PODS)?;
+        self.charge(&self.scheduled_pods, self.load(query, true)?.objects, MAX_SCHEDULED_PODS)
     }
 }
 
@@ -193,16 +192,18 @@ impl Source for Inventory<'_> {
             _ => {
                 if let Ok(table) = self.table(kind, namespace) {
                     let found = table.find(namespace, &[Key::Name(name)]).into_iter().find(|row| row.name == name);
-                    // A pod may have been left out as a copy.
+                    // A pod that is not in the table may have been merged with an equal one, so it is read by name.
                     if found.is_some() || kind.kind != "Pod" {
-                        return Ok(found.map(|row| row.parse(kind)).or_else(|| self.newer(kind, namespace, name)));
+                        return Ok(found
+                            .map(|row| row.parse(kind))
+                            .or_else(|| self.read_unlisted(kind, namespace, name)));
                     }
                 }
             }
         }
         cached(&self.objects, kind.path(namespace, name), || {
             let object = self.remote()?.get(kind, namespace, name)?;
-            Ok(object.inspect(|object| self.keep(object.to_string().len())))
+            Ok(object.inspect(|object| self.count_bytes(object.to_string().len())))
         })
     }
 
@@ -218,12 +219,12 @@ impl Source for Inventory<'_> {
         let all = self.all_names(query.kind, query.namespace)?;
         let rest = &all[all.partition_point(|(namespace, _)| namespace.as_str() < query.namespace)..];
         let count = rest.partition_point(|(namespace, _)| query.namespace.is_empty() || namespace == query.namespace);
-        self.spend(&self.unindexed, count, UNINDEXED).map(|()| rest[..count].to_vec())
+        self.charge(&self.unindexed, count, MAX_UNINDEXED).map(|()| rest[..count].to_vec())
     }
 
     fn logs(&self, namespace: &str, pod: &str, container: &str, previous: bool) -> Result<String, String> {
         cached(&self.logs, format!("{namespace} {pod} {container} {previous}"), || {
-            self.remote()?.logs(namespace, pod, container, previous).inspect(|log| self.keep(log.len()))
+            self.remote()?.logs(namespace, pod, container, previous).inspect(|log| self.count_bytes(log.len()))
         })
     }
 

@@ -17,7 +17,7 @@ const MIN_REPEATS: usize = 3;
 pub enum Failure {
     Forbidden,
     PortInUse,
-    Lookup,
+    DnsLookup,
     Network,
     ReadOnly,
     DiskFull,
@@ -35,7 +35,7 @@ const FAILURES: [(Failure, &[&str]); 13] = [
     (Failure::Forbidden, &["forbidden"]),
     (Failure::PortInUse, &["already in use", "address in use", "eaddrinuse"]),
     (
-        Failure::Lookup,
+        Failure::DnsLookup,
         &[
             "no such host",
             "bad address",
@@ -123,11 +123,10 @@ pub struct Message {
     pub severity: Severity,
     /// The kind of failure, if the log line names one.
     pub failure: Option<Failure>,
-    /// The number of occurrences.
     pub count: usize,
-    /// Later lines that are neither errors nor stack frames.
+    /// The number of later lines that are neither errors nor stack frames.
     pub lines_after: usize,
-    /// Ordinary lines lie between its occurrences.
+    /// Whether lines without errors appear between its occurrences.
     pub is_interleaved: bool,
     position: usize,
     first: Option<Timestamp>,
@@ -144,8 +143,8 @@ impl Message {
     }
 
     /// Whether a program is likely to be stuck after this error.
-    pub fn could_stop(&self) -> bool {
-        let line = plain(&self.text);
+    pub fn may_block_program(&self) -> bool {
+        let line = normalize_line(&self.text);
         let words = ["exception", "died", "dead", "crash", "abort", "exit", "stop", "giving up", "start", "initializ"];
         self.failure.is_some() || self.count > 1 || words.iter().any(|word| line.contains(word))
     }
@@ -177,7 +176,7 @@ pub fn failure(line: &str) -> Option<Failure> {
 }
 
 /// Translates the levels of pino and Bunyan, Python, MongoDB, Ruby, Telegraf, .NET, Serilog and zerolog, and error codes.
-fn usual_word<'a>(before: &str, word: &'a str) -> &'a str {
+fn normalize_level<'a>(before: &str, word: &'a str) -> &'a str {
     match (before, word) {
         ("level", "10" | "20" | "30") | ("levelno", "10" | "20") | ("s" | "", "i") | (_, "information") => "info",
         ("level", "40") | ("levelno", "30") | ("s" | "", "w") => "warn",
@@ -208,16 +207,17 @@ fn severity(line: &str) -> Option<Severity> {
         }
         _ => {}
     }
-    let (mut found, mut ceiling) = (None, Severity::Fatal);
+    let (mut found, mut upper_bound) = (None, Severity::Fatal);
     for (index, word) in words.iter().copied().enumerate() {
         let (before, after) =
             (index.checked_sub(1).map_or("", |index| words[index]), words.get(index + 1).copied().unwrap_or(""));
         // In plain text, "level 50" is no log level.
-        let word = if line.starts_with('{') || !is_number(word.as_bytes()) { usual_word(before, word) } else { word };
+        let word =
+            if line.starts_with('{') || !is_number(word.as_bytes()) { normalize_level(before, word) } else { word };
         let is_level = found.is_none() || matches!(before, "level" | "severity" | "lvl" | "levelname" | "loglevel");
         let severity = match (word, after) {
             ("info" | "inf" | "debug" | "dbg" | "notice" | "warn" | "warning" | "wrn", _) if is_level => {
-                ceiling = Severity::Warning;
+                upper_bound = Severity::Warning;
                 found = found.or(word.starts_with('w').then_some(Severity::Warning));
                 continue;
             }
@@ -254,24 +254,24 @@ fn severity(line: &str) -> Option<Severity> {
         found = found.max(Some(severity));
     }
     found.filter(|_| !NOISE.iter().any(|it| line.contains(it))).map(|found| {
-        if CLIENT_ERRORS.iter().any(|it| line.contains(it)) { Severity::Warning } else { found.min(ceiling) }
+        if CLIENT_ERRORS.iter().any(|it| line.contains(it)) { Severity::Warning } else { found.min(upper_bound) }
     })
 }
 
 /// Lowercases a line, and removes terminal colors.
-fn plain(line: &str) -> String {
+fn normalize_line(line: &str) -> String {
     let mut parts = line[..line.floor_char_boundary(MAX_SCANNED_BYTES)].split('\x1b');
     let first = parts.next().into_iter();
     String::from_iter(first.chain(parts.map(|part| part.split_once('m').map_or(part, |(_, rest)| rest))))
         .to_ascii_lowercase()
 }
 
-/// The errors and warnings of a log, most telling first.
+/// The errors and warnings of a log, most relevant first.
 pub fn messages(log: &str) -> Vec<Message> {
     let (mut found, mut lines_after) = (BTreeMap::<String, Message>::new(), 0);
     let lines = Vec::from_iter(log.lines().map(split).filter(|(_, it)| !it.trim().is_empty() && !is_stack_frame(it)));
     for (position, (time, text)) in lines.into_iter().enumerate().rev() {
-        let line = plain(text);
+        let line = normalize_line(text);
         let Some(severity) = severity(&line) else {
             lines_after += 1;
             continue;

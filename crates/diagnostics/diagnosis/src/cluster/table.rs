@@ -11,7 +11,7 @@ use crate::cluster::object::{COPIES, Object as _, statuses};
 use crate::cluster::source::{Kind, Query, Source};
 
 /// Leaves out the large fields that no check reads.
-pub const KEPT: Fields = Except(&[
+pub const KEPT_FIELDS: Fields = Except(&[
     (
         "metadata",
         Except(&[
@@ -25,7 +25,7 @@ const OWNERS: (&str, Fields) = ("ownerReferences", Only(&[("uid", All), ("kind",
 const RESTARTS: Fields = Only(&[("restartCount", All)]);
 const VOLUMES: Fields = Only(&[("configMap", All), ("secret", All), ("persistentVolumeClaim", All)]);
 /// Healthy pods that agree in these fields are kept once, so most pods are never parsed.
-const POD_SHAPE: Fields = Only(&[
+const POD_DEDUP_FIELDS: Fields = Only(&[
     ("metadata", Only(&[("namespace", All), ("labels", All), ("deletionTimestamp", All), OWNERS])),
     ("spec", Only(&[("containers", Except(&[("volumeMounts", Fields::None)])), ("volumes", VOLUMES)])),
     (
@@ -38,12 +38,12 @@ const POD_SHAPE: Fields = Only(&[
         ]),
     ),
 ]);
-const ADDRESSES: Fields = Only(&[
+const ADDRESS_FIELDS: Fields = Only(&[
     ("metadata", Only(&[("name", All), ("namespace", All), ("deletionTimestamp", All)])),
     ("spec", Only(&[("nodeName", All), ("hostNetwork", All)])),
     ("status", Only(&[("phase", All), ("podIPs", All)])),
 ]);
-const INDEXED: Fields = Only(&[
+const INDEXED_FIELDS: Fields = Only(&[
     ("metadata", Only(&[("name", All), ("namespace", All), ("labels", All), ("deletionTimestamp", All), OWNERS])),
     (
         "spec",
@@ -58,7 +58,7 @@ const INDEXED: Fields = Only(&[
     ("involvedObject", All),
 ]);
 
-/// Selects objects without parsing the others.
+/// An index key, which selects rows without parsing the others.
 #[derive(Clone, Copy)]
 pub enum Key<'a> {
     Any,
@@ -97,9 +97,9 @@ pub struct Row {
     json: String,
     namespace: String,
     pub name: String,
-    /// Equal healthy pods that were left out.
+    /// The number of equal healthy pods that were merged into this row.
     copies: usize,
-    /// A built-in workload owns it, and leads to it.
+    /// Whether a built-in workload owns it. A scan then reaches it through that workload.
     pub is_dependent: bool,
     /// It is a pod that has not finished, and is not ready or not stable.
     pub is_unhealthy: bool,
@@ -128,7 +128,7 @@ pub struct Table {
     /// The IPs that several running pods have, with each pod's namespace, name and node. Copies are included.
     pub shared_addresses: BTreeMap<String, Vec<[String; 3]>>,
     index: BTreeMap<String, Vec<usize>>,
-    shapes: BTreeMap<String, usize>,
+    row_by_dedup_key: BTreeMap<String, usize>,
 }
 
 /// Keeps some fields of a JSON text. `None` if it is invalid.
@@ -148,7 +148,7 @@ impl Table {
             table.add(json, merges_copies, now).ok_or("the list has an invalid item")?;
             if table.bytes > max_bytes { Err("there are too many for one scan".to_owned()) } else { Ok(()) }
         })?;
-        table.shapes.clear();
+        table.row_by_dedup_key.clear();
         table.shared_addresses.retain(|_, pods| pods.len() > 1);
         Ok(table)
     }
@@ -157,21 +157,21 @@ impl Table {
         self.objects += 1;
         let mut is_unhealthy = false;
         if merges_copies {
-            self.add_addresses(&prune(json, ADDRESSES)?.parse().ok()?);
-            let shape = prune(json, POD_SHAPE)?;
-            if let Some(&row) = self.shapes.get(&shape) {
+            self.add_addresses(&prune(json, ADDRESS_FIELDS)?.parse().ok()?);
+            let dedup_key = prune(json, POD_DEDUP_FIELDS)?;
+            if let Some(&row) = self.row_by_dedup_key.get(&dedup_key) {
                 self.rows[row].copies += 1;
                 return Some(());
             }
-            let pod: Value = shape.parse().ok()?;
+            let pod: Value = dedup_key.parse().ok()?;
             is_unhealthy = !is_healthy(&pod, now) && !pod.is_finished();
             if is_healthy(&pod, now) && !pod.is_deleted() && statuses(&pod).all(|it| it.int("/restartCount") == 0) {
-                self.bytes += shape.len();
-                self.shapes.insert(shape, self.rows.len());
+                self.bytes += dedup_key.len();
+                self.row_by_dedup_key.insert(dedup_key, self.rows.len());
             }
         }
-        let json = prune(json, KEPT)?;
-        let object: Value = prune(json.as_bytes(), INDEXED)?.parse().ok()?;
+        let json = prune(json, KEPT_FIELDS)?;
+        let object: Value = prune(json.as_bytes(), INDEXED_FIELDS)?.parse().ok()?;
         let namespace = object.namespace().to_owned();
         for key in keys(&object) {
             self.index.entry(key.within(&namespace)).or_default().push(self.rows.len());
@@ -193,7 +193,7 @@ impl Table {
         }
     }
 
-    /// The rows with the rarest of `keys`. Across namespaces, only [`Key::Parent`] narrows the result.
+    /// The rows that match the most selective of `keys`. Across namespaces, only [`Key::Parent`] narrows the result.
     pub fn find(&self, namespace: &str, keys: &[Key<'_>]) -> Vec<&Row> {
         let is_across = namespace.is_empty() && self.rows.first().is_some_and(|row| !row.namespace.is_empty());
         let usable = keys.iter().chain(&[Key::Any]).filter(|key| !is_across || matches!(key, Key::Parent(_)));

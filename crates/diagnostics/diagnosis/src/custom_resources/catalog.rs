@@ -16,7 +16,7 @@ use crate::custom_resources::status;
 
 const MAX_BYTES: usize = 32 << 20;
 /// Lists that are requested at the same time.
-const BATCH: usize = 8;
+const CONCURRENT_LISTS: usize = 8;
 const METADATA: Fields =
     Only(&[("name", All), ("namespace", All), ("uid", All), ("generation", All), ("deletionTimestamp", All)]);
 const NAMED: Fields = Only(&[("name", All), ("namespace", All)]);
@@ -30,7 +30,7 @@ const SPEC: Fields = Only(&[
     ("writeConnectionSecretToRef", NAMED),
 ]);
 /// Only these fields of a healthy object are parsed.
-const SUMMARY: Fields = Only(&[("metadata", METADATA), ("spec", SPEC), ("status", status::JUDGED)]);
+const SUMMARY_FIELDS: Fields = Only(&[("metadata", METADATA), ("spec", SPEC), ("status", status::HEALTH_FIELDS)]);
 
 /// A custom resource that needs attention, or that creates other objects.
 pub struct Entry {
@@ -43,18 +43,18 @@ pub struct Entry {
 }
 
 impl Entry {
-    /// Like [`Self::suspect`], but skips an object whose text lacks `word` without parsing it.
-    pub fn suspect_with(&self, word: &str) -> Option<Value> {
-        typed(self.json.as_ref().filter(|json| json.contains(word))?, &self.resource)
+    /// Like [`Self::failing_object`], but skips an object whose text lacks `word` without parsing it.
+    pub fn failing_object_containing(&self, word: &str) -> Option<Value> {
+        parse_object(self.json.as_ref().filter(|json| json.contains(word))?, &self.resource)
     }
 
     /// The object, if it needs attention.
-    pub fn suspect(&self) -> Option<Value> {
-        self.suspect_with("")
+    pub fn failing_object(&self) -> Option<Value> {
+        self.failing_object_containing("")
     }
 }
 
-fn typed(json: &str, resource: &Resource) -> Option<Value> {
+fn parse_object(json: &str, resource: &Resource) -> Option<Value> {
     json.parse().ok().filter(Value::is_object).map(|object| resource.as_kind().add_type_meta(object))
 }
 
@@ -90,7 +90,7 @@ impl<'a> Catalog<'a> {
         let key = |kind: &Resource| (kind.group.clone(), kind.plural.clone(), scope(kind).to_owned());
         let mut lists = self.lists.borrow_mut();
         let new = Vec::from_iter(kinds.iter().filter(|kind| !lists.contains_key(&key(kind))));
-        for batch in new.chunks(BATCH) {
+        for batch in new.chunks(CONCURRENT_LISTS) {
             self.source.prefetch(&Vec::from_iter(batch.iter().map(|kind| kind.as_kind().within(scope(kind)))));
             lists.extend(batch.iter().map(|kind| (key(kind), self.load(kind, scope(kind)))));
         }
@@ -108,11 +108,11 @@ impl<'a> Catalog<'a> {
     }
 
     fn entry(&self, resource: &Rc<Resource>, json: &[u8]) -> Option<Entry> {
-        let (mut object, mut kept) = (typed(&table::prune(json, SUMMARY)?, resource)?, None);
+        let (mut object, mut kept) = (parse_object(&table::prune(json, SUMMARY_FIELDS)?, resource)?, None);
         if status::needs_attention(&object) || self.warned.contains(object.uid()) {
-            let json = table::prune(json, table::KEPT)?;
+            let json = table::prune(json, table::KEPT_FIELDS)?;
             self.bytes.update(|bytes| bytes + json.len());
-            (object, kept) = (typed(&json, resource)?, Some(json));
+            (object, kept) = (parse_object(&json, resource)?, Some(json));
         }
         let (namespace, name, outputs) = (object.namespace().into(), object.name().into(), links::outputs(&object));
         Some(Entry { resource: resource.clone(), namespace, name, outputs, json: kept })

@@ -7,15 +7,15 @@ use crate::custom_resources::operators::rows_with;
 
 const MAX_LINKS: usize = 20;
 const MAX_DEPTH: usize = 8;
-/// Fields with the content of other objects.
-const OPAQUE: [&str; 7] =
+/// Fields that embed other objects or Helm values, and so are not searched for references.
+const EMBEDDED_OBJECT_FIELDS: [&str; 7] =
     ["values", "valuesObject", "template", "patches", "postRenderers", "rules", "ignoreDifferences"];
 
 /// A reference whose kind has not been looked up.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Link {
     pub group: Option<String>,
-    /// In any case.
+    /// In upper or lower case.
     pub kind: String,
     pub namespace: String,
     pub name: String,
@@ -23,7 +23,7 @@ pub struct Link {
     pub field: String,
     /// The custom resource cannot work without it. Other links count only if its status or events name them.
     pub is_required: bool,
-    /// The kind was derived from the field's name, so it is one of the same project.
+    /// The kind was guessed from the field's name, so it is looked up only among the same operator's kinds.
     pub is_guessed: bool,
 }
 
@@ -66,8 +66,9 @@ fn walk<'a>(object: &Value, value: &'a Value, path: &mut Vec<&'a str>, links: &m
     }
     links.extend(link(object, value, path));
     // The template of a schedule is the spec of each run.
-    let is_open = |key: &str| !OPAQUE.contains(&key) || (key == "template" && value.has("/schedule"));
-    for (key, member) in value.as_object().into_iter().flatten().filter(|(key, _)| is_open(key)) {
+    let is_searched =
+        |key: &str| !EMBEDDED_OBJECT_FIELDS.contains(&key) || (key == "template" && value.has("/schedule"));
+    for (key, member) in value.as_object().into_iter().flatten().filter(|(key, _)| is_searched(key)) {
         path.push(key);
         walk(object, member, path, links);
         path.pop();

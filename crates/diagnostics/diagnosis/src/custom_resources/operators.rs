@@ -20,16 +20,17 @@ pub fn rows(tag: &str, group: &str) -> impl Iterator<Item = Row> {
     TABLE.iter().filter(move |row| row[0] == tag && [group, "*"].contains(&row[1])).map(|row| [row[2], row[3], row[4]])
 }
 
-/// The rows of one type whose list after the API group has `item`.
+/// Like [`rows`], but only those whose first column is `*` or a comma-separated list with `item`.
 pub fn rows_with(tag: &str, group: &str, item: &str) -> impl Iterator<Item = Row> {
     rows(tag, group).filter(move |row| row[0] == "*" || row[0].split(',').any(|it| it == item))
 }
 
-/// The endings of the name of a known kind's controller, separated by commas.
+/// The comma-separated name suffixes of the workload that reconciles a known kind.
 pub fn controller(object: &Value) -> Option<&'static str> {
     rows_with("controller", object.group(), object.text("/kind")).next().map(|row| row[1])
 }
 
+/// Whether the kind deploys other objects, as those of Flux and Argo CD do.
 pub fn is_deployer(group: &str, kind: &str) -> bool {
     rows_with("deployer", group, kind).next().is_some()
 }

@@ -26,11 +26,11 @@ pub const BAD_IF_TRUE: [&str; 4] = ["Degraded", "Denied", "Failed", "Stalled"];
 const ALSO_GOOD_IF_TRUE: [&str; 5] =
     ["ContinuousArchiving", "LastBackupSucceeded", "Reconciled", "ResolvedRefs", "WebhookConfigured"];
 /// Reasons for a condition that is `False` on purpose.
-const INTENDED: [&str; 4] = ["BackupStarted", "Paused", "ReconcilePaused", "Suspended"];
+const INTENTIONAL_REASONS: [&str; 4] = ["BackupStarted", "Paused", "ReconcilePaused", "Suspended"];
 /// Conditions that sum up the health of an object's workloads.
-const OVERALL: [&str; 6] = ["Ready", "Available", "Healthy", "Degraded", "NotReady", "Succeeded"];
+const SUMMARY_CONDITIONS: [&str; 6] = ["Ready", "Available", "Healthy", "Degraded", "NotReady", "Succeeded"];
 /// Fields that hold a state as one word. The last two are Argo CD's.
-const STATES: [&str; 5] =
+const STATE_FIELDS: [&str; 5] =
     ["/status/phase", "/status/state", "/status/health", "/status/health/status", "/status/operationState/phase"];
 const GOOD_STATES: [&str; 10] =
     ["active", "available", "completed", "enabled", "green", "healthy", "ready", "running", "succeeded", "valid"];
@@ -40,7 +40,7 @@ const BAD_STATE_PARTS: [&str; 5] = ["error", "failed", "failure", "invalid", "un
 const END_TIMES: [&str; 5] = ["completionTime", "completionTimestamp", "failureTime", "finishedAt", "stoppedAt"];
 
 /// The status fields that [`needs_attention`] reads.
-pub const JUDGED: Fields = Only(&[
+pub const HEALTH_FIELDS: Fields = Only(&[
     ("ancestors", All),
     ("applied", All),
     ("bindings", All),
@@ -73,7 +73,7 @@ pub fn conditions(object: &Value) -> impl Iterator<Item = &Value> {
 pub fn is_ready(object: &Value) -> bool {
     let is_true = |it: &Value| it["status"] == "True" && GOOD_IF_TRUE.contains(&it.text("/type"));
     conditions(object).any(is_true)
-        || STATES[..4].iter().any(|at| GOOD_STATES.contains(&&*object.text(at).to_lowercase()))
+        || STATE_FIELDS[..4].iter().any(|at| GOOD_STATES.contains(&&*object.text(at).to_lowercase()))
         || object.flag("/status/applied")
 }
 
@@ -89,7 +89,7 @@ fn is_hibernated(object: &Value) -> bool {
 fn is_failure(object: &Value, condition: &Value) -> bool {
     let name = condition.text("/type");
     match condition.text("/status") {
-        _ if INTENDED.contains(&condition.text("/reason")) => false,
+        _ if INTENTIONAL_REASONS.contains(&condition.text("/reason")) => false,
         "False" if name.ends_with("Ready") && !matches!(name, "Ready" | "NotReady") => {
             object.condition("Ready", "False").is_some()
         }
@@ -116,14 +116,16 @@ pub fn failures(object: &Value) -> Vec<Failure> {
             "" => (name.to_owned(), format!("Condition {name}: {}", text::reason(condition))),
             status => (format!("{name}={status}"), text::condition(condition)),
         };
-        Failure { state, evidence, is_overall: OVERALL.contains(&name) || name.ends_with("Ready") }
+        Failure { state, evidence, is_overall: SUMMARY_CONDITIONS.contains(&name) || name.ends_with("Ready") }
     }));
     // Argo CD keeps the result of its last operation, even if the application is in sync again.
-    for at in STATES.into_iter().filter(|at| *at != STATES[4] || object.text("/status/sync/status") != "Synced") {
+    for at in
+        STATE_FIELDS.into_iter().filter(|at| *at != STATE_FIELDS[4] || object.text("/status/sync/status") != "Synced")
+    {
         let state = object.text(at).to_lowercase();
         if BAD_STATES.contains(&&*state) || BAD_STATE_PARTS.iter().any(|part| state.contains(part)) {
             let state = format!("{} {}", at[1..].replace('/', "."), object.text(at));
-            all.push(Failure { state, evidence: String::new(), is_overall: at != STATES[4] });
+            all.push(Failure { state, evidence: String::new(), is_overall: at != STATE_FIELDS[4] });
         }
     }
     if object.at("/status/applied") == false || object.has("/status/error/message") {
@@ -135,7 +137,7 @@ pub fn failures(object: &Value) -> Vec<Failure> {
 /// The phase and the messages outside the conditions.
 pub fn details(object: &Value) -> Vec<String> {
     let fields = ["phase", "phaseReason", "reason", "message", "error", "failureReason", "validationErrors", "health"];
-    let operation = matches!(object.text(STATES[4]), "Failed" | "Error").then_some("operationState");
+    let operation = matches!(object.text(STATE_FIELDS[4]), "Failed" | "Error").then_some("operationState");
     let lines = fields.into_iter().chain(operation).filter_map(|field| {
         let value = &object["status"][field];
         let message = [value, &value["message"], &value[0]].into_iter().find_map(Value::as_str)?;
@@ -150,7 +152,7 @@ pub fn progress(object: &Value) -> Option<String> {
     if let Some(condition) = conditions(object).find(is_unknown) {
         return Some(format!("has condition {}=Unknown {}", condition.text("/type"), text::reason(condition)));
     }
-    let at = STATES[..4].iter().find(|at| !object.text(at).is_empty()).filter(|_| !is_ready(object))?;
+    let at = STATE_FIELDS[..4].iter().find(|at| !object.text(at).is_empty()).filter(|_| !is_ready(object))?;
     Some(format!("has {} {}", at[1..].replace('/', "."), object.text(at)))
 }
 
@@ -166,7 +168,7 @@ pub fn is_unprocessed(object: &Value) -> bool {
 }
 
 pub fn has_state(object: &Value) -> bool {
-    conditions(object).next().is_some() || STATES.iter().any(|at| !object.text(at).is_empty()) || is_ready(object)
+    conditions(object).next().is_some() || STATE_FIELDS.iter().any(|at| !object.text(at).is_empty()) || is_ready(object)
 }
 
 pub fn needs_attention(object: &Value) -> bool {
@@ -176,6 +178,6 @@ pub fn needs_attention(object: &Value) -> bool {
         || matches!(object.text("/status/health/status"), "Missing" | "Progressing")
 }
 
-pub fn ended(object: &Value) -> Option<Timestamp> {
+pub fn end_time(object: &Value) -> Option<Timestamp> {
     END_TIMES.iter().find_map(|field| object["status"][field].time(""))
 }

@@ -5,7 +5,7 @@ use crate::cluster::source::{Kind, Source};
 use jiff::Timestamp;
 use serde_json::Value;
 
-/// When the data was last written. Removing a key leaves no time.
+/// When the data was last written. `managedFields` records no time for the removal of a key.
 pub fn last_write(object: &Value) -> Option<Timestamp> {
     let has_data = |write: &&Value| write.has("/fieldsV1/f:data") || write.has("/fieldsV1/f:stringData");
     let writes = object.items("/metadata/managedFields").filter(has_data);

@@ -13,7 +13,7 @@ const SECONDARY: [&str; 6] = ["replica", "standby", "secondary", "slave", "follo
 const HOST_DAEMONS: [&str; 4] = ["etcd", "kube-controller-manager", "kube-proxy", "kube-scheduler"];
 
 /// Whether a Service exists only to let Prometheus find a daemon that many clusters run outside pods.
-pub fn is_for_host_daemon(service: &Value) -> bool {
+pub fn is_host_daemon_service(service: &Value) -> bool {
     service.namespace() == "kube-system"
         && service.is_headless()
         && service.pairs("/spec/selector").iter().any(|(_, value)| HOST_DAEMONS.contains(value))
@@ -21,16 +21,17 @@ pub fn is_for_host_daemon(service: &Value) -> bool {
 
 /// Whether a selector belongs to a workload that is scaled to zero, or to a CronJob.
 pub fn is_scaled_to_zero(cx: &mut Investigation<'_>, namespace: &str, selector: &api::selector::Selector) -> bool {
-    let is_meant = |it: &Value| {
+    let is_match = |it: &Value| {
         (it.at("/spec/replicas") == 0 && it.at("/spec/template").is_selected_by(selector))
             || it.at("/spec/jobTemplate/spec/template").is_selected_by(selector)
     };
     let mut lists = [DEPLOYMENT, STATEFUL_SET, CRON_JOB].into_iter();
-    lists.any(|kind| cx.select(kind.within(namespace), &is_meant).is_some_and(|found| !found.is_empty()))
+    lists.any(|kind| cx.select(kind.within(namespace), &is_match).is_some_and(|found| !found.is_empty()))
 }
 
-/// Whether a Service without pods is a spare: its operator is healthy, or it is for the replicas of a single instance.
-pub fn is_spare(cx: &mut Investigation<'_>, service: &Value) -> bool {
+/// Whether a Service is expected to have no pods: its operator is healthy, or it selects the standby replicas of
+/// a database that has only a primary.
+pub fn is_expected_empty(cx: &mut Investigation<'_>, service: &Value) -> bool {
     let (roles, rest): (Vec<_>, Vec<_>) =
         service.pairs("/spec/selector").into_iter().partition(|it| SECONDARY.contains(&it.1));
     if let Some(owner) = related::owner(cx, service) {

@@ -13,7 +13,7 @@ use crate::cluster::table::Key;
 use crate::custom_resources::catalog::Catalog;
 use crate::custom_resources::links::Link;
 use crate::findings::outcome::{Diagnosis, Remarks};
-use crate::findings::problem::{Certainty, Problem, Trace};
+use crate::findings::problem::{Certainty, Problem, ProblemMeta};
 use crate::findings::report::{Cause, Reference, Unchecked};
 use crate::syntax::text;
 
@@ -41,25 +41,25 @@ impl Lookup {
 /// Examines an object, and records what it finds.
 pub type Check = fn(&mut Investigation<'_>, &Value);
 
-/// An object on the path from the first to the current one.
-struct Step {
+/// An object on the path from the diagnosed object to the current one.
+struct PathEntry {
     object: Reference,
-    trace: Trace,
+    meta: ProblemMeta,
 }
 
-impl Step {
+impl PathEntry {
     fn new(object: &Value) -> Self {
         let (reference, metadata) = (Reference::to(object), &object["metadata"]);
-        let mut trace = Trace { created: object.created(), ..Trace::default() };
-        (trace.owner, trace.silenced_causes) = (Link::to_owner(object), silenced_causes(object).to_owned());
-        trace.scope = match metadata["ownerReferences"][0]["uid"].as_str().filter(|_| reference.kind == "Pod") {
+        let mut meta = ProblemMeta { created: object.created(), ..ProblemMeta::default() };
+        (meta.owner, meta.silenced_causes) = (Link::to_owner(object), silenced_causes(object).to_owned());
+        meta.scope = match metadata["ownerReferences"][0]["uid"].as_str().filter(|_| reference.kind == "Pod") {
             Some(owner) => {
-                trace.inputs.extend(Reference::workload(object));
+                meta.inputs.extend(Reference::workload(object));
                 owner.to_owned()
             }
             None => format!("{} {} {}", reference.kind, reference.namespace, reference.name),
         };
-        Self { object: reference, trace }
+        Self { object: reference, meta }
     }
 }
 
@@ -74,20 +74,20 @@ pub struct Investigation<'a> {
     /// Scheduler snapshots built so far. Each lists all pods.
     pub snapshots: usize,
     rules: Check,
-    path: Vec<Step>,
-    /// Whether each followed object led to a cause, and the `ceiling` at that time.
+    path: Vec<PathEntry>,
+    /// Whether each followed object led to a cause, and `max_certainty` at that time.
     visited: BTreeMap<Reference, (bool, Certainty)>,
     /// Objects that were read by name. Several checks need the same ones.
     objects: BTreeMap<Reference, Result<Option<Value>, String>>,
-    /// See [`Self::remember`].
+    /// See [`Self::search_once`].
     searches: BTreeMap<String, Rc<Vec<Value>>>,
-    /// Counts causes, and repeated visits to objects that led to one.
+    /// Increases with each cause, and each revisit of an object that led to one. See [`Self::finds_cause`].
     causes: usize,
     remarks: Remarks,
     /// See [`Self::optional`].
     is_optional: bool,
-    /// See [`Self::tentatively`].
-    ceiling: Certainty,
+    /// See [`Self::cap_certainty`].
+    max_certainty: Certainty,
 }
 
 impl<'a> Investigation<'a> {
@@ -107,12 +107,12 @@ impl<'a> Investigation<'a> {
             causes: 0,
             remarks: Remarks::default(),
             is_optional: false,
-            ceiling: Certainty::Certain,
+            max_certainty: Certainty::Certain,
         }
     }
 
     /// Prepares for the next top-level object of a scan.
-    pub fn restart(&mut self) {
+    pub fn reset_visited(&mut self) {
         self.visited.clear();
         self.objects.clear();
         self.snapshots = 0;
@@ -128,7 +128,7 @@ impl<'a> Investigation<'a> {
     }
 
     /// Whether the user named the current object, or a client or route led to it. Otherwise it may be unused.
-    pub fn is_needed(&self) -> bool {
+    pub fn is_in_use(&self) -> bool {
         let [.., parent, _] = &self.path[..] else { return !self.is_scan() };
         let kind = &parent.object.kind;
         ["Pod", "Service", "Endpoints", "EndpointSlice", "Ingress", "APIService"].contains(&&**kind)
@@ -137,7 +137,7 @@ impl<'a> Investigation<'a> {
     }
 
     /// Whether the path to the current object includes this kind.
-    pub fn is_within(&self, kind: &str) -> bool {
+    pub fn path_has_kind(&self, kind: &str) -> bool {
         self.path.iter().any(|step| step.object.kind == kind)
     }
 
@@ -145,20 +145,20 @@ impl<'a> Investigation<'a> {
         self.visited.contains_key(object) || self.objects.contains_key(object)
     }
 
-    pub fn is_tentative(&self) -> bool {
-        self.ceiling < Certainty::Certain
+    pub fn is_certainty_capped(&self) -> bool {
+        self.max_certainty < Certainty::Certain
     }
 
     /// Whether an expensive check of a healthy object may run. A scan limits their number.
-    pub fn sample(&mut self, what: &'static str) -> bool {
+    pub fn may_sample(&mut self, what: &'static str) -> bool {
         let permit = self.inventory.map_or(Ok(()), |inventory| inventory.sample(what));
-        self.available(what, permit).is_some()
+        self.or_not_examined(what, permit).is_some()
     }
 
     /// Runs a check whose failed reads do not prevent the verdict `Healthy`, and drops its notes. Returns whether it
     /// found a cause.
     pub fn optional<T>(&mut self, check: impl FnOnce(&mut Self) -> T) -> bool {
-        self.finds(|cx| cx.read_optional(check))
+        self.finds_cause(|cx| cx.read_optional(check))
     }
 
     /// Like [`Self::optional`], but returns the result of `read`.
@@ -169,13 +169,13 @@ impl<'a> Investigation<'a> {
         result
     }
 
-    /// Runs an optional check whose results are no more certain than `ceiling`.
-    pub fn tentatively<T>(&mut self, ceiling: Certainty, check: impl FnOnce(&mut Self) -> T) {
-        let (outer, causes) = (self.ceiling, self.causes);
-        self.ceiling = outer.min(ceiling);
+    /// Runs an optional check whose results are no more certain than `max_certainty`.
+    pub fn cap_certainty<T>(&mut self, max_certainty: Certainty, check: impl FnOnce(&mut Self) -> T) {
+        let (outer, causes) = (self.max_certainty, self.causes);
+        self.max_certainty = outer.min(max_certainty);
         self.optional(check);
-        self.ceiling = outer;
-        if ceiling < Certainty::Certain {
+        self.max_certainty = outer;
+        if max_certainty < Certainty::Certain {
             self.causes = causes;
         }
     }
@@ -183,13 +183,15 @@ impl<'a> Investigation<'a> {
     /// Marks the last finding as an effect if `check` finds a cause.
     pub fn explain_last_finding<T>(&mut self, check: impl FnOnce(&mut Self) -> T) {
         let index = self.findings.len() - 1;
-        self.findings[index].trace.is_effect = self.finds(check);
+        self.findings[index].meta.is_effect = self.finds_cause(check);
     }
 
-    /// Applies an object's rule once. Returns whether it found a cause.
+    /// Runs the checks of an object's kind, unless it was already visited. Returns whether it found a cause.
     pub fn follow(&mut self, object: &Value) -> bool {
         let reference = Reference::to(object);
-        if let Some(&(found, _)) = self.visited.get(&reference).filter(|(_, ceiling)| *ceiling >= self.ceiling) {
+        if let Some(&(found, _)) =
+            self.visited.get(&reference).filter(|(_, max_certainty)| *max_certainty >= self.max_certainty)
+        {
             self.causes += usize::from(found);
             return found;
         }
@@ -197,9 +199,9 @@ impl<'a> Investigation<'a> {
             self.unchecked("all related objects", &format!("the limit is {MAX_OBJECTS}"));
             return false;
         }
-        self.visited.insert(reference.clone(), (false, self.ceiling));
-        let found = self.within(object, |cx| (cx.rules)(cx, object));
-        self.visited.insert(reference, (found, self.ceiling));
+        self.visited.insert(reference.clone(), (false, self.max_certainty));
+        let found = self.with_object(object, |cx| (cx.rules)(cx, object));
+        self.visited.insert(reference, (found, self.max_certainty));
         found
     }
 
@@ -209,15 +211,15 @@ impl<'a> Investigation<'a> {
     }
 
     /// Runs `check` with `object` as the current object. Returns whether it found a cause.
-    pub fn within<T>(&mut self, object: &Value, check: impl FnOnce(&mut Self) -> T) -> bool {
-        self.path.push(Step::new(object));
-        let found = self.finds(check);
+    pub fn with_object<T>(&mut self, object: &Value, check: impl FnOnce(&mut Self) -> T) -> bool {
+        self.path.push(PathEntry::new(object));
+        let found = self.finds_cause(check);
         self.path.pop();
         found
     }
 
     /// Returns whether `check` found a cause.
-    pub fn finds<T>(&mut self, check: impl FnOnce(&mut Self) -> T) -> bool {
+    pub fn finds_cause<T>(&mut self, check: impl FnOnce(&mut Self) -> T) -> bool {
         let before = self.causes;
         check(self);
         self.causes > before
@@ -238,8 +240,8 @@ impl<'a> Investigation<'a> {
         let mut path = Vec::from_iter(self.path.iter().map(|step| step.object.clone()));
         path.dedup();
         self.causes += usize::from(certainty == Certainty::Certain);
-        let trace = self.path.last().map(|step| step.trace.clone()).unwrap_or_default();
-        let certainty = certainty.min(self.ceiling);
+        let meta = self.path.last().map(|step| step.meta.clone()).unwrap_or_default();
+        let certainty = certainty.min(self.max_certainty);
         self.findings.push(Problem {
             cause,
             command: object.kubectl("describe"),
@@ -254,7 +256,7 @@ impl<'a> Investigation<'a> {
             change: None,
             undo: String::new(),
             certainty,
-            trace,
+            meta,
         });
         &mut self.findings[index]
     }
@@ -266,20 +268,20 @@ impl<'a> Investigation<'a> {
         }
     }
 
-    /// Records a sentence whose subject is the current object. A scan leaves it out.
+    /// Adds a note of the form "OBJECT `predicate`." about the current object, except in a scan.
     pub fn note(&mut self, predicate: &str) {
         if !self.is_scan() {
-            self.add_note(predicate);
+            self.push_note(predicate);
         }
     }
 
-    /// Records a sentence about a state that is not healthy and has no known cause.
-    pub fn unexplained(&mut self, predicate: &str) {
+    /// Adds a note about an unhealthy state without a known cause, which prevents the verdict `Healthy`.
+    pub fn note_unexplained(&mut self, predicate: &str) {
         self.remarks.has_unexplained |= !self.is_optional;
-        self.add_note(predicate);
+        self.push_note(predicate);
     }
 
-    fn add_note(&mut self, predicate: &str) {
+    fn push_note(&mut self, predicate: &str) {
         let object = self.current();
         let object = if self.is_scan() { object.with_namespace() } else { object.to_string() };
         let mut note = format!("{object} {}.", predicate.trim_end().trim_end_matches('.'));
@@ -301,13 +303,13 @@ impl<'a> Investigation<'a> {
         self.optional(|cx| cx.unchecked(what, reason));
     }
 
-    /// Like [`Self::checked`], for optional evidence.
-    pub fn available<T>(&mut self, what: &str, result: Result<T, String>) -> Option<T> {
+    /// Returns the value, or records the error as optional evidence that was not available.
+    pub fn or_not_examined<T>(&mut self, what: &str, result: Result<T, String>) -> Option<T> {
         result.map_err(|reason| self.not_examined(what, &reason)).ok()
     }
 
-    /// Records a failure as unchecked.
-    pub fn checked<T>(&mut self, what: &str, result: Result<T, String>) -> Option<T> {
+    /// Returns the value, or records the error as a check that could not run.
+    pub fn or_unchecked<T>(&mut self, what: &str, result: Result<T, String>) -> Option<T> {
         result.map_err(|reason| self.unchecked(what, &reason)).ok()
     }
 
@@ -324,7 +326,7 @@ impl<'a> Investigation<'a> {
 
     pub fn get(&mut self, kind: Kind<'_>, namespace: &str, name: &str) -> Lookup {
         let result = self.read(kind, namespace, name);
-        match self.checked(&format!("{} {name}", kind.kind), result) {
+        match self.or_unchecked(&format!("{} {name}", kind.kind), result) {
             Some(Some(object)) => Lookup::Found(object),
             Some(None) => Lookup::Missing,
             None => Lookup::Unchecked,
@@ -343,7 +345,7 @@ impl<'a> Investigation<'a> {
             None => self.source.list(query, visit),
         };
         let scope = if query.namespace.is_empty() { "" } else { " in namespace " };
-        self.checked(&format!("{}{scope}{}", query.kind.plural, query.namespace), result)
+        self.or_unchecked(&format!("{}{scope}{}", query.kind.plural, query.namespace), result)
     }
 
     /// The first objects of a list that pass `keep`.
@@ -371,7 +373,7 @@ impl<'a> Investigation<'a> {
     }
 
     /// Runs a search of the cluster once for each `key`, also in a scan.
-    pub fn remember(&mut self, key: String, search: impl FnOnce(&mut Self) -> Vec<Value>) -> Rc<Vec<Value>> {
+    pub fn search_once(&mut self, key: String, search: impl FnOnce(&mut Self) -> Vec<Value>) -> Rc<Vec<Value>> {
         let found = self.searches.get(&key).cloned().unwrap_or_else(|| Rc::new(search(self)));
         self.searches.insert(key, found.clone());
         found

@@ -1,4 +1,5 @@
-//! Finds the tool or operator that manages an object. Advice goes through it, because it reverts or rejects other edits.
+//! Finds the tool or operator that manages an object. Fixes must be made there, because it reverts or rejects
+//! direct edits.
 
 use std::fmt;
 

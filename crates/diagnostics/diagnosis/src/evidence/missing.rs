@@ -22,7 +22,7 @@ pub fn suggest_name(
 ) -> Result<Option<String>, String> {
     let names = source.names(kind.within(namespace))?;
     Ok(typos::suggest(name, names.iter().take(MAX_CANDIDATES).map(|(_, name)| name.as_str())).or_else(|| {
-        // Most users cannot list all namespaces, which is not worth a remark.
+        // Most users cannot list all namespaces, so that error is not reported.
         let same = source.names(kind.within("").fields(&format!("metadata.name={name}"))).ok()?;
         let places = text::list(same.iter().map(|(namespace, _)| namespace));
         (!same.is_empty()).then(|| format!("{} {name} exists in namespace {places}", kind.kind))
@@ -30,7 +30,7 @@ pub fn suggest_name(
 }
 
 pub fn hint(cx: &mut Investigation<'_>, kind: Kind<'_>, namespace: &str, name: &str) -> Option<String> {
-    cx.available(&format!("similar names of {}", kind.plural), suggest_name(cx.source, kind, namespace, name))?
+    cx.or_not_examined(&format!("similar names of {}", kind.plural), suggest_name(cx.source, kind, namespace, name))?
 }
 
 /// The cause for a missing object of this kind.
@@ -54,9 +54,9 @@ pub fn report<'c>(
     let summary = format!("{} {name} does not exist{scope}{namespace}", kind.kind);
     let hint = hint(cx, kind, namespace, name);
     let problem = cx.report(cause, &summary);
-    problem.trace.hint.clone_from(&hint);
+    problem.meta.name_hint.clone_from(&hint);
     problem
-        .shared(&summary)
+        .group_by(&summary)
         .blame([Reference::named(kind, namespace, name)])
         .facts(hint)
         .fix(&format!("Create the {}, or correct the reference to it.", kind.kind))

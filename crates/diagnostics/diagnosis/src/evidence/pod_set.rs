@@ -94,7 +94,7 @@ impl PodSet {
         if self.is_truncated {
             cx.unchecked("all unhealthy pods", &format!("the limit is {MAX_EXAMPLES} different sets of symptoms"));
         }
-        cx.finds(|cx| {
+        cx.finds_cause(|cx| {
             for (example, others) in self.examples.values() {
                 let first = cx.findings.len();
                 cx.follow(example);

@@ -33,7 +33,7 @@ pub struct Program<'a> {
     pub spec: &'a Value,
     pub name: &'a str,
     pub settings: Vec<Setting>,
-    /// Log lines about a current failure, most telling first.
+    /// Log lines about a current failure, most relevant first.
     pub errors: Vec<String>,
     /// The index of the finding or suspicion that describes that failure.
     pub symptom: Option<usize>,
@@ -45,7 +45,7 @@ impl Program<'_> {
         self.errors.iter().find(|line| log::failure(line).is_some_and(|kind| kinds.contains(&kind)))
     }
 
-    /// A doubtful setting matters more if the program fails.
+    /// The certainty of a suspicious setting: at least `Latent` if the program is failing.
     pub fn certainty(&self, otherwise: Certainty) -> Certainty {
         if self.symptom.is_some() { otherwise.max(Certainty::Latent) } else { otherwise }
     }

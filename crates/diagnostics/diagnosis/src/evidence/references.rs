@@ -24,7 +24,7 @@ const ROOT_CA: &str = "kube-root-ca.crt";
 pub const WITHHELD: &str = "(withheld, because it may show an earlier value of a Secret)";
 
 struct Use<'a> {
-    user: String,
+    used_by: String,
     keys: Vec<&'a str>,
     is_optional: bool,
     is_volume: bool,
@@ -33,14 +33,19 @@ struct Use<'a> {
 /// The uses of each object, by whether it is a Secret and by name.
 fn uses<'a>(pod: &'a Value) -> BTreeMap<(bool, &'a str), Vec<Use<'a>>> {
     let mut all: BTreeMap<_, Vec<_>> = BTreeMap::new();
-    // A suffix completes the field names `configMap` and `secret`. Volumes have none.
-    let mut add = |parent: &'a Value, suffix: &str, user: String| {
+    // The fields are named `configMap{suffix}` and `secret{suffix}`. The suffix is empty in volumes.
+    let mut add = |parent: &'a Value, suffix: &str, used_by: String| {
         for (is_secret, field) in [(false, "configMap"), (true, "secret")] {
             let source = &parent[format!("{field}{suffix}")];
             let Some(name) = source["name"].as_str().or(source["secretName"].as_str()) else { continue };
             let keys = source.items("/items").chain([source]).filter_map(|item| item["key"].as_str()).collect();
             let (is_optional, is_volume) = (source.flag("/optional"), suffix.is_empty());
-            all.entry((is_secret, name)).or_default().push(Use { user: user.clone(), keys, is_optional, is_volume });
+            all.entry((is_secret, name)).or_default().push(Use {
+                used_by: used_by.clone(),
+                keys,
+                is_optional,
+                is_volume,
+            });
         }
     };
     for container in containers(pod) {
@@ -97,7 +102,7 @@ fn check_objects(cx: &mut Investigation<'_>, pod: &Value, with_keys: bool) {
             Lookup::Found(object) => uses.iter().for_each(|usage| check_keys(cx, &object, usage)),
             Lookup::Missing => {
                 missing::report(cx, cause, kind, namespace, name)
-                    .fact(format!("Required by {}", text::list(uses.iter().map(|usage| &usage.user))))
+                    .fact(format!("Required by {}", text::list(uses.iter().map(|usage| &usage.used_by))))
                     .fix("Create it, correct the name, or mark the reference optional.");
             }
             Lookup::Unchecked => {}
@@ -120,10 +125,10 @@ fn check_keys(cx: &mut Investigation<'_>, object: &Value, usage: &Use<'_>) {
     let present = Vec::from_iter(object.pairs("/data").into_iter().chain(binary).map(|(key, _)| key));
     for key in usage.keys.iter().filter(|key| !present.contains(key)) {
         cx.report(Cause::MissingKey, &format!("{} {} has no key {key}", object.text("/kind"), object.name()))
-            .fact(format!("Required by {}", usage.user))
+            .fact(format!("Required by {}", usage.used_by))
             .fact(format!("Available keys: {}", text::list(&present)))
             .facts(typos::suggest(key, present.iter().copied()))
-            .shared(&format!("{} {key}", object.uid()))
+            .group_by(&format!("{} {key}", object.uid()))
             .blame([Reference::to(object)])
             .fix("Add the key, correct its name, or mark the reference optional.")
             .next(Reference::to(object).kubectl("describe"));
@@ -155,12 +160,13 @@ pub fn mask(cx: &mut Investigation<'_>, pod: &Value, lines: Vec<&mut String>) {
             return lines.into_iter().for_each(|line| "***".clone_into(line));
         }
         let secret = cx
-            .checked(&format!("the container output for values of Secret {name}"), secret)
+            .or_unchecked(&format!("the container output for values of Secret {name}"), secret)
             .flatten()
             .unwrap_or_default();
         for (key, encoded) in secret.pairs("/data") {
             let decoded = secret_value(&secret, key);
-            // Operators put the server's address beside its password.
+            // Operators store the server's address in the same Secret as its password. It is no secret if the pod
+            // spec also has it.
             let is_literal = || containers(pod).flat_map(|it| it.items("/env")).any(|it| it["value"] == decoded);
             if matches!(key, "host" | "hostname" | "port") && is_literal() {
                 continue;
@@ -184,7 +190,7 @@ pub fn started(status: &Value, previous: bool) -> Option<Timestamp> {
 }
 
 /// Whether a container may know Secret values that no longer exist, and so cannot be masked.
-pub fn has_old_secret(cx: &mut Investigation<'_>, pod: &Value, started: Option<Timestamp>) -> bool {
+pub fn may_hold_old_secret(cx: &mut Investigation<'_>, pod: &Value, started: Option<Timestamp>) -> bool {
     // A container that failed to start has the time zero.
     let Some(started) = started.filter(|time| time.as_second() > 0) else { return false };
     uses(pod).into_iter().filter(|((is_secret, _), _)| *is_secret).any(|((_, name), uses)| {
@@ -194,7 +200,7 @@ pub fn has_old_secret(cx: &mut Investigation<'_>, pod: &Value, started: Option<T
                 config_drift::last_write(&secret) > Some(started)
                     || config_drift::at(cx.source, SECRET, &secret, started).is_some_and(lost_key)
             }
-            // A container that crashes restarts without an optional Secret.
+            // If an optional Secret is deleted, only a container that has not restarted since still has its values.
             Ok(None) => uses.iter().any(|it| !it.is_optional) || statuses(pod).any(|it| it.has("/state/running")),
             Err(_) => false,
         };
@@ -216,7 +222,7 @@ fn withhold_messages(cx: &mut Investigation<'_>, pod: &Value, lines: &mut [&mut 
         for line in &mut *lines {
             let message = messages.iter().filter(|it| it.len() >= MIN_MASKED_BYTES).find_map(|it| line.find(it));
             if let Some(start) = message.or(line.find(PROBE).filter(|_| has_exec).map(|start| start + PROBE.len()))
-                && has_old_secret(cx, pod, started(status, true))
+                && may_hold_old_secret(cx, pod, started(status, true))
             {
                 line.replace_range(start.., WITHHELD);
             }

@@ -5,8 +5,7 @@ use std::rc::Rc;
 use serde_json::Value;
 
 use crate::cluster::object::Object as _;
-use crate::cluster::source::ENDPOINT_SLICE;
-use crate::cluster::source::Resource;
+use crate::cluster::source::{ENDPOINT_SLICE, Resource};
 use crate::custom_resources::catalog::Entry;
 use crate::custom_resources::links::Link;
 use crate::custom_resources::operators::{is_built_in, is_same_project};
@@ -16,7 +15,7 @@ use crate::syntax::text;
 /// The custom kinds that pass `keep`.
 pub fn kinds(cx: &mut Investigation<'_>, keep: &dyn Fn(&Resource) -> bool) -> Vec<Rc<Resource>> {
     let kinds = cx.catalog.kinds().map(|all| all.iter().filter(|kind| keep(kind)).cloned().collect());
-    cx.available("custom resources", kinds).unwrap_or_default()
+    cx.or_not_examined("custom resources", kinds).unwrap_or_default()
 }
 
 /// Visits the catalog's entries in a namespace, or in all if it is empty. Returns whether every list was read.
@@ -43,11 +42,11 @@ pub fn entries(
 
 /// Finds the kind of a link from an object of the API group `from`.
 pub fn resolve(cx: &mut Investigation<'_>, link: &Link, from: &str) -> Option<Resource> {
-    let is_meant = |group: &str, kind: &str| {
+    let is_match = |group: &str, kind: &str| {
         kind.eq_ignore_ascii_case(&link.kind) && link.group.as_ref().is_none_or(|wanted| wanted == group)
     };
     let built_in =
-        api::resources::all().iter().find(|it| is_meant(&it.group, &it.kind) && !link.is_guessed).map(|it| {
+        api::resources::all().iter().find(|it| is_match(&it.group, &it.kind) && !link.is_guessed).map(|it| {
             let [group, version, kind, plural] =
                 [&it.group, &it.version, &it.kind, &it.plural].map(ToString::to_string);
             Resource { group, version, kind, plural, namespaced: it.namespaced() }
@@ -55,7 +54,7 @@ pub fn resolve(cx: &mut Investigation<'_>, link: &Link, from: &str) -> Option<Re
     if built_in.is_some() {
         return built_in;
     }
-    let found = kinds(cx, &|it| is_meant(&it.group, &it.kind));
+    let found = kinds(cx, &|it| is_match(&it.group, &it.kind));
     let nearest = found.iter().min_by_key(|it| (it.group != from, !is_same_project(&it.group, from)))?;
     (is_same_project(&nearest.group, from) || (found.len() == 1 && !link.is_guessed)).then(|| (**nearest).clone())
 }

@@ -14,18 +14,18 @@ const MAX_OWNERS: usize = 4;
 pub fn mark(cx: &mut Investigation<'_>) {
     let mut inherited = BTreeMap::new();
     for index in 0..cx.findings.len() {
-        let owner = cx.findings[index].trace.owner.clone();
-        let inherited = inherited.entry(owner.clone()).or_insert_with(|| of_owners(cx, owner));
+        let owner = cx.findings[index].meta.owner.clone();
+        let inherited = inherited.entry(owner.clone()).or_insert_with(|| inherited_causes(cx, owner));
         let problem = &mut cx.findings[index];
-        let (cause, all) = (format!("{:?}", problem.cause), format!("{} {inherited}", problem.trace.silenced_causes));
-        problem.trace.is_silenced = all.split([',', ' ', '\n']).any(|name| name.eq_ignore_ascii_case(&cause));
-        if !problem.trace.is_silenced && !all.trim().is_empty() {
+        let (cause, all) = (format!("{:?}", problem.cause), format!("{} {inherited}", problem.meta.silenced_causes));
+        problem.meta.is_silenced = all.split([',', ' ', '\n']).any(|name| name.eq_ignore_ascii_case(&cause));
+        if !problem.meta.is_silenced && !all.trim().is_empty() {
             problem.fact(format!("The annotation {SILENCE} has {:?}, but not {cause}", all.trim()));
         }
     }
 }
 
-fn of_owners(cx: &mut Investigation<'_>, mut link: Option<Link>) -> String {
+fn inherited_causes(cx: &mut Investigation<'_>, mut link: Option<Link>) -> String {
     let mut all = String::new();
     for _ in 0..MAX_OWNERS {
         let Some(owner) = link.and_then(|it| related::find(cx, &it, it.group.as_deref()?)) else { break };

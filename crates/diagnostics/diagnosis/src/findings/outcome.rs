@@ -6,11 +6,9 @@ use std::fmt;
 
 use serde::Serialize;
 
-use crate::findings::command_flags;
-use crate::findings::overview;
 use crate::findings::problem::{Certainty, Problem};
 use crate::findings::report::{Cause, Reference, Unchecked, Verdict};
-use crate::findings::risk;
+use crate::findings::{command_flags, overview, risk};
 use crate::syntax::address::mentions;
 use crate::syntax::text::{self, escape};
 
@@ -56,19 +54,19 @@ pub struct Remarks {
 
 impl Diagnosis {
     pub(crate) fn new(object: Option<Reference>, subject: &str, problems: Vec<Problem>, remarks: Remarks) -> Self {
-        let (silenced, problems): (Vec<_>, Vec<_>) = problems.into_iter().partition(|it| it.trace.is_silenced);
+        let (silenced, problems): (Vec<_>, Vec<_>) = problems.into_iter().partition(|it| it.meta.is_silenced);
         let (mut findings, mut suspicions): (Vec<_>, Vec<_>) =
             merge(problems).into_iter().partition(|problem| problem.certainty == Certainty::Certain);
-        suspicions.retain(|suspicion| !is_repetition(suspicion, &findings));
+        suspicions.retain(|suspicion| !repeats_finding(suspicion, &findings));
         // The cause may be silenced, or only suspected.
-        if findings.iter().all(|it| it.trace.is_effect) {
-            findings.iter_mut().for_each(|it| it.trace.is_effect = false);
+        if findings.iter().all(|it| it.meta.is_effect) {
+            findings.iter_mut().for_each(|it| it.meta.is_effect = false);
         }
-        for effect in findings.iter_mut().filter(|it| it.trace.is_effect && !it.trace.errors.is_empty()) {
+        for effect in findings.iter_mut().filter(|it| it.meta.is_effect && !it.meta.errors.is_empty()) {
             // The advice for a failing container was chosen before its cause was known.
             effect.fix.insert_str(0, "Fix the cause above first. If this remains: ");
         }
-        let effects = findings.iter().filter(|it| it.trace.is_effect).count();
+        let effects = findings.iter().filter(|it| it.meta.is_effect).count();
         let (doubtful, about) = if object.is_some() { (Certainty::Latent, "with") } else { (Certainty::Symptom, "in") };
         let (problems, suspected) =
             (text::count(findings.len() - effects, "problem"), text::count(suspicions.len(), "suspicion"));
@@ -124,22 +122,22 @@ impl Diagnosis {
 }
 
 /// Whether a suspicion only says again what a finding says.
-fn is_repetition(suspicion: &Problem, findings: &[Problem]) -> bool {
+fn repeats_finding(suspicion: &Problem, findings: &[Problem]) -> bool {
     let covers = |finding: &Problem, line: &String| {
         let Reference { kind, namespace, name, .. } = &finding.object;
         // An operator logs each failure of its resources.
         let is_named = mentions(line, name) && (mentions(line, namespace) || mentions(line, kind));
-        let is_quoted = || suspicion.trace.is_effect && finding.evidence.iter().any(|it| it.contains(line));
+        let is_quoted = || suspicion.meta.is_effect && finding.evidence.iter().any(|it| it.contains(line));
         let error = overview::error_field(line).replace("\\\"", "\"");
         let is_in_status = error.len() >= MIN_ERROR_BYTES && finding.evidence.iter().any(|it| it.contains(&error));
         ((is_named || is_in_status) && finding.object.is_custom()) || is_quoted()
     };
     match suspicion.cause {
         Cause::LogErrors if suspicion.undo.is_empty() => {
-            suspicion.trace.errors.iter().all(|line| findings.iter().any(|finding| covers(finding, line)))
+            suspicion.meta.errors.iter().all(|line| findings.iter().any(|finding| covers(finding, line)))
         }
         Cause::MissingReference => {
-            findings.iter().any(|it| it.cause == Cause::Forbidden && it.trace.blamed.contains(&suspicion.object))
+            findings.iter().any(|it| it.cause == Cause::Forbidden && it.meta.blamed.contains(&suspicion.object))
         }
         _ => false,
     }
@@ -147,14 +145,14 @@ fn is_repetition(suspicion: &Problem, findings: &[Problem]) -> bool {
 
 /// Combines problems that have the same root cause, puts causes before their effects, and bounds their lines.
 fn merge(mut problems: Vec<Problem>) -> Vec<Problem> {
-    problems.sort_by_key(|problem| (Reverse(problem.certainty), problem.trace.is_effect));
+    problems.sort_by_key(|problem| (Reverse(problem.certainty), problem.meta.is_effect));
     let (mut merged, mut positions) = (Vec::<Problem>::new(), BTreeMap::new());
     for mut new in problems {
-        let root = new.trace.shared.clone().unwrap_or_else(|| format!("{} {}", new.trace.scope, new.summary));
+        let root = new.meta.group_key.clone().unwrap_or_else(|| format!("{} {}", new.meta.scope, new.summary));
         let position = *positions.entry((new.cause as usize, root)).or_insert(merged.len());
         let Some(old) = merged.get_mut(position) else {
             new.evidence.iter_mut().chain(&mut new.logs).chain([&mut new.summary]).for_each(text::shorten);
-            risk::guard(&mut new.fix);
+            risk::add_cautions(&mut new.fix);
             merged.push(new);
             continue;
         };

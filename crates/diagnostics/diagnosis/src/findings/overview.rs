@@ -8,10 +8,10 @@ use crate::findings::report::{Cause, Unchecked};
 use crate::syntax::text::{self, escape};
 
 const SUMMARY_CHARS: usize = 80;
-/// A longer name shifts only its own row.
+/// The maximum width of the OBJECT column. A longer name is not cut, and shifts only its own row.
 const OBJECT_CHARS: usize = 36;
 
-/// Causes that can stop any workload come first, and those that stop no running program last.
+/// The sort key of a finding. Cluster-wide causes come first, and those that affect no running program last.
 pub fn rank(problem: &Problem) -> impl Ord + use<> {
     let tier = match problem.cause {
         Cause::NodeNotReady | Cause::NodePressure | Cause::NoController | Cause::NoScheduler | Cause::Webhook => 0,
@@ -34,12 +34,12 @@ fn cells(problem: &Problem) -> [String; 4] {
     [format!("{tentatively}{:?}", problem.cause), namespace.into(), name, summary(problem)].map(|cell| escape(&cell))
 }
 
-/// Prefers the error to a sentence which says only that there is one.
+/// The SUMMARY column: the error message if there is one, because the summary may only say that something failed.
 fn summary(problem: &Problem) -> String {
     let is_status = problem.summary.starts_with(&format!("{} reports ", problem.object));
     let status = problem.evidence.iter().find(|line| is_status && !line.starts_with("status.phase"));
     let status = status.and_then(|line| Some(line.split_once(": ")?.1));
-    let (label, error) = match (problem.cause, problem.trace.errors.first().map(|line| error_field(line))) {
+    let (label, error) = match (problem.cause, problem.meta.errors.first().map(|line| error_field(line))) {
         (Cause::CrashLoop | Cause::ContainerFailed, error) => ("Exits: ", error),
         (Cause::LogErrors, error) => ("Logs: ", error),
         _ => ("", status),

@@ -7,10 +7,10 @@ use serde::Serialize;
 
 use crate::cluster::log;
 use crate::custom_resources::links::Link;
-use crate::findings::report::{Cause, Reference, section};
+use crate::findings::report::{Cause, Reference};
 use crate::syntax::text::{self, escape};
 
-/// Log lines that the text output shows beside a decisive one.
+/// How many other log lines the text output shows when the log has an error line.
 const CONTEXT_LINES: usize = 4;
 
 /// How a problem affects the verdict. All but `Certain` are listed as suspicions.
@@ -54,35 +54,36 @@ pub struct Problem {
     #[serde(skip)]
     pub(crate) certainty: Certainty,
     #[serde(skip)]
-    pub(crate) trace: Trace,
+    pub(crate) meta: ProblemMeta,
 }
 
 /// The data by which problems are grouped and matched with changes.
 #[derive(Clone, Debug, Default)]
-pub struct Trace {
-    /// The object or, for a pod, its controller.
+pub struct ProblemMeta {
+    /// Identifies the object or, for a pod, its controller. Equal problems in one scope are merged.
     pub scope: String,
     /// Identifies a cause that unrelated objects can share.
-    pub shared: Option<String>,
+    pub group_key: Option<String>,
     /// Another finding explains this one.
     pub is_effect: bool,
-    /// The advice says where to make the change, which is not through the manager of the problem's object.
-    pub names_place: bool,
+    /// The advice already says where to make the change, so the tool that manages the object is not added to it.
+    pub fix_names_location: bool,
     /// The search for an operator or CNI plugin behind this finding has run.
-    pub is_traced: bool,
+    pub has_root_cause_search: bool,
     /// The objects whose absence or content is the cause.
     pub blamed: Vec<Reference>,
     /// The pod's workload, ConfigMaps and Secrets.
     pub inputs: Vec<Reference>,
     /// When the pod or other object was created.
     pub created: Option<Timestamp>,
-    /// The line of evidence that suggests another name, which a deletion makes pointless.
-    pub hint: Option<String>,
-    /// The object's first owner, and its own annotation. See `silence.rs`.
+    /// The "Did you mean" line of the evidence. It is removed if the history shows that the object was deleted.
+    pub name_hint: Option<String>,
+    /// The object's first owner, whose silence annotation also applies.
     pub owner: Option<Link>,
+    /// The value of the object's own silence annotation.
     pub silenced_causes: String,
     pub is_silenced: bool,
-    /// The log's most telling lines, best first.
+    /// The error lines of the log, most relevant first.
     pub errors: Vec<String>,
 }
 
@@ -101,6 +102,7 @@ pub struct Change {
 }
 
 impl Problem {
+    /// Adds a line of evidence, unless it is empty.
     pub(crate) fn fact(&mut self, line: String) -> &mut Self {
         self.facts([line])
     }
@@ -115,18 +117,20 @@ impl Problem {
         self
     }
 
+    /// Sets the command to run next.
     pub(crate) fn next(&mut self, command: String) -> &mut Self {
         self.command = command;
         self
     }
 
-    pub(crate) fn shared(&mut self, key: &str) -> &mut Self {
-        self.trace.shared = Some(key.to_owned());
+    /// Merges this problem with others that have the same cause and `key`, even at unrelated objects.
+    pub(crate) fn group_by(&mut self, key: &str) -> &mut Self {
+        self.meta.group_key = Some(key.to_owned());
         self
     }
 
     pub(crate) fn blame(&mut self, objects: impl IntoIterator<Item = Reference>) -> &mut Self {
-        self.trace.blamed.extend(objects);
+        self.meta.blamed.extend(objects);
         self
     }
 }
@@ -134,12 +138,12 @@ impl Problem {
 impl fmt::Display for Problem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut logs = Vec::from_iter(&self.logs);
-        if !self.trace.errors.is_empty() {
-            logs.retain(|line| !log::is_stack_frame(line) && !self.trace.errors.iter().any(|it| it == line.trim()));
+        if !self.meta.errors.is_empty() {
+            logs.retain(|line| !log::is_stack_frame(line) && !self.meta.errors.iter().any(|it| it == line.trim()));
             logs.drain(..logs.len().saturating_sub(CONTEXT_LINES));
         }
         let prefix = if self.certainty == Certainty::Certain { "" } else { "Suspected " };
-        let suffix = if self.trace.is_effect { " (an effect)" } else { "" };
+        let suffix = if self.meta.is_effect { " (an effect)" } else { "" };
         writeln!(f, "{prefix}{:?}: {}{suffix}", self.cause, escape(&self.summary))?;
         if self.path.len() > 1 {
             section(f, "Where:", [Vec::from_iter(self.path.iter().map(Reference::to_string)).join(" > ")])?;

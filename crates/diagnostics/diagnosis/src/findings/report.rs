@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use crate::cluster::object::Object as _;
 use crate::cluster::source::Kind;
-use crate::syntax::text::{self, escape};
+use crate::syntax::text;
 
 /// The overall result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]

@@ -1,8 +1,8 @@
 //! Recognizes advice that removes capacity, data or a security control. Such a step is never suggested first, and is
 //! followed by a warning about what it removes.
 //!
-//! Every fix passes through [`guard`], and every undo through [`of_undo`]. A test fails if a check's advice has a verb
-//! such as "delete" or "lower" that is neither in [`STEPS`] nor in the test's list of harmless phrases.
+//! Every fix passes through [`add_cautions`], and every undo through [`undo_harm`]. A test fails if a check's advice
+//! has a verb such as "delete" or "lower" that is neither in [`RISKY_STEPS`] nor in the test's list of harmless phrases.
 
 use std::fmt;
 
@@ -19,7 +19,7 @@ pub enum Loss {
     Security,
 }
 
-/// A loss and its consequence. `Display` continues a sentence whose subject is the step.
+/// A loss and its consequence. `Display` prints it as "removes LOSS: CONSEQUENCE".
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Harm(pub Loss, pub &'static str);
 
@@ -35,7 +35,7 @@ impl fmt::Display for Harm {
 }
 
 /// The phrases by which advice is recognized, a name for the step, its harm, and a harmless step to put first.
-type Step = (&'static [&'static str], &'static str, Harm, &'static str);
+type RiskyStep = (&'static [&'static str], &'static str, Harm, &'static str);
 
 const ADD_NODE: &str = "Add a node that suits the pod, if it needs its current settings.";
 const CHECK_NEED: &str = "Check whether the program can work without more privileges.";
@@ -47,7 +47,7 @@ const TAINT: Harm = Harm(Security, "the taint may keep workloads off a reserved 
 const BUDGET: Harm = Harm(Capacity, "a drain can then evict pods that are needed");
 
 #[rustfmt::skip]
-pub const STEPS: &[Step] = &[
+pub const RISKY_STEPS: &[RiskyStep] = &[
     (&["reduce what the namespace"], "reducing it", Harm(Capacity, "workloads get fewer pods or resources"), CHECK_REPLICAS),
     (&["relax the budget", "lower minAvailable", "raise maxUnavailable"], "relaxing the budget", BUDGET, CHECK_REPLICAS),
     (&["stop the other pod", "remove a pod from", "move pods off"], "stopping a pod", FEWER_PODS, ADD_NODE),
@@ -79,11 +79,11 @@ pub fn find(text: &str, phrases: &[&str]) -> Option<usize> {
 }
 
 /// Puts a harmless step before advice that starts with a harmful one, and appends what each harmful step removes.
-pub fn guard(advice: &mut String) {
+pub fn add_cautions(advice: &mut String) {
     // Steps that are joined by "; and" are all required, so they all count as the first step.
     let separators: &[&str] = if advice.contains("; and ") { &[". "] } else { &[". ", " or "] };
     let end_of_first = find(advice, separators).unwrap_or(advice.len());
-    let found = Vec::from_iter(STEPS.iter().filter_map(|step| Some((find(advice, step.0)?, step))));
+    let found = Vec::from_iter(RISKY_STEPS.iter().filter_map(|step| Some((find(advice, step.0)?, step))));
     if let Some((_, (.., first))) = found.iter().find(|(position, _)| *position < end_of_first) {
         advice.insert_str(0, &format!("{first} "));
     }
@@ -91,7 +91,7 @@ pub fn guard(advice: &mut String) {
 }
 
 /// The harm of undoing an `operation` on an object of this kind. `fields` are those that the undo of an update reverts.
-pub fn of_undo(kind: &str, operation: &str, fields: &[Value], cause: Option<Cause>) -> Option<Harm> {
+pub fn undo_harm(kind: &str, operation: &str, fields: &[Value], cause: Option<Cause>) -> Option<Harm> {
     let moves_webhook = !fields.is_empty() && fields.iter().all(|it| it.text("/path").contains(".clientConfig"));
     match kind {
         "NetworkPolicy" if operation == "Created" => {
@@ -112,24 +112,24 @@ pub fn of_undo(kind: &str, operation: &str, fields: &[Value], cause: Option<Caus
         "PersistentVolumeClaim" | "Secret" if operation == "Created" => Some(Harm(Data, "it deletes a PVC or Secret")),
         "Deployment" | "StatefulSet" | "DaemonSet" if operation == "Created" => Some(FEWER_PODS),
         "PodDisruptionBudget" if operation == "Updated" => Some(BUDGET),
-        _ => fields.iter().find_map(|field| of_field(kind, field, cause)),
+        _ => fields.iter().find_map(|field| field_undo_harm(kind, field, cause)),
     }
 }
 
 /// The harm of setting a field back from `after` to `before`. Custom resources are judged by the same names.
-fn of_field(kind: &str, field: &Value, cause: Option<Cause>) -> Option<Harm> {
+fn field_undo_harm(kind: &str, field: &Value, cause: Option<Cause>) -> Option<Harm> {
     let [path, before, after] = ["/path", "/before", "/after"].map(|at| field.text(at).to_ascii_lowercase());
     let leaf = path.rsplit('.').next().unwrap_or_default();
     let has = |names: &[&str]| names.iter().any(|name| path.contains(name));
     let ends = |names: &[&str]| names.iter().any(|name| leaf.ends_with(name));
-    // An added or removed list item has its fields in the value.
+    // For an added or removed list item, the field names are in the JSON value and not in the path.
     let drops = |name: &str| after.contains(name) && !before.contains(name);
     let shrinks = field.quantity("/before").unwrap_or(0.0) < field.quantity("/after").unwrap_or(0.0);
     let was_off = matches!(&*before, "" | "0" | "false" | "no" | "off" | "none" | "disable" | "disabled");
     if matches!(kind, "ResourceQuota" | "LimitRange") {
         return before.is_empty().then_some(Harm(Security, "it lifts a limit for the whole namespace"));
     }
-    // Undoing what Pod Security rejects takes privileges away.
+    // If Pod Security rejected the change, undoing it removes privileges instead of adding them.
     let adds_privileges = cause != Some(Cause::PodSecurity)
         && ((has(&["securitycontext"]) && !has(&["fsgroup"]))
             || (has(&["hostnetwork", "hostpid", "hostipc", "hostpath"]) && !was_off)

@@ -111,7 +111,7 @@ pub fn find(text: &str) -> Vec<Address> {
             }
         }
         let is_option = word.starts_with(|c: char| c == '-' || c.is_ascii_digit()) && !word.contains('.');
-        // These options make the client a server, or take a word as their value.
+        // No host follows a listen option such as `nc -l`, or an option that takes a value, such as `curl -o`.
         let has_no_host = word.contains('l') || word.ends_with(['o', 'O', 'e', 'u', 'd', 'H']);
         is_argument = match word {
             "nc" | "nslookup" => true,

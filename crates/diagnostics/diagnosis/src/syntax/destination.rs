@@ -4,7 +4,7 @@ use std::fmt;
 use std::net::IpAddr;
 use std::str::FromStr;
 
-/// The far end of a connection: `service/[NAMESPACE/]NAME`, `pod/[NAMESPACE/]NAME` or an IP address, followed by
+/// The destination of a connection: `service/[NAMESPACE/]NAME`, `pod/[NAMESPACE/]NAME` or an IP address, followed by
 /// `:PORT[/PROTOCOL]`. A Service with one port needs no port.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Destination {

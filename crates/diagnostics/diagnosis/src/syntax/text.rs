@@ -92,7 +92,7 @@ pub fn labels(object: &Value) -> String {
 }
 
 /// A pod's labels, without those that a controller changes for each revision or pod.
-pub fn lasting_labels(pod: &Value) -> Vec<(&str, &str)> {
+pub fn stable_labels(pod: &Value) -> Vec<(&str, &str)> {
     let endings = ["-hash", "-generation", "controller-uid", "job-name", "/pod-name", "-index"];
     let mut labels = pod.pairs("/metadata/labels");
     labels.retain(|(key, _)| !endings.iter().any(|end| key.ends_with(end)));

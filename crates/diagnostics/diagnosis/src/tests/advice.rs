@@ -57,23 +57,23 @@ fn all_advice_that_may_do_harm_is_classified() {
         let change = texts.last().copied().filter(|_| is_change);
         texts.into_iter().filter(|text| text.ends_with('.')).chain(change)
     }));
-    let known = Vec::from_iter(risk::STEPS.iter().flat_map(|step| step.0).chain(HARMLESS).copied());
+    let known = Vec::from_iter(risk::RISKY_STEPS.iter().flat_map(|step| step.0).chain(HARMLESS).copied());
     let unused = Vec::from_iter(known.iter().filter(|it| advice.iter().all(|text| risk::find(text, &[it]).is_none())));
     assert!(unused.is_empty(), "no advice has these phrases: {unused:?}");
     let unclassified = Vec::from_iter(advice.iter().filter(|text| {
         let rest = known.iter().fold(text.to_lowercase(), |rest, it| rest.replace(&it.to_lowercase(), ""));
         rest.split(|c: char| !c.is_alphabetic()).any(|word| VERBS.split_whitespace().any(|verb| verb == word))
     }));
-    assert!(unclassified.is_empty(), "add these to risk::STEPS or to HARMLESS: {unclassified:#?}");
+    assert!(unclassified.is_empty(), "add these to risk::RISKY_STEPS or to HARMLESS: {unclassified:#?}");
 }
 
 #[test]
 fn a_harmful_step_never_leads_and_says_what_it_removes() {
-    for (phrases, _, harm, first) in risk::STEPS {
-        assert!(risk::STEPS.iter().all(|step| risk::find(first, step.0).is_none()), "{first}");
+    for (phrases, _, harm, first) in risk::RISKY_STEPS {
+        assert!(risk::RISKY_STEPS.iter().all(|step| risk::find(first, step.0).is_none()), "{first}");
         for (start, leads) in [("", true), ("Change a or b; and ", true), ("Wait, or ", false), ("Wait. ", false)] {
             let mut advice = format!("{start}{}.", phrases[0]);
-            risk::guard(&mut advice);
+            risk::add_cautions(&mut advice);
             assert!(advice.starts_with(first) == leads && advice.ends_with(&format!("{harm}.")), "{advice}");
         }
     }
@@ -110,7 +110,7 @@ fn an_undo_is_classified_by_its_direction() {
         ("ValidatingWebhookConfiguration", "webhooks[a].clientConfig.service.port", "443", "44", None),
     ] {
         let fields = [json!({"path": path, "before": before, "after": after})];
-        assert_eq!(risk::of_undo(kind, "Updated", &fields, None).map(|harm| harm.0), expected, "{path} {after}");
+        assert_eq!(risk::undo_harm(kind, "Updated", &fields, None).map(|harm| harm.0), expected, "{path} {after}");
     }
 }
 

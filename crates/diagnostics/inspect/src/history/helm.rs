@@ -19,7 +19,7 @@ pub struct Operation<'a> {
 }
 
 /// The release and revision of a record.
-fn record(change: &Change) -> Option<(&str, u32)> {
+fn release_record(change: &Change) -> Option<(&str, u32)> {
     let (release, revision) = change.name.strip_prefix("sh.helm.release.v1.")?.rsplit_once(".v")?;
     matches!(&*change.kind, "Secret" | "ConfigMap").then_some((release, revision.parse().ok()?))
 }
@@ -32,8 +32,9 @@ fn is_by_helm(change: &Change) -> bool {
 pub fn operations(changes: &[Change]) -> BTreeMap<usize, Operation<'_>> {
     let (mut all, mut candidates) = (BTreeMap::new(), BTreeMap::<usize, Vec<usize>>::new());
     for (start, first) in changes.iter().enumerate().filter(|(_, it)| it.operation == "Created") {
-        let Some((release, revision)) = record(first) else { continue };
-        let is_own = |it: &Change| it.namespace == first.namespace && record(it).is_some_and(|it| it.0 == release);
+        let Some((release, revision)) = release_record(first) else { continue };
+        let is_own =
+            |it: &Change| it.namespace == first.namespace && release_record(it).is_some_and(|it| it.0 == release);
         let is_end = |it: &Change| {
             is_own(it) && it.name == first.name && it.fields.iter().any(|field| field.path == "metadata.labels.status")
         };
@@ -52,7 +53,7 @@ pub fn operations(changes: &[Change]) -> BTreeMap<usize, Operation<'_>> {
             let is_near = change.manager.is_none() && ["", &first.namespace].contains(&&*change.namespace);
             if is_own(change) {
                 records.push(index);
-            } else if change.user == first.user && record(change).is_none() && (is_near || is_by_helm(change)) {
+            } else if change.user == first.user && release_record(change).is_none() && (is_near || is_by_helm(change)) {
                 candidates.entry(index).or_default().push(start);
             }
         }

@@ -99,7 +99,7 @@ impl Timeline {
     }
 }
 
-fn shown(value: Option<&str>) -> &str {
+fn display_value(value: Option<&str>) -> &str {
     match value {
         None => "(none)",
         Some("") => "\"\"",
@@ -143,7 +143,7 @@ impl Change {
 
     fn field_lines(&self, indent: &str) -> impl Iterator<Item = String> {
         let fields = self.fields.iter().map(move |Field { path, before, after }| {
-            format!("{indent}{path}: {} -> {}", shown(before.as_deref()), shown(after.as_deref()))
+            format!("{indent}{path}: {} -> {}", display_value(before.as_deref()), display_value(after.as_deref()))
         });
         fields.chain((self.omitted_fields > 0).then(|| format!("{indent}and {} more", self.omitted_fields)))
     }

@@ -2,7 +2,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use serde_json::{Value, json};
 
-use super::{apply, elements, fields, patch, unit};
+use super::{apply, elements, field_group, fields, patch};
 
 fn random_object(rng: &mut StdRng, depth: u8) -> Value {
     let mut object = json!({"n": rng.random_range(0..2), "args": vec![rng.random_range(0..2); rng.random_range(1..3)]});
@@ -65,6 +65,6 @@ fn fields_that_depend_on_each_other_are_one_unit() {
         ("s.c[a].args[0]", "s.c[a].args[1]", true),
         ("s.rules[0].host", "s.rules[1].host", false),
     ] {
-        assert_eq!(unit(first) == unit(second), is_same, "{first} {second}");
+        assert_eq!(field_group(first) == field_group(second), is_same, "{first} {second}");
     }
 }

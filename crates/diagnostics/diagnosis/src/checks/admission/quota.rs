@@ -1,4 +1,4 @@
-//! ResourceQuotas that admit nothing more.
+//! ResourceQuotas that are used up.
 
 use serde_json::Value;
 
@@ -16,7 +16,7 @@ pub fn check(cx: &mut Investigation<'_>, quota: &Value) {
     });
     if !full.is_empty() {
         cx.suspect(Certainty::Advice, Cause::Quota, &format!("ResourceQuota {} is used up", quota.name()))
-            .shared(&format!("{} {}", quota.namespace(), quota.name()))
+            .group_by(&format!("{} {}", quota.namespace(), quota.name()))
             .fact(format!(
                 "At the limit: {}",
                 text::list(full.iter().map(|(resource, hard)| format!("{resource}={hard}")))

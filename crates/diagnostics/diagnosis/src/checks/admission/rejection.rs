@@ -8,7 +8,6 @@ use crate::cluster::source::{
     LIMIT_RANGE, MUTATING_WEBHOOKS, NAMESPACE, PRIORITY_CLASS, RESOURCE_QUOTA, RUNTIME_CLASS, SERVICE_ACCOUNT,
     VALIDATING_WEBHOOKS,
 };
-use crate::cluster::table::Key;
 use crate::evidence::events::{Event, Events};
 use crate::evidence::investigation::Investigation;
 use crate::evidence::missing;
@@ -17,7 +16,7 @@ use crate::syntax::text::{self, kubectl};
 
 /// Reports why a controller's last create request failed, if it did.
 pub fn check(cx: &mut Investigation<'_>, owner: &Value) {
-    // Most controllers in a scan have no such event, and need no request of their own.
+    // A scan requests the events of a controller only if its cached events have a warning, which is rare.
     let may_have_event = !cx.is_scan() || Events::notable_of(cx, owner).latest(|it| it.is_warning).is_some();
     let events = may_have_event.then(|| Events::of(cx, owner));
     // The condition keeps the first error, while events have the latest.
@@ -34,7 +33,7 @@ pub fn report(cx: &mut Investigation<'_>, owner: &Value, error: String) {
     let blocks = format!("blocks {}", Reference::to(owner));
     let report_quota = |cx: &mut Investigation<'_>, quota: &str, fix: &str| {
         cx.report(Cause::Quota, &format!("ResourceQuota {quota} {blocks}"))
-            .shared(&format!("{namespace} {quota}"))
+            .group_by(&format!("{namespace} {quota}"))
             .blame([Reference::named(RESOURCE_QUOTA, namespace, quota)])
             .fix(fix)
             .next(kubectl("describe", &format!("resourcequota/{quota}"), namespace));
@@ -57,7 +56,7 @@ pub fn report(cx: &mut Investigation<'_>, owner: &Value, error: String) {
             .fix("Change the pod template as the error describes.")
             .next(kubectl("describe namespace", namespace, ""));
     } else {
-        let (hint, blamed) = named_by(cx, owner, &error);
+        let (hint, blamed) = objects_in_error(cx, owner, &error);
         cx.report(Cause::CreateRejected, &format!("The API server rejects what {} creates", Reference::to(owner)))
             .facts(hint)
             .blame(blamed)
@@ -67,7 +66,7 @@ pub fn report(cx: &mut Investigation<'_>, owner: &Value, error: String) {
 }
 
 /// Finds the objects that a rejection is about, and a line of evidence on them.
-fn named_by(cx: &mut Investigation<'_>, owner: &Value, error: &str) -> (Option<String>, Vec<Reference>) {
+fn objects_in_error(cx: &mut Investigation<'_>, owner: &Value, error: &str) -> (Option<String>, Vec<Reference>) {
     let (namespace, error) = (owner.namespace(), error.to_lowercase());
     for (kind, scope, field) in [
         (SERVICE_ACCOUNT, namespace, "serviceAccountName"),
@@ -100,10 +99,10 @@ fn report_webhook(cx: &mut Investigation<'_>, name: &str, summary: &str, has_ans
     finding.blame([Reference::to(&configuration)]).next(Reference::to(&configuration).kubectl("describe"));
     let service = webhook(&configuration).unwrap_or_default().at("/clientConfig/service").clone();
     if !has_answered && !service.is_null() {
-        finding.shared(name);
+        finding.group_by(name);
         let first = cx.findings.len();
         cx.explain_last_finding(|cx| {
-            cx.within(&configuration, |cx| service::follow(cx, service.text("/namespace"), service.text("/name")));
+            cx.with_object(&configuration, |cx| service::follow(cx, service.text("/namespace"), service.text("/name")));
         });
         cx.add_fact_from(first, &format!("Admission webhook {name} needs it"));
     }

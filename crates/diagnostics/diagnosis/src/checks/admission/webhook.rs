@@ -14,7 +14,7 @@ pub fn check(cx: &mut Investigation<'_>, configuration: &Value) {
             "Ignore" => (Certainty::Latent, "is skipped"),
             _ => (Certainty::Certain, "rejects the requests that it matches"),
         };
-        cx.tentatively(certainty, |cx| {
+        cx.cap_certainty(certainty, |cx| {
             let found = service::follow(cx, target.text("/namespace"), target.text("/name"));
             if let Some(found) = found.filter(|found| !found.has("/spec/externalName") && target.has("/port")) {
                 service::require_port(cx, &found, &target.scalar("/port"), None);

@@ -19,7 +19,7 @@ pub const EXIT_FIX: &str = "Fix the error that makes the program exit.";
 /// An init container or startup probe that takes longer is reported.
 const SLOW_START_SECONDS: i64 = 30;
 
-/// The runtime itself needs about this much.
+/// The container runtime needs about this much memory to start a container.
 pub const MIN_MEMORY_BYTES: f64 = 6e6;
 
 /// Fragments of lowercase pull errors, their meaning and the fix. The first match applies.
@@ -99,10 +99,10 @@ pub fn lacks_sandbox(pod: &Value) -> bool {
     !pod.is_finished() && pod.condition("PodReadyToStartContainers", "False").is_some()
 }
 
-/// Describes the last exit of a container that runs again.
+/// Reports the last exit of a container that is running again.
 pub fn suspect_restart(cx: &mut Investigation<'_>, pod: &Value, status: &Value, events: &Events, certainty: Certainty) {
     let container = Container::new(pod, status, events);
-    cx.tentatively(certainty, |cx| container.report_exit(cx, status.at("/lastState/terminated")));
+    cx.cap_certainty(certainty, |cx| container.report_exit(cx, status.at("/lastState/terminated")));
     if let Some(problem) = cx.findings.last_mut().filter(|problem| problem.cause == Cause::CrashLoop) {
         problem.cause = Cause::Restarting;
         problem.summary = format!("{} is running again after an exit", container.title());
@@ -145,7 +145,7 @@ impl<'a> Container<'a> {
         if self.restart_policy() == "Always" { !self.pod.is_finished() } else { exit.int("/exitCode") != 0 }
     }
 
-    /// Whether the pod is starting again, as after a reboot, so that the last exit is not why the container is down.
+    /// Whether the container waits for its pod to restart, as after a reboot. Its last exit is then not the cause.
     fn waits_for_its_pod(&self) -> bool {
         let runs_once = |status: &&Value| {
             self.pod.items("/spec/initContainers").any(|it| it["name"] == status["name"] && !it.has("/restartPolicy"))
@@ -185,7 +185,7 @@ impl<'a> Container<'a> {
         }
         let meaning = known.map(|(_, meaning, _)| format!(": {meaning}")).unwrap_or_default();
         cx.report(Cause::ImagePull, &format!("{} cannot pull image {image}{meaning}", self.title()))
-            .shared(&format!("{namespace} {image}"))
+            .group_by(&format!("{namespace} {image}"))
             .blame(secrets)
             .facts(evidence)
             .fix(known.map_or("Check the image name and the node's access to the registry.", |(.., fix)| fix));
@@ -237,7 +237,7 @@ impl<'a> Container<'a> {
                     .fix("Set resources.requests.memory to what the program needs."),
             };
         }
-        // Events are rate limited, so an earlier kill also explains an exit that looks like one.
+        // Events are rate limited, so an older probe event also counts if the exit code suggests a kill.
         let started = cx.age(exit, "/startedAt");
         let looks_killed = matches!(code, 0 | 137 | 143);
         let explains = |event: &Event| event.age <= started || looks_killed;

@@ -21,14 +21,16 @@ fn command(pod: &Value, container: &str, previous: bool) -> String {
     format!("{} -c {}{flag}", kubectl("logs", pod.name(), pod.namespace()), shell_word(container))
 }
 
-/// Keeps the best messages. They are masked before any check copies a part of them.
-fn select(cx: &mut Investigation<'_>, pod: &Value, messages: &mut Vec<Message>) {
+/// Keeps the most relevant messages and masks Secret values in them. This must precede any check that
+/// quotes a part of them.
+fn truncate_and_mask(cx: &mut Investigation<'_>, pod: &Value, messages: &mut Vec<Message>) {
     messages.truncate(MAX_MESSAGES);
     references::mask(cx, pod, messages.iter_mut().map(|message| &mut message.text).collect());
 }
 
-/// Quotes nothing from a log that cannot be masked. Returns whether that is the case.
-fn withhold(
+/// Replaces the messages with a notice if the log may show old Secret values, which cannot be masked. Returns whether
+/// it did.
+fn withhold_if_unmaskable(
     cx: &mut Investigation<'_>,
     pod: &Value,
     container: &str,
@@ -36,7 +38,7 @@ fn withhold(
     messages: &mut Vec<Message>,
 ) -> bool {
     let status = statuses(pod).find(|status| status["name"] == container);
-    let is_unsafe = references::has_old_secret(cx, pod, status.and_then(|it| references::started(it, previous)));
+    let is_unsafe = references::may_hold_old_secret(cx, pod, status.and_then(|it| references::started(it, previous)));
     if is_unsafe {
         messages.truncate(1);
         messages.iter_mut().for_each(|message| references::WITHHELD.clone_into(&mut message.text));
@@ -44,29 +46,30 @@ fn withhold(
     is_unsafe
 }
 
-fn quote(problem: &mut Problem, messages: Vec<Message>) {
+fn add_as_evidence(problem: &mut Problem, messages: Vec<Message>) {
     for Message { text, count, .. } in messages {
         problem.fact(if count > 1 { format!("Logged {count} times: {text}") } else { format!("Logged: {text}") });
-        problem.trace.errors.push(text);
+        problem.meta.errors.push(text);
     }
 }
 
-/// Adds the decisive lines, the last lines, and the command that shows all of them, to the latest finding.
+/// Adds the log's errors, its last lines and the `kubectl logs` command to the last finding.
 pub fn attach(cx: &mut Investigation<'_>, pod: &Value, container: &str, previous: bool) {
     let text = cx.source.logs(pod.namespace(), pod.name(), container, previous);
-    let text = cx.checked(&format!("the log of container {container} in pod {}", pod.name()), text);
+    let text = cx.or_unchecked(&format!("the log of container {container} in pod {}", pod.name()), text);
     let mut messages = log::messages(text.as_deref().unwrap_or_default());
-    select(cx, pod, &mut messages);
-    let text = text.filter(|text| text.is_empty() || !withhold(cx, pod, container, previous, &mut messages));
+    truncate_and_mask(cx, pod, &mut messages);
+    let text =
+        text.filter(|text| text.is_empty() || !withhold_if_unmaskable(cx, pod, container, previous, &mut messages));
     let Some(problem) = cx.findings.last_mut() else { return };
     problem.facts(text.as_ref().filter(|text| text.is_empty()).map(|_| "The log is empty".to_owned()));
-    quote(problem.next(command(pod, container, previous)), messages);
+    add_as_evidence(problem.next(command(pod, container, previous)), messages);
     problem.logs =
         text.unwrap_or_default().lines().rev().take(TAIL_LINES).map(|line| log::split(line).1.to_owned()).collect();
     problem.logs.reverse();
 }
 
-/// The evidence, besides the log, that a program survived its errors.
+/// What shows, besides the log, that a program works despite its errors.
 #[derive(Clone, Copy, PartialEq)]
 enum State {
     Finished,
@@ -76,7 +79,7 @@ enum State {
     Unconfirmed,
 }
 
-fn weigh(message: &Message, state: State, now: Timestamp) -> Option<Certainty> {
+fn certainty_of(message: &Message, state: State, now: Timestamp) -> Option<Certainty> {
     use Failure::{Certificate, Forbidden, Login, NoFile, Setting};
     let is_last = message.lines_after == 0;
     let may_be_from_client = matches!(message.failure, Some(Login | Certificate | NoFile | Forbidden));
@@ -91,7 +94,7 @@ fn weigh(message: &Message, state: State, now: Timestamp) -> Option<Certainty> {
         _ if message.is_ongoing(now) && state != State::Finished => Certainty::Symptom,
         (Severity::Fatal, State::Unconfirmed) if is_last => Certainty::Symptom,
         (Severity::Fatal, State::Serving) if is_last && !may_be_from_client => Certainty::Latent,
-        (Severity::Error, State::Unconfirmed) if is_last && message.could_stop() => Certainty::Latent,
+        (Severity::Error, State::Unconfirmed) if is_last && message.may_block_program() => Certainty::Latent,
         _ if is_last || message.age(now) < RECENT_SECONDS => Certainty::Advice,
         _ => return None,
     })
@@ -101,7 +104,7 @@ fn weigh(message: &Message, state: State, now: Timestamp) -> Option<Certainty> {
 pub fn check(cx: &mut Investigation<'_>, pod: &Value, spec: &Value) -> Option<usize> {
     let (name, now) = (spec.text("/name"), cx.now);
     let text =
-        cx.available("the logs of running containers", cx.source.logs(pod.namespace(), pod.name(), name, false))?;
+        cx.or_not_examined("the logs of running containers", cx.source.logs(pod.namespace(), pod.name(), name, false))?;
     let mut messages = log::messages(&text);
     let mut state = if pod.is_finished() {
         State::Finished
@@ -110,15 +113,16 @@ pub fn check(cx: &mut Investigation<'_>, pod: &Value, spec: &Value) -> Option<us
     } else {
         State::Unconfirmed
     };
-    if messages.iter().any(|it| weigh(it, state, now) > weigh(it, State::Serving, now))
+    if messages.iter().any(|it| certainty_of(it, state, now) > certainty_of(it, State::Serving, now))
         && port::is_serving(cx, pod, spec)
     {
         state = State::Serving;
     }
-    let weigh = |message: &Message| weigh(message, state, now);
-    let certainty = messages.iter().filter_map(weigh).max().filter(|it| *it > Certainty::Advice || !cx.is_scan())?;
-    messages.retain(|message| weigh(message) >= Some(certainty.min(Certainty::Latent)));
-    select(cx, pod, &mut messages);
+    let certainty_of = |message: &Message| certainty_of(message, state, now);
+    let certainty =
+        messages.iter().filter_map(certainty_of).max().filter(|it| *it > Certainty::Advice || !cx.is_scan())?;
+    messages.retain(|message| certainty_of(message) >= Some(certainty.min(Certainty::Latent)));
+    truncate_and_mask(cx, pod, &mut messages);
     let summary = match certainty {
         _ if messages.iter().all(|it| it.severity == Severity::Warning) => {
             format!("Container {name} keeps logging warnings")
@@ -129,7 +133,7 @@ pub fn check(cx: &mut Investigation<'_>, pod: &Value, spec: &Value) -> Option<us
         }
         _ => format!("Container {name} is running, but its log ends with an error"),
     };
-    withhold(cx, pod, name, false, &mut messages);
-    quote(cx.suspect(certainty, Cause::LogErrors, &summary).next(command(pod, name, false)), messages);
+    withhold_if_unmaskable(cx, pod, name, false, &mut messages);
+    add_as_evidence(cx.suspect(certainty, Cause::LogErrors, &summary).next(command(pod, name, false)), messages);
     (certainty > Certainty::Advice).then(|| cx.findings.len() - 1)
 }

@@ -24,7 +24,7 @@ pub fn check(cx: &mut Investigation<'_>, program: &Program<'_>) {
     all.extend(program.errors.iter().flat_map(|line| address::find(line)).map(|address| (address, None)));
     let logged = |host: &str| program.errors.iter().find(|line| mentions(line, host));
     all.sort_by_key(|(address, _)| (logged(&address.host).is_none(), !address.is_certain, address.port.is_none()));
-    let network_error = program.error(&[Failure::Network, Failure::Lookup]);
+    let network_error = program.error(&[Failure::Network, Failure::DnsLookup]);
     // An error such as "download timed out" can be about any of the addresses.
     let is_named = all.iter().any(|(address, _)| logged(&address.host).is_some() && address.service("").is_some());
     // If DNS explains the error, it is no evidence against the destination.
@@ -34,7 +34,7 @@ pub fn check(cx: &mut Investigation<'_>, program: &Program<'_>) {
         .any(|it| it.certainty == Certainty::Certain && matches!(it.cause, Cause::DNSBlocked | Cause::DNSFailure));
     let mut seen = Vec::new();
     for (address, setting) in &all {
-        let error = logged(&address.host).or(network_error.filter(|line| !is_named && could_mean(line, address)));
+        let error = logged(&address.host).or(network_error.filter(|line| !is_named && could_refer_to(line, address)));
         let is_speculative = error.is_none() && cx.is_scan() && setting.is_some_and(Setting::is_file);
         if seen.contains(&&address.host) || is_speculative {
             continue;
@@ -47,7 +47,7 @@ pub fn check(cx: &mut Investigation<'_>, program: &Program<'_>) {
         follow(cx, program, address, error.is_some() && !lacks_dns);
         let origin = setting.map_or("its log", |setting| &setting.origin);
         for problem in &mut cx.findings[first..] {
-            // The client's log says nothing about a setting that is probably intended.
+            // The client's error is not quoted for a setting that is probably intended.
             let error = error.filter(|_| problem.certainty > Certainty::Advice);
             problem
                 .fact(format!("Pod {} uses {address}, according to {origin}", program.pod.name()))
@@ -57,13 +57,13 @@ pub fn check(cx: &mut Investigation<'_>, program: &Program<'_>) {
 }
 
 /// Returns whether an error could be about an address. An error about a loopback address must contain it.
-fn could_mean(error: &str, address: &Address) -> bool {
+fn could_refer_to(error: &str, address: &Address) -> bool {
     address.is_certain && (!address.is_loopback() || error.contains("127.0.0.1") || error.contains("::1"))
 }
 
 fn follow(cx: &mut Investigation<'_>, program: &Program<'_>, address: &Address, has_failed: bool) {
     let (pod, host) = (program.pod, address.host.as_str());
-    let is_unreachable = has_failed && program.error(&[Failure::Network, Failure::Lookup]).is_some();
+    let is_unreachable = has_failed && program.error(&[Failure::Network, Failure::DnsLookup]).is_some();
     if let Some(alias) = pod.items("/spec/hostAliases").find(|alias| alias.items("/hostnames").any(|name| name == host))
     {
         if is_unreachable {
@@ -79,7 +79,7 @@ fn follow(cx: &mut Investigation<'_>, program: &Program<'_>, address: &Address, 
     let certainty = if has_failed { Certainty::Certain } else { Certainty::Latent };
     match resolve(cx, pod, address) {
         Target::Service(service) => {
-            cx.tentatively(certainty, |cx| {
+            cx.cap_certainty(certainty, |cx| {
                 connection::check_service(cx, pod, &service, address.port);
                 peer_dns::check(cx, pod, &service, host);
             });
@@ -96,7 +96,7 @@ fn follow(cx: &mut Investigation<'_>, program: &Program<'_>, address: &Address, 
                 (false, false) => return,
                 _ => program.certainty(Certainty::Advice),
             };
-            cx.tentatively(certainty, |cx| {
+            cx.cap_certainty(certainty, |cx| {
                 missing::report(cx, Cause::MissingService, SERVICE, namespace, name).fix(&format!(
                     "Create the Service, or correct the address. In another namespace, it is {name}.NAMESPACE."
                 ));
@@ -157,8 +157,9 @@ fn check_loopback(cx: &mut Investigation<'_>, pod: &Value, address: &Address) {
 fn check_external(cx: &mut Investigation<'_>, pod: &Value, address: &Address) {
     let policies = policy::selecting(cx, pod, Direction::Egress).unwrap_or_default();
     let rules = policies.iter().flat_map(|policy| policy.items("/spec/egress"));
-    let open =
-        Vec::from_iter(rules.filter(|rule| address.port.is_none_or(|port| policy::opens(rule, port, "TCP", None))));
+    let open = Vec::from_iter(
+        rules.filter(|rule| address.port.is_none_or(|port| policy::allows_port(rule, port, "TCP", None))),
+    );
     if policies.is_empty() || open.iter().any(|rule| !rule.has("/to/0")) {
         return;
     }

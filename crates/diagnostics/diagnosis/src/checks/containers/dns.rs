@@ -16,7 +16,7 @@ pub fn check(cx: &mut Investigation<'_>, program: &Program<'_>) {
     let configured = program::addresses(&program.settings).into_iter().map(|(address, _)| address);
     let mut names = Vec::from_iter(configured.chain(program.errors.iter().flat_map(|line| address::find(line))));
     names.retain(|it| it.is_certain && !it.is_loopback() && it.host.contains(char::is_alphabetic));
-    let lookup_error = program.error(&[Failure::Lookup]);
+    let lookup_error = program.error(&[Failure::DnsLookup]);
     let error = lookup_error.or(program.error(&[Failure::Network]).filter(|_| !names.is_empty()));
     let certainty = match error {
         Some(_) => Certainty::Certain,
@@ -37,7 +37,7 @@ pub fn check(cx: &mut Investigation<'_>, program: &Program<'_>) {
         Some(setting) if internal.is_some() || lookup_error.is_some() || (!servers.is_empty() && !cx.is_scan()) => {
             let dns = cx.get(SERVICE, netpolicy::dns::NAMESPACE, "kube-dns").found().unwrap_or_default();
             // Other nameservers may forward to the cluster's.
-            let ceiling = match (lookup_error, internal) {
+            let upper_bound = match (lookup_error, internal) {
                 (Some(_), Some(_)) => Certainty::Certain,
                 _ => Certainty::Latent,
             };
@@ -46,7 +46,7 @@ pub fn check(cx: &mut Investigation<'_>, program: &Program<'_>) {
                 if uses_cluster_dns { "omits the cluster's search domains" } else { "bypasses the cluster's DNS" };
             if !uses_cluster_dns || (lookup_error.is_some() && !pod.has("/spec/dnsConfig/searches/0")) {
                 cx.suspect(
-                    certainty.min(ceiling),
+                    certainty.min(upper_bound),
                     Cause::DNSFailure,
                     &format!("The pod sets {setting}, which {effect}"),
                 )
@@ -58,7 +58,7 @@ pub fn check(cx: &mut Investigation<'_>, program: &Program<'_>) {
         // Nothing shows that the program resolves names.
         None if certainty == Certainty::Advice => {}
         None => {
-            cx.tentatively(certainty, |cx| {
+            cx.cap_certainty(certainty, |cx| {
                 connection::check_dns(cx, &mut Policies::default(), &connection::as_running(pod))
             });
             if lookup_error.is_some() && cx.findings.len() == first {
@@ -82,10 +82,10 @@ fn check_resolver(cx: &mut Investigation<'_>, program: &Program<'_>) {
     match servers.as_deref() {
         Some([]) => {
             cx.suspect(Certainty::Latent, Cause::DNSFailure, "Namespace kube-system has no DNS Service")
-                .shared("cluster")
+                .group_by("cluster")
                 .fix("Enable the DNS add-on, or install CoreDNS.");
         }
-        Some([server, ..]) => _ = cx.within(server, |cx| service::check_backends(cx, server, &[])),
+        Some([server, ..]) => _ = cx.with_object(server, |cx| service::check_backends(cx, server, &[])),
         None => {}
     }
 }

@@ -56,7 +56,8 @@ fn check_variables(cx: &mut Investigation<'_>, program: &Program<'_>) {
     }
 }
 
-/// `suffix` completes the field names `configMap` and `secret` in `parent`. `mount` is null for variables.
+/// Checks the ConfigMap or Secret in the field `configMap{suffix}` or `secret{suffix}` of `parent`, such as
+/// `secretKeyRef`. `mount` is null for variables.
 fn check_source(cx: &mut Investigation<'_>, program: &Program<'_>, parent: &Value, suffix: &str, mount: &Value) {
     for (field, kind, cause) in
         [("configMap", CONFIG_MAP, Cause::MissingConfigMap), ("secret", SECRET, Cause::MissingSecret)]
@@ -75,7 +76,7 @@ fn check_source(cx: &mut Investigation<'_>, program: &Program<'_>, parent: &Valu
                     && (program.symptom.is_some()
                         || (!cx.is_scan() && missing::hint(cx, kind, namespace, name).is_some())) =>
             {
-                cx.tentatively(program.certainty(Certainty::Advice), |cx| {
+                cx.cap_certainty(program.certainty(Certainty::Advice), |cx| {
                     missing::report(cx, cause, kind, namespace, name)
                         .fact("The reference is optional, so the container started without it".to_owned());
                 });
@@ -107,7 +108,7 @@ fn check_content(cx: &mut Investigation<'_>, program: &Program<'_>, object: &Val
     if object["kind"] != "Secret" {
         return;
     }
-    cx.tentatively(Certainty::Latent, |cx| certificate::check_validity(cx, object));
+    cx.cap_certainty(Certainty::Latent, |cx| certificate::check_validity(cx, object));
     for key in keys.iter().filter(|key| mount.is_null() && source["key"].as_str().is_none_or(|only| only == **key)) {
         let value = secret_value(object, key);
         if value.ends_with('\n') && value.lines().count() == 1 {

@@ -45,7 +45,7 @@ fn explain(program: &Program<'_>, line: &str) -> Explanation {
             format!("The node cannot execute the program of image {}", program.spec.text("/image")),
             "Build the image for the node's CPU architecture. A script needs a #! line.",
         )),
-        Failure::Forbidden | Failure::Lookup | Failure::Network => None,
+        Failure::Forbidden | Failure::DnsLookup | Failure::Network => None,
     });
     unset_variable(program, line).or(specific)
 }

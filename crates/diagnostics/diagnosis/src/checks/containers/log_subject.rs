@@ -13,13 +13,13 @@ use crate::findings::report::Reference;
 use crate::syntax::address::{mentions, words};
 use crate::syntax::text;
 
-const ABSENT: [&str; 4] = ["not exist", "not found", "no such", "unknown"];
+const NOT_FOUND_PHRASES: [&str; 4] = ["not exist", "not found", "no such", "unknown"];
 const MIN_NOUN_BYTES: usize = 4;
 
 /// For example, `database "orders" does not exist` leads to Database `orders`, and `unknown topic a` to KafkaTopic `a`.
 pub fn check_resources(cx: &mut Investigation<'_>, program: &Program<'_>) {
     for line in program.errors.iter().map(|line| line.to_lowercase()) {
-        if !ABSENT.iter().any(|it| line.contains(it)) {
+        if !NOT_FOUND_PHRASES.iter().any(|it| line.contains(it)) {
             continue;
         }
         let nouns = Vec::from_iter(words(&line).filter(|word| word.len() >= MIN_NOUN_BYTES));
@@ -27,7 +27,7 @@ pub fn check_resources(cx: &mut Investigation<'_>, program: &Program<'_>) {
             related::kinds(cx, &|it| it.namespaced && nouns.iter().any(|noun| it.kind.to_lowercase().ends_with(noun)));
         let mut failing = Vec::new();
         related::entries(cx, &kinds, program.pod.namespace(), &mut |entry| {
-            failing.extend(entry.suspect().filter(|it| {
+            failing.extend(entry.failing_object().filter(|it| {
                 [it.name(), it.text("/spec/name")].iter().any(|name| mentions(&line, name))
                     && !status::failures(it).is_empty()
             }));
@@ -44,10 +44,10 @@ pub fn check_configuration(cx: &mut Investigation<'_>, program: &Program<'_>) {
     }
     if let Some((_, Manager::Operator(owner))) = managed_by::find(cx, &Reference::to(program.pod)) {
         // The pod mounts only the operator's copy.
-        if let Some(secret) = input_of(cx, &owner) {
+        if let Some(secret) = config_secret(cx, &owner) {
             let fix =
                 format!("Correct the configuration in Secret {}, which the operator reads for {owner}.", secret.name);
-            cx.findings[index].fix(&fix).blame([secret]).trace.names_place = true;
+            cx.findings[index].fix(&fix).blame([secret]).meta.fix_names_location = true;
         }
         return;
     }
@@ -62,7 +62,7 @@ pub fn check_configuration(cx: &mut Investigation<'_>, program: &Program<'_>) {
     }
 }
 
-fn input_of(cx: &mut Investigation<'_>, owner: &Reference) -> Option<Reference> {
+fn config_secret(cx: &mut Investigation<'_>, owner: &Reference) -> Option<Reference> {
     let (group, _) = owner.api_version.split_once('/')?;
     let [_, pointer, default] = operators::rows_with("config", group, &owner.kind).next()?;
     let Reference { kind, namespace, name, .. } = owner.clone();

@@ -18,7 +18,7 @@ fn role(binding: &Value) -> (Kind<'static>, &str, &str) {
 }
 
 /// The namespaces and names of the ServiceAccounts among a binding's subjects.
-fn accounts(binding: &Value) -> impl Iterator<Item = (&str, &str)> {
+fn service_accounts(binding: &Value) -> impl Iterator<Item = (&str, &str)> {
     let subjects = binding.items("/subjects").filter(|subject| subject["kind"] == "ServiceAccount");
     subjects.map(|subject| (subject["namespace"].as_str().unwrap_or(binding.namespace()), subject.text("/name")))
 }
@@ -28,12 +28,12 @@ pub fn check_binding(cx: &mut Investigation<'_>, binding: &Value) {
     if binding.name().starts_with("system:") {
         return;
     }
-    cx.tentatively(if cx.is_scan() { Certainty::Latent } else { Certainty::Certain }, |cx| {
+    cx.cap_certainty(if cx.is_scan() { Certainty::Latent } else { Certainty::Certain }, |cx| {
         let (kind, namespace, name) = role(binding);
         missing::require(cx, Cause::MissingReference, kind, namespace, name);
     });
-    cx.tentatively(Certainty::Latent, |cx| {
-        for (namespace, name) in accounts(binding) {
+    cx.cap_certainty(Certainty::Latent, |cx| {
+        for (namespace, name) in service_accounts(binding) {
             missing::require(cx, Cause::MissingReference, SERVICE_ACCOUNT, namespace, name);
         }
     });
@@ -50,9 +50,9 @@ pub fn check_program(cx: &mut Investigation<'_>, program: &Program<'_>) {
     let user = format!("system:serviceaccount:{namespace}:{account}");
     let Some(error) = program.error(&[Failure::Forbidden]) else {
         if is_own && !cx.is_scan() {
-            let is_bound = |binding: &Value| accounts(binding).any(|it| it == (namespace, account));
+            let is_bound = |binding: &Value| service_accounts(binding).any(|it| it == (namespace, account));
             let bindings = cx.select(ROLE_BINDING.within(namespace), &is_bound).unwrap_or_default();
-            cx.tentatively(program.certainty(Certainty::Advice), |cx| cx.follow_all(&bindings));
+            cx.cap_certainty(program.certainty(Certainty::Advice), |cx| cx.follow_all(&bindings));
         }
         return;
     };
@@ -62,7 +62,7 @@ pub fn check_program(cx: &mut Investigation<'_>, program: &Program<'_>) {
         None if uses_api => (Certainty::Latent, "make a request".to_owned()),
         None => return,
     };
-    let (evidence, mut blamed, fix) = grants(cx, namespace, account, &action);
+    let (evidence, mut blamed, fix) = describe_bindings(cx, namespace, account, &action);
     blamed.push(Reference::named(ROLE_BINDING, namespace, ""));
     cx.suspect(certainty, Cause::Forbidden, &format!("RBAC does not allow ServiceAccount {account} to {action}"))
         .fact(format!("Logged: {error}"))
@@ -76,14 +76,14 @@ pub fn check_program(cx: &mut Investigation<'_>, program: &Program<'_>) {
 
 /// Describes the bindings of a ServiceAccount, and those that were probably meant for it. Also returns a fix,
 /// if one of those would allow `action`.
-fn grants(
+fn describe_bindings(
     cx: &mut Investigation<'_>,
     namespace: &str,
     account: &str,
     action: &str,
 ) -> (Vec<String>, Vec<Reference>, Option<String>) {
     let is_related = |binding: &Value| {
-        accounts(binding).any(|(scope, name)| {
+        service_accounts(binding).any(|(scope, name)| {
             name == account || (scope == namespace && (account == "default" || typos::is_near(account, name)))
         })
     };
@@ -92,9 +92,9 @@ fn grants(
     for binding in lists.iter().flatten().flatten() {
         let (kind, scope, name) = role(binding);
         let effect = match cx.get(kind, scope, name) {
-            role if !accounts(binding).any(|it| it == (namespace, account)) => {
+            role if !service_accounts(binding).any(|it| it == (namespace, account)) => {
                 // A subject that exists may need its permissions.
-                if let Some((other, _)) = accounts(binding).find(|(_, name)| *name == account)
+                if let Some((other, _)) = service_accounts(binding).find(|(_, name)| *name == account)
                     && role.found().is_some_and(|role| allows(&role, action))
                     && matches!(cx.get(SERVICE_ACCOUNT, other, account), Lookup::Missing)
                 {
@@ -107,7 +107,7 @@ fn grants(
                 }
                 format!(
                     " only to {}",
-                    text::list(accounts(binding).map(|(scope, name)| format!("{name} in namespace {scope}")))
+                    text::list(service_accounts(binding).map(|(scope, name)| format!("{name} in namespace {scope}")))
                 )
             }
             Lookup::Found(role) => {

@@ -11,10 +11,10 @@ use crate::findings::report::Cause;
 use crate::syntax::text::kubectl;
 
 /// Thresholds, as fractions of a limit.
-const NEARLY_ALL: f64 = 0.9;
-const FULL: f64 = 0.98;
+const NEAR_LIMIT: f64 = 0.9;
+const VOLUME_FULL: f64 = 0.98;
 /// The share of scheduling periods in which a starved container is throttled.
-const THROTTLED: f64 = 0.5;
+const THROTTLED_SHARE: f64 = 0.5;
 /// With fewer CFS periods, the statistics cover only the program's startup.
 const MIN_PERIODS: f64 = 50.0;
 /// A CPU limit, in cores, that is too low for most programs.
@@ -31,11 +31,11 @@ pub fn check(cx: &mut Investigation<'_>, program: &Program<'_>) {
     }
     let metrics = cx.source.get(POD_METRICS, pod.namespace(), pod.name());
     let metrics = metrics.and_then(|metrics| metrics.ok_or_else(|| "the metrics API has no sample".to_owned()));
-    let metrics = cx.available("CPU and memory use", metrics).unwrap_or_default();
+    let metrics = cx.or_not_examined("CPU and memory use", metrics).unwrap_or_default();
     let usage = metrics.items("/containers").find(|it| it["name"] == name).map_or(&Value::Null, |it| &it["usage"]);
     let used = |resource| {
         let share = usage.quantity(resource)? / limits.quantity(resource).filter(|limit| *limit > 0.0)?;
-        (share >= NEARLY_ALL).then(|| format!("It uses {:.0}% of the limit", 100.0 * share))
+        (share >= NEAR_LIMIT).then(|| format!("It uses {:.0}% of the limit", 100.0 * share))
     };
     let top = kubectl("top pod --containers", pod.name(), pod.namespace());
     if let Some(evidence) = used("/memory") {
@@ -48,7 +48,7 @@ pub fn check(cx: &mut Investigation<'_>, program: &Program<'_>) {
     let Some(limit) = limits.quantity("/cpu").filter(|limit| *limit > 0.0) else { return };
     let evidence = used("/cpu").or_else(|| throttling(cx, program));
     let (certainty, verb) = match evidence {
-        // Batch work is expected to use all that it gets.
+        // Batch jobs are expected to reach their CPU limit.
         Some(_) if pod.text("/spec/restartPolicy") != "Always" && limit > TINY_CPU => (Certainty::Advice, "is"),
         Some(_) => (Certainty::Symptom, "is"),
         None if limit <= TINY_CPU && (usage.is_null() || program.symptom.is_some()) => (Certainty::Advice, "may be"),
@@ -68,7 +68,7 @@ fn from_kubelet(cx: &mut Investigation<'_>, pod: &Value, path: &str) -> Option<S
     } else {
         cx.source.kubelet(pod.text("/spec/nodeName"), path)
     };
-    cx.available("CPU throttling and volume use", text)
+    cx.or_not_examined("CPU throttling and volume use", text)
 }
 
 /// A program that works in bursts is throttled although its average use is low.
@@ -82,7 +82,8 @@ fn throttling(cx: &mut Investigation<'_>, program: &Program<'_>) -> Option<Strin
     };
     let periods = counter("container_cpu_cfs_periods_total").filter(|periods| *periods >= MIN_PERIODS)?;
     let share = counter("container_cpu_cfs_throttled_periods_total")? / periods;
-    (share >= THROTTLED).then(|| format!("It was throttled in {:.0}% of the periods in which it ran", 100.0 * share))
+    (share >= THROTTLED_SHARE)
+        .then(|| format!("It was throttled in {:.0}% of the periods in which it ran", 100.0 * share))
 }
 
 fn check_volumes(cx: &mut Investigation<'_>, program: &Program<'_>) -> Option<()> {
@@ -96,7 +97,7 @@ fn check_volumes(cx: &mut Investigation<'_>, program: &Program<'_>) -> Option<()
         let Some(stats) = pod.items("/volume").find(|stats| stats["name"] == volume["name"]) else { continue };
         let (used, limit) = (stats.int("/usedBytes"), volume.quantity("/emptyDir/sizeLimit").filter(|it| *it > 0.0));
         let size = limit.unwrap_or((used + stats.int("/availableBytes")) as f64);
-        if size > 0.0 && used as f64 >= FULL * size {
+        if size > 0.0 && used as f64 >= VOLUME_FULL * size {
             let bound = if limit.is_some() { "its emptyDir sizeLimit" } else { "its size" };
             cx.suspect(
                 Certainty::Symptom,

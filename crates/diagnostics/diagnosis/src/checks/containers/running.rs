@@ -27,18 +27,20 @@ const CHECKS: [fn(&mut Investigation<'_>, &Program<'_>); 9] = [
 /// `symptom` is the index of the container's finding. Without one, the log is searched for errors.
 pub fn check(cx: &mut Investigation<'_>, pod: &Value, status: &Value, symptom: Option<usize>) {
     let name = status.text("/name");
-    let Some(spec) = containers(pod).find(|spec| spec["name"] == name).filter(|_| !cx.is_tentative()) else { return };
+    let Some(spec) = containers(pod).find(|spec| spec["name"] == name).filter(|_| !cx.is_certainty_capped()) else {
+        return;
+    };
     cx.optional(|cx| {
         let symptom = symptom.or_else(|| container_log::check(cx, pod, spec));
-        let errors = symptom.map(|index| cx.findings[index].trace.errors.clone()).unwrap_or_default();
+        let errors = symptom.map(|index| cx.findings[index].meta.errors.clone()).unwrap_or_default();
         let program = Program { pod, spec, name, settings: program::settings(cx, pod, spec), errors, symptom };
         let first = symptom.unwrap_or(cx.findings.len());
-        let is_explained = cx.finds(|cx| CHECKS.iter().for_each(|check| check(cx, &program)));
+        let is_explained = cx.finds_cause(|cx| CHECKS.iter().for_each(|check| check(cx, &program)));
         for problem in cx.findings[first..].iter_mut().filter(|problem| problem.cause != Cause::NetworkPolicy) {
-            problem.trace.inputs.extend(references::objects(pod));
+            problem.meta.inputs.extend(references::objects(pod));
         }
         if let Some(index) = symptom {
-            cx.findings[index].trace.is_effect = is_explained;
+            cx.findings[index].meta.is_effect = is_explained;
         }
     });
 }

@@ -29,15 +29,15 @@ pub fn check(cx: &mut Investigation<'_>, object: &Value) {
         has_signal = true;
         let observed = condition["observedGeneration"].as_i64().or(object["status"]["observedGeneration"].as_i64());
         if observed.is_some_and(|observed| observed < object.int("/metadata/generation")) {
-            cx.unexplained("has a change that its controller has not processed yet");
+            cx.note_unexplained("has a change that its controller has not processed yet");
         }
         if status == "Unknown" {
-            cx.unexplained(&format!("has condition {name}=Unknown {}", text::reason(condition)));
+            cx.note_unexplained(&format!("has condition {name}=Unknown {}", text::reason(condition)));
         } else if status == bad && condition["reason"] != "ScalingDisabled" {
             cx.report(Cause::Condition, &format!("{} reports {name}={status}", Reference::to(object)))
                 .fact(text::condition(condition))
                 .fix(if object["kind"] == "APIService" { API_SERVICE_FIX } else { "" })
-                .trace
+                .meta
                 .is_effect = found;
             if object["kind"] == "APIService" && object.has("/spec/service") {
                 let target = object.at("/spec/service");
@@ -48,7 +48,7 @@ pub fn check(cx: &mut Investigation<'_>, object: &Value) {
     match (has_signal, is_built_in) {
         (true, _) => {}
         (false, true) => cx.note("exists, and has no conditions that indicate health"),
-        (false, false) => cx.unexplained("has no conventional conditions and owns no workloads"),
+        (false, false) => cx.note_unexplained("has no conventional conditions and owns no workloads"),
     }
 }
 

@@ -68,7 +68,7 @@ fn check_targets(cx: &mut Investigation<'_>, monitor: &Value) -> Option<()> {
 
 fn check_selected(cx: &mut Investigation<'_>, monitor: &Value) {
     let field = if monitor["kind"] == "PodMonitor" { "podMonitorSelector" } else { "serviceMonitorSelector" };
-    let servers = cx.remember("Prometheus servers".to_owned(), |cx| {
+    let servers = cx.search_once("Prometheus servers".to_owned(), |cx| {
         let kinds = related::kinds(cx, &|it| it.group == monitor.group() && SERVERS.contains(&&*it.kind));
         let lists = kinds.iter().map(|kind| cx.select(kind.as_kind().within(""), &|_| true));
         lists.collect::<Option<Vec<_>>>().unwrap_or_default().concat()

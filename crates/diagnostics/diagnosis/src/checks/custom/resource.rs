@@ -6,7 +6,6 @@ use crate::checks::custom::conditions;
 use crate::checks::operators::controller;
 use crate::cluster::object::Object as _;
 use crate::cluster::source::{DAEMON_SET, DEPLOYMENT, JOB, Resource, STATEFUL_SET};
-use crate::cluster::table::Key;
 use crate::custom_resources::links::{self, Link};
 use crate::custom_resources::operators::{self, is_built_in, is_same_project};
 use crate::custom_resources::status::{self, Failure};
@@ -23,11 +22,11 @@ const WORKLOADS: [&str; 5] = ["Deployment", "StatefulSet", "DaemonSet", "Job", "
 
 pub fn check(cx: &mut Investigation<'_>, object: &Value) {
     if check_status(cx, object) && !controller::check(cx, object) {
-        cx.unexplained("has no conventional conditions and owns no workloads");
+        cx.note_unexplained("has no conventional conditions and owns no workloads");
     }
 }
 
-/// Returns whether the user named the object, and nothing shows its health.
+/// Checks the status and dependents. Returns true if the user named the object and nothing shows whether it is healthy.
 pub fn check_status(cx: &mut Investigation<'_>, object: &Value) -> bool {
     let (failures, events) = (status::failures(object), cx.read_optional(|cx| Events::notable_of(cx, object)));
     // Kyverno records other objects' violations as events of the policy.
@@ -37,10 +36,11 @@ pub fn check_status(cx: &mut Investigation<'_>, object: &Value) -> bool {
         cx.note("is suspended");
     }
     if !failures.is_empty() {
-        trace(cx, object, &failures, warning);
+        report_failures(cx, object, &failures, warning);
         return false;
     }
-    // A healthy object that another one refers to explains nothing, and a scan reaches its workloads anyway.
+    // Skip the dependents of a healthy object that the user did not name: they cannot explain the failure, and a
+    // scan examines them anyway.
     let (is_named, progress) = (cx.is_target(), status::progress(object));
     let dependents = if is_named || progress.is_some() { dependents(cx, object) } else { Vec::new() };
     if is_named && object.has("/spec/schedule") && !status::is_suspended(object) && check_schedule(cx, object) {
@@ -61,7 +61,7 @@ pub fn check_status(cx: &mut Investigation<'_>, object: &Value) -> bool {
         && !follow_inputs(cx, object, "")
         && !controller::check(cx, object)
     {
-        cx.unexplained(&progress);
+        cx.note_unexplained(&progress);
     }
     is_named && !status::has_state(object) && dependents.is_empty() && !status::is_suspended(object)
 }
@@ -76,12 +76,12 @@ fn check_unprocessed(cx: &mut Investigation<'_>, object: &Value) -> bool {
         cx.suspect(Certainty::Latent, Cause::NoController, &summary)
             .fix("Check that its operator is installed, runs, and watches this namespace.");
     } else if !cx.is_scan() {
-        cx.unexplained("has a change that its controller has not processed yet");
+        cx.note_unexplained("has a change that its controller has not processed yet");
     }
     false
 }
 
-fn trace(cx: &mut Investigation<'_>, object: &Value, failures: &[Failure], warning: Option<&Event>) {
+fn report_failures(cx: &mut Investigation<'_>, object: &Value, failures: &[Failure], warning: Option<&Event>) {
     let mut evidence = Vec::from_iter(failures.iter().map(|failure| failure.evidence.clone()));
     evidence.extend(status::details(object).into_iter().chain(warning.map(Event::describe)));
     evidence.retain(|line| !line.is_empty());
@@ -89,9 +89,10 @@ fn trace(cx: &mut Investigation<'_>, object: &Value, failures: &[Failure], warni
     let lacks_input = follow_inputs(cx, object, &message);
     let (dependents, is_overall) = (dependents(cx, object), failures.iter().all(|failure| failure.is_overall));
     // Manifests that cannot be applied are not the effect of a broken workload.
-    let is_own = is_deployer(object) && failures.iter().all(|it| !it.evidence.is_empty()) && !is_waiting(&message);
-    let has_broken_part = cx.finds(|cx| {
-        cx.follow_all(if is_own { &[] } else { &dependents });
+    let is_own_failure =
+        is_deployer(object) && failures.iter().all(|it| !it.evidence.is_empty()) && !is_waiting(&message);
+    let has_broken_part = cx.finds_cause(|cx| {
+        cx.follow_all(if is_own_failure { &[] } else { &dependents });
         follow_children(cx, object, dependents.is_empty());
     });
     let is_effect = lacks_input || (has_broken_part && is_overall);
@@ -102,14 +103,14 @@ fn trace(cx: &mut Investigation<'_>, object: &Value, failures: &[Failure], warni
         return cx.add_fact_from(first, &fact);
     }
     if !is_effect && !status::is_unprocessed(object) {
-        // Its status may be from before the controller stopped.
+        // The status may be stale, because the controller has stopped.
         controller::check(cx, object);
     }
     cx.report(Cause::Condition, &summary)
         .facts(evidence)
         .facts(status::is_suspended(object).then(|| "It is suspended, so its controller does not retry".to_owned()))
         .fix(if is_effect { "" } else { "Correct what its status names. Its operator's log has details." })
-        .trace
+        .meta
         .is_effect = is_effect;
 }
 
@@ -127,13 +128,15 @@ fn is_waiting(message: &str) -> bool {
 fn follow_inputs(cx: &mut Investigation<'_>, object: &Value, message: &str) -> bool {
     let words = Vec::from_iter(links::words(message).flat_map(|word| word.split('/')));
     let mut reasons = status::conditions(object).map(|it| it.text("/reason"));
-    let is_own = reasons.any(|reason| operators::rows_with("own-failure", object.group(), reason).next().is_some());
+    let is_own_failure =
+        reasons.any(|reason| operators::rows_with("own-failure", object.group(), reason).next().is_some());
     let is_named = |link: &Link| {
         words.contains(&&*link.name)
             && (link.name != object.name() || words.iter().any(|word| word.eq_ignore_ascii_case(&link.kind)))
     };
-    cx.finds(|cx| {
-        for link in links::inputs(object).iter().filter(|link| (link.is_required && !is_own) || is_named(link)) {
+    cx.finds_cause(|cx| {
+        for link in links::inputs(object).iter().filter(|link| (link.is_required && !is_own_failure) || is_named(link))
+        {
             let Some(resource) = related::resolve(cx, link, object.group()) else { continue };
             match related::get(cx, &resource, link) {
                 Lookup::Found(target) if !is_built_in(&resource.group) => _ = cx.follow(&target),
@@ -149,17 +152,18 @@ fn follow_inputs(cx: &mut Investigation<'_>, object: &Value, message: &str) -> b
 }
 
 fn report_missing(cx: &mut Investigation<'_>, object: &Value, resource: &Resource, link: &Link) {
-    // Many kinds have a cluster-scoped twin, such as Issuer and ClusterIssuer.
-    let twin = resource.kind.strip_prefix("Cluster").map_or_else(|| format!("Cluster{}", resource.kind), str::to_owned);
-    let twin = Link { kind: twin, group: Some(resource.group.clone()), ..link.clone() };
-    let has_twin = !is_built_in(&resource.group) && related::find(cx, &twin, object.group()).is_some();
+    // Many kinds have a cluster-scoped counterpart, such as Issuer and ClusterIssuer.
+    let counterpart =
+        resource.kind.strip_prefix("Cluster").map_or_else(|| format!("Cluster{}", resource.kind), str::to_owned);
+    let counterpart = Link { kind: counterpart, group: Some(resource.group.clone()), ..link.clone() };
+    let has_counterpart = !is_built_in(&resource.group) && related::find(cx, &counterpart, object.group()).is_some();
     let namespace = if resource.namespaced { &link.namespace } else { "" };
     let problem = missing::report(cx, missing::cause(&resource.kind), resource.as_kind(), namespace, &link.name);
     problem.fact(format!("Required by {} of {}", link.field, Reference::to(object))).blame([Reference::to(object)]);
-    if has_twin {
+    if has_counterpart {
         problem
-            .fact(format!("{} {} exists", twin.kind, twin.name))
-            .fix(&format!("Set {}.kind to {} in {}.", link.field, twin.kind, Reference::to(object)))
+            .fact(format!("{} {} exists", counterpart.kind, counterpart.name))
+            .fix(&format!("Set {}.kind to {} in {}.", link.field, counterpart.kind, Reference::to(object)))
             .next(Reference::to(object).kubectl("describe"));
     }
 }
@@ -189,13 +193,14 @@ fn dependents(cx: &mut Investigation<'_>, object: &Value) -> Vec<Value> {
 /// those that have ended, at most the last one counts.
 fn follow_children(cx: &mut Investigation<'_>, parent: &Value, with_ended: bool) -> bool {
     let mut children = failing_children(cx, parent);
-    let last = children.iter().map(status::ended).max().flatten().filter(|_| with_ended);
-    children.retain(|child| status::ended(child).is_none_or(|time| Some(time) == last));
+    let last = children.iter().map(status::end_time).max().flatten().filter(|_| with_ended);
+    children.retain(|child| status::end_time(child).is_none_or(|time| Some(time) == last));
     children.truncate(MAX_FOLLOWED);
     cx.follow_all(&children)
 }
 
-/// The status of a schedule says nothing about its runs. Returns whether the next or the last one has a problem.
+/// Checks the runs of a schedule, such as a backup's, because its own status omits them. Returns whether the next or
+/// the last run has a problem.
 fn check_schedule(cx: &mut Investigation<'_>, schedule: &Value) -> bool {
     if follow_inputs(cx, schedule, "") {
         return true;
@@ -221,7 +226,7 @@ fn failing_children(cx: &mut Investigation<'_>, parent: &Value) -> Vec<Value> {
     let kinds = related::kinds(cx, &|kind| kind.namespaced && is_same_project(&kind.group, parent.group()));
     let mut children = Vec::new();
     related::entries(cx, &kinds, parent.namespace(), &mut |entry| {
-        children.extend(entry.suspect_with(parent.name()).filter(|it| is_child(it, parent)));
+        children.extend(entry.failing_object_containing(parent.name()).filter(|it| is_child(it, parent)));
     });
     children
 }

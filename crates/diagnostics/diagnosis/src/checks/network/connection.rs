@@ -59,7 +59,7 @@ pub fn check_service(cx: &mut Investigation<'_>, client: &Value, service: &Value
     }
 }
 
-/// Policies apply only to running pods, but can be the reason why a pod has failed.
+/// Makes a finished pod look as if it were running. Policies apply only to running pods, but may be why it failed.
 pub fn as_running(pod: &Value) -> Value {
     let mut pod = pod.clone();
     if pod.is_finished() {
@@ -74,7 +74,7 @@ pub fn as_running(pod: &Value) -> Value {
 fn has_address(cx: &mut Investigation<'_>, pod: &Value) -> bool {
     let has_address = !pod.is_finished() && addresses(pod).next().is_some();
     if !has_address && !cx.follow(pod) {
-        cx.within(pod, |cx| cx.unexplained("is not running, so the connection cannot be evaluated"));
+        cx.with_object(pod, |cx| cx.note_unexplained("is not running, so the connection cannot be evaluated"));
     }
     has_address
 }
@@ -93,10 +93,10 @@ fn of_pod(cx: &mut Investigation<'_>, pod: &Value, to: &Destination) -> Option<V
             .next(Reference::to(pod).kubectl("describe"));
         return None;
     };
-    let over = to.protocol.or(named.map(protocol)).unwrap_or("TCP");
+    let proto = to.protocol.or(named.map(protocol)).unwrap_or("TCP");
     Some(
         addresses(pod)
-            .map(|address| Endpoint { pod: Some(pod.clone()), ..Endpoint::new(address, port, over) })
+            .map(|address| Endpoint { pod: Some(pod.clone()), ..Endpoint::new(address, port, proto) })
             .collect(),
     )
 }
@@ -123,7 +123,7 @@ fn of_service(cx: &mut Investigation<'_>, service: &Value, to: &Destination) -> 
     // A headless Service does not translate or restrict ports.
     let number = to.port.as_ref().and_then(|port| port.parse().ok());
     if number.is_some() && service.is_headless() {
-        cx.within(service, |cx| service::check_backends(cx, service, &[]));
+        cx.with_object(service, |cx| service::check_backends(cx, service, &[]));
         return endpoints(cx, service, to.protocol.unwrap_or("TCP"), &|_| number);
     }
     let port = match (&to.port, service.items("/spec/ports").as_slice()) {
@@ -137,7 +137,7 @@ fn of_service(cx: &mut Investigation<'_>, service: &Value, to: &Destination) -> 
             return None;
         }
     };
-    let found = cx.within(service, |cx| service::check_backends(cx, service, std::slice::from_ref(port)));
+    let found = cx.with_object(service, |cx| service::check_backends(cx, service, std::slice::from_ref(port)));
     let mut endpoints = endpoints(cx, service, protocol(port), &|slice| target_port(slice, port))?;
     endpoints.iter_mut().for_each(|endpoint| endpoint.service_port = port.scalar("/port").parse().ok());
     if endpoints.is_empty() && !found {
@@ -154,7 +154,7 @@ fn target_port(slice: &Value, port: &Value) -> Option<u16> {
 fn endpoints(
     cx: &mut Investigation<'_>,
     service: &Value,
-    over: &str,
+    proto: &str,
     port: &dyn Fn(&Value) -> Option<u16>,
 ) -> Option<Vec<Endpoint>> {
     let built_in_dns = api::selector::Selector::parse(netpolicy::dns::SLICES).ok()?;
@@ -165,7 +165,7 @@ fn endpoints(
         {
             let is_dns = slice.namespace() == netpolicy::dns::NAMESPACE && slice.is_selected_by(&built_in_dns);
             let dns_slice = is_dns.then(|| slice.clone());
-            listed.push((Endpoint { dns_slice, ..Endpoint::new(address, port, over) }, endpoint["targetRef"].clone()));
+            listed.push((Endpoint { dns_slice, ..Endpoint::new(address, port, proto) }, endpoint["targetRef"].clone()));
         }
     })?;
     if listed.len() > MAX_ENDPOINTS {
@@ -211,7 +211,7 @@ fn check_direction(
     // The rule may also be meant for another port of the pod.
     let mut declared = endpoint.pod.iter().flat_map(containers).flat_map(|it| it.items("/ports"));
     let unused = endpoint.service_port.filter(|port| !declared.any(|it| it["containerPort"] == *port));
-    let fix = match denial.untranslated.as_ref().zip(unused) {
+    let fix = match denial.policy_with_service_port.as_ref().zip(unused) {
         Some((policy, wrong)) => format!(
             "In NetworkPolicy {policy}, change port {wrong} to {}. Policies apply to the pod's port, not the Service's.",
             endpoint.port
@@ -225,7 +225,7 @@ fn check_direction(
     )
     .fact(format!("Blocked endpoints ({} of {}): {blocked}", denied.len(), endpoints.len()))
     .facts(denial.evidence.clone())
-    .shared(&format!("{} {} {side} {port}", denial.namespace, text::list(&denial.policies)))
+    .group_by(&format!("{} {} {side} {port}", denial.namespace, text::list(&denial.policies)))
     .blame(denial.blamed())
     .fix(&fix)
     .next(denial.command());
@@ -238,7 +238,7 @@ fn describe_peer(pod: &Value) -> String {
             pod.text("/spec/nodeName")
         );
     }
-    let labels = text::list(text::lasting_labels(pod).iter().map(|(key, value)| format!("{key}={value}")));
+    let labels = text::list(text::stable_labels(pod).iter().map(|(key, value)| format!("{key}={value}")));
     format!("pod {}/{} (labels: {labels})", pod.namespace(), pod.name())
 }
 
@@ -275,7 +275,7 @@ pub fn check_dns(cx: &mut Investigation<'_>, policies: &mut Policies, client: &V
     };
     let names = text::list(isolating.iter().map(|policy| policy.name()));
     cx.report(Cause::DNSBlocked, &format!("NetworkPolicy {names} blocks DNS, so the pod cannot resolve names"))
-        .shared(&format!("{} {names}", client.namespace()))
+        .group_by(&format!("{} {names}", client.namespace()))
         .blame(policy::blamed(&isolating))
         .fix(&format!("Allow UDP and TCP egress on port {port} to k8s-app=kube-dns in kube-system."))
         .next(kubectl("describe networkpolicy", isolating[0].name(), client.namespace()))

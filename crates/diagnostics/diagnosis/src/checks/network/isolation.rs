@@ -1,10 +1,10 @@
-//! NetworkPolicies that keep every client away from a Service, or whose peers do not exist.
+//! NetworkPolicies that block all clients of a Service, or whose peers do not exist.
 
 use api::selector::Selector;
 use netpolicy::plan::Direction;
 use serde_json::Value;
 
-use crate::checks::network::{policy, port, selection};
+use crate::checks::network::{policy, port, selectors};
 use crate::cluster::object::{Object as _, protocol};
 use crate::cluster::source::NAMESPACE;
 use crate::evidence::investigation::Investigation;
@@ -17,13 +17,13 @@ pub fn check_backend(cx: &mut Investigation<'_>, service: &Value, ports: &[Value
     let policies = policy::selecting(cx, pod, Direction::Ingress).unwrap_or_default();
     let targets =
         Vec::from_iter(ports.iter().filter_map(|it| Some((port::number(pod, &it["targetPort"])?, protocol(it)))));
-    // For a known client, the connection itself is evaluated.
-    if policies.is_empty() || targets.is_empty() || cx.is_within("Pod") {
+    // If the client pod is known, `connection` evaluates its policies instead.
+    if policies.is_empty() || targets.is_empty() || cx.path_has_kind("Pod") {
         return !policies.is_empty();
     }
     let rules = || policies.iter().flat_map(|policy| policy.items("/spec/ingress"));
     let open = Vec::from_iter(
-        rules().filter(|rule| targets.iter().any(|(port, over)| policy::opens(rule, *port, over, Some(pod)))),
+        rules().filter(|rule| targets.iter().any(|(port, proto)| policy::allows_port(rule, *port, proto, Some(pod)))),
     );
     if open.iter().any(|rule| !rule.has("/from/0")) {
         return false;
@@ -45,9 +45,9 @@ pub fn check_backend(cx: &mut Investigation<'_>, service: &Value, ports: &[Value
     };
     let allowed =
         rules().flat_map(|rule| rule.items("/ports")).map(|it| format!("{}/{}", it.scalar("/port"), protocol(it)));
-    let targets = text::list(targets.iter().map(|(port, over)| format!("{port}/{over}")));
+    let targets = text::list(targets.iter().map(|(port, proto)| format!("{port}/{proto}")));
     cx.suspect(certainty, Cause::NetworkPolicy, &format!("NetworkPolicy {names} blocks ingress on port {targets}"))
-        .shared(&format!("{} {names} ingress {targets}", pod.namespace()))
+        .group_by(&format!("{} {names} ingress {targets}", pod.namespace()))
         .fact(format!("No other pod can reach pod {} of Service {}", pod.name(), service.name()))
         .facts(open.is_empty().then(|| format!("Allowed ports: {}", text::list(allowed))))
         .facts(absent.into_iter().map(|(_, evidence)| evidence))
@@ -68,7 +68,7 @@ fn absent_peer(cx: &mut Investigation<'_>, namespace: &str, peer: &Value) -> Opt
     }
     let selector = Selector::from_value(&peer["podSelector"]).ok()?;
     let evidence = format!("The podSelector {selector} matches no pod in namespace {namespace}");
-    Some(match selection::unmatched(cx, namespace, &selector)?.hint {
+    Some(match selectors::unmatched(cx, namespace, &selector)?.hint {
         Some(hint) => (Certainty::Latent, format!("{evidence}. {hint}")),
         None => (Certainty::Advice, evidence),
     })

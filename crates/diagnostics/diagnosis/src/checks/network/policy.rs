@@ -60,8 +60,8 @@ pub struct Denial {
     /// The policies that isolate the pod. There is at least one.
     pub policies: Vec<String>,
     pub evidence: Vec<String>,
-    /// A policy that admits the peer on the Service's port, where it should have the pod's.
-    pub untranslated: Option<String>,
+    /// A policy that allows the peer on the Service's port instead of the pod's port.
+    pub policy_with_service_port: Option<String>,
 }
 
 impl Denial {
@@ -122,13 +122,13 @@ impl Policies {
         let namespaces = names.into_iter().map(|name| self.namespace(cx, name, selection.needs_namespace_labels));
         let namespaces = namespaces.collect::<Option<Vec<_>>>()?;
         let resolved = resolve(client, to, subject, direction, &selection.policies, &namespaces);
-        let policies = cx.checked("NetworkPolicy", resolved)?;
+        let policies = cx.or_unchecked("NetworkPolicy", resolved)?;
         if policies.is_empty() {
             let end = if direction == Direction::Egress { "it" } else { "the destination" };
             return allowed(&format!("no NetworkPolicy isolates {end}"));
         }
         let port = (to.address, Protocol::parse(Some(&to.protocol))?, to.port);
-        Some(judge(&policies, subject, peer, port, to.service_port))
+        Some(evaluate(&policies, subject, peer, port, to.service_port))
     }
 
     fn selection(&mut self, cx: &mut Investigation<'_>, pod: &Value, direction: Direction) -> Option<Selection> {
@@ -144,7 +144,7 @@ impl Policies {
         } else {
             json!({"metadata": {"name": name, "labels": {NAME_LABEL: name}}})
         };
-        cx.checked("NetworkPolicy", decode(&namespace).map(Arc::new))
+        cx.or_unchecked("NetworkPolicy", decode(&namespace).map(Arc::new))
     }
 }
 
@@ -163,7 +163,7 @@ pub fn selecting(cx: &mut Investigation<'_>, pod: &Value, direction: Direction) 
         }
     })?;
     let policies = Some(policies).filter(|policies| policies.len() <= MAX_POLICIES);
-    cx.checked(
+    cx.or_unchecked(
         "NetworkPolicy",
         policies.ok_or_else(|| format!("the limit is {MAX_POLICIES} policies that select one pod")),
     )
@@ -178,13 +178,13 @@ pub fn blamed(policies: &[Value]) -> impl Iterator<Item = Reference> {
 }
 
 /// Whether a rule includes a port. Without the destination pod, a named port can be any.
-pub fn opens(rule: &Value, port: u16, over: &str, pod: Option<&Value>) -> bool {
+pub fn allows_port(rule: &Value, port: u16, proto: &str, pod: Option<&Value>) -> bool {
     let includes = |listed: &Value| match &listed["port"] {
         Value::Null => true,
         name @ Value::String(_) => pod.is_none_or(|pod| port::number(pod, name) == Some(port)),
         first => (first.int("")..=first.int("").max(listed.int("/endPort"))).contains(&port.into()),
     };
-    !rule.has("/ports/0") || rule.items("/ports").any(|listed| protocol(listed) == over && includes(listed))
+    !rule.has("/ports/0") || rule.items("/ports").any(|listed| protocol(listed) == proto && includes(listed))
 }
 
 /// Whether all of a rule's peers are pods of the policy's own namespace.
@@ -213,10 +213,10 @@ fn select(cx: &mut Investigation<'_>, pod: &Value, direction: Direction) -> Opti
             Err(error) => result = Err(error),
         }
     })?;
-    cx.checked("NetworkPolicy", result.map(|()| selection))
+    cx.or_unchecked("NetworkPolicy", result.map(|()| selection))
 }
 
-/// Plans a cluster that has only the two ends of the connection, and returns the policies that isolate `subject`.
+/// Runs kube-podnet's planner on only the client and the destination, and returns the policies that isolate `subject`.
 fn resolve(
     client: &Value,
     to: &Endpoint,
@@ -237,7 +237,7 @@ fn resolve(
     Ok(indices.map(|index| filter.policies[*index].clone()).collect())
 }
 
-fn judge(
+fn evaluate(
     policies: &[Policy],
     subject: &Value,
     peer: IpAddr,
@@ -250,7 +250,7 @@ fn judge(
         namespace: subject.namespace().to_owned(),
         policies: Vec::new(),
         evidence: Vec::new(),
-        untranslated: None,
+        policy_with_service_port: None,
     };
     for Policy { name, rules } in policies {
         let problem = if rules.iter().any(|rule| has_peer(rule) && has_port(rule)) {
@@ -262,7 +262,7 @@ fn judge(
                 rule.ports.as_ref().zip(service_port).is_some_and(|(ports, it)| ports.has((port.0, port.1, it)))
             };
             if rules.iter().any(|rule| has_peer(rule) && has_service_port(rule)) {
-                denial.untranslated = Some(name.to_string());
+                denial.policy_with_service_port = Some(name.to_string());
             }
             "allows this peer only on other ports"
         } else {

@@ -8,14 +8,13 @@ use crate::evidence::investigation::Investigation;
 use crate::evidence::program::{self, Program};
 use crate::evidence::references;
 use crate::findings::problem::{Certainty, Problem};
-use crate::findings::report::Cause;
-use crate::findings::report::Reference;
+use crate::findings::report::{Cause, Reference};
 use crate::syntax::{address, text};
 
 const MAX_PORTS: usize = 5;
 /// A program without a readiness probe has this long to open its ports.
 const START_SECONDS: i64 = 10;
-const WHAT: &str = "whether ports accept connections";
+const PORT_CHECK: &str = "whether ports accept connections";
 
 /// The number of a port that is given by number or name.
 pub fn number(pod: &Value, port: &Value) -> Option<u16> {
@@ -23,7 +22,7 @@ pub fn number(pod: &Value, port: &Value) -> Option<u16> {
     named.map_or(port, |named| &named["containerPort"]).as_u64()?.try_into().ok()
 }
 
-fn probed(pod: &Value, probe: &Value) -> Option<u16> {
+fn probe_port(pod: &Value, probe: &Value) -> Option<u16> {
     ["httpGet", "tcpSocket", "grpc"].iter().find_map(|action| number(pod, &probe[action]["port"]))
 }
 
@@ -33,14 +32,14 @@ fn is_unnamed(name: &str) -> bool {
 }
 
 fn connect(cx: &mut Investigation<'_>, pod: &Value, port: u16, name: &str) -> Option<Connection> {
-    // A DNS server reads the handshake as a length, and waits for more.
+    // A DNS server would read the TLS handshake as a message length and wait, so the check would time out.
     if port == 53 {
         return None;
     }
     let is_http = matches!(name, "http" | "web")
         || name.starts_with("http-")
         || (is_unnamed(name) && matches!(port, 80 | 8000 | 8080));
-    let result = cx.available(WHAT, cx.source.connect(pod.namespace(), pod.name(), port, is_http))?;
+    let result = cx.or_not_examined(PORT_CHECK, cx.source.connect(pod.namespace(), pod.name(), port, is_http))?;
     if result == Connection::TimedOut {
         cx.not_examined(&format!("port {port} of pod {} in {}", pod.name(), pod.namespace()), "no response in time");
         return None;
@@ -50,7 +49,7 @@ fn connect(cx: &mut Investigation<'_>, pod: &Value, port: u16, name: &str) -> Op
 
 /// Whether a port that the container declares or configures answers.
 pub fn is_serving(cx: &mut Investigation<'_>, pod: &Value, spec: &Value) -> bool {
-    let (ports, _) = configured(cx, pod, std::slice::from_ref(spec), 0);
+    let (ports, _) = configured_ports(cx, pod, std::slice::from_ref(spec), 0);
     let mut results = ports.into_iter().take(MAX_PORTS).filter_map(|port| connect(cx, pod, port, ""));
     results.any(|result| matches!(result, Connection::Accepted | Connection::Http(..500)))
 }
@@ -62,7 +61,7 @@ pub fn is_open(cx: &mut Investigation<'_>, pod: &Value, port: &Value) -> Option<
 }
 
 /// The ports that a pod's declarations and settings mention, and evidence that it binds `port` to loopback.
-fn configured(cx: &mut Investigation<'_>, pod: &Value, specs: &[Value], port: u16) -> (Vec<u16>, Option<String>) {
+fn configured_ports(cx: &mut Investigation<'_>, pod: &Value, specs: &[Value], port: u16) -> (Vec<u16>, Option<String>) {
     let (mut ports, mut loopback) = (Vec::new(), None);
     for spec in specs {
         ports.extend(spec.items("/ports").filter_map(|it| number(pod, &it["containerPort"])));
@@ -91,8 +90,8 @@ fn configured(cx: &mut Investigation<'_>, pod: &Value, specs: &[Value], port: u1
 }
 
 /// Says where a pod listens instead of on `port`.
-fn alternatives(cx: &mut Investigation<'_>, pod: &Value, port: u16) -> Vec<String> {
-    let (ports, loopback) = configured(cx, pod, pod.items("/spec/containers").as_slice(), port);
+fn describe_listeners(cx: &mut Investigation<'_>, pod: &Value, port: u16) -> Vec<String> {
+    let (ports, loopback) = configured_ports(cx, pod, pod.items("/spec/containers").as_slice(), port);
     let is_open = |port: &u16| connect(cx, pod, *port, "").is_some_and(|it| it != Connection::Refused);
     let open = Vec::from_iter(ports.into_iter().take(MAX_PORTS).filter(is_open));
     loopback
@@ -105,15 +104,15 @@ fn report_refused<'c>(cx: &'c mut Investigation<'_>, pod: &Value, port: u16, cer
     let is_new =
         statuses(pod).any(|it| it.has("/state/running") && cx.age(it, "/state/running/startedAt") < START_SECONDS);
     let (certainty, evidence) =
-        (if is_new { certainty.min(Certainty::Symptom) } else { certainty }, alternatives(cx, pod, port));
+        (if is_new { certainty.min(Certainty::Symptom) } else { certainty }, describe_listeners(cx, pod, port));
     let problem = cx.suspect(
         certainty,
         Cause::PortClosed,
         &format!("Pod {} is ready, but refuses connections on port {port}", pod.name()),
     );
-    problem.trace.inputs.extend(references::objects(pod).chain(Reference::workload(pod)));
+    problem.meta.inputs.extend(references::objects(pod).chain(Reference::workload(pod)));
     problem
-        .shared(&format!("{} {port}", pod.at("/metadata/ownerReferences/0/uid").as_str().unwrap_or(pod.uid())))
+        .group_by(&format!("{} {port}", pod.at("/metadata/ownerReferences/0/uid").as_str().unwrap_or(pod.uid())))
         .facts(evidence)
         .fix("Make the program listen on this port on all addresses (0.0.0.0), or use the port that it listens on.")
         .next(text::kubectl("logs", pod.name(), pod.namespace()))
@@ -121,24 +120,24 @@ fn report_refused<'c>(cx: &'c mut Investigation<'_>, pod: &Value, port: u16, cer
 
 /// Checks that a ready pod serves the Service's `ports`.
 pub fn check_backend(cx: &mut Investigation<'_>, service: &Value, ports: &[Value], pod: &Value) {
-    if service.is_headless() || ports.is_empty() || !cx.sample(WHAT) {
+    if service.is_headless() || ports.is_empty() || !cx.may_sample(PORT_CHECK) {
         return;
     }
     let tcp = ports.iter().filter(|port| protocol(port) == "TCP").take(MAX_PORTS);
     let results = Vec::from_iter(tcp.filter_map(|port| {
         let target = number(pod, &port["targetPort"])?;
-        let is_known = cx.is_scan() && containers(pod).any(|it| probed(pod, &it["readinessProbe"]) == Some(target));
+        let is_known = cx.is_scan() && containers(pod).any(|it| probe_port(pod, &it["readinessProbe"]) == Some(target));
         let is_http = port["appProtocol"] == "http" || (port["port"] == 80 && is_unnamed(port.text("/name")));
         let name = if is_http { "http" } else { port.text("/name") };
         Some((port, target, if is_known { None } else { connect(cx, pod, target, name) }))
     }));
     // Charts often list a port for a feature that is turned off.
-    let is_dead = results.iter().all(|(.., result)| *result == Some(Connection::Refused));
+    let all_refused = results.iter().all(|(.., result)| *result == Some(Connection::Refused));
     for (port, target, result) in results {
         let route = format!("Service {} sends port {} to targetPort {target}", service.name(), port["port"]);
         match result {
             Some(Connection::Refused) => {
-                report_refused(cx, pod, target, if is_dead { Certainty::Certain } else { Certainty::Latent })
+                report_refused(cx, pod, target, if all_refused { Certainty::Certain } else { Certainty::Latent })
                     .fact(route);
             }
             Some(Connection::Silent) => {
@@ -174,14 +173,14 @@ pub fn check_program(cx: &mut Investigation<'_>, program: &Program<'_>) {
     let tcp = spec.items("/ports").filter(|port| protocol(port) == "TCP");
     let declared = Vec::from_iter(tcp.filter_map(|it| Some((number(pod, &it["containerPort"])?, it.text("/name")))));
     if let Some((index, probe)) = probe.filter(|(_, probe)| !probe.has("/exec")) {
-        let port = probed(pod, probe);
-        let mut evidence = port.map(|port| alternatives(cx, pod, port)).unwrap_or_default();
+        let port = probe_port(pod, probe);
+        let mut evidence = port.map(|port| describe_listeners(cx, pod, port)).unwrap_or_default();
         if !declared.is_empty() && !declared.iter().any(|(declared, _)| Some(*declared) == port) {
             let ports = declared.iter().map(|(port, name)| format!("{port} {name}").trim_end().to_owned());
             evidence.push(format!("The probe's port is not among the container's ports: {}", text::list(ports)));
         }
         cx.findings[index].facts(evidence);
-    } else if pod.is_ready() && !cx.is_scan() && !spec.has("/readinessProbe") && !cx.is_within("Service") {
+    } else if pod.is_ready() && !cx.is_scan() && !spec.has("/readinessProbe") && !cx.path_has_kind("Service") {
         let is_closed = |(port, name): &(u16, &str)| connect(cx, pod, *port, name) == Some(Connection::Refused);
         if !declared.is_empty() && declared.iter().take(MAX_PORTS).all(is_closed) {
             report_refused(cx, pod, declared[0].0, Certainty::Advice)

@@ -4,17 +4,15 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-use crate::checks::network::selection;
-use crate::checks::network::{isolation, port, traffic};
+use crate::checks::network::{isolation, port, selectors, traffic};
 use crate::checks::operators::producer;
 use crate::cluster::object::{Object as _, containers, protocol};
-use crate::cluster::source::{DAEMON_SET, DEPLOYMENT, ENDPOINT_SLICE, HPA, POD, SERVICE, STATEFUL_SET};
+use crate::cluster::source::{DAEMON_SET, DEPLOYMENT, HPA, POD, SERVICE, STATEFUL_SET};
 use crate::cluster::table::Key;
 use crate::custom_resources::{operators, status};
 use crate::evidence::investigation::Investigation;
 use crate::evidence::pod_set::PodSet;
-use crate::evidence::related;
-use crate::evidence::{intentional, missing};
+use crate::evidence::{intentional, missing, related};
 use crate::findings::problem::Certainty;
 use crate::findings::report::{Cause, Reference};
 use crate::syntax::address::Address;
@@ -36,15 +34,16 @@ pub fn require_port<'s>(
     cx: &mut Investigation<'_>,
     service: &'s Value,
     port: &str,
-    over: Option<&str>,
+    proto: Option<&str>,
 ) -> Option<&'s Value> {
     let ports = || service.items("/spec/ports");
     let named = ports().filter(|it| it["name"] == port || it.scalar("/port") == port);
-    let found = named.filter(|it| over.is_none_or(|over| over == protocol(it))).min_by_key(|it| protocol(it) != "TCP");
+    let found =
+        named.filter(|it| proto.is_none_or(|proto| proto == protocol(it))).min_by_key(|it| protocol(it) != "TCP");
     if found.is_none() {
         let all =
             ports().map(|it| format!("{}/{} (targetPort {})", it["port"], protocol(it), it.scalar("/targetPort")));
-        let suffix = over.map(|over| format!("/{over}")).unwrap_or_default();
+        let suffix = proto.map(|proto| format!("/{proto}")).unwrap_or_default();
         cx.report(Cause::WrongPort, &format!("Service {} has no port {port}{suffix}", service.name()))
             .fact(format!("Its ports: {}", text::list(all)))
             .facts(typos::suggest(port, ports().map(|it| it.text("/name"))))
@@ -87,7 +86,7 @@ fn check_alias(cx: &mut Investigation<'_>, target: &str) {
         Address::parse(target).filter(|it| it.is_certain).as_ref().and_then(|it| it.service(""))
     {
         follow(cx, namespace, name);
-    } else if !target.contains('.') || cx.is_within("Pod") && !cx.is_tentative() {
+    } else if !target.contains('.') || cx.path_has_kind("Pod") && !cx.is_certainty_capped() {
         cx.suspect(
             Certainty::Latent,
             Cause::DNSFailure,
@@ -133,12 +132,12 @@ pub fn check_backends(cx: &mut Investigation<'_>, service: &Value, ports: &[Valu
         if lacks_endpoints {
             report_no_pods(cx, service);
         } else if endpoints == 0 {
-            cx.unexplained(&format!("has selector {}, which matches no pod", service.selector()));
+            cx.note_unexplained(&format!("has selector {}, which matches no pod", service.selector()));
         }
         return;
     }
     let has_wrong_port =
-        cx.finds(|cx| ports.iter().for_each(|port| declared.check(cx, service, port, pods.healthy.first())));
+        cx.finds_cause(|cx| ports.iter().for_each(|port| declared.check(cx, service, port, pods.healthy.first())));
     if pods.ready < pods.active {
         cx.note(&format!("has {} of {} selected pods ready", pods.ready, pods.active));
     }
@@ -146,7 +145,7 @@ pub fn check_backends(cx: &mut Investigation<'_>, service: &Value, ports: &[Valu
         return;
     }
     if lacks_endpoints {
-        cx.unexplained("has no ready endpoints");
+        cx.note_unexplained("has no ready endpoints");
     }
     cx.optional(|cx| {
         let mut is_too_wide = false;
@@ -159,7 +158,7 @@ pub fn check_backends(cx: &mut Investigation<'_>, service: &Value, ports: &[Valu
             }
         }
         // A scan examines the pods through their workloads.
-        if !cx.is_scan() && !cx.is_tentative() {
+        if !cx.is_scan() && !cx.is_certainty_capped() {
             if !is_too_wide {
                 traffic::check_workloads(cx, service, &pods);
             }
@@ -170,7 +169,7 @@ pub fn check_backends(cx: &mut Investigation<'_>, service: &Value, ports: &[Valu
 }
 
 fn report_no_pods(cx: &mut Investigation<'_>, service: &Value) {
-    if !cx.is_needed() && intentional::is_spare(cx, service) {
+    if !cx.is_in_use() && intentional::is_expected_empty(cx, service) {
         return;
     }
     let (selector, namespace) = (service.selector(), service.namespace());
@@ -186,9 +185,10 @@ fn report_no_pods(cx: &mut Investigation<'_>, service: &Value) {
     let summary = format!("Service {} has no endpoints: no pod matches its selector {selector}", service.name());
     if let Some(workload) = workloads.first().map(Reference::to) {
         let is_off = workloads[0].at("/spec/replicas") == 0;
-        let is_needed = cx.is_needed();
+        let is_needed = cx.is_in_use();
         let scales = |it: &Value| it.text("/spec/scaleTargetRef/name") == workload.name;
-        // A user who names the workload gets a note. A scan ignores it if an operator or autoscaler may have done this.
+        // Zero replicas count as intended if an operator or autoscaler may have set them. They also do outside a scan,
+        // where the workload's own check adds a note.
         let mut is_intended = !cx.is_scan() || workloads[0].has("/metadata/ownerReferences/0");
         cx.optional(|cx| is_intended |= !cx.select(HPA.within(namespace), &scales).unwrap_or_default().is_empty());
         if is_off && !is_needed && is_intended {
@@ -207,13 +207,13 @@ fn report_no_pods(cx: &mut Investigation<'_>, service: &Value) {
     if follow_operator(cx, service, &summary) {
         return;
     }
-    if intentional::is_for_host_daemon(service) && !cx.is_within("Pod") {
+    if intentional::is_host_daemon_service(service) && !cx.path_has_kind("Pod") {
         cx.suspect(
             Certainty::Latent,
             Cause::NoEndpoints,
             "Prometheus cannot find the Kubernetes daemons that run outside pods",
         )
-        .shared("host daemons")
+        .group_by("host daemons")
         .fact(summary)
         .fix(
             "On Coxswain, set monitoring: true in the ClusterConfiguration, as kubeadm init --monitoring does. \
@@ -223,12 +223,12 @@ fn report_no_pods(cx: &mut Investigation<'_>, service: &Value) {
     }
     let (mut best_score, mut closest) = (0, None);
     cx.list(POD.within(namespace), &mut |pod| {
-        let score = similarity(service, &pod) + usize::from(selection::nearly_matches(&selector, &pod));
+        let score = similarity(service, &pod) + usize::from(selectors::nearly_matches(&selector, &pod));
         if score > best_score && pod.is_active() {
             (best_score, closest) = (score, Some(pod));
         }
     });
-    let mut hint = closest.as_ref().map(selection::describe_closest);
+    let mut hint = closest.as_ref().map(selectors::describe_closest);
     if closest.is_none()
         && !cx.is_scan()
         && let Ok(elsewhere) = cx.source.names(POD.within("").labels(&selector.to_string()))
@@ -237,10 +237,10 @@ fn report_no_pods(cx: &mut Investigation<'_>, service: &Value) {
         hint =
             Some(format!("Pod {name} in namespace {other} matches, but a Service selects only in its own namespace"));
     }
-    let namesakes =
+    let same_name =
         [SERVICE, DEPLOYMENT, STATEFUL_SET, DAEMON_SET].map(|kind| Reference::named(kind, namespace, service.name()));
     cx.report(Cause::NoEndpoints, &summary)
-        .blame(namesakes)
+        .blame(same_name)
         .blame(closest.as_ref().map(Reference::workload_or_pod))
         .facts(hint)
         .fix("Correct the selector or the pods' labels.")
@@ -251,7 +251,7 @@ fn report_no_pods(cx: &mut Investigation<'_>, service: &Value) {
 fn follow_operator(cx: &mut Investigation<'_>, service: &Value, summary: &str) -> bool {
     let Some(operator) = producer::of_pods(cx, service) else {
         let is_owned = operators::has_custom_owner(service);
-        return is_owned.then(|| cx.unexplained("has no endpoints, and its owner could not be read")).is_some();
+        return is_owned.then(|| cx.note_unexplained("has no endpoints, and its owner could not be read")).is_some();
     };
     let (reference, is_owned) = (Reference::to(&operator), service.is_owned_by(&operator));
     if cx.follow(&operator) || !status::failures(&operator).is_empty() {
@@ -304,8 +304,8 @@ impl PodPorts {
     }
 
     fn check(&self, cx: &mut Investigation<'_>, service: &Value, port: &Value, pod: Option<&Value>) {
-        let targets = |port: &Value, (number, over, name): &(i64, String, String)| {
-            protocol(port) == over && (port["targetPort"] == *number || port["targetPort"] == *name)
+        let targets = |port: &Value, (number, proto, name): &(i64, String, String)| {
+            protocol(port) == proto && (port["targetPort"] == *number || port["targetPort"] == *name)
         };
         if self.declared.iter().any(|declared| targets(port, declared)) {
             return;
@@ -333,9 +333,9 @@ impl PodPorts {
                 None => "Correct targetPort. If the pods do listen on it, only the declaration is missing.",
             },
         };
-        let declared = self.declared.iter().map(|(number, over, name)| match name.as_str() {
-            "" => format!("{number}/{over}"),
-            _ => format!("{number}/{over} ({name})"),
+        let declared = self.declared.iter().map(|(number, proto, name)| match name.as_str() {
+            "" => format!("{number}/{proto}"),
+            _ => format!("{number}/{proto} ({name})"),
         });
         let summary = format!(
             "Service {} sends port {} to {target}, which its pods do not declare",
@@ -353,7 +353,7 @@ impl PodPorts {
 pub fn check_endpoints(cx: &mut Investigation<'_>, endpoints: &Value) {
     let label = endpoints.text("/metadata/labels/kubernetes.io~1service-name");
     match if endpoints["kind"] == "Endpoints" { endpoints.name() } else { label } {
-        "" => cx.unexplained("belongs to no Service, because it lacks the label kubernetes.io/service-name"),
+        "" => cx.note_unexplained("belongs to no Service, because it lacks the label kubernetes.io/service-name"),
         name => _ = follow(cx, endpoints.namespace(), name),
     }
 }

@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use crate::checks::network::port;
 use crate::cluster::object::{Object as _, containers};
-use crate::cluster::source::{ENDPOINT_SLICE, NODE};
+use crate::cluster::source::NODE;
 use crate::evidence::events::{Event, Events};
 use crate::evidence::investigation::Investigation;
 use crate::evidence::pod_set::PodSet;
@@ -17,8 +17,8 @@ use crate::syntax::text;
 
 /// Cloud load balancers take minutes to create.
 const LOAD_BALANCER_SECONDS: i64 = 300;
-/// A running controller adds a finalizer or an event within this time.
-const CLAIM_SECONDS: i64 = 20;
+/// A running load balancer controller adds a finalizer or an event within this time.
+const CONTROLLER_RESPONSE_SECONDS: i64 = 20;
 
 pub fn check_load_balancer(cx: &mut Investigation<'_>, service: &Value) {
     if service.text("/spec/type") != "LoadBalancer" || service.has("/status/loadBalancer/ingress/0") {
@@ -26,9 +26,9 @@ pub fn check_load_balancer(cx: &mut Investigation<'_>, service: &Value) {
     }
     let (events, age) = (Events::of(cx, service), cx.age(service, "/metadata/creationTimestamp"));
     let warning = events.latest(|event| event.is_warning).map(Event::describe);
-    let is_claimed = events.latest(|_| true).is_some() || service.has("/metadata/finalizers/0");
-    if warning.is_none() && age < if is_claimed { LOAD_BALANCER_SECONDS } else { CLAIM_SECONDS } {
-        return cx.unexplained("has no load balancer address yet");
+    let has_controller = events.latest(|_| true).is_some() || service.has("/metadata/finalizers/0");
+    if warning.is_none() && age < if has_controller { LOAD_BALANCER_SECONDS } else { CONTROLLER_RESPONSE_SECONDS } {
+        return cx.note_unexplained("has no load balancer address yet");
     }
     let requests = ["loadBalancerClass", "loadBalancerIP"]
         .map(|it| Some(format!("Its {it} is {}", service["spec"][it].as_str()?)));
@@ -37,9 +37,9 @@ pub fn check_load_balancer(cx: &mut Investigation<'_>, service: &Value) {
         .facts(warning)
         .facts(requests.into_iter().flatten())
         .fix("Check that a load balancer controller is running and has a free address.");
-    if !is_claimed {
+    if !has_controller {
         problem
-            .shared(service.text("/spec/loadBalancerClass"))
+            .group_by(service.text("/spec/loadBalancerClass"))
             .fact("No load balancer controller has responded to it".to_owned());
     }
 }
@@ -79,7 +79,7 @@ pub fn blame_selector(
     let mut others =
         pods.healthy.iter().filter(|other| Reference::workload_or_pod(other) != Reference::workload_or_pod(pod));
     let server = others.find(|other| port::is_open(cx, other, first) == Some(true))?;
-    let label = text::lasting_labels(server).into_iter().find(|(key, value)| pod["metadata"]["labels"][key] != *value);
+    let label = text::stable_labels(server).into_iter().find(|(key, value)| pod["metadata"]["labels"][key] != *value);
     let step =
         label.map_or("Narrow the selector".to_owned(), |(key, value)| format!("Add {key}={value} to the selector"));
     let (problem, wrong) = (&mut cx.findings[index], Reference::workload_or_pod(pod));
@@ -114,7 +114,7 @@ pub fn check_traffic_policy(cx: &mut Investigation<'_>, service: &Value) {
         "NodePort" if service.text("/spec/externalTrafficPolicy") == "Local" => "externalTrafficPolicy",
         _ => return,
     };
-    let nodes = cx.available("nodes", cx.source.names(NODE.within(""))).unwrap_or_default();
+    let nodes = cx.or_not_examined("nodes", cx.source.names(NODE.within(""))).unwrap_or_default();
     let mut without = BTreeSet::from_iter(nodes.iter().map(|(_, name)| name.as_str()));
     let listed = related::endpoint_slices(cx, service, &mut |slice| {
         slice.items("/endpoints").for_each(|it| _ = without.remove(it.text("/nodeName")))

@@ -21,7 +21,7 @@ pub fn check_budget(cx: &mut Investigation<'_>, budget: &Value) {
         // Until a node is drained, such a budget breaks nothing.
         let effect = "allows no evictions, so it blocks drains";
         if cx.is_scan() {
-            cx.tentatively(Certainty::Latent, |cx| report(cx, budget, effect))
+            cx.cap_certainty(Certainty::Latent, |cx| report(cx, budget, effect))
         } else {
             report(cx, budget, effect)
         }
@@ -51,7 +51,7 @@ pub fn check_overlap(cx: &mut Investigation<'_>, budget: &Value) {
 fn report_overlap(cx: &mut Investigation<'_>, certainty: Certainty, pod: &Value, budgets: &str) {
     let summary = format!("Pod {} cannot be evicted, because it has several PDBs", pod.name());
     cx.suspect(certainty, Cause::DisruptionBudget, &summary)
-        .shared(&format!("{} {}", pod.namespace(), pod.name()))
+        .group_by(&format!("{} {}", pod.namespace(), pod.name()))
         .fact(format!("PodDisruptionBudgets: {budgets}"))
         .fix("Change their selectors so that they do not overlap.")
         .next(text::kubectl("get", "pdb", pod.namespace()));
@@ -66,7 +66,7 @@ struct PodToEvict {
 }
 
 pub fn check_drain(cx: &mut Investigation<'_>, node: &Value) {
-    let (mut evictees, mut terminating, now) = (Vec::new(), PodSet::default(), cx.now);
+    let (mut to_evict, mut terminating, now) = (Vec::new(), PodSet::default(), cx.now);
     cx.list(POD.within("").fields(&format!("spec.nodeName={}", node.name())), &mut |pod| {
         let is_ignored = pod.has("/metadata/annotations/kubernetes.io~1config.mirror")
             || pod.items("/metadata/ownerReferences").any(|owner| owner["kind"] == "DaemonSet");
@@ -75,7 +75,7 @@ pub fn check_drain(cx: &mut Investigation<'_>, node: &Value) {
         } else if !is_ignored && !pod.is_finished() && pod.phase() != "Pending" {
             let metadata =
                 json!({"name": pod.name(), "namespace": pod.namespace(), "labels": pod.at("/metadata/labels")});
-            evictees.push(PodToEvict {
+            to_evict.push(PodToEvict {
                 pod: json!({"metadata": metadata}),
                 is_ready: pod.is_ready(),
                 budgets: Vec::new(),
@@ -85,7 +85,7 @@ pub fn check_drain(cx: &mut Investigation<'_>, node: &Value) {
     let mut blocking = Vec::new();
     cx.list(PDB.within(""), &mut |budget| {
         let (selector, mut blocked) = (budget.selector(), Vec::new());
-        for PodToEvict { pod, is_ready, budgets } in &mut evictees {
+        for PodToEvict { pod, is_ready, budgets } in &mut to_evict {
             if pod.namespace() == budget.namespace() && pod.is_selected_by(&selector) {
                 blocked.extend((budgets.is_empty() && blocks(&budget, *is_ready)).then(|| pod.name().to_owned()));
                 budgets.push(budget.name().to_owned());
@@ -97,12 +97,12 @@ pub fn check_drain(cx: &mut Investigation<'_>, node: &Value) {
     });
     for (budget, pods) in blocking {
         if intentional::is_operator_budget(cx, &budget) {
-            cx.unexplained(&format!("waits for an operator to move the primary role away from {pods}"));
+            cx.note_unexplained(&format!("waits for an operator to move the primary role away from {pods}"));
             continue;
         }
-        cx.within(&budget, |cx| report(cx, &budget, &format!("blocks the drain: {pods} cannot be evicted")));
+        cx.with_object(&budget, |cx| report(cx, &budget, &format!("blocks the drain: {pods} cannot be evicted")));
     }
-    for PodToEvict { pod, budgets, .. } in evictees.iter().filter(|evictee| evictee.budgets.len() > 1) {
+    for PodToEvict { pod, budgets, .. } in to_evict.iter().filter(|it| it.budgets.len() > 1) {
         report_overlap(cx, Certainty::Certain, pod, &text::list(budgets));
     }
     terminating.follow(cx);
@@ -123,7 +123,7 @@ fn report(cx: &mut Investigation<'_>, budget: &Value, effect: &str) {
     let error = budget.condition("DisruptionAllowed", "False").filter(|condition| condition["reason"] == "SyncFailed");
     cx.report(Cause::DisruptionBudget, &format!("PodDisruptionBudget {} {effect}", budget.name()))
         .fact(format!("{healthy} of {expected} pods are healthy, and {field}: {value} requires {desired}"))
-        .shared(budget.uid())
+        .group_by(budget.uid())
         .facts(error.map(text::condition))
         .fix(match field {
             _ if desired < expected => "Fix the unhealthy pods, or relax the budget.",

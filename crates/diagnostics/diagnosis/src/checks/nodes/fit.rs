@@ -14,7 +14,8 @@ const SKIPPED_PLUGINS: [&str; 3] = ["DefaultPreemption", "DynamicResources", "No
 const MAX_REASON_LINES: usize = 10;
 const MIB: i64 = 1 << 20;
 
-// The costs rank changes. Lowering a request costs `EDIT` plus the percentage that is cut.
+// These costs rank the changes that would let the pod fit; the cheapest is suggested.
+// Lowering a request costs `EDIT` plus the percentage that is cut.
 const UNCORDON: f64 = 100.0;
 const EDIT: f64 = 200.0;
 const RESTORE_NODE: f64 = 310.0;
@@ -68,7 +69,7 @@ pub fn analyze(snapshot: &Snapshot, pod: &PodInfo) -> Result<Analysis, String> {
             node: node.name.to_string(),
             advice,
             obstacles: obstacles.len(),
-            is_down: node.taints.iter().any(marks_down),
+            is_down: node.taints.iter().any(is_not_ready_taint),
             has_pressure: obstacles.iter().any(|it| it.reason.contains("taint node.kubernetes.io/")),
         }
     });
@@ -146,13 +147,14 @@ fn amount(resource: &str, value: i64) -> String {
     }
 }
 
-fn marks_down(taint: &Taint) -> bool {
+fn is_not_ready_taint(taint: &Taint) -> bool {
     matches!(&*taint.key, "node.kubernetes.io/not-ready" | "node.kubernetes.io/unreachable")
 }
 
 fn taints(pod: &PodInfo, node: &NodeInfo) -> Vec<Obstacle> {
     let blocks = |taint: &&Taint| taint.effect.forbids() && !pod.tolerations.iter().any(|it| it.tolerates(taint));
-    let (down, others): (Vec<_>, Vec<_>) = node.taints.iter().filter(blocks).partition(|taint| marks_down(taint));
+    let (down, others): (Vec<_>, Vec<_>) =
+        node.taints.iter().filter(blocks).partition(|taint| is_not_ready_taint(taint));
     let mut all = Vec::from_iter(down.first().map(|_| obstacle("not Ready", "restore the node", RESTORE_NODE)));
     for Taint { key, value, effect } in others {
         let taint = format!("{key}{}{value}:{effect:?}", if value.is_empty() { "" } else { "=" });
@@ -173,7 +175,7 @@ pub fn placement(pod: &PodInfo, node: &NodeInfo) -> (Vec<String>, Vec<String>) {
 }
 
 /// The reasons why a pod would not fit on an empty node, even if the node were healthy and uncordoned.
-pub fn lasting_reasons(pod: &PodInfo, empty: &NodeInfo) -> Vec<String> {
+pub fn permanent_obstacles(pod: &PodInfo, empty: &NodeInfo) -> Vec<String> {
     let taints = taints(pod, empty).into_iter().filter(|it| it.cost >= TOLERATE);
     resources(pod, empty).into_iter().chain(node_affinity(pod, empty)).chain(taints).map(|it| it.reason).collect()
 }

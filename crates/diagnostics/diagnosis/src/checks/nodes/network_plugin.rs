@@ -19,10 +19,10 @@ fn is_broken(set: &Value) -> bool {
         && set.int("/status/numberReady") < set.int("/status/desiredNumberScheduled")
 }
 
-/// Traces the finding at `index`, if it is about `object` and the pod network could explain it.
-pub fn trace(cx: &mut Investigation<'_>, object: &Value, index: usize) {
+/// Checks the CNI plugin's pod on the node of `object`, if a broken pod network could explain the finding at `index`.
+pub fn find_root_cause(cx: &mut Investigation<'_>, object: &Value, index: usize) {
     let problem = &cx.findings[index];
-    let lines = || problem.evidence.iter().chain(&problem.trace.errors).filter(|line| !line.starts_with("Probe: "));
+    let lines = || problem.evidence.iter().chain(&problem.meta.errors).filter(|line| !line.starts_with("Probe: "));
     let has = |part: &&str| lines().any(|line| line.to_lowercase().contains(part));
     let could_be_network = match problem.cause {
         // The program answered, and only a server error can come from its dependencies.
@@ -30,20 +30,20 @@ pub fn trace(cx: &mut Investigation<'_>, object: &Value, index: usize) {
         Cause::PodSetup | Cause::NodeNotReady | Cause::CrashLoop | Cause::InitContainer => ERRORS.iter().any(has),
         _ => false,
     };
-    if !could_be_network || object.flag("/spec/hostNetwork") || problem.trace.is_effect {
+    if !could_be_network || object.flag("/spec/hostNetwork") || problem.meta.is_effect {
         return;
     }
     let node = if object["kind"] == "Node" { object.name() } else { object.text("/spec/nodeName") };
     let (certainty, first) = (problem.certainty, cx.findings.len());
-    cx.tentatively(certainty, |cx| {
+    cx.cap_certainty(certainty, |cx| {
         let search = |cx: &mut Investigation<'_>| cx.select(DAEMON_SET.within(""), &is_broken).unwrap_or_default();
-        for plugin in cx.remember("CNI plugins".to_owned(), search).iter() {
+        for plugin in cx.search_once("CNI plugins".to_owned(), search).iter() {
             let mut is_here = |pod: &Value| pod.text("/spec/nodeName") == node && !pod.is_ready();
             let Some(pods) = PodSet::of(cx, plugin, &mut is_here) else { continue };
-            if cx.within(plugin, |cx| pods.follow(cx)) {
+            if cx.with_object(plugin, |cx| pods.follow(cx)) {
                 let plugin = Reference::to(plugin);
                 let problem = cx.findings[index].fix(&format!("Fix the CNI plugin {plugin} on node {node} first."));
-                problem.trace.is_effect = true;
+                problem.meta.is_effect = true;
                 let fact = format!("{plugin} is the CNI plugin, so other pods on node {node} may have no network");
                 cx.add_fact_from(first, &fact);
             }

@@ -48,13 +48,14 @@ fn check_pressure(cx: &mut Investigation<'_>, node: &Value) {
 pub fn follow_pressure(cx: &mut Investigation<'_>, name: &str) -> bool {
     cx.optional(|cx| {
         if let Some(node) = cx.get(NODE, "", name).found() {
-            cx.within(&node, |cx| check_pressure(cx, &node));
+            cx.with_object(&node, |cx| check_pressure(cx, &node));
         }
     })
 }
 
-/// Traces the last finding to the pod's node, if `message` says that the node evicted or rejected the pod.
-pub fn trace_eviction(cx: &mut Investigation<'_>, name: &str, message: &str) {
+/// Checks the pod's node for pressure as the cause of the last finding, if `message` says that the node evicted or
+/// rejected the pod.
+pub fn explain_eviction(cx: &mut Investigation<'_>, name: &str, message: &str) {
     if message.contains("The node was low on resource") || message.contains("The node had condition") {
         cx.explain_last_finding(|cx| follow_pressure(cx, name));
     }
@@ -63,10 +64,10 @@ pub fn trace_eviction(cx: &mut Investigation<'_>, name: &str, message: &str) {
 /// Reports a pod's node if it is missing or not Ready, and returns whether it did.
 pub fn follow_readiness(cx: &mut Investigation<'_>, name: &str) -> bool {
     match cx.get(NODE, "", name) {
-        Lookup::Found(node) => cx.within(&node, |cx| check_readiness(cx, &node)),
+        Lookup::Found(node) => cx.with_object(&node, |cx| check_readiness(cx, &node)),
         Lookup::Missing => {
             cx.report(Cause::NodeNotReady, &format!("The pod is assigned to node {name}, which does not exist"))
-                .shared(name)
+                .group_by(name)
                 .fix("Correct spec.nodeName, or register the node again.")
                 .next(text::kubectl("get", "nodes", ""));
             true
@@ -98,7 +99,7 @@ fn check_readiness(cx: &mut Investigation<'_>, node: &Value) {
 /// A Node stays Ready until the controller manager notices that its kubelet is gone, which takes longer after a failover.
 fn check_heartbeat(cx: &mut Investigation<'_>, name: &str) {
     let lease = cx.read(LEASE, NODE_LEASES, name);
-    let Some(lease) = cx.available("the heartbeats of nodes", lease).flatten() else { return };
+    let Some(lease) = cx.or_not_examined("the heartbeats of nodes", lease).flatten() else { return };
     let age = cx.age(&lease, "/spec/renewTime");
     if age > MIN_HEARTBEAT_SECONDS.max(lease.int("/spec/leaseDurationSeconds")) {
         // The time is from the node's own clock, so this is not certain.
@@ -107,7 +108,7 @@ fn check_heartbeat(cx: &mut Investigation<'_>, name: &str) {
             Cause::NodeNotReady,
             &format!("Node {name} is marked Ready, but sends no heartbeats"),
         )
-        .shared(name)
+        .group_by(name)
         .fact(format!("The last heartbeat was {} ago", text::duration(age)))
         .fix("Check that the machine and its kubelet are running, can reach the API server, and have the right time.");
     }
@@ -119,9 +120,9 @@ pub fn lacks_network(message: &str) -> bool {
 }
 
 pub fn report_no_network(cx: &mut Investigation<'_>, node: &str, evidence: String) {
-    let cause = if cx.is_within("Node") { Cause::NodeNotReady } else { Cause::PodSetup };
+    let cause = if cx.path_has_kind("Node") { Cause::NodeNotReady } else { Cause::PodSetup };
     cx.report(cause, &format!("Node {node} is not Ready, because it has no CNI network plugin"))
-        .shared("no CNI plugin")
+        .group_by("no CNI plugin")
         .fact(evidence)
         .fix("Start kube-podnet or install a CNI plugin. If one is installed, check its pod on the node.")
         .next(text::kubectl("get -A", "daemonsets", ""));

@@ -13,7 +13,7 @@ const CNI_ERRORS: [&str; 2] = ["failed to setup network for sandbox", "failed to
 const CNI_SETTINGS: [&str; 5] =
     ["cni.cncf.io/networks", "multus-cni.io/", "gress-bandwidth", "cni.projectcalico.org/ip", "ipam.cilium.io/"];
 
-/// Reports a setup failure if it is the node's, and returns whether it did.
+/// Reports a setup failure if the node caused it, and returns whether it did.
 pub fn report(cx: &mut Investigation<'_>, pod: &Value, event: &Event) -> bool {
     let (node, message) = (pod.text("/spec/nodeName"), &event.message);
     let is_setting = |(key, _): &(&str, &str)| CNI_SETTINGS.iter().any(|part| key.contains(part));
@@ -31,6 +31,6 @@ pub fn report(cx: &mut Investigation<'_>, pod: &Value, event: &Event) -> bool {
     } else {
         return false;
     };
-    cx.report(Cause::PodSetup, &summary).shared(&summary).fact(event.describe()).fix(fix);
+    cx.report(Cause::PodSetup, &summary).group_by(&summary).fact(event.describe()).fix(fix);
     true
 }

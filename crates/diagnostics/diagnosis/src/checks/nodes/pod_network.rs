@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use crate::cluster::object::{Object as _, statuses};
 use crate::cluster::source::{NETWORK_POLICY, NODE, POD, SERVICE};
-use crate::cluster::table::{Key, Table};
+use crate::cluster::table::Table;
 use crate::evidence::events::Events;
 use crate::evidence::investigation::Investigation;
 use crate::findings::problem::Certainty;
@@ -19,12 +19,12 @@ const MAX_UNHEALTHY: usize = 2000;
 /// A single unreachable workload can be at fault itself, so the network is suspected only from this many.
 const MIN_WORKLOADS: usize = 2;
 /// Errors of a connection whose packets were dropped or rejected on the way. A closed port is "refused" instead.
-const BLOCKED: [&str; 4] = ["no route to host", "i/o timeout", "is unreachable", "operation not permitted"];
+const BLOCKED_ERRORS: [&str; 4] = ["no route to host", "i/o timeout", "is unreachable", "operation not permitted"];
 const FIX: &str = "Check the host firewall (such as ufw or firewalld), the routes and the CNI plugin on the node.";
 
 /// Visits the pods that have a node and are not healthy, with their events. The status of a pod on a node that is not
 /// Ready is stale, so those are left out.
-pub fn unhealthy(
+pub fn visit_unhealthy(
     cx: &mut Investigation<'_>,
     pods: &Table,
     visit: &mut dyn FnMut(&mut Investigation<'_>, &Value, &Events),
@@ -32,7 +32,7 @@ pub fn unhealthy(
     let all = pods.rows.iter().filter(|row| row.is_unhealthy).map(|row| row.parse(POD));
     for pod in all.filter(|pod| pod.has("/spec/nodeName") && !pod.is_deleted()).take(MAX_UNHEALTHY) {
         if is_ready(cx, pod.text("/spec/nodeName")) {
-            let events = Events::notable_of(cx, pod);
+            let events = Events::notable_of(cx, &pod);
             visit(cx, &pod, &events);
         }
     }
@@ -49,9 +49,10 @@ fn workload(pod: &Value) -> Reference {
 /// Reports running pods that have the same IP.
 pub fn check_addresses(cx: &mut Investigation<'_>, pods: &Table) {
     let mut examined = 0;
-    for (address, holders) in &pods.shared_addresses {
-        let holders = Vec::from_iter(holders.iter().filter(|[.., node]| is_ready(cx, node)).take(MAX_PODS_PER_ADDRESS));
-        if holders.len() < 2 {
+    for (address, candidates) in &pods.shared_addresses {
+        let candidates =
+            Vec::from_iter(candidates.iter().filter(|[.., node]| is_ready(cx, node)).take(MAX_PODS_PER_ADDRESS));
+        if candidates.len() < 2 {
             continue;
         }
         examined += 1;
@@ -63,15 +64,15 @@ pub fn check_addresses(cx: &mut Investigation<'_>, pods: &Table) {
             pod.items("/status/podIPs").any(|it| it["ip"] == *address)
                 && statuses(pod).any(|it| it.has("/state/running"))
         };
-        let found = holders.iter().filter_map(|[namespace, name, _]| cx.get(POD, namespace, name).found());
+        let found = candidates.iter().filter_map(|[namespace, name, _]| cx.get(POD, namespace, name).found());
         let mut users = Vec::from_iter(found.filter(uses_address));
         users.sort_by_key(|pod| pod.created());
         let [_, .., newest] = &users[..] else { continue };
         let names = text::list(users.iter().map(|pod| format!("{}/{}", pod.namespace(), pod.name())));
         let nodes = text::list(BTreeSet::from_iter(users.iter().map(|pod| pod.text("/spec/nodeName"))));
-        cx.within(newest, |cx| {
+        cx.with_object(newest, |cx| {
             cx.report(Cause::DuplicatePodIP, &format!("Running pods {names} have the same IP address {address}"))
-                .shared("cluster")
+                .group_by("cluster")
                 .fact(format!("They run on {nodes}"))
                 .fix("Check whether the CNI plugin lost its address records, or node CIDRs overlap. Then delete the newer pod.")
                 .next(text::kubectl("get -A -o wide", "pods", ""))
@@ -84,7 +85,7 @@ pub fn check_addresses(cx: &mut Investigation<'_>, pods: &Table) {
 /// Reports nodes whose kubelet cannot connect to the pods of several workloads, in place of those pods' probe failures.
 pub fn check_probes(cx: &mut Investigation<'_>, pods: &Table) {
     let mut nodes = BTreeMap::<String, Vec<_>>::new();
-    unhealthy(cx, pods, &mut |cx, pod, events| {
+    visit_unhealthy(cx, pods, &mut |cx, pod, events| {
         let Some(event) = events.latest(|it| it.reason == "Unhealthy") else { return };
         let is_failing = |status: &Value| {
             status["name"] == event.container
@@ -94,7 +95,7 @@ pub fn check_probes(cx: &mut Investigation<'_>, pods: &Table) {
         let dials =
             |it: &Value| event.message.replace(['[', ']'], "").contains(&format!("dial tcp {}:", it.text("/ip")));
         let is_blocked =
-            BLOCKED.iter().any(|part| event.message.contains(part)) && pod.items("/status/podIPs").any(dials);
+            BLOCKED_ERRORS.iter().any(|part| event.message.contains(part)) && pod.items("/status/podIPs").any(dials);
         if is_blocked && statuses(pod).any(is_failing) && !pod.flag("/spec/hostNetwork") {
             let evidence = format!("Pod {}/{}: {}", pod.namespace(), pod.name(), event.describe());
             nodes.entry(pod.scalar("/spec/nodeName")).or_default().push((workload(pod), Reference::to(pod), evidence));
@@ -108,7 +109,7 @@ pub fn check_probes(cx: &mut Investigation<'_>, pods: &Table) {
                 || blocked.iter().all(|(_, pod, _)| *pod != problem.object)
         });
         let summary = format!("Node {name} cannot connect to the pods of {}", text::count(workloads.len(), "workload"));
-        cx.within(&node, |cx| {
+        cx.with_object(&node, |cx| {
             cx.report(Cause::PodNetwork, &summary)
                 .facts(workloads.values().take(MIN_WORKLOADS).map(|line| line.to_string()))
                 .fix(FIX)
@@ -130,12 +131,12 @@ pub fn check_logs(cx: &mut Investigation<'_>) {
                 .iter()
                 .any(|start| [":", "]:"].iter().any(|end| line.contains(&format!("{start}{ip}{end}"))))
         };
-        BLOCKED.iter().any(|part| line.contains(part)) && addresses.iter().any(names)
+        BLOCKED_ERRORS.iter().any(|part| line.contains(part)) && addresses.iter().any(names)
     };
     let mut blocked = Vec::new();
     for index in 0..cx.findings.len() {
         let problem = &cx.findings[index];
-        let line = problem.trace.errors.iter().find(is_blocked).filter(|_| problem.object.kind == "Pod");
+        let line = problem.meta.errors.iter().find(is_blocked).filter(|_| problem.object.kind == "Pod");
         let Some((line, reference)) = line.map(|line| (line.clone(), problem.object.clone())) else { continue };
         let Some(pod) = cx.get(POD, &reference.namespace, &reference.name).found() else { continue };
         let mut is_isolated = false;
@@ -152,7 +153,7 @@ pub fn check_logs(cx: &mut Investigation<'_>) {
     }
     let summary = format!("The pods of {} workloads cannot reach the API or DNS Service", workloads.len());
     let nodes = text::list(BTreeSet::from_iter(blocked.iter().map(|(_, pod, _)| pod.text("/spec/nodeName"))));
-    cx.within(&node, |cx| {
+    cx.with_object(&node, |cx| {
         cx.suspect(Certainty::Symptom, Cause::PodNetwork, &summary)
             .fact(format!("Pod {}/{} logged: {line}", pod.namespace(), pod.name()))
             .fact(format!("The pods that were examined run on {nodes}"))

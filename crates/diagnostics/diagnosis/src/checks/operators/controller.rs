@@ -17,14 +17,14 @@ const MAX_CANDIDATES: usize = 5;
 pub fn check(cx: &mut Investigation<'_>, object: &Value) -> bool {
     cx.optional(|cx| {
         let key = format!("controller of {}.{}", object.text("/kind"), object.group());
-        let workloads = cx.remember(key, |cx| find(cx, object));
+        let workloads = cx.search_once(key, |cx| find(cx, object));
         if workloads.iter().any(|workload| workload.int("/status/readyReplicas") > 0) {
             return;
         }
         for workload in workloads.iter() {
             let (first, reference) = (cx.findings.len(), Reference::to(workload));
             if workload.at("/spec/replicas") == 0 {
-                cx.within(workload, |cx| {
+                cx.with_object(workload, |cx| {
                     cx.report(Cause::NoController, &format!("The operator {reference} is scaled to zero"))
                         .blame([reference.clone()])
                         .fix("Scale it up, unless it was stopped on purpose.");
@@ -57,11 +57,11 @@ fn find(cx: &mut Investigation<'_>, object: &Value) -> Vec<Value> {
     })
 }
 
-fn by_name(cx: &mut Investigation<'_>, is_meant: &dyn Fn(&str) -> bool) -> Vec<Value> {
+fn by_name(cx: &mut Investigation<'_>, is_match: &dyn Fn(&str) -> bool) -> Vec<Value> {
     let mut found = Vec::new();
     for kind in WORKLOADS {
-        let names = cx.available("operators", cx.source.names(kind.within(""))).unwrap_or_default();
-        for (namespace, name) in names.iter().filter(|(_, name)| is_meant(name)).take(MAX_CANDIDATES) {
+        let names = cx.or_not_examined("operators", cx.source.names(kind.within(""))).unwrap_or_default();
+        for (namespace, name) in names.iter().filter(|(_, name)| is_match(name)).take(MAX_CANDIDATES) {
             found.extend(cx.get(kind, namespace, name).found());
         }
     }

@@ -12,7 +12,7 @@ use crate::findings::report::{Cause, Reference};
 use crate::syntax::text;
 
 /// Corrects the advice of the finding at `index`, if it is about such an image.
-pub fn trace(cx: &mut Investigation<'_>, pod: &Value, index: usize) -> Option<()> {
+pub fn correct_advice(cx: &mut Investigation<'_>, pod: &Value, index: usize) -> Option<()> {
     // A pod with a later generation was edited, so its image may not come from admission.
     let problem =
         Some(&cx.findings[index]).filter(|it| it.cause == Cause::ImagePull && pod.int("/metadata/generation") <= 1)?;
@@ -48,7 +48,7 @@ pub fn trace(cx: &mut Investigation<'_>, pod: &Value, index: usize) -> Option<()
     };
     let problem = &mut cx.findings[index];
     let fix = format!("Correct the image that {source} sets; only new pods get it. If it is right: {}", problem.fix);
-    problem.fix(&fix).trace.names_place = true;
+    problem.fix(&fix).meta.fix_names_location = true;
     Some(())
 }
 

@@ -13,20 +13,20 @@ use crate::evidence::related;
 use crate::findings::problem::Certainty;
 use crate::findings::report::{Cause, Reference};
 
-/// Traces the finding at `index`, if it is about an object that is missing or outdated.
-pub fn trace(cx: &mut Investigation<'_>, index: usize) {
+/// If the finding at `index` is about a missing or outdated object, checks the custom resource that should produce it.
+pub fn find_root_cause(cx: &mut Investigation<'_>, index: usize) {
     let (problem, first) = (&cx.findings[index], cx.findings.len());
     let is_missing = match problem.cause {
         Cause::MissingSecret | Cause::MissingConfigMap | Cause::MissingService | Cause::MissingReference => true,
         Cause::MissingKey | Cause::Certificate | Cause::ImagePull => false,
         _ => return,
     };
-    let (certainty, blamed) = (problem.certainty, problem.trace.blamed.first().cloned());
+    let (certainty, blamed) = (problem.certainty, problem.meta.blamed.first().cloned());
     let Some(wanted) = blamed.filter(|_| certainty > Certainty::Advice) else { return };
     let Some((object, is_certain)) = find(cx, &wanted, is_missing) else { return };
     let (producer, mut found) = (Reference::to(&object), false);
-    cx.tentatively(certainty, |cx| {
-        found = cx.follow(&object) || (is_missing && cx.within(&object, |cx| controller::check(cx, &object)));
+    cx.cap_certainty(certainty, |cx| {
+        found = cx.follow(&object) || (is_missing && cx.with_object(&object, |cx| controller::check(cx, &object)));
     });
     let problem = &mut cx.findings[index];
     if !is_certain {
@@ -37,7 +37,7 @@ pub fn trace(cx: &mut Investigation<'_>, index: usize) {
         problem
             .fix(&format!("{verb} {producer}, whose controller writes this {kind}. Do not write it by hand."))
             .next(producer.kubectl("describe"));
-        problem.trace.is_effect = found;
+        problem.meta.is_effect = found;
         let effect = format!("As a result: {}", problem.summary);
         cx.add_fact_from(first, &effect);
     }
@@ -53,9 +53,10 @@ pub fn find(cx: &mut Investigation<'_>, wanted: &Reference, is_missing: bool) ->
     let (mut declared, mut guessed) = (None, Vec::new());
     search(cx, &wanted.namespace, &mut |entry| {
         if entry.outputs.iter().any(is_wanted) {
-            declared = Some((entry.resource.clone(), entry.namespace.clone(), entry.name.clone(), entry.suspect()));
+            declared =
+                Some((entry.resource.clone(), entry.namespace.clone(), entry.name.clone(), entry.failing_object()));
         } else if is_missing && (wanted.name == entry.name || wanted.name.starts_with(&format!("{}-", entry.name))) {
-            guessed.extend(entry.suspect().filter(|object| could_create(object, &wanted.namespace)));
+            guessed.extend(entry.failing_object().filter(|object| could_create(object, &wanted.namespace)));
         }
     });
     let declared = declared.and_then(|(resource, namespace, name, object)| {
@@ -81,7 +82,8 @@ fn creates_output(object: &Value) -> bool {
     }
 }
 
-/// Visits the custom resources of a namespace, and the deployers of all that the user may see.
+/// Visits the custom resources of a namespace, and the Flux and Argo CD resources of all namespaces, if the user may
+/// list them.
 fn search(cx: &mut Investigation<'_>, namespace: &str, visit: &mut dyn FnMut(&Entry)) {
     let is_deployer = |kind: &Resource| operators::is_deployer(&kind.group, &kind.kind);
     let deployers = related::kinds(cx, &is_deployer);
@@ -93,9 +95,9 @@ fn search(cx: &mut Investigation<'_>, namespace: &str, visit: &mut dyn FnMut(&En
 /// Whether an object is stuck, and might create objects in this namespace that it does not name.
 fn could_create(object: &Value, namespace: &str) -> bool {
     let targets = ["/spec/targetNamespace", "/spec/destination/namespace", "/metadata/namespace"];
-    let is_open_ended = operators::is_deployer(object.group(), object.text("/kind"))
+    let has_unknown_outputs = operators::is_deployer(object.group(), object.text("/kind"))
         || (operators::controller(object).is_none() && links::outputs(object).is_empty());
-    is_open_ended
+    has_unknown_outputs
         && targets.iter().find_map(|at| object.at(at).as_str()) == Some(namespace)
         && (!status::failures(object).is_empty() || status::is_unprocessed(object))
 }
@@ -109,7 +111,9 @@ pub fn of_pods(cx: &mut Investigation<'_>, service: &Value) -> Option<Value> {
             let is_own = |key: &str| key.contains(&entry.resource.kind.to_lowercase());
             if let Some((key, _)) = selector.iter().filter(|it| it.1 == entry.name).max_by_key(|it| is_own(it.0)) {
                 let is_here = is_own(key) && entry.namespace == service.namespace();
-                found = found.take().or(entry.suspect().filter(|it| is_here || could_create(it, service.namespace())));
+                found = found
+                    .take()
+                    .or(entry.failing_object().filter(|it| is_here || could_create(it, service.namespace())));
             }
         });
         found
@@ -130,13 +134,13 @@ pub fn check_managers(cx: &mut Investigation<'_>, workload: &Value) {
         if (*label("name") == entry.name && *label("namespace") == entry.namespace)
             || entry.outputs.iter().any(is_workload)
         {
-            managers.extend(entry.suspect());
+            managers.extend(entry.failing_object());
         }
     });
     let scalers = related::kinds(cx, &|it| it.group == "keda.sh" && it.kind == "ScaledObject");
     related::entries(cx, &scalers, workload.namespace(), &mut |entry| {
-        managers.extend(entry.suspect().filter(|it| links::inputs(it).iter().any(is_workload)));
+        managers.extend(entry.failing_object().filter(|it| links::inputs(it).iter().any(is_workload)));
     });
     managers.retain(status::needs_attention);
-    cx.tentatively(Certainty::Latent, |cx| cx.follow_all(&managers));
+    cx.cap_certainty(Certainty::Latent, |cx| cx.follow_all(&managers));
 }

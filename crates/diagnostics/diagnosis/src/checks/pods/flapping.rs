@@ -5,7 +5,6 @@ use serde_json::Value;
 use crate::checks::containers::container;
 use crate::cluster::health::{STABLE_SECONDS, is_caused_by_node};
 use crate::cluster::object::{Object as _, containers, statuses};
-use crate::cluster::table::Key;
 use crate::evidence::events::Events;
 use crate::evidence::investigation::Investigation;
 use crate::findings::problem::Certainty;
@@ -14,7 +13,7 @@ use crate::syntax::text;
 
 const MIN_FAILURES: i64 = 3;
 const RECENT_SECONDS: i64 = 120;
-/// A program that ran for less did not get past its start.
+/// A run shorter than this counts as a failed start, not as a periodic restart.
 const STARTED_SECONDS: i64 = 30;
 
 pub fn check(cx: &mut Investigation<'_>, pod: &Value) {

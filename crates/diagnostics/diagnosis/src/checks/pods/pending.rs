@@ -22,21 +22,21 @@ pub fn check(cx: &mut Investigation<'_>, pod: &Value) {
             .fix("Check the controller that removes these gates, or remove them from spec.schedulingGates.");
         return;
     }
-    if cx.finds(|cx| volume::check_pod(cx, pod)) {
+    if cx.finds_cause(|cx| volume::check_pod(cx, pod)) {
         return;
     }
     let scheduler = pod.at("/spec/schedulerName").as_str().unwrap_or(DEFAULT_SCHEDULER_NAME);
     let (age, nominated) = (cx.age(pod, "/metadata/creationTimestamp"), pod.text("/status/nominatedNodeName"));
     if !nominated.is_empty() {
-        cx.unexplained(&format!("is nominated for node {nominated}, and waits for preempted pods or for volumes"));
+        cx.note_unexplained(&format!("is nominated for node {nominated}, and waits for preempted pods or for volumes"));
     } else if let Some(condition) = pod.condition("PodScheduled", "False") {
         report_unschedulable(cx, pod, scheduler, condition);
     } else if age < SCHEDULER_SECONDS {
-        cx.unexplained(&format!("is waiting for scheduler {scheduler}"));
+        cx.note_unexplained(&format!("is waiting for scheduler {scheduler}"));
     } else {
         cx.report(Cause::NoScheduler, &format!("Scheduler {scheduler} has not processed the pod"))
             .fact(format!("The pod is {} old and has no PodScheduled condition", text::duration(age)))
-            .shared(scheduler)
+            .group_by(scheduler)
             .fix("Check spec.schedulerName, and that this scheduler is running and keeping up.")
             .next(kubectl("get", "leases", "kube-system"));
     }
@@ -50,7 +50,7 @@ fn report_unschedulable(cx: &mut Investigation<'_>, pod: &Value, scheduler: &str
     } else {
         Err(format!("the rules of scheduler {scheduler} are unknown"))
     };
-    let analysis = cx.checked(&format!("each node for {}", Reference::to(pod)), analysis);
+    let analysis = cx.or_unchecked(&format!("each node for {}", Reference::to(pod)), analysis);
     let volumes = volume::placement(cx, pod);
     let finding = cx.report(Cause::Unschedulable, "No node can run the pod").fact(message).facts(volumes);
     let required = ["nodeAffinity", "podAffinity", "podAntiAffinity"].into_iter().filter_map(|field| {
@@ -74,10 +74,10 @@ fn report_unschedulable(cx: &mut Investigation<'_>, pod: &Value, scheduler: &str
     finding.facts(analysis.reasons);
     if let Some(closest) = analysis.closest {
         finding.fix(&closest.advice).next(kubectl("describe node", &closest.node, ""));
-        finding.trace.inputs.push(Reference::named(NODE, "", &closest.node));
+        finding.meta.inputs.push(Reference::named(NODE, "", &closest.node));
         let index = cx.findings.len() - 1;
         let is_impaired = (closest.is_down && node::follow_readiness(cx, &closest.node))
             || (closest.has_pressure && node::follow_pressure(cx, &closest.node));
-        cx.findings[index].trace.is_effect = is_impaired && closest.obstacles == 1;
+        cx.findings[index].meta.is_effect = is_impaired && closest.obstacles == 1;
     }
 }

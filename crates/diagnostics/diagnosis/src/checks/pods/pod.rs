@@ -9,7 +9,6 @@ use crate::checks::storage::volume;
 use crate::cluster::health::{has_run, is_healthy};
 use crate::cluster::object::{Object as _, containers, statuses};
 use crate::cluster::source::NODE;
-use crate::cluster::table::Key;
 use crate::evidence::events::Events;
 use crate::evidence::investigation::Investigation;
 use crate::evidence::references;
@@ -41,7 +40,7 @@ pub fn check(cx: &mut Investigation<'_>, pod: &Value) {
         cx.report(Cause::PodFailed, &format!("The pod failed with reason {}", pod.text("/status/reason")))
             .fact(pod.text("/status/message").to_owned())
             .fix("A failed pod does not restart. Remove the cause, then recreate the pod unless a controller does.");
-        node::trace_eviction(cx, pod.text("/spec/nodeName"), pod.text("/status/message"));
+        node::explain_eviction(cx, pod.text("/spec/nodeName"), pod.text("/status/message"));
     } else if pod.text("/spec/nodeName").is_empty() {
         pending::check(cx, pod);
     } else if pod.is_finished()
@@ -60,7 +59,7 @@ fn runs_without_pod_network(cx: &mut Investigation<'_>, pod: &Value) -> bool {
 
 fn check_ready(cx: &mut Investigation<'_>, pod: &Value) {
     statuses(pod).for_each(|status| container::note_restarts(cx, status));
-    let is_sampled = cx.sample("the logs, usage and settings of all ready pods");
+    let is_sampled = cx.may_sample("the logs, usage and settings of all ready pods");
     references::check_running(cx, pod, is_sampled);
     let first = cx.findings.len();
     cx.optional(|cx| {
@@ -72,7 +71,7 @@ fn check_ready(cx: &mut Investigation<'_>, pod: &Value) {
     });
 }
 
-/// Reports a lost node to a user who cannot read nodes.
+/// Reports a NotReady node from the pod's events, for a user who cannot read Nodes.
 fn check_node_event(cx: &mut Investigation<'_>, pod: &Value) -> bool {
     if pod.is_ready() || pod.condition("ContainersReady", "True").is_none() {
         return false;
@@ -81,7 +80,7 @@ fn check_node_event(cx: &mut Investigation<'_>, pod: &Value) -> bool {
     let event = events.latest(|event| event.reason == "NodeNotReady").filter(|_| cx.read(NODE, "", node).is_err());
     event
         .map(|event| {
-            cx.report(Cause::NodeNotReady, &format!("Node {node} is not Ready")).shared(node).fact(event.describe())
+            cx.report(Cause::NodeNotReady, &format!("Node {node} is not Ready")).group_by(node).fact(event.describe())
         })
         .is_some()
 }
@@ -89,8 +88,8 @@ fn check_node_event(cx: &mut Investigation<'_>, pod: &Value) -> bool {
 fn check_on_node(cx: &mut Investigation<'_>, pod: &Value) {
     let is_starting = (pod.phase() == "Pending" && !statuses(pod).any(has_run)) || container::lacks_sandbox(pod);
     let lacks_config = statuses(pod).any(|status| status.text("/state/waiting/reason") == container::CONFIG_ERROR);
-    let lacks_reference = (is_starting || lacks_config) && cx.finds(|cx| references::check(cx, pod));
-    let lacks_volume = is_starting && cx.finds(|cx| volume::check_pod(cx, pod));
+    let lacks_reference = (is_starting || lacks_config) && cx.finds_cause(|cx| references::check(cx, pod));
+    let lacks_volume = is_starting && cx.finds_cause(|cx| volume::check_pod(cx, pod));
 
     let (events, first) = (Events::of(cx, pod), cx.findings.len());
     for status in statuses(pod) {
@@ -141,7 +140,7 @@ fn check_remaining(cx: &mut Investigation<'_>, pod: &Value, events: &Events) {
         )
         .fix("Make the hook exit. The container does not count as running until then.");
     } else if pod.is_ready() {
-        cx.unexplained("is ready, but a container has only just restarted");
+        cx.note_unexplained("is ready, but a container has only just restarted");
     } else {
         let states = statuses(pod).filter(|status| !status.flag("/ready")).map(|status| {
             let state = status.at("/state/waiting/reason").as_str();
@@ -153,7 +152,7 @@ fn check_remaining(cx: &mut Investigation<'_>, pod: &Value, events: &Events) {
             .latest(|_| true)
             .filter(|event| event.is_warning)
             .map(|event| format!("; its last event is {}", event.reason));
-        cx.unexplained(&format!("is {} and not ready{}", pod.phase(), String::from_iter(states.chain(warning))));
+        cx.note_unexplained(&format!("is {} and not ready{}", pod.phase(), String::from_iter(states.chain(warning))));
     }
 }
 

@@ -1,7 +1,7 @@
 //! Builds the scheduler's view of the cluster for one pod, without keeping the cluster's pods.
 //!
 //! Most pods matter only through their requests, which are added to their node's totals. Pods that interact through
-//! affinity, spreading, ports or volumes are reduced to those fields, and equal ones share one allocation.
+//! affinity, spreading, ports or volumes are reduced to those fields, and equal ones share one `Arc`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,8 +16,7 @@ use serde_json::Value;
 
 use crate::checks::storage::volume;
 use crate::cluster::object::{Object as _, decode};
-use crate::cluster::source::try_list;
-use crate::cluster::source::{NAMESPACE, NODE, POD, PV, PVC, Query, STORAGE_CLASS, Source};
+use crate::cluster::source::{NAMESPACE, NODE, POD, PV, PVC, STORAGE_CLASS, Source, try_list};
 use crate::evidence::investigation::Investigation;
 
 const MAX_SNAPSHOTS: usize = 4;
@@ -29,7 +28,7 @@ pub fn build(cx: &mut Investigation<'_>, pod: &Value) -> Result<(Snapshot, PodIn
     cx.snapshots += 1;
     within_limit(cx.snapshots, MAX_SNAPSHOTS, "differently unschedulable pods")?;
     let running = POD.within("").fields("status.phase!=Succeeded,status.phase!=Failed");
-    cx.inventory.map_or(Ok(()), |inventory| inventory.permit_snapshot(running))?;
+    cx.inventory.map_or(Ok(()), |inventory| inventory.reserve_snapshot(running))?;
     let (source, pod) = (cx.source, pod_info(pod)?);
     let (mut nodes, mut snapshot, mut distinct) = (BTreeMap::new(), Snapshot::default(), Vec::new());
     try_list(source, NODE.within(""), &mut |node| {

@@ -15,7 +15,7 @@ use crate::syntax::text;
 /// `class` is the name of the IngressClass or GatewayClass.
 pub fn check(cx: &mut Investigation<'_>, namespace: &str, name: &str, port: &str, class: &str) {
     let mut found = None;
-    let is_broken = cx.finds(|cx| found = service::follow(cx, namespace, name));
+    let is_broken = cx.finds_cause(|cx| found = service::follow(cx, namespace, name));
     let Some(service) = found.filter(|service| !service.has("/spec/externalName")) else { return };
     if let Some(port) = service::require_port(cx, &service, port, None).filter(|_| !is_broken) {
         cx.optional(|cx| check_policies(cx, &service, port, class));
@@ -25,16 +25,16 @@ pub fn check(cx: &mut Investigation<'_>, namespace: &str, name: &str, port: &str
 fn check_policies(cx: &mut Investigation<'_>, service: &Value, port: &Value, class: &str) -> Option<()> {
     if cx.is_scan() {
         cx.select(NETWORK_POLICY.within(service.namespace()), &|_| true)?.first()?;
-        cx.sample("NetworkPolicy for ingress controllers").then_some(())?;
+        cx.may_sample("NetworkPolicy for ingress controllers").then_some(())?;
     }
-    // No API names a class's pods, but charts label them after it.
+    // No API links a class to its controller's pods, but Helm charts put the class name in their labels.
     let names = format!("app.kubernetes.io/name in ({class},ingress-{class},{class}-ingress)");
     let is_proxy = |pod: &Value| pod.is_active() && pod.text("/metadata/labels/app.kubernetes.io~1name") != "nginx";
     let proxies = if class.is_empty() { None } else { cx.select(POD.within("").labels(&names), &is_proxy) };
     if let Some(proxy) = proxies.unwrap_or_default().into_iter().max_by_key(|pod| pod.is_ready()) {
-        cx.tentatively(Certainty::Symptom, |cx| {
+        cx.cap_certainty(Certainty::Symptom, |cx| {
             if proxy.is_ready() {
-                cx.within(&proxy, |cx| {
+                cx.with_object(&proxy, |cx| {
                     connection::check_service(cx, &proxy, service, port.scalar("/port").parse().ok())
                 });
             } else {

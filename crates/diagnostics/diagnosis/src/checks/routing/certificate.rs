@@ -18,7 +18,7 @@ pub fn check_validity(cx: &mut Investigation<'_>, secret: &Value) {
         _ => return,
     };
     cx.report(Cause::Certificate, &format!("The certificate in Secret {} {problem}", secret.name()))
-        .shared(secret.uid())
+        .group_by(secret.uid())
         .blame([Reference::to(secret)])
         .fix("Issue a new certificate, or check the controller that renews it.");
 }

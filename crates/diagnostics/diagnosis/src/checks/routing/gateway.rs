@@ -37,7 +37,7 @@ pub fn check(cx: &mut Investigation<'_>, gateway: &Value) {
 }
 
 pub fn check_route(cx: &mut Investigation<'_>, route: &Value) {
-    let found = cx.finds(|cx| {
+    let found = cx.finds_cause(|cx| {
         let mut class = String::new();
         for parent in route.items("/spec/parentRefs") {
             let Some((namespace, name)) = target(route, parent, "Gateway") else { continue };
@@ -59,7 +59,7 @@ pub fn check_route(cx: &mut Investigation<'_>, route: &Value) {
         }
     });
     if !found && !route.has("/status/parents/0") {
-        cx.unexplained("has not been accepted by any Gateway. Check its parentRefs and the gateway controller");
+        cx.note_unexplained("has not been accepted by any Gateway. Check its parentRefs and the gateway controller");
     } else if !found {
         check_status(cx, route, "/status/parents");
     }

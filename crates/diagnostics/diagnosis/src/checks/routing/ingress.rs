@@ -37,12 +37,14 @@ pub fn check(cx: &mut Investigation<'_>, ingress: &Value) {
     if ingress.has("/status/loadBalancer/ingress/0") {
         return;
     }
-    if !class.is_empty() && cx.finds(|cx| missing::require(cx, Cause::MissingIngressClass, INGRESS_CLASS, "", class)) {
+    if !class.is_empty()
+        && cx.finds_cause(|cx| missing::require(cx, Cause::MissingIngressClass, INGRESS_CLASS, "", class))
+    {
         return;
     }
-    cx.unexplained("has no address. Check that an ingress controller serves its class");
+    cx.note_unexplained("has no address. Check that an ingress controller serves its class");
     if class.is_empty()
-        && let Some(classes) = cx.available("ingressclasses", cx.source.names(INGRESS_CLASS.within("")))
+        && let Some(classes) = cx.or_not_examined("ingressclasses", cx.source.names(INGRESS_CLASS.within("")))
     {
         cx.suspect(
             Certainty::Symptom,
@@ -67,7 +69,7 @@ fn routes(ingress: &Value) -> impl Iterator<Item = (&str, &str, &Value)> {
 pub fn check_overlap(cx: &mut Investigation<'_>, ingress: &Value) {
     let is_canary = |it: &Value| it.pairs("/metadata/annotations").iter().any(|(key, _)| key.ends_with("/canary"));
     for host in BTreeSet::from_iter(routes(ingress).map(|(host, ..)| host)) {
-        let clash = |other: &Value| {
+        let conflict = |other: &Value| {
             let own = routes(ingress)
                 .find(|own| own.0 == host && routes(other).any(|it| (it.0, it.1) == (host, own.1) && it.2 != own.2));
             let is_same_class =
@@ -76,14 +78,14 @@ pub fn check_overlap(cx: &mut Investigation<'_>, ingress: &Value) {
                 .map(|own| own.1)
         };
         for other in cx
-            .select_by(INGRESS.within(ingress.namespace()), &[Key::Uses(host)], &|it| clash(it).is_some())
+            .select_by(INGRESS.within(ingress.namespace()), &[Key::Uses(host)], &|it| conflict(it).is_some())
             .unwrap_or_default()
         {
             let (names, path) =
-                (text::list(BTreeSet::from([ingress.name(), other.name()])), clash(&other).unwrap_or_default());
+                (text::list(BTreeSet::from([ingress.name(), other.name()])), conflict(&other).unwrap_or_default());
             let summary = format!("Ingresses {names} conflict: they send {host}{path} to different backends");
             cx.suspect(Certainty::Latent, Cause::Misconfigured, &summary)
-                .shared(&format!("{} {summary}", ingress.namespace()))
+                .group_by(&format!("{} {summary}", ingress.namespace()))
                 .fix("Keep one rule for each host and path.");
         }
     }

@@ -46,7 +46,7 @@ pub fn check_pod(cx: &mut Investigation<'_>, pod: &Value) {
         let Some(name) = claim_name(pod, volume) else { continue };
         match cx.get(PVC, namespace, &name) {
             Lookup::Found(claim) if claim.is_deleted() => _ = cx.follow(&claim),
-            Lookup::Found(claim) => _ = cx.within(&claim, |cx| check_for_pod(cx, &claim, pod)),
+            Lookup::Found(claim) => _ = cx.with_object(&claim, |cx| check_for_pod(cx, &claim, pod)),
             Lookup::Missing if is_being_replaced(cx, namespace, &name) => {
                 cx.report(Cause::VolumeFailed, &format!("PVC {name} is being replaced by a volume move")).fix(&format!(
                     "Wait for the move. If its command has ended, run `kubeadm volumes move {namespace}/{name}` to finish it."
@@ -120,7 +120,7 @@ pub fn check_claim(cx: &mut Investigation<'_>, claim: &Value) {
     if pods.is_empty() {
         cx.note("is Pending until a pod uses it, because its StorageClass has WaitForFirstConsumer");
     } else if !cx.follow_all(&pods) {
-        cx.unexplained("is waiting for its pod to be scheduled");
+        cx.note_unexplained("is waiting for its pod to be scheduled");
     }
 }
 
@@ -152,7 +152,7 @@ fn check_binding(cx: &mut Investigation<'_>, claim: &Value) -> Binding {
                     check_static(cx, claim);
                     return Binding::Checked;
                 }
-                cx.report(Cause::UnboundPVC, &format!("PVC {name} needs StorageClass {class}, which does not exist")).shared(class).blame([Reference::named(STORAGE_CLASS, "", class)]).facts(hint)
+                cx.report(Cause::UnboundPVC, &format!("PVC {name} needs StorageClass {class}, which does not exist")).group_by(class).blame([Reference::named(STORAGE_CLASS, "", class)]).facts(hint)
                     .fix("Create the StorageClass or a matching PersistentVolume, or recreate the PVC with another class.")
                     .next(kubectl("get", "storageclasses", ""));
             }
@@ -207,7 +207,7 @@ fn check_local(cx: &mut Investigation<'_>, claim: &Value) {
 fn check_class(cx: &mut Investigation<'_>, claim: &Value, class: &Value) -> Binding {
     let has_node = claim.has("/metadata/annotations/volume.kubernetes.io~1selected-node");
     match class.text("/provisioner") {
-        "kubernetes.io/no-provisioner" if cx.is_within("Pod") && cx.optional(|cx| check_static(cx, claim)) => {}
+        "kubernetes.io/no-provisioner" if cx.path_has_kind("Pod") && cx.optional(|cx| check_static(cx, claim)) => {}
         _ if class["volumeBindingMode"] == "WaitForFirstConsumer" && !has_node => return Binding::WaitsForPod,
         "kubernetes.io/no-provisioner" => check_static(cx, claim),
         provisioner => check_provisioning(cx, claim, Some(provisioner)),
@@ -229,7 +229,7 @@ fn check_provisioning(cx: &mut Investigation<'_>, claim: &Value, provisioner: Op
         .facts(events.latest(|_| true).map(Event::describe))
         .fix("Check that the provisioner is installed and running, and read its log.");
     } else {
-        cx.unexplained("is not bound yet");
+        cx.note_unexplained("is not bound yet");
     }
 }
 
@@ -251,12 +251,12 @@ fn check_static(cx: &mut Investigation<'_>, claim: &Value) {
         return check_provisioning(cx, claim, None);
     }
     if let [only] = &matching[..]
-        && cx.within(only, |cx| volume_node::check(cx, only))
+        && cx.with_object(only, |cx| volume_node::check(cx, only))
     {
         return;
     }
     if !matching.is_empty() {
-        return cx.unexplained("is not bound yet, although a PersistentVolume matches");
+        return cx.note_unexplained("is not bound yet, although a PersistentVolume matches");
     }
     let problem = match wanted {
         "" => "matches no PersistentVolume, and has no StorageClass that provisions one".to_owned(),
@@ -289,7 +289,7 @@ pub fn check_volume(cx: &mut Investigation<'_>, volume: &Value) {
                 .fact(text::reason(&volume["status"]));
         }
         "Released" => cx.note("is Released: its PVC was deleted, and it cannot bind again while it has spec.claimRef"),
-        "Pending" => cx.unexplained("is Pending"),
+        "Pending" => cx.note_unexplained("is Pending"),
         _ => {}
     }
 }

@@ -22,7 +22,7 @@ pub fn requirements(volume: &Value) -> String {
 
 pub fn check_claim(cx: &mut Investigation<'_>, claim: &Value) {
     if let Some(volume) = claim.at("/spec/volumeName").as_str().and_then(|name| cx.get(PV, "", name).found()) {
-        cx.within(&volume, |cx| check(cx, &volume));
+        cx.with_object(&volume, |cx| check(cx, &volume));
     }
 }
 
@@ -54,7 +54,7 @@ pub fn check(cx: &mut Investigation<'_>, volume: &Value) {
             Cause::VolumeNodeLost,
             &format!("PersistentVolume {} is on a node that does not exist", volume.name()),
         )
-        .shared(&wanted)
+        .group_by(&wanted)
         .fact(format!("Its node affinity requires {wanted}"))
         .fix("Bring that node back. Otherwise, restore the data from a backup into a new PVC.")
         .next(Reference::to(volume).kubectl("describe"));

@@ -26,7 +26,7 @@ pub fn check(cx: &mut Investigation<'_>, autoscaler: &Value) {
         return;
     }
     conditions::check(cx, autoscaler);
-    // Limits that the user chose are worth a mention only when the autoscaler itself is in question.
+    // Deliberate scaling limits are reported only if the user named the autoscaler.
     let is_target = cx.is_target();
     let (name, most) = (autoscaler.name(), autoscaler.int("/spec/maxReplicas"));
     for (direction, certainty) in [("scaleUp", Certainty::Latent), ("scaleDown", Certainty::Advice)] {
@@ -83,7 +83,7 @@ fn check_target(cx: &mut Investigation<'_>, autoscaler: &Value) -> Option<()> {
             Cause::FieldConflict,
             &format!("HorizontalPodAutoscalers {names} all set the replicas of {reference}"),
         )
-        .shared(target.uid())
+        .group_by(target.uid())
         .fix("Keep one autoscaler, and give it all the metrics.");
     }
     let pod = target.at("/spec/template/spec");

@@ -41,7 +41,7 @@ pub fn check(cx: &mut Investigation<'_>, job: &Value) {
     let Some(pods) = PodSet::of(cx, job, &mut keep) else { return };
     let remaining = job.at("/spec/completions").as_i64().map_or(i64::MAX, |all| all - job.int("/status/succeeded"));
     let is_rejected =
-        pods.active < remaining.min(job.int("/spec/parallelism")) && cx.finds(|cx| rejection::check(cx, job));
+        pods.active < remaining.min(job.int("/spec/parallelism")) && cx.finds_cause(|cx| rejection::check(cx, job));
     if pods.follow(cx) || is_rejected {
         return;
     }
@@ -49,10 +49,10 @@ pub fn check(cx: &mut Investigation<'_>, job: &Value) {
     cx.optional(|cx| pods.follow_healthy(cx));
     if job.int("/status/failed") > job.int("/status/succeeded") {
         let certainty = if job.int("/status/failed") > 1 { Certainty::Symptom } else { Certainty::Advice };
-        cx.tentatively(certainty, |cx| follow_finished(cx, job, "Failed"));
+        cx.cap_certainty(certainty, |cx| follow_finished(cx, job, "Failed"));
     }
     if pods.active == 0 {
-        cx.unexplained("has not finished and has no active pod")
+        cx.note_unexplained("has not finished and has no active pod")
     } else {
         cx.note("is still running")
     }
@@ -119,15 +119,15 @@ pub fn check_cron_job(cx: &mut Investigation<'_>, cron_job: &Value) {
     match latest.filter(|job| job.condition("Failed", "True").is_none() || job.created() >= success) {
         _ if listed.is_none() => {}
         Some(job) => {
-            // A run that has only started says nothing about the failure before it.
+            // While the latest Job is unfinished, an earlier failure may still apply.
             let has_cause = cx.follow(&job);
             if !has_cause && job.condition("Complete", "True").is_none() {
                 failed.take_if(|failed| failed.created() < success);
-                cx.tentatively(Certainty::Symptom, |cx| cx.follow_all(failed.as_slice()));
+                cx.cap_certainty(Certainty::Symptom, |cx| cx.follow_all(failed.as_slice()));
             }
         }
         None if cron_job.time("/status/lastScheduleTime") > success => {
-            cx.unexplained("has no record that its last Job succeeded, and that Job was deleted");
+            cx.note_unexplained("has no record that its last Job succeeded, and that Job was deleted");
         }
         None if success.is_none() => cx.note("has not run yet"),
         None => {}

@@ -1,4 +1,4 @@
-//! Rollouts that are stuck because the additional pod needs what the old pods hold, and none of those may stop first.
+//! Rollouts that are stuck because the surge pod needs resources that the old pods use, and `maxUnavailable` is 0.
 
 use controllers::meta::{Round, scaled_value};
 use serde_json::{Value, json};
@@ -12,11 +12,11 @@ use crate::findings::report::{Cause, Reference};
 use crate::syntax::text;
 
 /// Corrects the advice of the finding at `index`, which is about the pod or ReplicaSet `object`.
-pub fn trace(cx: &mut Investigation<'_>, object: &Value, index: usize) -> Option<()> {
+pub fn correct_advice(cx: &mut Investigation<'_>, object: &Value, index: usize) -> Option<()> {
     let problem = &cx.findings[index];
     let (cause, error) = (problem.cause, problem.evidence.first()?);
     let is_shortage = match cause {
-        Cause::Unschedulable => !problem.trace.is_effect,
+        Cause::Unschedulable => !problem.meta.is_effect,
         Cause::Quota => is_within_quota(error) == Some(true),
         _ => error.contains("Multi-Attach error"),
     };
@@ -28,7 +28,7 @@ pub fn trace(cx: &mut Investigation<'_>, object: &Value, index: usize) -> Option
     let (new, old): (Vec<_>, Vec<_>) =
         sets.iter().partition(|set| set.name() == object.name() || object.is_owned_by(set));
     let (new, old) = (new.first()?, old.first().filter(|_| old.len() == 1)?);
-    if needs(new) != needs(old) || (cause != Cause::Quota && !can_replace(cx, new, old)?) {
+    if scheduling_fields(new) != scheduling_fields(old) || (cause != Cause::Quota && !can_replace(cx, new, old)?) {
         return None;
     }
     let wanted = deployment.int("/spec/replicas");
@@ -62,7 +62,7 @@ fn waits_for_surge(deployment: &Value) -> bool {
 }
 
 /// Returns the fields of a ReplicaSet's template that affect scheduling or quota.
-fn needs(set: &Value) -> Vec<&Value> {
+fn scheduling_fields(set: &Value) -> Vec<&Value> {
     let template = set.at("/spec/template");
     let placement = ["affinity", "topologySpreadConstraints", "resources"].map(|field| &template["spec"][field]);
     let claims = template.items("/spec/volumes").filter_map(|volume| volume.get("persistentVolumeClaim"));

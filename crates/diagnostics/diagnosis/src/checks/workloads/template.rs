@@ -25,11 +25,12 @@ pub fn check_cron_job(cx: &mut Investigation<'_>, cron_job: &Value) {
 
 fn check(cx: &mut Investigation<'_>, spec: &Value) -> Option<()> {
     let pod =
-        cx.checked("the pod template", snapshot::pod_info(&json!({"metadata": {}, "spec": with_requests(spec)})))?;
+        cx.or_unchecked("the pod template", snapshot::pod_info(&json!({"metadata": {}, "spec": with_requests(spec)})))?;
     let (mut may_fit, mut evidence) = (false, Vec::new());
     cx.list(NODE.within(""), &mut |node| {
         if !may_fit {
-            let reasons = decode(&node).map(|it| fit::lasting_reasons(&pod, &NodeInfo::new(&it))).unwrap_or_default();
+            let reasons =
+                decode(&node).map(|it| fit::permanent_obstacles(&pod, &NodeInfo::new(&it))).unwrap_or_default();
             may_fit = reasons.is_empty();
             evidence
                 .extend((evidence.len() < MAX_NODES_SHOWN).then(|| format!("{}: {}", node.name(), reasons.join("; "))));

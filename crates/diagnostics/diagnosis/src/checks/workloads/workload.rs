@@ -18,7 +18,7 @@ pub fn check_deployment(cx: &mut Investigation<'_>, deployment: &Value) {
         ["/spec/replicas", "/status/updatedReplicas", "/status/availableReplicas"].map(|at| deployment.int(at));
     let progress = format!("{updated} of {wanted} replicas updated and {available} available");
     let stalled = deployment.condition("Progressing", "False");
-    let found = cx.finds(|cx| {
+    let found = cx.finds_cause(|cx| {
         if deployment.flag("/spec/paused") && updated < wanted {
             cx.report(Cause::RolloutPaused, "The rollout is paused")
                 .fact(progress.clone())
@@ -46,7 +46,7 @@ pub fn check_deployment(cx: &mut Investigation<'_>, deployment: &Value) {
         let selector = deployment.selector().to_string();
         let leaving = cx.select(POD.within(deployment.namespace()).labels(&selector), &|pod| pod.is_deleted());
         if !cx.follow_all(&leaving.unwrap_or_default()) {
-            cx.unexplained(&format!("has {progress}. {}", stalled.map(text::condition).unwrap_or_default()));
+            cx.note_unexplained(&format!("has {progress}. {}", stalled.map(text::condition).unwrap_or_default()));
         }
     } else if wanted == 0 {
         cx.note("is scaled to zero");
@@ -85,7 +85,7 @@ pub fn check(cx: &mut Investigation<'_>, workload: &Value) {
     // With maxSurge, a DaemonSet creates pods while all the old ones still run.
     let is_surging = is_daemon_set && workload.int("/status/updatedNumberScheduled") < wanted;
     let needs_pods = pods.as_ref().map_or(reported, |pods| pods.active) < wanted || is_surging;
-    let is_rejected = needs_pods && cx.finds(|cx| rejection::check(cx, workload));
+    let is_rejected = needs_pods && cx.finds_cause(|cx| rejection::check(cx, workload));
     let Some(pods) = pods else { return };
     if needs_pods && pods.ready < pods.active && workload.text("/spec/podManagementPolicy") == "OrderedReady" {
         cx.note("has podManagementPolicy: OrderedReady, so its next pod waits until the earlier ones are ready");
@@ -95,7 +95,7 @@ pub fn check(cx: &mut Investigation<'_>, workload: &Value) {
     }
     pods.follow_healthy(cx);
     if pods.ready < wanted {
-        cx.unexplained(&format!("has {} of {wanted} pods ready", pods.ready));
+        cx.note_unexplained(&format!("has {} of {wanted} pods ready", pods.ready));
     } else if wanted == 0 && is_daemon_set {
         cx.note("runs no pods, because no node matches its nodeSelector, affinity and tolerations");
     } else if wanted == 0 {
@@ -106,13 +106,13 @@ pub fn check(cx: &mut Investigation<'_>, workload: &Value) {
 
 fn check_observed(cx: &mut Investigation<'_>, workload: &Value) {
     if workload.int("/status/observedGeneration") < workload.int("/metadata/generation") {
-        cx.unexplained("has a change that kube-controller-manager has not processed yet");
+        cx.note_unexplained("has a change that kube-controller-manager has not processed yet");
         cx.optional(|cx| {
             let Some(lease) = cx.get(LEASE, "kube-system", "kube-controller-manager").found() else { return };
             let age = cx.age(&lease, "/spec/renewTime");
             if age > LEADERLESS_SECONDS.max(lease.int("/spec/leaseDurationSeconds")) {
                 cx.report(Cause::NoController, "kube-controller-manager is not running")
-                    .shared("cluster")
+                    .group_by("cluster")
                     .fact(format!("Its leader Lease was last renewed {} ago", text::duration(age)))
                     .fix("Start it, or read its log.")
                     .next(Reference::to(&lease).kubectl("describe"));

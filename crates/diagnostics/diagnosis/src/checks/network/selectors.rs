@@ -52,7 +52,7 @@ pub fn unmatched(cx: &mut Investigation<'_>, namespace: &str, selector: &Selecto
 /// Checks a NetworkPolicy or PodDisruptionBudget.
 pub fn check(cx: &mut Investigation<'_>, object: &Value) {
     let selector = Selector::from_value(object["spec"].get("podSelector").unwrap_or(object.at("/spec/selector")));
-    // An operator sets the selector for the pods that it runs, and its resource says why there are none.
+    // Skip objects of operators: the status of the custom resource says why it has no pods.
     let is_owned = operators::has_custom_owner(object);
     let Some(selector) = selector.ok().filter(|_| !is_owned) else { return };
     if let Some(Unmatched { hint }) = unmatched(cx, object.namespace(), &selector)

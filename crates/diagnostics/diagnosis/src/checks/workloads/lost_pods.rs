@@ -15,12 +15,12 @@ use crate::findings::report::{Cause, Reference};
 use crate::syntax::text;
 
 const RECENT_SECONDS: i64 = 1200;
-/// Pod losses that the pod's own limits do not explain count as ongoing for this long.
+/// Evictions and deletions count as ongoing for this long, unless the pod exceeded its own limits.
 const ONGOING_SECONDS: i64 = 300;
 const MIN_DELETIONS: i64 = 3;
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct Loss {
+struct LostPod {
     age: i64,
     pod: String,
     reason: String,
@@ -29,13 +29,13 @@ struct Loss {
     node: String,
 }
 
-/// The losses by the UID of the pod. Events expire and failed pods are removed, so both are read.
-fn losses(cx: &mut Investigation<'_>, owner: &Value, events: &Events) -> BTreeMap<String, Loss> {
-    let (mut losses, now) = (BTreeMap::new(), cx.now);
+/// The recently evicted or preempted pods, by UID. Events expire and failed pods are removed, so both are read.
+fn recent(cx: &mut Investigation<'_>, owner: &Value, events: &Events) -> BTreeMap<String, LostPod> {
+    let (mut lost, now) = (BTreeMap::new(), cx.now);
     for event in events.iter().filter(|event| !event.message.starts_with("Cancelling")) {
         if matches!(&*event.reason, "Evicted" | "Preempted" | "Preempting" | "TaintManagerEviction") {
             let [pod, reason, message] = [&event.name, &event.reason, &event.message].map(String::clone);
-            losses.insert(event.uid.clone(), Loss { age: event.age, pod, reason, message, node: String::new() });
+            lost.insert(event.uid.clone(), LostPod { age: event.age, pod, reason, message, node: String::new() });
         }
     }
     let selector = owner.selector().to_string();
@@ -46,11 +46,11 @@ fn losses(cx: &mut Investigation<'_>, owner: &Value, events: &Events) -> BTreeMa
             let age = elapsed(ends.chain(transitions).chain([pod.created()]).max().flatten(), now);
             let fields = ["/metadata/uid", "/metadata/name", "/status/reason", "/status/message", "/spec/nodeName"];
             let [uid, pod, reason, message, node] = fields.map(|at| pod.scalar(at));
-            losses.insert(uid, Loss { age, pod, reason, message, node });
+            lost.insert(uid, LostPod { age, pod, reason, message, node });
         }
     });
-    losses.retain(|_, loss| loss.age < RECENT_SECONDS);
-    losses
+    lost.retain(|_, loss| loss.age < RECENT_SECONDS);
+    lost
 }
 
 pub fn check(cx: &mut Investigation<'_>, owner: &Value) {
@@ -59,12 +59,12 @@ pub fn check(cx: &mut Investigation<'_>, owner: &Value) {
     }
     let mut events = Events::notable(cx, owner.namespace(), Key::PodsOf(owner.name()));
     events.since(owner, cx.now);
-    let losses = losses(cx, owner, &events);
-    let Some(last) = losses.values().min() else { return check_deletions(cx, owner, &events) };
+    let lost = recent(cx, owner, &events);
+    let Some(last) = lost.values().min() else { return check_deletions(cx, owner, &events) };
     let is_own_limit = last.reason == "Evicted" && last.message.contains("limit");
     // A single incident can remove all replicas, so only more losses than that count as repeating.
     let wanted = owner.int("/spec/replicas").max(owner.int("/status/desiredNumberScheduled"));
-    let is_repeating = losses.len() as i64 > wanted && last.age < ONGOING_SECONDS;
+    let is_repeating = lost.len() as i64 > wanted && last.age < ONGOING_SECONDS;
     // A ReplicaSet's template never changes, but other controllers may have been fixed since.
     let will_recur = is_own_limit && (owner["kind"] == "ReplicaSet" || last.age < ONGOING_SECONDS);
     let certainty = if will_recur || is_repeating { Certainty::Certain } else { Certainty::Advice };
@@ -77,7 +77,7 @@ pub fn check(cx: &mut Investigation<'_>, owner: &Value) {
         &format!("Pods of {} were lost with reason {}", Reference::to(owner), last.reason),
     )
     .fact(format!("Pod {}, {} ago: {}", last.pod, text::duration(last.age), last.message))
-    .fact(format!("{} lost in the last {}", text::count(losses.len(), "pod"), text::duration(RECENT_SECONDS)))
+    .fact(format!("{} lost in the last {}", text::count(lost.len(), "pod"), text::duration(RECENT_SECONDS)))
     .fix(match &*last.reason {
         _ if is_own_limit => "Raise the emptyDir sizeLimit or the ephemeral-storage limit, or write less.",
         "Evicted" => "Find out what uses that resource on the node, and set requests that cover what the pod uses.",
@@ -86,7 +86,7 @@ pub fn check(cx: &mut Investigation<'_>, owner: &Value) {
         _ => "Remove the cause that the message names. New pods can fail in the same way.",
     })
     .next(text::kubectl("events --for", &format!("pod/{}", last.pod), owner.namespace()));
-    node::trace_eviction(cx, &last.node, &last.message);
+    node::explain_eviction(cx, &last.node, &last.message);
 }
 
 fn check_deletions(cx: &mut Investigation<'_>, owner: &Value, events: &Events) {
