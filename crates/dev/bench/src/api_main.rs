@@ -7,11 +7,10 @@ use clap::Parser;
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 fn main() -> anyhow::Result<()> {
-    let flags = api::flags::Flags::parse();
-    let (history_rounds, plan) = (flags.history_rounds(), flags.validate()?);
+    let flags = api::flags::Flags::parse().validate()?;
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
-    match history_rounds {
-        Some(rounds) => runtime.block_on(api::history::run(plan, rounds)),
-        None => runtime.block_on(api::run(plan)),
+    match flags.history_rounds() {
+        Some(rounds) => runtime.block_on(api::history::run(flags, rounds)),
+        None => runtime.block_on(api::run(flags)),
     }
 }

@@ -14,35 +14,35 @@ const BOTTOM: f64 = 34.0;
 const FASTER: &str = "#2a7f62";
 const SLOWER: &str = "#b5483a";
 /// The scale always shows at least a quarter to four times.
-const LEAST_OCTAVES: f64 = 2.0;
+const MIN_DOUBLINGS: f64 = 2.0;
 
 /// Where a ratio lies on the scale that covers all rows.
 struct Scale {
     /// The number of doublings to the left and right of the ratio 1.
-    octaves_below: f64,
-    octaves: f64,
+    doublings_left: f64,
+    doublings_right: f64,
 }
 
 impl Scale {
     fn of(rows: &[Row]) -> Scale {
-        let furthest = rows.iter().map(|row| row.ratio().log2().abs()).fold(LEAST_OCTAVES, f64::max);
-        Scale { octaves_below: furthest.ceil(), octaves: furthest.ceil() }
+        let furthest = rows.iter().map(|row| row.ratio().log2().abs()).fold(MIN_DOUBLINGS, f64::max);
+        Scale { doublings_left: furthest.ceil(), doublings_right: furthest.ceil() }
     }
 
     /// Returns a scale that extends to the left of 1 only as far as a bar does.
     fn fitted(bars: &[(String, f64)]) -> Scale {
         let furthest =
             |sign: f64, least| bars.iter().map(|(_, ratio)| sign * ratio.log2()).fold(least, f64::max).ceil();
-        Scale { octaves_below: furthest(-1.0, 0.0), octaves: furthest(1.0, LEAST_OCTAVES) }
+        Scale { doublings_left: furthest(-1.0, 0.0), doublings_right: furthest(1.0, MIN_DOUBLINGS) }
     }
 
     fn x(&self, ratio: f64) -> f64 {
-        let part = (ratio.log2() + self.octaves_below) / (self.octaves_below + self.octaves);
+        let part = (ratio.log2() + self.doublings_left) / (self.doublings_left + self.doublings_right);
         LABEL_WIDTH + part * (WIDTH - LABEL_WIDTH - VALUE_WIDTH)
     }
 
-    fn marks(&self) -> impl Iterator<Item = f64> {
-        (-self.octaves_below as i32..=self.octaves as i32).map(|n| f64::from(n).exp2())
+    fn ticks(&self) -> impl Iterator<Item = f64> {
+        (-self.doublings_left as i32..=self.doublings_right as i32).map(|n| f64::from(n).exp2())
     }
 }
 
@@ -81,7 +81,7 @@ fn draw(title: &str, scale: &Scale, bars: &[(String, f64)]) -> String {
          <text x=\"12\" y=\"24\" font-size=\"15\" font-weight=\"bold\">{title}</text>\n",
         height = bottom + BOTTOM,
     );
-    for mark in scale.marks() {
+    for mark in scale.ticks() {
         axis(&mut svg, scale.x(mark), mark, bottom);
     }
     for (n, (label, ratio)) in bars.iter().enumerate() {
@@ -125,15 +125,15 @@ mod tests {
 
     #[test]
     fn a_fitted_scale_makes_room_for_losses() {
-        let marks = |ratio| Vec::from_iter(Scale::fitted(&[(String::new(), ratio)]).marks());
-        assert_eq!(marks(5.0), [1.0, 2.0, 4.0, 8.0]);
-        assert_eq!(marks(0.9), [0.5, 1.0, 2.0, 4.0]);
+        let ticks = |ratio| Vec::from_iter(Scale::fitted(&[(String::new(), ratio)]).ticks());
+        assert_eq!(ticks(5.0), [1.0, 2.0, 4.0, 8.0]);
+        assert_eq!(ticks(0.9), [0.5, 1.0, 2.0, 4.0]);
     }
 
     #[test]
     fn even_is_in_the_middle_and_the_scale_holds_every_row() {
         let scale = Scale::of(&[row(1.0, 1.0), row(9.0, 1.0)]);
-        assert_eq!(scale.octaves, 4.0);
+        assert_eq!(scale.doublings_right, 4.0);
         let middle = LABEL_WIDTH + (WIDTH - LABEL_WIDTH - VALUE_WIDTH) / 2.0;
         assert_eq!(scale.x(1.0), middle);
         assert!(scale.x(9.0) < WIDTH - VALUE_WIDTH && scale.x(2.0) - middle == middle - scale.x(0.5));

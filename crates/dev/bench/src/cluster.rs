@@ -15,7 +15,7 @@ use crate::pb::etcdserverpb::RangeRequest;
 use crate::process::{Process, Usage};
 
 const START_DEADLINE: Duration = Duration::from_secs(60);
-const ASK_AGAIN: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The quota of both stores, which is more than any row writes.
 const QUOTA_BYTES: u64 = 8 << 30;
 
@@ -114,11 +114,12 @@ impl Cluster {
         for n in 0..self.members.len() {
             while let Err(error) = serves(self.addresses[n], self.tls.as_ref()).await {
                 self.members[n].check_running()?;
-                let words = || format!("kube-apiserver did not become ready: {}", self.members[n].last_words());
                 if Instant::now() > deadline {
-                    return Err(error.context(words()));
+                    return Err(
+                        error.context(format!("the store did not become ready: {}", self.members[n].log_tail()))
+                    );
                 }
-                tokio::time::sleep(ASK_AGAIN).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         }
         Ok(())
@@ -141,7 +142,7 @@ impl Cluster {
 
     /// Returns the combined resource usage of the members.
     pub fn usage(&self) -> Result<Usage> {
-        self.members.iter().try_fold(Usage::default(), |sum, member| Ok(sum.and(member.usage()?)))
+        self.members.iter().try_fold(Usage::default(), |sum, member| Ok(sum.plus(member.usage()?)))
     }
 }
 

@@ -63,8 +63,13 @@ impl Connection {
             driver: AtomicWaker::new(),
             failed: OnceLock::new(),
         });
-        let mut driver =
-            Driver { stream, shared: shared.clone(), read: BytesMut::new(), writing: BytesMut::new(), several: false };
+        let mut driver = Driver {
+            stream,
+            shared: shared.clone(),
+            read: BytesMut::new(),
+            writing: BytesMut::new(),
+            yields_before_write: false,
+        };
         // The task ends with the connection, which lasts as long as the server.
         tokio::spawn(async move {
             let Err(error) = poll_fn(|task| driver.poll(task)).await;
@@ -79,16 +84,16 @@ impl Connection {
     }
 
     /// Makes a unary call. `path` is `/package.Service/Method`.
-    pub async fn unary<A: Message + Default>(&self, path: &'static str, question: &impl Message) -> Result<A> {
+    pub async fn unary<A: Message + Default>(&self, path: &'static str, request: &impl Message) -> Result<A> {
         let mut call = Call::<A>::of(self, path);
-        call.put(question, true);
+        call.put(request, true);
         let shared = &self.0;
         poll_fn(|task| call.poll_ended(&mut shared.session(), task)).await.context(path)?;
         let mut session = shared.session();
-        let answer = call.take(&mut session)?.with_context(|| format!("{path} was refused: see the server's log"))?;
+        let response = call.take(&mut session)?.with_context(|| format!("{path} was refused: see the server's log"))?;
         ensure!(call.take(&mut session)?.is_none(), "{path} returned more than one response");
         drop(session);
-        Ok(answer)
+        Ok(response)
     }
 
     /// Opens a bidirectional stream.
@@ -110,7 +115,7 @@ struct Driver<S> {
     read: BytesMut,
     writing: BytesMut,
     /// Several clients just got responses, so the driver yields and writes their next requests together.
-    several: bool,
+    yields_before_write: bool,
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Driver<S> {
@@ -126,7 +131,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Driver<S> {
                 Poll::Ready(Err(error)) => return Poll::Ready(Err(error.into())),
             }
         }
-        self.several |= woken.len() > 1;
+        self.yields_before_write |= woken.len() > 1;
         woken.into_iter().for_each(|waker| waker.wake());
         if let Poll::Ready(Err(error)) = self.write(task) {
             return Poll::Ready(Err(error.into()));
@@ -145,7 +150,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Driver<S> {
             if session.out.is_empty() {
                 return Poll::Ready(Ok(()));
             }
-            if std::mem::take(&mut self.several) {
+            if std::mem::take(&mut self.yields_before_write) {
                 task.waker().wake_by_ref();
                 return Poll::Pending;
             }
@@ -167,12 +172,12 @@ impl<A: Message + Default> Call<A> {
         Call { connection: connection.clone(), id, messages: PhantomData }
     }
 
-    pub fn send(&mut self, question: &impl Message) {
-        self.put(question, false);
+    pub fn send(&mut self, request: &impl Message) {
+        self.put(request, false);
     }
 
-    fn put(&mut self, question: &impl Message, end: bool) {
-        let frame = frame(question);
+    fn put(&mut self, request: &impl Message, end: bool) {
+        let frame = frame(request);
         self.connection.0.session().send(self.id, &frame, end);
         self.connection.0.driver.wake();
     }
@@ -202,7 +207,7 @@ impl<A: Message + Default> Call<A> {
         match session.call(self.id) {
             Some((_, _, Some(code))) => Poll::Ready(Err(anyhow!("the server has reset the call: code {code}"))),
             Some((_, false, None)) => {
-                session.await_more(self.id, task.waker());
+                session.register_waker(self.id, task.waker());
                 Poll::Pending
             }
             Some((_, true, None)) | None => Poll::Ready(Ok(())),

@@ -55,7 +55,7 @@ impl CpuPin {
         let number = (0..CpuSet::count()).find(is_allowed).context("the CPU affinity mask is empty")?;
         let mut one = CpuSet::new();
         one.set(number)?;
-        run_on(&one)?;
+        set_affinity(&one)?;
         Ok(CpuPin { before })
     }
 }
@@ -63,15 +63,15 @@ impl CpuPin {
 impl Drop for CpuPin {
     fn drop(&mut self) {
         // This cannot fail, because the same threads had this affinity a moment ago.
-        let _ = run_on(&self.before);
+        let _ = set_affinity(&self.before);
     }
 }
 
 /// Sets the affinity of every thread of this process. New threads and children inherit it.
-fn run_on(processors: &CpuSet) -> Result<()> {
+fn set_affinity(cpus: &CpuSet) -> Result<()> {
     for thread in std::fs::read_dir("/proc/self/task")? {
         let number = thread?.file_name().to_string_lossy().parse().context("invalid thread ID")?;
-        match sched_setaffinity(Pid::from_raw(number), processors) {
+        match sched_setaffinity(Pid::from_raw(number), cpus) {
             // The thread has exited meanwhile.
             Ok(()) | Err(Errno::ESRCH) => {}
             Err(error) => return Err(error).context("cannot set CPU affinity"),

@@ -13,14 +13,14 @@ use tokio::time::Instant;
 use crate::cluster::{Cluster, Program};
 use crate::connection::Connection;
 use crate::environment::{CONCURRENCY, Environment};
-use crate::flags::{Load, Plan};
+use crate::flags::{Flags, Load};
 use crate::pb::etcdserverpb::{CompactionRequest, DeleteRangeRequest, PutRequest, RequestOp, TxnRequest, request_op};
 use crate::workloads::value;
 
 /// The servers' default limit is 128.
 const OPS_PER_TXN: usize = 100;
 /// One in this many keys is kept.
-const KEPT: usize = 10;
+const KEEP_ONE_IN: usize = 10;
 /// Once the disk usage is unchanged for this long, no more compacted space will be released.
 const STABLE_TIME: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -49,17 +49,17 @@ impl Stage {
 }
 
 /// Measures the stores one after the other, so that they do not compete for memory.
-pub async fn run(plan: &Plan, load: Load, dir: &Path, say: impl Fn(&str)) -> Result<()> {
-    say(&format!("{} keys of {} B, one member", load.keys, load.value_bytes));
-    say(HEAD);
+pub async fn run(flags: &Flags, load: Load, dir: &Path, print: impl Fn(&str)) -> Result<()> {
+    print(&format!("{} keys of {} B, one member", load.keys, load.value_bytes));
+    print(HEAD);
     let mut stages = Vec::new();
-    for (name, binary) in [("kube-store", &plan.ours), ("etcd", &plan.peer)] {
+    for (name, binary) in [("kube-store", &flags.ours), ("etcd", &flags.peer)] {
         let program = Program::examine(name, binary)?;
         let cluster = Cluster::start(&program, 1, dir, None).await?;
         let mut side = Side { name, cluster, load };
-        for stage in [side.fill().await, side.restart().await, side.empty().await] {
+        for stage in [side.fill().await, side.restart().await, side.delete_most().await] {
             let stage = stage.with_context(|| name.to_owned())?;
-            say(&stage.line());
+            print(&stage.line());
             stages.push(stage);
         }
     }
@@ -97,13 +97,13 @@ impl Side {
         self.measure("restarted", seconds).await
     }
 
-    async fn empty(&mut self) -> Result<Stage> {
+    async fn delete_most(&mut self) -> Result<Stage> {
         let (environment, start) = (self.cluster.environment(CONCURRENCY).await?, Instant::now());
-        let gone = (0..self.load.keys).filter(|n| n % KEPT != 0);
+        let deleted = (0..self.load.keys).filter(|n| n % KEEP_ONE_IN != 0);
         let delete = |n: usize| {
             request_op::Request::RequestDeleteRange(DeleteRangeRequest { key: key(n), ..DeleteRangeRequest::default() })
         };
-        write(&environment, gone.map(delete)).await?;
+        write(&environment, deleted.map(delete)).await?;
         compact(&environment.connection(0)).await?;
         let seconds = start.elapsed();
         self.measure("nine tenths gone", seconds).await

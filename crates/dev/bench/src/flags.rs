@@ -21,34 +21,38 @@ pub struct Load {
 pub struct Flags {
     /// Path to the kube-store binary
     #[arg(long, value_name = "FILE")]
-    ours: PathBuf,
+    pub(crate) ours: PathBuf,
     /// Path to the etcd binary
     #[arg(long, value_name = "FILE", default_value = "/usr/bin/etcd")]
-    peer: PathBuf,
+    pub(crate) peer: PathBuf,
     /// Directory for the temporary data of both stores
     #[arg(long, default_value = ".")]
-    dir: PathBuf,
+    pub(crate) dir: PathBuf,
     /// Number of measured rounds per store and benchmark
     #[arg(long, default_value_t = 9)]
-    rounds: usize,
+    pub(crate) rounds: usize,
     /// Number of passes over all benchmarks. Each pass uses new clusters and runs a share of --rounds
     #[arg(long, default_value_t = 3)]
-    passes: usize,
+    pub(crate) passes: usize,
     /// Duration of each round in seconds, excluding warm-up
     #[arg(long, default_value_t = 1.0)]
     seconds: f64,
     /// Comma-separated cluster sizes: 1, 3 or 5
     #[arg(long, value_delimiter = ',', default_value = "1,3")]
-    members: Vec<usize>,
+    pub(crate) members: Vec<usize>,
     /// Comma-separated numbers of concurrent clients (watchers in the watch fan-out benchmark)
     #[arg(long, value_delimiter = ',', default_value = "1,100,1000")]
-    clients: Vec<usize>,
+    pub(crate) clients: Vec<usize>,
     /// Do not pin single-client benchmarks to one CPU
     #[arg(long)]
-    unpinned: bool,
+    pub(crate) unpinned: bool,
     /// Comma-separated benchmarks to run (default: all)
     #[arg(long, value_delimiter = ',', value_name = "NAME")]
     only: Vec<String>,
+
+    /// The benchmarks that `--only` selects. `validate` sets them.
+    #[arg(skip)]
+    pub(crate) kinds: Vec<&'static Kind>,
     /// Run only the fill benchmark: write this many keys to one member of each store, restart it, delete most keys
     #[arg(long, value_name = "N")]
     keys: Option<usize>,
@@ -57,32 +61,22 @@ pub struct Flags {
     value_bytes: usize,
     /// Use TLS and client certificates for client connections
     #[arg(long)]
-    tls: bool,
+    pub(crate) tls: bool,
     /// Write an SVG chart that compares the two stores to this file, and the report next to it as .md
     #[arg(long, value_name = "FILE.svg")]
-    chart: Option<PathBuf>,
-}
-
-/// The validated flags.
-#[derive(Debug, Clone)]
-pub struct Plan {
-    pub ours: PathBuf,
-    pub peer: PathBuf,
-    pub dir: PathBuf,
-    pub rounds: usize,
-    pub passes: usize,
-    pub window: Duration,
-    pub members: Vec<usize>,
-    pub clients: Vec<usize>,
-    pub unpinned: bool,
-    pub kinds: Vec<&'static Kind>,
-    pub tls: bool,
-    pub chart: Option<PathBuf>,
-    pub fill: Option<Load>,
+    pub(crate) chart: Option<PathBuf>,
 }
 
 impl Flags {
-    pub fn validate(self) -> Result<Plan> {
+    pub(crate) fn fill(&self) -> Option<Load> {
+        self.keys.map(|keys| Load { keys, value_bytes: self.value_bytes })
+    }
+
+    pub(crate) fn window(&self) -> Duration {
+        Duration::from_secs_f64(self.seconds)
+    }
+
+    pub fn validate(mut self) -> Result<Self> {
         for binary in [&self.ours, &self.peer] {
             ensure!(binary.is_file(), "binary {} not found", binary.display());
         }
@@ -96,21 +90,9 @@ impl Flags {
         ensure!((1..=1_000_000).contains(&self.value_bytes), "--value-bytes must be between 1 and 1000000");
         let chart_is_svg = self.chart.as_ref().is_none_or(|file| file.extension().is_some_and(|e| e == "svg"));
         ensure!(chart_is_svg, "--chart must name a file that ends in .svg");
-        Ok(Plan {
-            kinds: workloads::named(&self.only)?,
-            ours: self.ours,
-            peer: self.peer,
-            dir: self.dir,
-            rounds: self.rounds,
-            passes: self.passes.min(self.rounds),
-            window: Duration::from_secs_f64(self.seconds),
-            members: self.members,
-            clients: self.clients,
-            unpinned: self.unpinned,
-            tls: self.tls,
-            chart: self.chart,
-            fill: self.keys.map(|keys| Load { keys, value_bytes: self.value_bytes }),
-        })
+        self.kinds = workloads::named(&self.only)?;
+        self.passes = self.passes.min(self.rounds);
+        Ok(self)
     }
 }
 

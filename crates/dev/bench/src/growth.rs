@@ -27,11 +27,11 @@ impl Scale {
         Scale { from, to: to.max(from + 1.0) }
     }
 
-    fn part(&self, value: f64) -> f64 {
+    fn fraction(&self, value: f64) -> f64 {
         (value.max(1.0).log10() - self.from) / (self.to - self.from)
     }
 
-    fn marks(&self) -> impl Iterator<Item = f64> {
+    fn ticks(&self) -> impl Iterator<Item = f64> {
         (self.from as i32..=self.to as i32).map(|power| 10_f64.powi(power))
     }
 }
@@ -43,19 +43,19 @@ struct Plot {
 
 impl Plot {
     fn at(&self, objects: f64, cost: f64) -> (f64, f64) {
-        let x = LEFT + self.objects.part(objects) * (WIDTH - LEFT - RIGHT);
-        (x, HEIGHT - BOTTOM - self.cost.part(cost) * (HEIGHT - TOP - BOTTOM))
+        let x = LEFT + self.objects.fraction(objects) * (WIDTH - LEFT - RIGHT);
+        (x, HEIGHT - BOTTOM - self.cost.fraction(cost) * (HEIGHT - TOP - BOTTOM))
     }
 
     fn axes(&self, svg: &mut String, counted: &str) {
         let (right, bottom) = (WIDTH - RIGHT, HEIGHT - BOTTOM);
-        for mark in self.objects.marks() {
+        for mark in self.objects.ticks() {
             let (x, _) = self.at(mark, 1.0);
             let line = format!("<line x1=\"{x:.1}\" y1=\"{TOP}\" x2=\"{x:.1}\" y2=\"{bottom}\" stroke=\"#ddd\"/>");
             let _ =
                 writeln!(svg, "{line}<text x=\"{x:.1}\" y=\"{}\" text-anchor=\"middle\">{mark}</text>", bottom + 16.0);
         }
-        for mark in self.cost.marks() {
+        for mark in self.cost.ticks() {
             let (_, y) = self.at(1.0, mark);
             let line = format!("<line x1=\"{LEFT}\" y1=\"{y:.1}\" x2=\"{right}\" y2=\"{y:.1}\" stroke=\"#ddd\"/>");
             let _ = writeln!(
@@ -98,13 +98,13 @@ pub fn svg(title: &str, counted: &str, rows: &[Point<'_>]) -> String {
         let _ = writeln!(svg, "<polyline points=\"{text}\" fill=\"none\" stroke=\"{colour}\" stroke-width=\"2\"/>");
         names.extend(points.last().map(|(_, y)| (*y, name, *colour)));
     }
-    put_names(&mut svg, names);
+    draw_labels(&mut svg, names);
     svg.push_str("</svg>\n");
     svg
 }
 
 /// Places each name at the height of its line's end, or lower if it would overlap the name above.
-fn put_names(svg: &mut String, mut names: Vec<(f64, &str, &str)>) {
+fn draw_labels(svg: &mut String, mut names: Vec<(f64, &str, &str)>) {
     names.sort_by(|one, other| one.0.total_cmp(&other.0));
     let mut free = 0.0;
     for (end, name, colour) in names {

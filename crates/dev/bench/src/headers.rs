@@ -8,27 +8,27 @@ use bytes::{BufMut, Bytes, BytesMut};
 pub struct Headers {
     /// The server's dynamic table, oldest entry first.
     dynamic_table: Vec<(&'static str, &'static str)>,
-    whole: HashMap<&'static str, Bytes>,
+    encoded_by_path: HashMap<&'static str, Bytes>,
 }
 
 /// The names in the static table, with their indexes.
 const STATIC_NAMES: [(&str, u8); 3] = [(":authority", 1), (":path", 4), ("content-type", 31)];
 /// The index of the newest entry in the dynamic table.
-const NEWEST: usize = 62;
+const NEWEST_INDEX: usize = 62;
 
 impl Headers {
     pub fn encode(&mut self, scheme: &'static str, path: &'static str, out: &mut BytesMut) {
         // A path's encoded headers stay valid until a new path adds entries to the table.
-        if let Some(known) = self.whole.get(path) {
+        if let Some(known) = self.encoded_by_path.get(path) {
             out.extend_from_slice(known);
             return;
         }
         self.block(scheme, path, out);
-        let paths: Vec<&'static str> = self.whole.keys().copied().chain([path]).collect();
+        let paths: Vec<&'static str> = self.encoded_by_path.keys().copied().chain([path]).collect();
         for path in paths {
             let mut block = BytesMut::new();
             self.block(scheme, path, &mut block);
-            self.whole.insert(path, block.freeze());
+            self.encoded_by_path.insert(path, block.freeze());
         }
     }
 
@@ -44,7 +44,7 @@ impl Headers {
 
     fn field(&mut self, field: (&'static str, &'static str), out: &mut BytesMut) {
         if let Some(at) = self.dynamic_table.iter().position(|dynamic_table| *dynamic_table == field) {
-            let number = NEWEST + self.dynamic_table.len() - 1 - at;
+            let number = NEWEST_INDEX + self.dynamic_table.len() - 1 - at;
             out.put_u8(0x80 | u8::try_from(number).expect("a few paths"));
             return;
         }

@@ -16,7 +16,7 @@ const DEFAULT_WINDOW: i64 = 65_535;
 /// Wide enough that no server ever waits for the client.
 const STREAM_WINDOW: u32 = i32::MAX.unsigned_abs();
 /// The connection's window is replenished after this many bytes.
-const GRANT: u32 = 1 << 30;
+const WINDOW_UPDATE_BYTES: u32 = 1 << 30;
 
 const END_STREAM: u8 = 0x1;
 const ACK: u8 = 0x1;
@@ -102,7 +102,7 @@ impl Session {
         frame(&mut session.out, 6, kind::SETTINGS, 0, 0);
         session.out.put_u16(INITIAL_WINDOW_SIZE);
         session.out.put_u32(STREAM_WINDOW);
-        session.grant(STREAM_WINDOW - u32::try_from(DEFAULT_WINDOW).expect("positive"));
+        session.send_window_update(STREAM_WINDOW - u32::try_from(DEFAULT_WINDOW).expect("positive"));
         session
     }
 
@@ -167,7 +167,7 @@ impl Session {
     }
 
     /// Registers the waker to notify when a call receives more.
-    pub fn await_more(&mut self, id: u32, waker: &Waker) {
+    pub fn register_waker(&mut self, id: u32, waker: &Waker) {
         if let Some(stream) = self.streams.get_mut(&id)
             && !stream.waker.as_ref().is_some_and(|known| known.will_wake(waker))
         {
@@ -198,13 +198,13 @@ impl Session {
             }
             read.advance(FRAME_HEADER);
             let payload = &read[..length];
-            self.take(kind, flags, id, payload, woken)?;
+            self.on_frame(kind, flags, id, payload, woken)?;
             read.advance(length);
         }
         Ok(())
     }
 
-    fn take(
+    fn on_frame(
         &mut self,
         kind: u8,
         flags: u8,
@@ -213,7 +213,7 @@ impl Session {
         woken: &mut Vec<Waker>,
     ) -> Result<(), ConnectionError> {
         match kind {
-            kind::DATA => self.take_data(flags, id, payload, woken),
+            kind::DATA => self.on_data(flags, id, payload, woken),
             kind::HEADERS if flags & END_STREAM != 0 => {
                 self.end(id, None, woken);
                 Ok(())
@@ -222,7 +222,7 @@ impl Session {
                 self.end(id, Some(number(payload)?), woken);
                 Ok(())
             }
-            kind::SETTINGS if flags & ACK == 0 => self.take_settings(payload),
+            kind::SETTINGS if flags & ACK == 0 => self.on_settings(payload),
             kind::PING if flags & ACK == 0 => {
                 frame(&mut self.out, payload.len(), kind::PING, ACK, 0);
                 self.out.extend_from_slice(payload);
@@ -243,11 +243,11 @@ impl Session {
         }
     }
 
-    fn take_data(&mut self, flags: u8, id: u32, payload: &[u8], woken: &mut Vec<Waker>) -> Result<(), ConnectionError> {
+    fn on_data(&mut self, flags: u8, id: u32, payload: &[u8], woken: &mut Vec<Waker>) -> Result<(), ConnectionError> {
         self.received += u32::try_from(payload.len()).expect("a frame is small");
-        if self.received >= GRANT {
+        if self.received >= WINDOW_UPDATE_BYTES {
             let received = std::mem::take(&mut self.received);
-            self.grant(received);
+            self.send_window_update(received);
         }
         let data = match (flags & PADDED != 0, payload) {
             (false, data) => data,
@@ -268,7 +268,7 @@ impl Session {
         Ok(())
     }
 
-    fn take_settings(&mut self, payload: &[u8]) -> Result<(), ConnectionError> {
+    fn on_settings(&mut self, payload: &[u8]) -> Result<(), ConnectionError> {
         for setting in payload.chunks(6) {
             let [a, b, value @ ..] = setting else { return Err(ConnectionError::Malformed("a setting")) };
             if u16::from_be_bytes([*a, *b]) == INITIAL_WINDOW_SIZE {
@@ -292,7 +292,7 @@ impl Session {
         }
     }
 
-    fn grant(&mut self, bytes: u32) {
+    fn send_window_update(&mut self, bytes: u32) {
         frame(&mut self.out, 4, kind::WINDOW_UPDATE, 0, 0);
         self.out.put_u32(bytes);
     }

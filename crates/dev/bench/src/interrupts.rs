@@ -4,7 +4,7 @@ use anyhow::{Result, bail};
 use tokio::signal::unix::{SignalKind, signal};
 
 /// Runs `work` until it finishes or a signal arrives.
-pub async fn unless_stopped(work: impl Future<Output = Result<()>>) -> Result<()> {
+pub async fn run_until_signal(work: impl Future<Output = Result<()>>) -> Result<()> {
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut terminate = signal(SignalKind::terminate())?;
     let mut hangup = signal(SignalKind::hangup())?;

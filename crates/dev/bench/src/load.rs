@@ -13,8 +13,8 @@ use crate::process::Usage;
 use crate::workloads::{Client, Clients};
 
 const MAX_WARM_UP: Duration = Duration::from_millis(500);
-/// A request that takes longer than this beyond the window is stuck.
-pub const STUCK: Duration = Duration::from_secs(30);
+/// How long a request may run after the end of the window.
+pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Clone, Copy)]
 struct Window {
@@ -39,9 +39,9 @@ pub async fn run(clients: &mut Clients, length: Duration, usage: impl Fn() -> Re
         tasks.spawn(drive(client, window));
     }
     tokio::time::sleep_until(window.start).await;
-    let (processors, (server_before, client_before)) = (CpuTimes::now()?, usage()?);
+    let (cpu_times, (server_before, client_before)) = (CpuTimes::now()?, usage()?);
     tokio::time::sleep_until(window.end).await;
-    let (stolen, (server_after, client_after)) = (CpuTimes::now()?.stolen_since(processors), usage()?);
+    let (stolen, (server_after, client_after)) = (CpuTimes::now()?.stolen_since(cpu_times), usage()?);
     let mut all = Samples::default();
     let collecting = async {
         while let Some(ended) = tasks.join_next().await {
@@ -52,7 +52,7 @@ pub async fn run(clients: &mut Clients, length: Duration, usage: impl Fn() -> Re
         }
         anyhow::Ok(())
     };
-    tokio::time::timeout(STUCK, collecting).await.context("requests timed out")??;
+    tokio::time::timeout(REQUEST_TIMEOUT, collecting).await.context("requests timed out")??;
     let spent = CpuTime {
         server: server_after.cpu.saturating_sub(server_before.cpu),
         client: client_after.cpu.saturating_sub(client_before.cpu),
@@ -63,19 +63,19 @@ pub async fn run(clients: &mut Clients, length: Duration, usage: impl Fn() -> Re
 
 /// Runs a round of one concurrent request per client, for requests that are too slow to fill a window.
 pub async fn once(clients: &mut Clients, usage: impl Fn() -> Result<(Usage, Usage)>) -> Result<Round> {
-    let (start, processors, (server_before, client_before)) = (Instant::now(), CpuTimes::now()?, usage()?);
-    let patience = STUCK * u32::try_from(clients.len())?;
+    let (start, cpu_times, (server_before, client_before)) = (Instant::now(), CpuTimes::now()?, usage()?);
+    let timeout = REQUEST_TIMEOUT * u32::try_from(clients.len())?;
     let asking = clients.iter_mut().map(async |client| {
         client.request().await?;
         anyhow::Ok(u32::try_from(start.elapsed().as_micros()).unwrap_or(u32::MAX))
     });
-    let answered = tokio::time::timeout(patience, futures::future::try_join_all(asking));
+    let answered = tokio::time::timeout(timeout, futures::future::try_join_all(asking));
     let latencies_us = answered.await.context("requests timed out")??;
     let (server_after, client_after) = usage()?;
     let spent = CpuTime {
         server: server_after.cpu.saturating_sub(server_before.cpu),
         client: client_after.cpu.saturating_sub(client_before.cpu),
-        stolen: CpuTimes::now()?.stolen_since(processors),
+        stolen: CpuTimes::now()?.stolen_since(cpu_times),
     };
     Round::new(latencies_us, start.elapsed(), 0, spent)
 }
@@ -83,14 +83,14 @@ pub async fn once(clients: &mut Clients, usage: impl Fn() -> Result<(Usage, Usag
 async fn drive(mut client: Box<dyn Client>, window: Window) -> Result<(Box<dyn Client>, Samples)> {
     let mut samples = Samples::default();
     loop {
-        let asked = Instant::now();
-        if asked >= window.end {
+        let sent = Instant::now();
+        if sent >= window.end {
             return Ok((client, samples));
         }
         samples.writes += client.request().await?;
         let answered = Instant::now();
         if answered >= window.start && answered < window.end {
-            let took = (answered - asked).as_micros();
+            let took = (answered - sent).as_micros();
             samples.latencies_us.push(u32::try_from(took).unwrap_or(u32::MAX));
         }
     }

@@ -10,7 +10,7 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 const WORKER_THREADS: usize = 2;
 
 fn main() -> anyhow::Result<()> {
-    let plan = Flags::parse().validate()?;
+    let flags = Flags::parse().validate()?;
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(WORKER_THREADS).enable_all().build()?;
-    runtime.block_on(bench::run(plan))
+    runtime.block_on(bench::run(flags))
 }

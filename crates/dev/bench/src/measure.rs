@@ -8,7 +8,7 @@ use crate::workloads::Unit;
 
 /// A round is disturbed if CPU steal time exceeds this share. It then measures mostly how long an idle virtual CPU
 /// waits to be scheduled.
-const DISTURBED: f64 = 0.1;
+const MAX_STEAL_SHARE: f64 = 0.1;
 
 /// The CPU time of a round.
 #[derive(Debug, Clone, Copy)]
@@ -52,12 +52,12 @@ impl Round {
     }
 
     fn is_disturbed(&self) -> bool {
-        self.stolen > DISTURBED
+        self.stolen > MAX_STEAL_SHARE
     }
 }
 
 /// Returns whether at least `count` rounds are undisturbed.
-pub fn are_enough(rounds: &[Round], count: usize) -> bool {
+pub fn has_enough_rounds(rounds: &[Round], count: usize) -> bool {
     rounds.iter().filter(|round| !round.is_disturbed()).count() >= count
 }
 
@@ -186,7 +186,7 @@ mod tests {
         let taken = |count| least_disturbed(rounds(), count).iter().map(|r| r.stolen).collect::<Vec<_>>();
         assert_eq!(taken(2), [0.05, 0.01]);
         assert_eq!(taken(4), [0.05, 0.01, 0.2, 0.3]);
-        assert!(are_enough(&rounds(), 2) && !are_enough(&rounds(), 3));
+        assert!(has_enough_rounds(&rounds(), 2) && !has_enough_rounds(&rounds(), 3));
     }
 
     #[test]

@@ -25,7 +25,7 @@ use serde_json::{Value, json};
 
 const NODE: &str = "node-1";
 const IMAGE: &str = "busybox:1.36";
-const AT_ONCE: usize = 50;
+const BURST_PODS: usize = 50;
 
 /// Benchmark pod startup latency and kubelet resource usage
 #[derive(Parser)]
@@ -50,7 +50,7 @@ enum Baseline {
     /// Only names, an image and a command.
     Plain,
     /// Adds the seccomp profile that every kubelet requests for a sandbox, which runc compiles each time.
-    Confined,
+    Seccomp,
 }
 
 struct Node {
@@ -69,7 +69,7 @@ fn quantile(mut all: Vec<f64>, share: f64) -> f64 {
     all[((all.len() as f64 * share).ceil() as usize).saturating_sub(1)].round()
 }
 
-fn say(line: &Value) {
+fn print_line(line: &Value) {
     println!("{line}");
 }
 
@@ -124,10 +124,10 @@ impl Node {
             .containers
             .pop()
             .context("no container")?;
-        let asked = PodSandboxStatusRequest { pod_sandbox_id: found.pod_sandbox_id, verbose: false };
-        let sandbox = self.cri.pod_sandbox_status(asked).await?.status.unwrap_or_default();
-        let asked = ContainerStatusRequest { container_id: found.id, verbose: false };
-        let container = self.cri.container_status(asked).await?.status.unwrap_or_default();
+        let request = PodSandboxStatusRequest { pod_sandbox_id: found.pod_sandbox_id, verbose: false };
+        let sandbox = self.cri.pod_sandbox_status(request).await?.status.unwrap_or_default();
+        let request = ContainerStatusRequest { container_id: found.id, verbose: false };
+        let container = self.cri.container_status(request).await?.status.unwrap_or_default();
         let since = |nanos: i64| (i128::from(nanos) - began.as_nanosecond()) as f64 / 1e6;
         let [a, b, c] = [sandbox.created_at, container.created_at, container.started_at].map(since);
         Ok([a, b - a, c - b, took - c])
@@ -138,8 +138,8 @@ impl Node {
         let began = Timestamp::now();
         let name = format!("{name}-{baseline:?}");
         let seccomp = SecurityProfile { profile_type: ProfileType::RuntimeDefault.into(), ..Default::default() };
-        let confined = LinuxSandboxSecurityContext { seccomp: Some(seccomp), ..Default::default() };
-        let security_context = matches!(baseline, Baseline::Confined).then_some(confined);
+        let with_seccomp = LinuxSandboxSecurityContext { seccomp: Some(seccomp), ..Default::default() };
+        let security_context = matches!(baseline, Baseline::Seccomp).then_some(with_seccomp);
         let sandbox = Some(PodSandboxConfig {
             metadata: Some(PodSandboxMetadata { name: name.clone(), uid: name, namespace: "floor".into(), attempt: 0 }),
             linux: Some(LinuxPodSandboxConfig {
@@ -172,11 +172,11 @@ impl Node {
     }
 
     /// Alternates between the kubelet and the baselines, so that all see the same machine load.
-    async fn one_by_one(&self) -> Result<()> {
-        let (mut ours, mut floors, mut stages, mut sandboxes) =
+    async fn sequential_starts(&self) -> Result<()> {
+        let (mut ours, mut baselines, mut stages, mut sandboxes) =
             (Vec::new(), [Vec::new(), Vec::new()], Vec::new(), Vec::new());
         for name in (0..self.flags.pods).map(|nth| format!("single-{nth}")) {
-            for (baseline, times) in [Baseline::Plain, Baseline::Confined].into_iter().zip(&mut floors) {
+            for (baseline, times) in [Baseline::Plain, Baseline::Seccomp].into_iter().zip(&mut baselines) {
                 let (sandbox, took) = self.baseline(&name, baseline).await?;
                 times.push(took);
                 sandboxes.push(sandbox);
@@ -185,18 +185,18 @@ impl Node {
             stages.push(self.stages(&name, Timestamp::now() - Duration::from_secs_f64(took / 1e3), took).await?);
             ours.push(took);
         }
-        let mut line = row("one by one", ours, floors);
+        let mut line = row("one by one", ours, baselines);
         for (at, stage) in ["until_sandbox", "until_created", "until_started", "until_seen"].into_iter().enumerate() {
             line["p50_by_stage"][stage] = json!(quantile(stages.iter().map(|of| of[at]).collect(), 0.5));
         }
-        say(&line);
+        print_line(&line);
         self.remove(sandboxes).await?;
         self.clear().await
     }
 
     /// Starts fifty pods through the kubelet or a baseline, and removes them afterward.
     async fn burst(&self, round: usize, baseline: Option<Baseline>) -> Result<Vec<f64>> {
-        let names: Vec<String> = (0..AT_ONCE).map(|nth| format!("many-{round}-{nth}")).collect();
+        let names: Vec<String> = (0..BURST_PODS).map(|nth| format!("many-{round}-{nth}")).collect();
         let Some(baseline) = baseline else {
             let times = self.start(&names).await?;
             return self.clear().await.map(|()| times);
@@ -208,8 +208,8 @@ impl Node {
 
     /// The times within a burst are correlated, so a burst is one sample. Each round starts with a different one of the
     /// three methods.
-    async fn at_once(&self) -> Result<()> {
-        let sides = [None, Some(Baseline::Plain), Some(Baseline::Confined)];
+    async fn concurrent_starts(&self) -> Result<()> {
+        let sides = [None, Some(Baseline::Plain), Some(Baseline::Seccomp)];
         let mut bursts: [Vec<Vec<f64>>; 3] = Default::default();
         for round in 0..self.flags.rounds.get() {
             for side in (0..sides.len()).map(|turn| (round + turn) % sides.len()) {
@@ -217,14 +217,14 @@ impl Node {
             }
         }
         let medians = bursts.each_ref().map(|side| Vec::from_iter(side.iter().map(|one| quantile(one.clone(), 0.5))));
-        let [ours, plain, confined] = bursts.map(|side| side.concat());
-        let mut line = row("50 at once", ours, [plain, confined]);
+        let [ours, plain, with_seccomp] = bursts.map(|side| side.concat());
+        let mut line = row("50 at once", ours, [plain, with_seccomp]);
         line["p50_by_round"] = json!({"pods": medians[0], "floor": medians[1], "floor_with_seccomp": medians[2]});
-        say(&line);
+        print_line(&line);
         Ok(())
     }
 
-    async fn at_rest(&self) -> Result<()> {
+    async fn idle_usage(&self) -> Result<()> {
         let pid = std::fs::read_to_string(self.flags.dir.join(format!("run/{NODE}.kubelet.pid")))?;
         let read =
             |file: &str| std::fs::read_to_string(format!("/proc/{}/{file}", pid.split(' ').next().unwrap_or_default()));
@@ -242,19 +242,19 @@ impl Node {
                 .lines()
                 .find_map(|line| line.strip_prefix("VmRSS:")?.split_whitespace().next()?.parse::<u64>().ok());
             let (percent, mib) = ((percent * 100.0).round() / 100.0, kib.map(|kib| kib / 1024));
-            say(&json!({"row": "at rest", "pods": pods, "percent_of_a_core": percent, "resident_mib": mib}));
+            print_line(&json!({"row": "at rest", "pods": pods, "percent_of_a_core": percent, "resident_mib": mib}));
         }
         self.clear().await
     }
 }
 
-fn row(name: &str, ours: Vec<f64>, floors: [Vec<f64>; 2]) -> Value {
+fn row(name: &str, ours: Vec<f64>, baselines: [Vec<f64>; 2]) -> Value {
     let p50 = quantile(ours.clone(), 0.5);
-    let [baseline, confined] = floors.map(|all| {
+    let [baseline, with_seccomp] = baselines.map(|all| {
         let baseline = quantile(all.clone(), 0.5);
         json!({"p50": baseline, "p99": quantile(all, 0.99), "ratio": (p50 / baseline * 100.0).round() / 100.0})
     });
-    json!({"row": name, "unit": "ms", "p50": p50, "p99": quantile(ours, 0.99), "floor": baseline, "floor_with_seccomp": confined})
+    json!({"row": name, "unit": "ms", "p50": p50, "p99": quantile(ours, 0.99), "floor": baseline, "floor_with_seccomp": with_seccomp})
 }
 
 #[tokio::main(flavor = "current_thread")]
@@ -274,7 +274,7 @@ async fn main() -> Result<()> {
     // The first pod pulls the image.
     node.start(&["first".to_owned()]).await?;
     node.clear().await?;
-    Box::pin(node.one_by_one()).await?;
-    Box::pin(node.at_once()).await?;
-    node.at_rest().await
+    Box::pin(node.sequential_starts()).await?;
+    Box::pin(node.concurrent_starts()).await?;
+    node.idle_usage().await
 }

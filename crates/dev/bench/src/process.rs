@@ -40,7 +40,7 @@ impl Usage {
     }
 
     /// Combines the usage of two processes. Times and written bytes are added, and memory is the larger.
-    pub fn and(self, other: Usage) -> Usage {
+    pub fn plus(self, other: Usage) -> Usage {
         Usage {
             cpu: self.cpu + other.cpu,
             written_bytes: self.written_bytes + other.written_bytes,
@@ -127,11 +127,11 @@ impl Process {
     pub fn check_running(&mut self) -> Result<()> {
         match self.child.try_wait()? {
             None => Ok(()),
-            Some(status) => bail!("the process exited with {status}: {}", self.last_words()),
+            Some(status) => bail!("the process exited with {status}: {}", self.log_tail()),
         }
     }
 
-    pub fn last_words(&self) -> String {
+    pub fn log_tail(&self) -> String {
         let log = std::fs::read_to_string(&self.log).unwrap_or_default();
         let lines: Vec<&str> = log.lines().filter(|line| !line.trim().is_empty()).collect();
         lines[lines.len().saturating_sub(LOG_TAIL_LINES)..].join("\n")
@@ -170,7 +170,7 @@ mod tests {
         let mut command = Command::new("sh");
         command.args(["-c", "trap 'echo stopped; exit' TERM; echo ready; while sleep 0.1; do :; done"]);
         let process = Process::start(command, log.path()).expect("sh exists");
-        while process.last_words().is_empty() {
+        while process.log_tail().is_empty() {
             tokio::time::sleep(EXIT_POLL).await;
         }
         process.stop().await.expect("it was running");

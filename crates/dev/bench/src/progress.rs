@@ -21,7 +21,7 @@ impl Progress {
         Progress { bar }
     }
 
-    pub fn doing(&self, what: String) {
+    pub fn set_message(&self, what: String) {
         self.bar.set_message(what);
     }
 
@@ -29,7 +29,7 @@ impl Progress {
         self.bar.inc(1);
     }
 
-    pub fn more(&self, rounds: u64) {
+    pub fn add_rounds(&self, rounds: u64) {
         self.bar.inc_length(rounds);
     }
 
@@ -37,7 +37,7 @@ impl Progress {
         self.bar.set_length(self.bar.length().unwrap_or(0).saturating_sub(rounds as u64));
     }
 
-    pub fn say(&self, line: &str) {
+    pub fn println(&self, line: &str) {
         self.bar.suspend(|| eprintln!("{line}"));
     }
 }

@@ -13,11 +13,11 @@ use crate::certificates::Certificates;
 use crate::cluster::{Cluster, Program};
 use crate::cpus::CpuPin;
 use crate::disk::Disk;
-use crate::document::{self, Setting};
+use crate::document::{self, Setup};
 use crate::environment::Environment;
-use crate::flags::Plan;
-use crate::interrupts::unless_stopped;
-use crate::measure::{Measured, Round, are_enough};
+use crate::flags::Flags;
+use crate::interrupts::run_until_signal;
+use crate::measure::{Measured, Round, has_enough_rounds};
 use crate::pb::etcdserverpb::{CompactionRequest, LeaseGrantRequest, LeaseRevokeRequest, RangeRequest};
 use crate::process::Usage;
 use crate::progress::Progress;
@@ -25,23 +25,23 @@ use crate::report::{self, Row};
 use crate::workloads::{Clients, Kind};
 use crate::{chart, fill, load};
 
-/// A cluster is idle once it uses at most `REST_CPU` within this interval.
-const REST_LOOK: Duration = Duration::from_millis(100);
-const REST_CPU: Duration = Duration::from_millis(20);
+/// A cluster is idle once it uses at most `IDLE_CPU` within this interval.
+const IDLE_INTERVAL: Duration = Duration::from_millis(100);
+const IDLE_CPU: Duration = Duration::from_millis(20);
 /// etcd commits to its database this often.
 const COMMIT_INTERVAL: Duration = Duration::from_millis(100);
-const SETTLE_TTL_SECONDS: i64 = 60;
+const SHRINK_LEASE_TTL_SECONDS: i64 = 60;
 /// A cluster that is not idle after this time is measured anyway.
-const REST_DEADLINE: Duration = Duration::from_secs(10);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Runs all planned benchmarks. On a termination signal, it cleans up and ends early.
-pub async fn run(plan: Plan) -> Result<()> {
-    unless_stopped(measure_all(&plan)).await
+pub async fn run(flags: Flags) -> Result<()> {
+    run_until_signal(measure_all(&flags)).await
 }
 
 /// The state that all rows share.
 struct Bench<'a> {
-    plan: &'a Plan,
+    flags: &'a Flags,
     ours: Program,
     peer: Program,
     dir: &'a Path,
@@ -49,22 +49,22 @@ struct Bench<'a> {
     progress: Progress,
 }
 
-async fn measure_all(plan: &Plan) -> Result<()> {
-    let dir = tempfile::Builder::new().prefix("store-bench.").tempdir_in(&plan.dir)?;
+async fn measure_all(flags: &Flags) -> Result<()> {
+    let dir = tempfile::Builder::new().prefix("store-bench.").tempdir_in(&flags.dir)?;
     let bench = Bench {
-        plan,
-        ours: Program::examine("kube-store", &plan.ours)?,
-        peer: Program::examine("etcd", &plan.peer)?,
+        flags,
+        ours: Program::examine("kube-store", &flags.ours)?,
+        peer: Program::examine("etcd", &flags.peer)?,
         dir: dir.path(),
-        tls: if plan.tls { Some(Certificates::make(dir.path())?) } else { None },
-        progress: Progress::new(planned_rounds(plan)),
+        tls: if flags.tls { Some(Certificates::make(dir.path())?) } else { None },
+        progress: Progress::new(planned_rounds(flags)),
     };
-    let setting = setting(&bench)?;
-    for line in setting.lines(plan) {
-        bench.progress.say(&line);
+    let setup = setup(&bench)?;
+    for line in setup.lines(flags) {
+        bench.progress.println(&line);
     }
-    if let Some(load) = plan.fill {
-        return fill::run(plan, load, bench.dir, |line| bench.progress.say(line)).await;
+    if let Some(load) = flags.fill() {
+        return fill::run(flags, load, bench.dir, |line| bench.progress.println(line)).await;
     }
     let (rows, failures) = bench.rows().await;
     drop(bench);
@@ -72,25 +72,25 @@ async fn measure_all(plan: &Plan) -> Result<()> {
     for row in &rows {
         println!("{}", row.json());
     }
-    if let Some(file) = &plan.chart {
+    if let Some(file) = &flags.chart {
         write(file, &chart::svg(&rows))?;
-        write(&file.with_extension("md"), &document::markdown(&setting, plan, &rows, file))?;
+        write(&file.with_extension("md"), &document::markdown(&setup, flags, &rows, file))?;
     }
     ensure!(failures == 0, "{failures} benchmarks failed, see above");
     Ok(())
 }
 
-fn planned_rounds(plan: &Plan) -> usize {
-    plan.members.len() * plan.kinds.len() * plan.clients.len() * plan.rounds * 2
+fn planned_rounds(flags: &Flags) -> usize {
+    flags.members.len() * flags.kinds.len() * flags.clients.len() * flags.rounds * 2
 }
 
 pub fn write(file: &Path, text: &str) -> Result<()> {
     std::fs::write(file, text).with_context(|| format!("cannot write {}", file.display()))
 }
 
-fn setting(bench: &Bench<'_>) -> Result<Setting> {
+fn setup(bench: &Bench<'_>) -> Result<Setup> {
     let kernel = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
-    Ok(Setting {
+    Ok(Setup {
         ours: bench.ours.version(),
         peer: bench.peer.version(),
         cores: std::thread::available_parallelism()?.get(),
@@ -101,30 +101,30 @@ fn setting(bench: &Bench<'_>) -> Result<Setting> {
 }
 
 /// Returns the order of the sides. Each goes first equally often, so that a machine that slows down affects both.
-fn turns(rounds: Range<usize>) -> impl Iterator<Item = usize> {
+fn side_order(rounds: Range<usize>) -> impl Iterator<Item = usize> {
     rounds.flat_map(|round| if round % 2 == 0 { [0, 1] } else { [1, 0] })
 }
 
 /// Returns the rounds of one pass. Passes differ by at most one round.
-fn rounds_of(pass: usize, plan: &Plan) -> Range<usize> {
-    pass * plan.rounds / plan.passes..(pass + 1) * plan.rounds / plan.passes
+fn rounds_of(pass: usize, flags: &Flags) -> Range<usize> {
+    pass * flags.rounds / flags.passes..(pass + 1) * flags.rounds / flags.passes
 }
 
 /// A planned row, and its measurements so far.
-struct Planned {
+struct PlannedRow {
     kind: &'static Kind,
     clients: usize,
     members: usize,
     measured: [Measured; 2],
 }
 
-impl std::fmt::Display for Planned {
+impl std::fmt::Display for PlannedRow {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{}, {} clients, {} members", self.kind.name, self.clients, self.members)
     }
 }
 
-impl Planned {
+impl PlannedRow {
     fn row(&self) -> Row {
         let [ours, peer] = &self.measured;
         Row {
@@ -141,41 +141,41 @@ impl Bench<'_> {
     async fn rows(&self) -> (Vec<Row>, usize) {
         let mut all = self.planned();
         let planned = all.len();
-        for pass in 0..self.plan.passes {
+        for pass in 0..self.flags.passes {
             let mut measured = Vec::new();
             for mut row in all {
-                match self.visit(&mut row, rounds_of(pass, self.plan)).await {
+                match self.run_pass(&mut row, rounds_of(pass, self.flags)).await {
                     Ok(()) => {
-                        self.tell(&row.row(), pass);
+                        self.print_row(&row.row(), pass);
                         measured.push(row);
                     }
-                    Err(error) => self.progress.say(&format!("FAIL {row}: {error:#}")),
+                    Err(error) => self.progress.println(&format!("FAIL {row}: {error:#}")),
                 }
             }
             all = measured;
         }
-        (all.iter().map(Planned::row).collect(), planned - all.len())
+        (all.iter().map(PlannedRow::row).collect(), planned - all.len())
     }
 
-    fn planned(&self) -> Vec<Planned> {
+    fn planned(&self) -> Vec<PlannedRow> {
         let mut all = Vec::new();
-        for &members in &self.plan.members {
+        for &members in &self.flags.members {
             if members > 1 && !self.ours.forms_clusters {
                 let line = format!("kube-store does not know --listen-peer-urls: {members} members are left out");
-                self.progress.say(&line);
-                self.progress.skip(planned_rounds(self.plan) / self.plan.members.len());
+                self.progress.println(&line);
+                self.progress.skip(planned_rounds(self.flags) / self.flags.members.len());
                 continue;
             }
-            for &kind in &self.plan.kinds {
-                let row = |&clients: &usize| Planned { kind, clients, members, measured: Default::default() };
-                all.extend(self.plan.clients.iter().map(row));
+            for &kind in &self.flags.kinds {
+                let row = |&clients: &usize| PlannedRow { kind, clients, members, measured: Default::default() };
+                all.extend(self.flags.clients.iter().map(row));
             }
         }
         all
     }
 
-    fn tell(&self, row: &Row, pass: usize) {
-        self.progress.say(&format!(
+    fn print_row(&self, row: &Row, pass: usize) {
+        self.progress.println(&format!(
             "{:<18} {:>5} clients, {} members: {:>10.2} to {:>10.2} {:<3}  ratio {:.2}  pass {} of {}",
             row.kind.name,
             row.clients,
@@ -185,26 +185,27 @@ impl Bench<'_> {
             row.kind.unit.name(),
             row.ratio(),
             pass + 1,
-            self.plan.passes,
+            self.flags.passes,
         ));
     }
 
-    async fn visit(&self, row: &mut Planned, rounds: Range<usize>) -> Result<()> {
-        self.progress.doing(row.to_string());
+    async fn run_pass(&self, row: &mut PlannedRow, rounds: Range<usize>) -> Result<()> {
+        self.progress.set_message(row.to_string());
         // Declared first, so that the pinning ends after the clusters have stopped.
-        let _pin = if row.clients == 1 && !self.plan.unpinned { Some(CpuPin::start()?) } else { None };
-        let mut sides = [Loaded::start(self, &self.ours, row).await?, Loaded::start(self, &self.peer, row).await?];
-        for turn in turns(rounds.clone()) {
-            self.turn(row, &mut sides, turn).await?;
+        let _pin = if row.clients == 1 && !self.flags.unpinned { Some(CpuPin::start()?) } else { None };
+        let mut sides =
+            [RunningSide::start(self, &self.ours, row).await?, RunningSide::start(self, &self.peer, row).await?];
+        for side_index in side_order(rounds.clone()) {
+            self.run_round(row, &mut sides, side_index).await?;
         }
         // Repeat disturbed rounds, at most as many again. Both sides repeat, because more load leaves larger files.
         for round in rounds.clone() {
-            if sides.iter().all(|side| are_enough(&side.rounds, rounds.len())) {
+            if sides.iter().all(|side| has_enough_rounds(&side.rounds, rounds.len())) {
                 break;
             }
-            self.progress.more(2);
-            for turn in turns(round..round + 1) {
-                self.turn(row, &mut sides, turn).await?;
+            self.progress.add_rounds(2);
+            for side_index in side_order(round..round + 1) {
+                self.run_round(row, &mut sides, side_index).await?;
             }
         }
         for (side, measured) in sides.into_iter().zip(&mut row.measured) {
@@ -213,20 +214,20 @@ impl Bench<'_> {
         Ok(())
     }
 
-    async fn turn(&self, row: &Planned, sides: &mut [Loaded; 2], turn: usize) -> Result<()> {
+    async fn run_round(&self, row: &PlannedRow, sides: &mut [RunningSide; 2], side_index: usize) -> Result<()> {
         for side in &*sides {
-            side.rest().await?;
+            side.wait_until_idle().await?;
         }
-        let name = sides[turn].name;
-        self.progress.doing(format!("{row}: {name}"));
-        sides[turn].round(self.plan.window).await.with_context(|| format!("a round of {name} failed"))?;
+        let name = sides[side_index].name;
+        self.progress.set_message(format!("{row}: {name}"));
+        sides[side_index].round(self.flags.window()).await.with_context(|| format!("a round of {name} failed"))?;
         self.progress.round_done();
         Ok(())
     }
 }
 
 /// One side of a row: its cluster, the clients that load it, and what was measured.
-struct Loaded {
+struct RunningSide {
     name: &'static str,
     clients: Clients,
     environment: Environment,
@@ -236,16 +237,22 @@ struct Loaded {
     before: Usage,
 }
 
-impl Loaded {
-    async fn start(bench: &Bench<'_>, program: &Program, row: &Planned) -> Result<Loaded> {
+impl RunningSide {
+    async fn start(bench: &Bench<'_>, program: &Program, row: &PlannedRow) -> Result<RunningSide> {
         let cluster = Cluster::start(program, row.members, bench.dir, bench.tls.as_ref()).await?;
         let environment = cluster.environment(row.clients).await?;
         let preparing = row.kind.workload.prepare(&environment, row.clients);
         let clients = preparing.await.with_context(|| format!("cannot prepare {}", program.name))?;
-        let mut loaded =
-            Loaded { name: program.name, clients, environment, cluster, rounds: Vec::new(), before: Usage::default() };
-        loaded.settle().await?;
-        loaded.rest().await?;
+        let mut loaded = RunningSide {
+            name: program.name,
+            clients,
+            environment,
+            cluster,
+            rounds: Vec::new(),
+            before: Usage::default(),
+        };
+        loaded.shrink_write_buffer().await?;
+        loaded.wait_until_idle().await?;
         loaded.before = loaded.cluster.usage()?;
         Ok(loaded)
     }
@@ -273,10 +280,10 @@ impl Loaded {
     /// Shrinks a buffer that the setup has enlarged. Every read in etcd 3.4 copies the write buffer at its peak size,
     /// which dominates a read after ten thousand keys were written at once. It shrinks on a commit that writes no key,
     /// such as a lease's.
-    async fn settle(&self) -> Result<()> {
+    async fn shrink_write_buffer(&self) -> Result<()> {
         let store = self.environment.connection(0);
         for _ in 0..2 {
-            let granted = store.grant(&LeaseGrantRequest { ttl: SETTLE_TTL_SECONDS, id: 0 }).await?;
+            let granted = store.grant(&LeaseGrantRequest { ttl: SHRINK_LEASE_TTL_SECONDS, id: 0 }).await?;
             store.revoke(&LeaseRevokeRequest { id: granted.id }).await?;
             tokio::time::sleep(2 * COMMIT_INTERVAL).await;
         }
@@ -284,13 +291,13 @@ impl Loaded {
     }
 
     /// Waits until background work, such as checkpoints and compaction, has finished.
-    async fn rest(&self) -> Result<()> {
-        let deadline = Instant::now() + REST_DEADLINE;
+    async fn wait_until_idle(&self) -> Result<()> {
+        let deadline = Instant::now() + IDLE_TIMEOUT;
         let mut before = self.cluster.usage()?.cpu;
         while Instant::now() < deadline {
-            tokio::time::sleep(REST_LOOK).await;
+            tokio::time::sleep(IDLE_INTERVAL).await;
             let now = self.cluster.usage()?.cpu;
-            if now - before <= REST_CPU {
+            if now - before <= IDLE_CPU {
                 return Ok(());
             }
             before = now;
@@ -299,7 +306,7 @@ impl Loaded {
     }
 
     async fn finish(self, measured: &mut Measured, count: usize) -> Result<()> {
-        self.rest().await?;
+        self.wait_until_idle().await?;
         let after = self.cluster.usage()?;
         let disk_bytes = after.written_bytes.saturating_sub(self.before.written_bytes);
         measured.add(self.rounds, count, after.peak_memory_bytes, disk_bytes);
@@ -313,7 +320,7 @@ mod tests {
 
     #[test]
     fn rounds_alternate() {
-        assert_eq!(turns(0..3).collect::<Vec<_>>(), [0, 1, 1, 0, 0, 1]);
-        assert_eq!(turns(3..4).collect::<Vec<_>>(), [1, 0]);
+        assert_eq!(side_order(0..3).collect::<Vec<_>>(), [0, 1, 1, 0, 0, 1]);
+        assert_eq!(side_order(3..4).collect::<Vec<_>>(), [1, 0]);
     }
 }

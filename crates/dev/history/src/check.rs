@@ -15,7 +15,7 @@ pub fn check(history: &History) -> Report {
     violations.extend(index.leases.check(history, &index.timeline));
     let (told, undecided) = match Search::new(&index).find(MAX_STEPS) {
         Found::Explained => (Vec::new(), false),
-        Found::Impossible(path) => (Search::new(&index).tell(&path), false),
+        Found::Impossible(path) => (Search::new(&index).replay(&path), false),
         Found::Undecided => (Vec::new(), true),
     };
     violations.extend(told);

@@ -23,8 +23,8 @@ pub fn is_linearizable(history: &History) -> Option<bool> {
     let required = steps.iter().enumerate().filter(|(_, step)| step.required).fold(0, |mask, (n, _)| mask | 1 << n);
     let attached = history.start.kvs.values().map(|kv| kv.lease).filter(|lease| *lease != 0);
     let leases = attached.chain(history.start_leases.iter().copied()).collect();
-    let world = ModelState { state: history.start.clone(), leases };
-    Some(Search { steps, required, failed: HashSet::new() }.explains(0, &world))
+    let state = ModelState { state: history.start.clone(), leases };
+    Some(Search { steps, required, failed: HashSet::new() }.explains(0, &state))
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -87,11 +87,11 @@ impl ModelState {
             Action::Revision(revision) => (revision == self.state.revision).then(|| self.clone()),
             Action::Lease(id, there) => (self.leases.contains(&id) == there).then(|| self.clone()),
             Action::Never => None,
-            Action::Request(request, told) => {
+            Action::Request(request, recorded) => {
                 let mut next = self.clone();
                 let (answer, changes) = next.state.apply(request);
                 let attached = |lease| lease == 0 || self.leases.contains(&lease);
-                let right = told.is_none_or(|told| told == (next.state.revision, &answer));
+                let right = recorded.is_none_or(|recorded| recorded == (next.state.revision, &answer));
                 let leases = match request {
                     Request::LeaseGrant { id, .. } => next.leases.insert(*id),
                     Request::LeaseRevoke { id } => next.leases.remove(id),
@@ -118,11 +118,11 @@ struct Search<'a> {
 
 impl Search<'_> {
     /// Returns whether the steps that are not `done` can be ordered, starting from this state.
-    fn explains(&mut self, done: u64, world: &ModelState) -> bool {
+    fn explains(&mut self, done: u64, state: &ModelState) -> bool {
         if done & self.required == self.required {
             return true;
         }
-        if self.failed.contains(&(done, world.clone())) {
+        if self.failed.contains(&(done, state.clone())) {
             return false;
         }
         let open = |n: &usize| done & 1 << n == 0;
@@ -131,17 +131,17 @@ impl Search<'_> {
         let next: Vec<usize> =
             (0..self.steps.len()).filter(open).filter(|n| self.steps[*n].call <= first_return).collect();
         for n in next {
-            let after = world.after(self.steps[n].what);
+            let after = state.after(self.steps[n].what);
             if after.is_some_and(|after| self.explains(done | 1 << n, &after)) {
                 return true;
             }
         }
-        for id in &world.leases {
-            if self.explains(done, &world.expire(*id)) {
+        for id in &state.leases {
+            if self.explains(done, &state.expire(*id)) {
                 return true;
             }
         }
-        self.failed.insert((done, world.clone()));
+        self.failed.insert((done, state.clone()));
         false
     }
 }

@@ -11,8 +11,8 @@ use crate::operation::{Answer, Outcome, Put, RangeAnswer, Request, TxnOp};
 use crate::placed::Placed;
 use crate::violation::{Kind, Violation};
 
-pub fn wrong_answer(history: &History, n: usize, told: &Answer, expected: &Answer) -> Violation {
-    let text = format!("{} was answered {told}, where {expected} is right.", history.name(n));
+pub fn wrong_answer(history: &History, n: usize, recorded: &Answer, expected: &Answer) -> Violation {
+    let text = format!("{} was answered {recorded}, where {expected} is right.", history.name(n));
     Violation { kind: Kind::WrongAnswer, text }
 }
 
@@ -21,15 +21,15 @@ pub fn wrong_read(
     history: &History,
     log: &[Placed],
     n: usize,
-    told: &Answer,
+    recorded: &Answer,
     expected: &Answer,
     revision: i64,
 ) -> Violation {
-    let (Answer::Range(told_range), Answer::Range(expected_range)) = (told, expected) else {
-        return wrong_answer(history, n, told, expected);
+    let (Answer::Range(told_range), Answer::Range(expected_range)) = (recorded, expected) else {
+        return wrong_answer(history, n, recorded, expected);
     };
     wrong_range(history, log, n, told_range, expected_range, revision)
-        .unwrap_or_else(|| wrong_answer(history, n, told, expected))
+        .unwrap_or_else(|| wrong_answer(history, n, recorded, expected))
 }
 
 /// Describes the first key in which two range responses differ.
@@ -37,18 +37,18 @@ fn wrong_range(
     history: &History,
     log: &[Placed],
     n: usize,
-    told: &RangeAnswer,
+    recorded: &RangeAnswer,
     expected: &RangeAnswer,
     revision: i64,
 ) -> Option<Violation> {
-    let keys: BTreeSet<&Bytes> = told.kvs.iter().chain(&expected.kvs).map(|kv| &kv.key).collect();
+    let keys: BTreeSet<&Bytes> = recorded.kvs.iter().chain(&expected.kvs).map(|kv| &kv.key).collect();
     let find = |answer: &'_ RangeAnswer, key: &Bytes| answer.kvs.iter().find(|kv| kv.key == *key).cloned();
-    let differs = |key: &&Bytes| find(told, key) != find(expected, key);
+    let differs = |key: &&Bytes| find(recorded, key) != find(expected, key);
     let key = keys.into_iter().find(differs)?;
-    let (shown, right) = (find(told, key), find(expected, key));
+    let (shown, right) = (find(recorded, key), find(expected, key));
     let (name, key) = (history.name(n), Text(key));
     let (kind, text) = match (shown, right) {
-        (Some(shown), _) if !happened(history, log, &shown) => {
+        (Some(shown), _) if !was_written(history, log, &shown) => {
             let author = author(history, &shown);
             (Kind::PhantomRead, format!("{name} shows {shown} at revision {revision}, which {author}."))
         }
@@ -86,7 +86,7 @@ fn resurrected(history: &History, log: &[Placed], name: &str, shown: &KeyValue, 
     Violation { kind, text: format!("{name} still shows {shown}, deleted at revision {at} by {who}.") }
 }
 
-fn happened(history: &History, log: &[Placed], kv: &KeyValue) -> bool {
+fn was_written(history: &History, log: &[Placed], kv: &KeyValue) -> bool {
     if kv.mod_revision <= history.start.revision {
         return history.start.kvs.get(&kv.key).is_none_or(|known| known.mod_revision != kv.mod_revision || known == kv);
     }

@@ -52,14 +52,14 @@ impl<'a> Index<'a> {
             last,
         };
         for (n, operation) in history.operations.iter().enumerate() {
-            index.file(n, operation);
+            index.add_operation(n, operation);
         }
         let watched: Vec<i64> = index.coverages.iter().flat_map(Coverage::revisions).collect();
         index.known.extend(watched);
         index
     }
 
-    fn file(&mut self, n: usize, operation: &'a Operation) {
+    fn add_operation(&mut self, n: usize, operation: &'a Operation) {
         let Some((revision, answer)) = operation.answered() else {
             if operation.outcome == Outcome::Unknown && operation.may_write() {
                 self.unanswered.push(n);

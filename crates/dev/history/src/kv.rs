@@ -4,8 +4,8 @@ use std::fmt;
 
 use bytes::Bytes;
 
-/// One version of one key, as an answer shows it. A deletion is a version too: it has the key
-/// and the revision that deleted it and is zero otherwise.
+/// One version of a key, as in a response. A deletion is also a version: it has the key and the revision that deleted
+/// it, and its other fields are zero.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
 pub struct KeyValue {
     pub key: Bytes,
@@ -77,8 +77,8 @@ impl fmt::Display for Keys {
     }
 }
 
-/// One change: the version that came, and the one it replaced if the key was there. In a
-/// recorded watch `prev_kv` is what the server sent.
+/// A watch event: the new version, and the previous one if the key existed. In a recorded watch, `prev_kv` is what the
+/// server sent.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Event {
     pub kv: KeyValue,

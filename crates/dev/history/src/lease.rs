@@ -39,12 +39,12 @@ impl Leases {
         let start = attached.chain(history.start_leases.iter().copied()).collect();
         let mut leases = Leases { start, by_id: HashMap::new() };
         for (n, operation) in history.operations.iter().enumerate() {
-            leases.file(n, operation);
+            leases.add_operation(n, operation);
         }
         leases
     }
 
-    fn file(&mut self, n: usize, operation: &Operation) {
+    fn add_operation(&mut self, n: usize, operation: &Operation) {
         let refused = matches!(operation.outcome, Outcome::Refused(_));
         match (&operation.request, operation.answered()) {
             (Request::LeaseGrant { id, .. }, _) if !refused => self.lease(*id).grants.push(n),
@@ -80,7 +80,7 @@ impl Leases {
     }
 
     /// Returns why a key cannot have been attached to a lease at `revision`, or `None` if it can.
-    pub fn refuse(&self, history: &History, timeline: &Timeline, id: i64, revision: i64) -> Option<String> {
+    pub fn attachment_error(&self, history: &History, timeline: &Timeline, id: i64, revision: i64) -> Option<String> {
         let none = Lease::default();
         let lease = if self.by_id.contains_key(&id) { self.checked(id)? } else { &none };
         if !self.start.contains(&id) {
@@ -106,7 +106,7 @@ impl Leases {
     }
 
     /// Returns a grant or renewal whose TTL had not passed when the lease expired at `revision`.
-    pub fn outlasting(&self, history: &History, timeline: &Timeline, id: i64, revision: i64) -> Option<usize> {
+    pub fn unexpired_renewal(&self, history: &History, timeline: &Timeline, id: i64, revision: i64) -> Option<usize> {
         let lease = self.checked(id)?;
         let seen = timeline.first_seen(revision)?.at;
         let begun = lease.grants.iter().filter(|n| history.operations[**n].answered().is_some());
@@ -127,8 +127,9 @@ impl Leases {
             let grant = lease.grants.first();
             if grant.is_none() && !self.start.contains(&id) {
                 let found = lease.renewals.iter().chain(&lease.revocations);
-                violations
-                    .extend(found.map(|n| broken(format!("{} found a lease nobody had granted.", history.name(*n)))));
+                violations.extend(
+                    found.map(|n| violation(format!("{} found a lease nobody had granted.", history.name(*n)))),
+                );
                 continue;
             }
             if let Some(&grant) = grant {
@@ -158,7 +159,7 @@ fn too_early(history: &History, timeline: &Timeline, lease: &Lease, grant: usize
     };
     let early = lease.renewals.iter().chain(&lease.revocations).filter(|n| early_answer(n));
     let sentence = |n| format!("{} found a lease that was granted only by {}.", history.name(n), history.name(grant));
-    early.map(|n| broken(sentence(*n))).collect()
+    early.map(|n| violation(sentence(*n))).collect()
 }
 
 fn too_late(history: &History, lease: &Lease) -> Vec<Violation> {
@@ -167,16 +168,16 @@ fn too_late(history: &History, lease: &Lease) -> Vec<Violation> {
     for &end in &lease.revocations {
         let late = lease.renewals.iter().filter(|n| after(**n, end));
         let sentence = |n| format!("{} found a lease that had ended with {}.", history.name(n), history.name(end));
-        violations.extend(late.map(|n| broken(sentence(*n))));
+        violations.extend(late.map(|n| violation(sentence(*n))));
     }
     if let [first, second, ..] = lease.revocations[..] {
         let (first, second) = (history.name(first), history.name(second));
-        violations.push(broken(format!("One lease was ended twice, by {first} and by {second}.")));
+        violations.push(violation(format!("One lease was ended twice, by {first} and by {second}.")));
     }
     violations
 }
 
-fn broken(text: String) -> Violation {
+fn violation(text: String) -> Violation {
     Violation { kind: Kind::LeaseBroken, text }
 }
 

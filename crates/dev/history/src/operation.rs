@@ -13,7 +13,7 @@ pub enum At {
     Latest,
     /// The member's local state, which may be stale but must have existed.
     Serializable,
-    /// A past revision, asked of an up-to-date member.
+    /// A past revision, read from an up-to-date member.
     Revision(i64),
 }
 
@@ -126,7 +126,7 @@ pub enum Answer {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct RangeAnswer {
     pub kvs: Vec<KeyValue>,
-    /// Keys in the range, whatever the limit.
+    /// The number of keys in the range, regardless of the limit.
     pub count: usize,
     pub more: bool,
 }

@@ -22,9 +22,9 @@ pub const MAX_STEPS: usize = 500_000;
 
 /// What the search found.
 pub enum Found {
-    /// Every revision has its writer and everything holds.
+    /// Every revision has a writer, and all checks pass.
     Explained,
-    /// No assignment explains the history; this one came furthest.
+    /// No assignment of writers explains the history. This one explains the most revisions.
     Impossible(Vec<Writer>),
     /// Too many assignments to try them all.
     Undecided,
@@ -57,23 +57,23 @@ impl<'a> Search<'a> {
         }
         let mut furthest = Vec::new();
         let mut choices: Vec<Choice> = Vec::new();
-        let mut options = self.options();
+        let mut candidates = self.candidates();
         for _ in 0..max_steps {
             if self.state.revision >= self.index.last {
                 return Found::Explained;
             }
-            if let Some(writer) = options.pop() {
+            if let Some(writer) = candidates.pop() {
                 let depth = self.log.len();
                 if self.place(writer).is_empty() {
-                    if !options.is_empty() {
-                        choices.push(Choice { depth, rest: options });
+                    if !candidates.is_empty() {
+                        choices.push(Choice { depth, rest: candidates });
                     }
-                    options = self.options();
+                    candidates = self.candidates();
                     continue;
                 }
                 self.backtrack();
             }
-            if options.is_empty() {
+            if candidates.is_empty() {
                 if self.log.len() > furthest.len() {
                     furthest = self.log.iter().map(|placed| placed.writer).collect();
                 }
@@ -81,21 +81,21 @@ impl<'a> Search<'a> {
                 while self.log.len() > choice.depth {
                     self.backtrack();
                 }
-                options = choice.rest;
+                candidates = choice.rest;
             }
         }
         Found::Undecided
     }
 
     /// Replays the history along `path`, continues with the best candidates, and returns the violations.
-    pub fn tell(mut self, path: &[Writer]) -> Vec<Violation> {
+    pub fn replay(mut self, path: &[Writer]) -> Vec<Violation> {
         let mut violations = verify::reads(self.index, &mut self.state, &[]);
         for writer in path {
             violations.extend(self.place(*writer));
         }
         while self.state.revision < self.index.last && violations.len() < MAX_VIOLATIONS {
-            let options = self.options();
-            let best = self.least_wrong(&options);
+            let candidates = self.candidates();
+            let best = self.fewest_violations(&candidates);
             violations.extend(match best {
                 Some(writer) => self.place(writer),
                 None => self.unexplained(),
@@ -105,7 +105,7 @@ impl<'a> Search<'a> {
     }
 
     /// Returns the candidate writers of the next revision, with the likeliest last.
-    fn options(&mut self) -> Vec<Writer> {
+    fn candidates(&mut self) -> Vec<Writer> {
         let revision = self.state.revision + 1;
         if revision > self.index.last {
             return Vec::new();
@@ -113,23 +113,23 @@ impl<'a> Search<'a> {
         if let Some(claims) = self.index.claims.get(&revision) {
             return claims.iter().rev().map(|n| Writer::Answered(*n)).collect();
         }
-        let mut options = self.gap(revision);
+        let mut candidates = self.unclaimed_writers(revision);
         // A revocation's response does not say whether it created its revision.
         for &n in Index::at(&self.index.revocations, revision) {
-            if self.index.may_have_made(n, revision) && self.trial(Writer::Answered(n)).is_some() {
-                options.push(Writer::Answered(n));
+            if self.index.may_have_made(n, revision) && self.try_writer(Writer::Answered(n)).is_some() {
+                candidates.push(Writer::Answered(n));
             }
         }
-        options
+        candidates
     }
 
     /// Returns the candidate writers of an unclaimed revision.
-    fn gap(&mut self, revision: i64) -> Vec<Writer> {
+    fn unclaimed_writers(&mut self, revision: i64) -> Vec<Writer> {
         let index = self.index;
-        let mut options = Vec::new();
+        let mut candidates = Vec::new();
         for lease in self.state.attached_leases() {
             if index.leases.may_have_ended(index.history, &index.timeline, lease, revision) {
-                options.push(Writer::Expired(lease));
+                candidates.push(Writer::Expired(lease));
             }
         }
         let mut tried: Vec<&Request> = Vec::new();
@@ -140,10 +140,11 @@ impl<'a> Search<'a> {
                 continue;
             }
             tried.push(request);
-            options.push(Writer::Unanswered(n));
+            candidates.push(Writer::Unanswered(n));
         }
-        options.retain(|writer| self.trial(*writer).is_some_and(|changes| fits(index, revision, *writer, &changes)));
-        options
+        candidates
+            .retain(|writer| self.try_writer(*writer).is_some_and(|changes| fits(index, revision, *writer, &changes)));
+        candidates
     }
 
     fn may_fill(&self, n: usize, revision: i64) -> bool {
@@ -156,7 +157,7 @@ impl<'a> Search<'a> {
     }
 
     /// Returns the changes that a writer would make now, or `None` if it would make none.
-    fn trial(&mut self, writer: Writer) -> Option<Vec<Event>> {
+    fn try_writer(&mut self, writer: Writer) -> Option<Vec<Event>> {
         let (_, changes) = self.execute(writer);
         self.state.undo(&changes);
         (!changes.is_empty()).then_some(changes)
@@ -192,9 +193,9 @@ impl<'a> Search<'a> {
         self.state.revision = placed.revision - 1;
     }
 
-    fn least_wrong(&mut self, options: &[Writer]) -> Option<Writer> {
+    fn fewest_violations(&mut self, candidates: &[Writer]) -> Option<Writer> {
         let mut best = None;
-        for writer in options.iter().rev() {
+        for writer in candidates.iter().rev() {
             let wrong = self.place(*writer).len();
             self.backtrack();
             if best.is_none_or(|(least, _)| wrong < least) {

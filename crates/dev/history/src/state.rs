@@ -1,4 +1,4 @@
-//! The sequential model: what a store would do if its clients came one after the other.
+//! The sequential model: a store that handles one request at a time.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;

@@ -1,5 +1,5 @@
-//! The watch guarantees that one watch alone can break: order, uniqueness, whole
-//! transactions, start, bookmarks, filters, cancellation.
+//! Checks the watch guarantees that need only the watch's own responses: order, uniqueness, atomicity, start revision,
+//! bookmarks, filters and cancellation.
 //!
 //! [`crate::verify`] checks against the state that the events are correct and complete.
 

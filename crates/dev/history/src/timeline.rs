@@ -7,8 +7,8 @@
 //! received   #1 @5      #2 @9   #3 @7
 //! time    ----10----------20------30-------->
 //!
-//! newest_before(25) = #2 @9    what is called at 25 happens at 9 or later
-//! first_seen(6)     = #2 at 20 whatever made revision 6 was called by 20
+//! newest_before(25) = #2 @9    a call at time 25 gets revision 9 or later
+//! first_seen(6)     = #2 at 20 the write of revision 6 was called by time 20
 //! ```
 
 use crate::history::{History, Source};
@@ -73,14 +73,18 @@ fn observations(history: &History) -> Vec<Observation> {
     }
     for (n, watch) in history.watches.iter().enumerate() {
         for response in &watch.responses {
-            observations.push(Observation { at: response.at, revision: shown(response), source: Source::Watch(n) });
+            observations.push(Observation {
+                at: response.at,
+                revision: newest_revision(response),
+                source: Source::Watch(n),
+            });
         }
     }
     observations
 }
 
 /// Returns the newest revision in a response, without trusting its header.
-fn shown(response: &Response) -> i64 {
+fn newest_revision(response: &Response) -> i64 {
     let Message::Events { events, .. } = &response.message else {
         return response.revision;
     };

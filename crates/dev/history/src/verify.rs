@@ -35,7 +35,7 @@ fn writer(index: &Index<'_>, placed: &Placed) -> Option<Violation> {
             (*told != placed.answer).then(|| explain::wrong_answer(history, n, told, &placed.answer))
         }
         Writer::Expired(lease) => {
-            let renewed = index.leases.outlasting(history, &index.timeline, lease, placed.revision)?;
+            let renewed = index.leases.unexpired_renewal(history, &index.timeline, lease, placed.revision)?;
             let (revision, renewed) = (placed.revision, history.name(renewed));
             let text = format!("Lease {lease} ended at revision {revision}, before the time that {renewed} gave it.");
             Some(Violation { kind: Kind::LeaseTooShort, text })
@@ -49,7 +49,7 @@ fn attachments(index: &Index<'_>, log: &[Placed], placed: &Placed) -> Vec<Violat
     let history = index.history;
     let mut violations = Vec::new();
     for kv in placed.changes.iter().map(|change| &change.kv).filter(|kv| kv.lease != 0) {
-        let why = index.leases.refuse(history, &index.timeline, kv.lease, placed.revision);
+        let why = index.leases.attachment_error(history, &index.timeline, kv.lease, placed.revision);
         let why = why.or_else(|| ended_unanswered(history, log, kv.lease));
         if let Some(why) = why {
             let who = history.writer_name(placed.writer);
@@ -142,8 +142,8 @@ fn difference(index: &Index<'_>, coverage: &Coverage<'_>, wanted: &[&Event], got
         }
     }
     // `stream` already reports events that the watch's filters or start exclude.
-    let wanted_by_nature = |event: &&&Event| coverage.watch.wants(event) && event.kv.mod_revision >= coverage.from;
-    for event in got.iter().filter(wanted_by_nature) {
+    let passes_filters = |event: &&&Event| coverage.watch.wants(event) && event.kv.mod_revision >= coverage.from;
+    for event in got.iter().filter(passes_filters) {
         if !wanted.iter().any(|other| other.kv.key == event.kv.key) {
             found.push((Kind::WrongEvent, format!("was sent {}, which did not happen", event.kv)));
         }

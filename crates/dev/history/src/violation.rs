@@ -7,9 +7,9 @@ use std::fmt;
 pub enum Kind {
     /// Two transactions claim one revision.
     DuplicateRevision,
-    /// A write got a revision that others had seen before it was called.
+    /// A write returned a revision that another client had already seen before the write was sent.
     RevisionBack,
-    /// A linearizable answer is older than what was known before it was called.
+    /// A linearizable read returned an older revision than one that was seen before the read was sent.
     StaleRead,
     /// A revision exists that no operation can have written.
     UnexplainedRevision,
@@ -21,27 +21,27 @@ pub enum Kind {
     WrongAnswer,
     /// A revision could be read although it had been compacted.
     CompactedRead,
-    /// A key outlived its lease, or was attached to a lease that was not there.
+    /// A key outlived its lease, or was attached to a lease that did not exist.
     LeaseBroken,
     /// A lease ended sooner than granted.
     LeaseTooShort,
-    /// Watch: revisions went back.
+    /// Watch: revisions decreased.
     OutOfOrder,
-    /// Watch: an event came twice.
+    /// Watch: an event arrived twice.
     Duplicated,
-    /// Watch: a revision's events came in several responses.
+    /// Watch: a revision's events arrived in several responses.
     Split,
-    /// Watch: an event did not come.
+    /// Watch: an event never arrived.
     Missing,
     /// Watch: an event from before the start.
     BeforeStart,
     /// Watch: an event arrived after a progress notification had covered its revision.
     BookmarkBroken,
-    /// Watch: an event of a key or a type that was not asked for.
+    /// Watch: an event of a key or a type that was not requested.
     Unwanted,
     /// Watch: an event that did not happen, or has wrong content.
     WrongEvent,
-    /// Watch: cancelled or used against the protocol.
+    /// Watch: a cancellation or response violates the protocol.
     Protocol,
 }
 
@@ -59,7 +59,7 @@ impl fmt::Display for Violation {
     }
 }
 
-/// How many violations a report lists. One broken write may spoil every read after it.
+/// How many violations a report lists. One lost write can make every later read wrong.
 pub const MAX_VIOLATIONS: usize = 100;
 
 /// What a check found.

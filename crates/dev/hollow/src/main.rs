@@ -52,7 +52,7 @@ async fn run(flags: Flags, token: CancellationToken) -> anyhow::Result<()> {
     let names = (0..nodes.flags.nodes).map(|index| nodes.name(index)).collect();
     let pods = tokio::spawn(pods::run(client, names, run_for, token.clone()));
     // Registering thousands of nodes can take longer than the first ones may go without a heartbeat.
-    let heartbeats = tokio::spawn(nodes.clone().live());
+    let heartbeats = tokio::spawn(nodes.clone().renew_forever());
     nodes.register().await?;
     tracing::info!(nodes = nodes.flags.nodes, "hollow nodes registered");
     tokio::select! { ended = heartbeats => ended?, () = token.cancelled() => {} }

@@ -17,7 +17,7 @@ use tokio::sync::Mutex;
 
 use crate::flags::Flags;
 
-const AT_ONCE: usize = 64;
+const CONCURRENT_REQUESTS: usize = 64;
 const RENEW_TIMEOUT: Duration = Duration::from_secs(30);
 const LEASES: &str = "kube-node-lease";
 pub const ZONES: usize = 3;
@@ -33,12 +33,12 @@ pub struct Nodes {
     pub flags: Flags,
     /// The Unix time of each node's last heartbeat, once it is registered. It is locked during a renewal, so that a slow
     /// API server gets one request per node at a time, as it does from kubelets.
-    heard: Vec<Mutex<Option<i64>>>,
+    last_heartbeat: Vec<Mutex<Option<i64>>>,
 }
 
 impl Nodes {
     pub fn new(client: Client, flags: Flags) -> Self {
-        Self { client, heard: (0..flags.nodes).map(|_| Mutex::default()).collect(), flags }
+        Self { client, last_heartbeat: (0..flags.nodes).map(|_| Mutex::default()).collect(), flags }
     }
 
     pub fn name(&self, index: usize) -> String {
@@ -48,10 +48,10 @@ impl Nodes {
     pub async fn register(&self) -> anyhow::Result<()> {
         let each = stream::iter(0..self.flags.nodes).map(async |index| {
             self.register_one(index).await?;
-            *self.heard[index].lock().await = Some(Timestamp::now().as_second());
+            *self.last_heartbeat[index].lock().await = Some(Timestamp::now().as_second());
             Ok(())
         });
-        each.buffer_unordered(AT_ONCE).try_collect().await
+        each.buffer_unordered(CONCURRENT_REQUESTS).try_collect().await
     }
 
     async fn register_one(&self, index: usize) -> anyhow::Result<()> {
@@ -60,9 +60,9 @@ impl Nodes {
         let labels =
             json!({"kubernetes.io/hostname": name, "topology.kubernetes.io/zone": zone, "kubernetes.io/os": "linux"});
         let nodes = Api::<Node>::all(self.client.clone());
-        make(&nodes, json!({"metadata": {"name": name, "labels": labels}})).await?;
+        create_if_absent(&nodes, json!({"metadata": {"name": name, "labels": labels}})).await?;
         let leases = Api::<Lease>::namespaced(self.client.clone(), LEASES);
-        make(&leases, json!({"metadata": {"name": name}, "spec": self.lease(&name)})).await?;
+        create_if_absent(&leases, json!({"metadata": {"name": name}, "spec": self.lease(&name)})).await?;
         let now = Time(Timestamp::now());
         let room = json!({"cpu": self.flags.cpu, "memory": self.flags.memory, "pods": self.flags.pods.to_string()});
         let conditions = CONDITIONS.map(|[kind, status, reason]| {
@@ -81,7 +81,7 @@ impl Nodes {
     }
 
     /// Renews the Leases of all nodes, forever.
-    pub async fn live(self: Arc<Self>) {
+    pub async fn renew_forever(self: Arc<Self>) {
         let between =
             Duration::from_secs(self.flags.renew_seconds) / u32::try_from(self.flags.nodes.max(1)).unwrap_or(u32::MAX);
         let mut turns = tokio::time::interval(between);
@@ -97,11 +97,11 @@ impl Nodes {
         }
     }
 
-    /// Renews one Lease. A node whose last heartbeat (`heard`) is old may have been marked NotReady, so it also reports
+    /// Renews one Lease. A node whose last heartbeat is old may have been marked NotReady, so it also reports
     /// that it is ready.
     async fn renew(&self, index: usize) -> anyhow::Result<()> {
-        let Ok(mut heard) = self.heard[index].try_lock() else { return Ok(()) };
-        let Some(heard) = heard.as_mut() else { return Ok(()) };
+        let Ok(mut last_heartbeat) = self.last_heartbeat[index].try_lock() else { return Ok(()) };
+        let Some(last_heartbeat) = last_heartbeat.as_mut() else { return Ok(()) };
         let (leases, name) = (Api::<Lease>::namespaced(self.client.clone(), LEASES), self.name(index));
         let patch = Patch::Merge(json!({"spec": self.lease(&name)}));
         let request = Request::new(leases.resource_url()).patch(&name, &PatchParams::default(), &patch)?;
@@ -110,16 +110,16 @@ impl Nodes {
             other => other.map(|_| false)?,
         };
         let now = Timestamp::now().as_second();
-        if is_gone || now.abs_diff(*heard) > 3 * self.flags.renew_seconds {
+        if is_gone || now.abs_diff(*last_heartbeat) > 3 * self.flags.renew_seconds {
             Box::pin(self.register_one(index)).await?;
         }
-        *heard = now;
+        *last_heartbeat = now;
         Ok(())
     }
 }
 
 /// Creates an object, unless it is there from an earlier run.
-async fn make<K>(api: &Api<K>, object: Value) -> anyhow::Result<()>
+async fn create_if_absent<K>(api: &Api<K>, object: Value) -> anyhow::Result<()>
 where
     K: Resource<DynamicType = ()> + DeserializeOwned + serde::Serialize + Clone + std::fmt::Debug,
 {

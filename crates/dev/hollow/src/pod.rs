@@ -8,7 +8,7 @@ use serde::{Deserialize, Deserializer};
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct Pod {
-    #[serde(deserialize_with = "bare")]
+    #[serde(deserialize_with = "minimal_metadata")]
     pub metadata: ObjectMeta,
     pub spec: Spec,
     pub status: Status,
@@ -44,7 +44,7 @@ pub struct Condition {
     pub status: String,
 }
 
-fn bare<'de, D: Deserializer<'de>>(metadata: D) -> Result<ObjectMeta, D::Error> {
+fn minimal_metadata<'de, D: Deserializer<'de>>(metadata: D) -> Result<ObjectMeta, D::Error> {
     client::skip_fields::decode(metadata, |_| &["annotations", "labels", "managedFields", "ownerReferences"])
 }
 

@@ -42,7 +42,7 @@ pub async fn run(client: Client, nodes: HashSet<String>, run_for: Duration, toke
     let waker = queue.clone();
     let assigned = watcher::Config::default().fields("spec.nodeName!=");
     let informer = Informer::builder(Api::<Pod>::all(client.clone()), assigned)
-        .on_change(move |change| wake(&waker, &nodes, change.object()))
+        .on_change(move |change| enqueue(&waker, &nodes, change.object()))
         .start(token.clone());
     // The random start makes it unlikely that another process, or an earlier one, assigns the same pod IPs.
     let addresses = AtomicU32::new(Timestamp::now().subsec_nanosecond().unsigned_abs());
@@ -50,7 +50,7 @@ pub async fn run(client: Client, nodes: HashSet<String>, run_for: Duration, toke
     queue.run(WORKERS, &token, move |key| pods.clone().sync(key)).await;
 }
 
-fn wake(queue: &Queue<Key>, nodes: &HashSet<String>, pod: &Pod) {
+fn enqueue(queue: &Queue<Key>, nodes: &HashSet<String>, pod: &Pod) {
     if nodes.contains(&pod.spec.node_name) {
         queue.add(Key::of(pod));
     }
@@ -78,16 +78,16 @@ impl Pods {
         let started = pod.status.start_time.as_ref().map(|at| at.0);
         let done = match next(&pod, self.run_for) {
             None => return Outcome::Done,
-            Some(Step::Start) => self.tell(&pod, self.running(&pod)).await,
+            Some(Step::Start) => self.patch_status(&pod, self.running(&pod)).await,
             Some(Step::End(run_for)) => {
                 let ran = started.map_or(Duration::ZERO, |at| Timestamp::now().duration_since(at).unsigned_abs());
                 if ran < run_for {
                     return Outcome::After(run_for - ran);
                 }
-                self.tell(&pod, ended(&pod, 0)).await
+                self.patch_status(&pod, terminated_status(&pod, 0)).await
             }
-            Some(Step::Recover) => self.tell(&pod, json!({"conditions": [holds("Ready")]})).await,
-            Some(Step::Kill) => self.tell(&pod, ended(&pod, 137)).await,
+            Some(Step::Recover) => self.patch_status(&pod, json!({"conditions": [true_condition("Ready")]})).await,
+            Some(Step::Kill) => self.patch_status(&pod, terminated_status(&pod, 137)).await,
             Some(Step::Go) => self.remove(&pod).await,
         };
         match done {
@@ -108,7 +108,7 @@ impl Pods {
         (Api::namespaced(self.client.clone(), namespace), pod.metadata.name.clone().unwrap_or_default())
     }
 
-    async fn tell(&self, pod: &Pod, status: Value) -> kube::Result<()> {
+    async fn patch_status(&self, pod: &Pod, status: Value) -> kube::Result<()> {
         let (api, name) = self.api(pod);
         let patch = Value::from_iter([("metadata", json!({"uid": pod.metadata.uid})), ("status", status)]);
         let request = Request::new(api.resource_url()).patch_subresource(
@@ -137,17 +137,17 @@ impl Pods {
         let now = Time(Timestamp::now());
         json!({
             "phase": "Running", "startTime": now, "podIP": address, "podIPs": [{"ip": address}],
-            "conditions": [holds("Initialized"), holds("Ready"), holds("ContainersReady")],
+            "conditions": [true_condition("Initialized"), true_condition("Ready"), true_condition("ContainersReady")],
             "containerStatuses": containers(pod, &json!({"running": {"startedAt": now}}), true),
         })
     }
 }
 
-fn holds(kind: &str) -> Value {
+fn true_condition(kind: &str) -> Value {
     json!({"type": kind, "status": "True", "lastTransitionTime": Time(Timestamp::now())})
 }
 
-fn ended(pod: &Pod, code: i32) -> Value {
+fn terminated_status(pod: &Pod, code: i32) -> Value {
     let (phase, reason) = if code == 0 { ("Succeeded", "Completed") } else { ("Failed", "Error") };
     let now = Time(Timestamp::now());
     let state = json!({"terminated": {"exitCode": code, "reason": reason, "startedAt": now, "finishedAt": now}});
@@ -199,7 +199,7 @@ mod tests {
         for (node, depth) in [("other", 0), ("own", 1)] {
             let pod: Pod =
                 serde_json::from_value(json!({"metadata": {"name": "p"}, "spec": {"nodeName": node}})).expect("a pod");
-            wake(&queue, &nodes, &pod);
+            enqueue(&queue, &nodes, &pod);
             assert_eq!(queue.depth(), depth);
         }
     }

@@ -15,7 +15,7 @@ use crate::wire::execute;
 pub const TICKS_PER_SECOND: u64 = 1_000_000;
 /// The gRPC codes that guarantee that a request was not applied: invalid argument, not found, failed precondition and
 /// out of range.
-const REFUSALS: [i32; 4] = [3, 5, 9, 11];
+const NOT_APPLIED_CODES: [i32; 4] = [3, 5, 9, 11];
 
 #[derive(Debug)]
 pub struct Recorder {
@@ -55,7 +55,7 @@ impl Recorder {
         let call = self.now();
         let outcome = match timeout(self.max_wait, execute(client, &request)).await {
             Ok(Ok((revision, answer))) => Outcome::Answered { revision, answer },
-            Ok(Err(Error::GRpcStatus(status))) if REFUSALS.contains(&i32::from(status.code())) => {
+            Ok(Err(Error::GRpcStatus(status))) if NOT_APPLIED_CODES.contains(&i32::from(status.code())) => {
                 Outcome::Refused(status.message().to_owned())
             }
             Ok(Err(_)) | Err(_) => Outcome::Unknown,

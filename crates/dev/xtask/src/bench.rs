@@ -13,7 +13,7 @@ const CONTROL_PLANE: [&str; 4] = ["kube-store", "kube-apiserver", "kube-controll
 const BUDGET_MIB: f64 = 150.0;
 const GOAL: Duration = Duration::from_secs(10);
 /// How long the daemons idle before their memory is measured.
-const REST: Duration = Duration::from_secs(10);
+const IDLE_PERIOD: Duration = Duration::from_secs(10);
 
 pub fn run(cluster: &Cluster, up: Duration) -> anyhow::Result<()> {
     images::import_user(&cluster.dir.join("images"), &cluster.node(1).dir.join("containerd/containerd.sock"))?;
@@ -48,7 +48,7 @@ pub fn run(cluster: &Cluster, up: Duration) -> anyhow::Result<()> {
         GOAL.as_secs()
     );
     kubectl(cluster, &["delete", "pod", "bench", "--now"])?;
-    std::thread::sleep(REST);
+    std::thread::sleep(IDLE_PERIOD);
     memory(cluster)
 }
 

@@ -33,7 +33,7 @@ pub struct Registry {
     tags: BTreeMap<String, String>,
 }
 
-type Answer = Response<Full<Bytes>>;
+type HttpResponse = Response<Full<Bytes>>;
 
 impl Registry {
     pub fn open(dir: &Path) -> anyhow::Result<Self> {
@@ -44,27 +44,27 @@ impl Registry {
     }
 
     /// Handles authentication. Every repository is also served below `private/`, for `user` with the password `secret`.
-    fn admit<B>(&self, request: &Request<B>) -> Answer {
+    fn authenticate<B>(&self, request: &Request<B>) -> HttpResponse {
         let (method, path) = (request.method(), request.uri().path());
         let Some(rest) = path.strip_prefix("/v2/private/") else { return self.answer(method, path) };
         if request.headers().get(header::AUTHORIZATION).is_some_and(|given| given == "Basic dXNlcjpzZWNyZXQ=") {
             return self.answer(method, &format!("/v2/{rest}"));
         }
-        let mut refusal = refuse(StatusCode::UNAUTHORIZED, "UNAUTHORIZED", "authentication required");
+        let mut refusal = error_reply(StatusCode::UNAUTHORIZED, "UNAUTHORIZED", "authentication required");
         refusal.headers_mut().insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Basic realm=\"private\""));
         refusal
     }
 
     /// Serves one request. `path` has no query.
-    fn answer(&self, method: &Method, path: &str) -> Answer {
+    fn answer(&self, method: &Method, path: &str) -> HttpResponse {
         if method != Method::GET && method != Method::HEAD {
-            return refuse(StatusCode::METHOD_NOT_ALLOWED, "UNSUPPORTED", "this registry can only be pulled from");
+            return error_reply(StatusCode::METHOD_NOT_ALLOWED, "UNSUPPORTED", "this registry can only be pulled from");
         }
         if path == "/v2/" || path == "/v2" {
             return answer(StatusCode::OK, "application/json", Bytes::from_static(b"{}"));
         }
         let Some(rest) = path.strip_prefix("/v2/") else {
-            return refuse(StatusCode::NOT_FOUND, "UNSUPPORTED", "no such path");
+            return error_reply(StatusCode::NOT_FOUND, "UNSUPPORTED", "no such path");
         };
         if let Some((repository, reference)) = rest.rsplit_once("/manifests/") {
             return self.manifest(method, repository, reference);
@@ -74,7 +74,7 @@ impl Registry {
         }
         match rest.rsplit_once("/blobs/") {
             Some((_, digest)) => self.blob(method, digest, "application/octet-stream", "BLOB_UNKNOWN"),
-            None => refuse(StatusCode::NOT_FOUND, "UNSUPPORTED", "no such path"),
+            None => error_reply(StatusCode::NOT_FOUND, "UNSUPPORTED", "no such path"),
         }
     }
 
@@ -84,30 +84,30 @@ impl Registry {
         entries.filter(move |((name, _), _)| *name == repository).map(|((_, tag), digest)| (tag, digest.as_str()))
     }
 
-    fn tags(&self, repository: &str) -> Answer {
+    fn tags(&self, repository: &str) -> HttpResponse {
         let tags: Vec<&str> = self.manifests(repository).map(|(tag, _)| tag).collect();
         if tags.is_empty() {
-            return refuse(StatusCode::NOT_FOUND, "NAME_UNKNOWN", "repository name not known to registry");
+            return error_reply(StatusCode::NOT_FOUND, "NAME_UNKNOWN", "repository name not known to registry");
         }
         let body = serde_json::json!({ "name": repository, "tags": tags }).to_string();
         answer(StatusCode::OK, "application/json", Bytes::from(body))
     }
 
     /// Serves a manifest by tag or digest. Only this repository's manifests are found, not other blobs.
-    fn manifest(&self, method: &Method, repository: &str, reference: &str) -> Answer {
+    fn manifest(&self, method: &Method, repository: &str, reference: &str) -> HttpResponse {
         match self.manifests(repository).find(|(tag, digest)| *tag == reference || *digest == reference) {
             Some((_, digest)) => self.blob(method, digest, MANIFEST, "MANIFEST_UNKNOWN"),
-            None => refuse(StatusCode::NOT_FOUND, "MANIFEST_UNKNOWN", "manifest unknown"),
+            None => error_reply(StatusCode::NOT_FOUND, "MANIFEST_UNKNOWN", "manifest unknown"),
         }
     }
 
-    fn blob(&self, method: &Method, digest: &str, kind: &str, unknown: &'static str) -> Answer {
+    fn blob(&self, method: &Method, digest: &str, kind: &str, unknown: &'static str) -> HttpResponse {
         let hex = digest.strip_prefix("sha256:").unwrap_or_default();
         if hex.len() != 64 || !hex.bytes().all(|b| b.is_ascii_hexdigit()) {
-            return refuse(StatusCode::BAD_REQUEST, "DIGEST_INVALID", "not a sha256 digest");
+            return error_reply(StatusCode::BAD_REQUEST, "DIGEST_INVALID", "not a sha256 digest");
         }
         let Ok(data) = std::fs::read(self.dir.join("blobs/sha256").join(hex)) else {
-            return refuse(StatusCode::NOT_FOUND, unknown, "unknown to this registry");
+            return error_reply(StatusCode::NOT_FOUND, unknown, "unknown to this registry");
         };
         let length = data.len();
         let body = if method == Method::HEAD { Bytes::new() } else { Bytes::from(data) };
@@ -121,7 +121,7 @@ impl Registry {
     }
 }
 
-fn answer(code: StatusCode, kind: &str, body: Bytes) -> Answer {
+fn answer(code: StatusCode, kind: &str, body: Bytes) -> HttpResponse {
     let mut response = Response::new(Full::new(body));
     *response.status_mut() = code;
     let headers = response.headers_mut();
@@ -130,7 +130,7 @@ fn answer(code: StatusCode, kind: &str, body: Bytes) -> Answer {
     response
 }
 
-fn refuse(code: StatusCode, name: &str, message: &str) -> Answer {
+fn error_reply(code: StatusCode, name: &str, message: &str) -> HttpResponse {
     let body = serde_json::json!({ "errors": [{ "code": name, "message": message }] }).to_string();
     answer(code, "application/json", Bytes::from(body))
 }
@@ -156,7 +156,7 @@ impl Registry {
             let registry = registry.clone();
             tokio::spawn(async move {
                 let service = service_fn(move |request: Request<hyper::body::Incoming>| {
-                    let response = registry.admit(&request);
+                    let response = registry.authenticate(&request);
                     async move { Ok::<_, Infallible>(response) }
                 });
                 let mut http = hyper::server::conn::http1::Builder::new();

@@ -27,7 +27,6 @@ pub struct Connection {
     accepts_gzip: bool,
 }
 
-/// A request to send.
 #[derive(Debug, Clone)]
 pub struct ApiRequest {
     pub method: Method,
@@ -78,44 +77,44 @@ impl Connection {
     }
 
     /// Sends a request, and returns the body of a successful response.
-    pub async fn begin(&self, ask: ApiRequest) -> Result<Incoming> {
-        let mut request = Request::builder()
-            .method(ask.method)
-            .uri(format!("https://{}{}", self.address, ask.path))
-            .header(header::ACCEPT, ask.accept)
-            .header(header::CONTENT_TYPE, ask.content_type)
-            .body(Full::new(ask.body))?;
+    pub async fn open_stream(&self, request: ApiRequest) -> Result<Incoming> {
+        let mut http = Request::builder()
+            .method(request.method)
+            .uri(format!("https://{}{}", self.address, request.path))
+            .header(header::ACCEPT, request.accept)
+            .header(header::CONTENT_TYPE, request.content_type)
+            .body(Full::new(request.body))?;
         if let Some(token) = &self.token {
-            request.headers_mut().insert(header::AUTHORIZATION, format!("Bearer {token}").try_into()?);
+            http.headers_mut().insert(header::AUTHORIZATION, format!("Bearer {token}").try_into()?);
         }
         if self.accepts_gzip {
-            request.headers_mut().insert(header::ACCEPT_ENCODING, header::HeaderValue::from_static("gzip"));
+            http.headers_mut().insert(header::ACCEPT_ENCODING, header::HeaderValue::from_static("gzip"));
         }
         let mut sender = self.sender.clone();
         sender.ready().await?;
-        let answer = sender.send_request(request).await.with_context(|| ask.path.clone())?;
-        if answer.status().is_success() {
-            return Ok(answer.into_body());
+        let response = sender.send_request(http).await.with_context(|| request.path.clone())?;
+        if response.status().is_success() {
+            return Ok(response.into_body());
         }
-        let (status, body) = (answer.status(), answer.into_body().collect().await?.to_bytes());
-        bail!("{}: {status}: {}", ask.path, String::from_utf8_lossy(&body))
+        let (status, body) = (response.status(), response.into_body().collect().await?.to_bytes());
+        bail!("{}: {status}: {}", request.path, String::from_utf8_lossy(&body))
     }
 
     /// Sends a request, and reads and discards the whole response.
-    pub async fn ask(&self, ask: ApiRequest) -> Result<()> {
-        let mut body = self.begin(ask).await?;
+    pub async fn send(&self, request: ApiRequest) -> Result<()> {
+        let mut body = self.open_stream(request).await?;
         while let Some(frame) = body.frame().await {
             frame?;
         }
         Ok(())
     }
 
-    pub async fn read(&self, ask: ApiRequest) -> Result<serde_json::Value> {
-        serde_json::from_str(&self.text(ask).await?).context("the response is not valid JSON")
+    pub async fn read(&self, request: ApiRequest) -> Result<serde_json::Value> {
+        serde_json::from_str(&self.text(request).await?).context("the response is not valid JSON")
     }
 
-    pub async fn text(&self, ask: ApiRequest) -> Result<String> {
-        let body = self.begin(ask).await?.collect().await?.to_bytes();
+    pub async fn text(&self, request: ApiRequest) -> Result<String> {
+        let body = self.open_stream(request).await?.collect().await?.to_bytes();
         String::from_utf8(body.into()).context("the response is not valid UTF-8")
     }
 }

@@ -14,34 +14,38 @@ use super::requests::{self, Kind};
 pub struct Flags {
     /// Directory that contains the kube-apiserver and kube-store binaries
     #[arg(long, value_name = "DIR")]
-    bin: PathBuf,
+    pub(crate) bin: PathBuf,
     /// Second kube-apiserver binary, such as upstream's, to benchmark for comparison
     #[arg(long, value_name = "FILE")]
-    peer: Option<PathBuf>,
+    pub(crate) peer: Option<PathBuf>,
     /// Directory for the store's temporary data
     #[arg(long, default_value = ".")]
-    dir: PathBuf,
+    pub(crate) dir: PathBuf,
     /// Comma-separated pod counts; each is benchmarked separately
     #[arg(long, value_delimiter = ',', default_value = "10000")]
-    objects: Vec<usize>,
+    pub(crate) objects: Vec<usize>,
     /// Comma-separated numbers of concurrent clients
     #[arg(long, value_delimiter = ',', default_value = "1,16,128")]
-    clients: Vec<usize>,
+    pub(crate) clients: Vec<usize>,
     /// Comma-separated watcher counts for the watch fan-out benchmark; 0 skips it
     #[arg(long, value_delimiter = ',', default_value = "1000")]
-    watchers: Vec<usize>,
+    pub(crate) watchers: Vec<usize>,
     /// Duration of each benchmark in seconds, excluding warm-up
     #[arg(long, default_value_t = 3.0)]
     seconds: f64,
     /// Delay in milliseconds added to each WAL sync to simulate a slower disk; requires strace
     #[arg(long, value_name = "MS", default_value_t = 0)]
-    sync_delay_ms: u8,
+    pub(crate) sync_delay_ms: u8,
     /// Comma-separated benchmarks to run (default: all)
     #[arg(long, value_delimiter = ',', value_name = "NAME")]
     only: Vec<String>,
+
+    /// The benchmarks that `--only` selects. `validate` sets them.
+    #[arg(skip)]
+    pub(crate) kinds: Vec<&'static Kind>,
     /// Write an SVG scaling chart to this file, and the report next to it as .md
     #[arg(long, value_name = "FILE.svg")]
-    chart: Option<PathBuf>,
+    pub(crate) chart: Option<PathBuf>,
     /// Compare the write benchmarks with the object history on and off
     #[arg(long, conflicts_with_all = ["peer", "chart"])]
     history: bool,
@@ -50,28 +54,17 @@ pub struct Flags {
     rounds: u16,
 }
 
-/// The validated flags.
-#[derive(Debug, Clone)]
-pub struct Plan {
-    pub bin: PathBuf,
-    pub peer: Option<PathBuf>,
-    pub dir: PathBuf,
-    pub objects: Vec<usize>,
-    pub clients: Vec<usize>,
-    pub watchers: Vec<usize>,
-    pub sync_delay_ms: u8,
-    pub window: Duration,
-    pub kinds: Vec<&'static Kind>,
-    pub chart: Option<PathBuf>,
-}
-
 impl Flags {
     /// Returns the number of rounds if `--history` is set.
     pub fn history_rounds(&self) -> Option<u16> {
         self.history.then_some(self.rounds)
     }
 
-    pub fn validate(self) -> Result<Plan> {
+    pub(crate) fn window(&self) -> Duration {
+        Duration::from_secs_f64(self.seconds)
+    }
+
+    pub fn validate(mut self) -> Result<Self> {
         for name in ["kube-apiserver", "kube-store"] {
             ensure!(self.bin.join(name).is_file(), "binary {} not found", self.bin.join(name).display());
         }
@@ -83,17 +76,8 @@ impl Flags {
         ensure!((0.1..=600.0).contains(&self.seconds), "--seconds must be between 0.1 and 600");
         let chart_is_svg = self.chart.as_ref().is_none_or(|file| file.extension().is_some_and(|e| e == "svg"));
         ensure!(chart_is_svg, "--chart must name a file that ends in .svg");
-        Ok(Plan {
-            sync_delay_ms: self.sync_delay_ms,
-            chart: self.chart,
-            kinds: requests::named(&self.only)?,
-            bin: self.bin,
-            peer: self.peer,
-            dir: self.dir,
-            objects: self.objects,
-            clients: self.clients,
-            watchers: self.watchers.into_iter().filter(|count| *count > 0).collect(),
-            window: Duration::from_secs_f64(self.seconds),
-        })
+        self.kinds = requests::named(&self.only)?;
+        self.watchers.retain(|count| *count > 0);
+        Ok(self)
     }
 }

@@ -1,4 +1,4 @@
-//! Measures what the object history costs: two servers, one with it and one without, take turns under the same load.
+//! Measures what the object history costs: the same load alternates between a server with it and one without.
 
 use std::time::Duration;
 
@@ -6,11 +6,11 @@ use anyhow::Result;
 use serde_json::json;
 
 use super::connection::ApiRequest;
-use super::flags::Plan;
+use super::flags::Flags;
 use super::pods::{self, Pods};
 use super::requests::{self, Kind};
 use super::server::Server;
-use crate::interrupts::unless_stopped;
+use crate::interrupts::run_until_signal;
 use crate::load;
 use crate::measure::{Round, median};
 use crate::process::Usage;
@@ -18,20 +18,20 @@ use crate::process::Usage;
 /// With the warm-up, this keeps the last batch of history out of the other server's round.
 const SETTLE: Duration = Duration::from_millis(600);
 
-/// Runs the plan's write benchmarks for `rounds` rounds on each server, and prints the comparison.
-pub async fn run(plan: Plan, rounds: u16) -> Result<()> {
-    anyhow::ensure!(plan.kinds.iter().any(|kind| kind.writes), "--history needs a write benchmark in --only");
-    unless_stopped(Box::pin(compare_all(&plan, rounds))).await
+/// Runs the selected write benchmarks for `rounds` rounds on each server, and prints the comparison.
+pub async fn run(flags: Flags, rounds: u16) -> Result<()> {
+    anyhow::ensure!(flags.kinds.iter().any(|kind| kind.writes), "--history needs a write benchmark in --only");
+    run_until_signal(Box::pin(compare_all(&flags, rounds))).await
 }
 
-async fn compare_all(plan: &Plan, rounds: u16) -> Result<()> {
+async fn compare_all(flags: &Flags, rounds: u16) -> Result<()> {
     println!("Medians of {rounds} rounds with history off and on. CPU is per write, of the API server and the store.");
     println!("benchmark       pods clients   off/s    on/s  ratio  off µs   on µs  recorded  dropped");
     let mut lines = Vec::new();
-    for &objects in &plan.objects {
-        for kind in plan.kinds.iter().filter(|kind| kind.writes) {
-            for &clients in &plan.clients {
-                lines.push(compare(plan, kind, objects, clients, rounds).await?);
+    for &objects in &flags.objects {
+        for kind in flags.kinds.iter().filter(|kind| kind.writes) {
+            for &clients in &flags.clients {
+                lines.push(compare(flags, kind, objects, clients, rounds).await?);
             }
         }
     }
@@ -40,12 +40,12 @@ async fn compare_all(plan: &Plan, rounds: u16) -> Result<()> {
 }
 
 /// Prints one table row and returns it as JSON. New servers keep earlier rows from using up the history's write rate.
-async fn compare(plan: &Plan, kind: &Kind, objects: usize, clients: usize, rounds: u16) -> Result<String> {
-    let mut off = Box::pin(Side::start(plan, objects, &["--history-retention=0"])).await?;
-    let mut on = Box::pin(Side::start(plan, objects, &[])).await?;
+async fn compare(flags: &Flags, kind: &Kind, objects: usize, clients: usize, rounds: u16) -> Result<String> {
+    let mut off = Box::pin(Side::start(flags, objects, &["--history-retention=0"])).await?;
+    let mut on = Box::pin(Side::start(flags, objects, &[])).await?;
     for round in 0..rounds {
         for side in if round % 2 == 0 { [&mut off, &mut on] } else { [&mut on, &mut off] } {
-            side.measure(plan, kind, clients).await?;
+            side.measure(flags, kind, clients).await?;
         }
     }
     let ratio = median(on.rounds.iter().zip(&off.rounds).map(|(on, off)| on.per_second / off.per_second));
@@ -71,18 +71,18 @@ struct Side {
 }
 
 impl Side {
-    async fn start(plan: &Plan, objects: usize, flags: &[&str]) -> Result<Self> {
-        let binary = plan.bin.join("kube-apiserver");
-        let server = Server::start_with(&binary, &plan.bin, &plan.dir, plan.sync_delay_ms, flags).await?;
+    async fn start(flags: &Flags, objects: usize, extra: &[&str]) -> Result<Self> {
+        let binary = flags.bin.join("kube-apiserver");
+        let server = Server::start_with(&binary, &flags.bin, &flags.dir, flags.sync_delay_ms, extra).await?;
         let pods = Pods::create(&server.connections(pods::WRITERS).await?, objects).await?;
         Ok(Self { server, pods, rounds: Vec::new() })
     }
 
-    async fn measure(&mut self, plan: &Plan, kind: &Kind, count: usize) -> Result<()> {
+    async fn measure(&mut self, flags: &Flags, kind: &Kind, count: usize) -> Result<()> {
         let server = &self.server;
         let mut clients = requests::clients(kind, &self.pods, &server.connections(count).await?, count).await?;
-        let usage = || Ok((server.usage()?.and(server.usage_of_store()?), Usage::of(std::process::id())?));
-        self.rounds.push(load::run(&mut clients, plan.window, usage).await?);
+        let usage = || Ok((server.usage()?.plus(server.store_usage()?), Usage::of(std::process::id())?));
+        self.rounds.push(load::run(&mut clients, flags.window(), usage).await?);
         tokio::time::sleep(SETTLE).await;
         Ok(())
     }

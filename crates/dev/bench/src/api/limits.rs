@@ -19,7 +19,7 @@ pub struct Counters {
 
 /// The utilization of each resource. The one that is near 1 is the bottleneck.
 #[derive(Debug, Clone, Copy, Serialize)]
-pub struct Limits {
+pub struct Utilization {
     cpu_share: f64,
     sync_share: f64,
     writes_per_sync: f64,
@@ -27,12 +27,12 @@ pub struct Limits {
 
 impl Counters {
     pub async fn read(server: &Server) -> Result<Self> {
-        let metrics = server.metrics_of_store().await?;
+        let metrics = server.read_store_metrics().await?;
         let metric = |name: &str| {
             let value = metrics.lines().find_map(|line| line.strip_prefix(name)?.trim().parse().ok());
             value.with_context(|| format!("the store has no metric {name}"))
         };
-        let usage = server.usage()?.and(server.usage_of_store()?).and(Usage::of(std::process::id())?);
+        let usage = server.usage()?.plus(server.store_usage()?).plus(Usage::of(std::process::id())?);
         Ok(Self {
             at: Instant::now(),
             cpu_seconds: usage.cpu.as_secs_f64(),
@@ -42,10 +42,10 @@ impl Counters {
         })
     }
 
-    pub fn since(&self, before: &Self) -> Limits {
+    pub fn since(&self, before: &Self) -> Utilization {
         let cores = std::thread::available_parallelism().map_or(1, usize::from) as f64;
         let seconds = (self.at - before.at).as_secs_f64();
-        Limits {
+        Utilization {
             cpu_share: (self.cpu_seconds - before.cpu_seconds) / seconds / cores,
             sync_share: (self.sync_seconds - before.sync_seconds) / seconds,
             writes_per_sync: (self.writes - before.writes) / (self.syncs - before.syncs),
@@ -53,7 +53,7 @@ impl Counters {
     }
 }
 
-impl std::fmt::Display for Limits {
+impl std::fmt::Display for Utilization {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let (cpu, sync) = (self.cpu_share * 1e2, self.sync_share * 1e2);
         write!(f, "processors {cpu:.0} %, log {sync:.0} %, {:.1} writes a sync", self.writes_per_sync)

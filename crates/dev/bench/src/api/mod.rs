@@ -20,12 +20,12 @@ use anyhow::{Context, Result};
 use tokio::time::Instant;
 
 use self::connection::Connection;
-use self::flags::Plan;
+use self::flags::Flags;
 use self::limits::Counters;
 use self::pods::Pods;
 use self::report::{Memory, Row};
 use self::server::Server;
-use crate::interrupts::unless_stopped;
+use crate::interrupts::run_until_signal;
 use crate::load;
 use crate::process::Usage;
 use crate::progress::Progress;
@@ -33,22 +33,22 @@ use crate::run::write;
 use crate::workloads::Clients;
 
 /// Runs all planned benchmarks. On a termination signal, it cleans up and ends early.
-pub async fn run(plan: Plan) -> Result<()> {
-    unless_stopped(measure_all(&plan)).await
+pub async fn run(flags: Flags) -> Result<()> {
+    run_until_signal(measure_all(&flags)).await
 }
 
-async fn measure_all(plan: &Plan) -> Result<()> {
-    let each = plan.kinds.len() * plan.clients.len() + watchers::ROWS.len() * plan.watchers.len();
-    let progress = Progress::new(plan.objects.len() * each * (1 + usize::from(plan.peer.is_some())));
+async fn measure_all(flags: &Flags) -> Result<()> {
+    let each = flags.kinds.len() * flags.clients.len() + watchers::ROWS.len() * flags.watchers.len();
+    let progress = Progress::new(flags.objects.len() * each * (1 + usize::from(flags.peer.is_some())));
     let (mut rows, mut memory) = (Vec::new(), Vec::new());
-    for &objects in &plan.objects {
-        let (mut ours, held) = measure(plan, &plan.bin.join("kube-apiserver"), objects, &progress).await?;
-        memory.push(held);
-        if let Some(peer) = &plan.peer {
-            progress.say("the peer:");
-            let (theirs, held) = measure(plan, peer, objects, &progress).await?;
+    for &objects in &flags.objects {
+        let (mut ours, used) = measure(flags, &flags.bin.join("kube-apiserver"), objects, &progress).await?;
+        memory.push(used);
+        if let Some(peer) = &flags.peer {
+            progress.println("the peer:");
+            let (theirs, used) = measure(flags, peer, objects, &progress).await?;
             ours.iter_mut().zip(theirs).for_each(|(row, theirs)| row.peer = Some(theirs.round));
-            memory.push(Memory { of_peer: true, ..held });
+            memory.push(Memory { of_peer: true, ..used });
         }
         rows.append(&mut ours);
     }
@@ -57,15 +57,15 @@ async fn measure_all(plan: &Plan) -> Result<()> {
     for line in rows.iter().map(Row::json).chain(memory.iter().map(Memory::json)) {
         println!("{line}");
     }
-    if let Some(file) = &plan.chart {
+    if let Some(file) = &flags.chart {
         write(file, &chart::svg(&rows))?;
         write(&file.with_extension("md"), &report::markdown(&rows, &memory, file))?;
     }
     Ok(())
 }
 
-async fn measure(plan: &Plan, binary: &Path, objects: usize, progress: &Progress) -> Result<(Vec<Row>, Memory)> {
-    let started = Box::pin(Bench::start(plan, binary, objects, progress)).await;
+async fn measure(flags: &Flags, binary: &Path, objects: usize, progress: &Progress) -> Result<(Vec<Row>, Memory)> {
+    let started = Box::pin(Bench::start(flags, binary, objects, progress)).await;
     let mut bench = started.with_context(|| format!("cannot bring up {} with {objects} pods", binary.display()))?;
     Box::pin(bench.requests()).await?;
     Box::pin(bench.fan_outs()).await?;
@@ -74,7 +74,7 @@ async fn measure(plan: &Plan, binary: &Path, objects: usize, progress: &Progress
 
 /// One server with its pods, and its results.
 struct Bench<'a> {
-    plan: &'a Plan,
+    flags: &'a Flags,
     progress: &'a Progress,
     server: Server,
     pods: Pods,
@@ -83,23 +83,23 @@ struct Bench<'a> {
 }
 
 impl<'a> Bench<'a> {
-    async fn start(plan: &'a Plan, binary: &Path, objects: usize, progress: &'a Progress) -> Result<Bench<'a>> {
-        progress.doing(format!("creating {objects} pods"));
-        let server = Server::start_as(binary, &plan.bin, &plan.dir, plan.sync_delay_ms).await?;
+    async fn start(flags: &'a Flags, binary: &Path, objects: usize, progress: &'a Progress) -> Result<Bench<'a>> {
+        progress.set_message(format!("creating {objects} pods"));
+        let server = Server::start_with(binary, &flags.bin, &flags.dir, flags.sync_delay_ms, &[]).await?;
         let empty = server.usage()?.memory_bytes;
         let connections = server.connections(pods::WRITERS).await?;
         let begun = Instant::now();
         let pods = Pods::create(&connections, objects).await?;
         let took = begun.elapsed().as_secs_f64();
-        progress.say(&format!("{objects} pods created, {:.0} a second", objects as f64 / took));
+        progress.println(&format!("{objects} pods created, {:.0} a second", objects as f64 / took));
         let memory = Memory { objects, empty, full: server.usage()?.memory_bytes, ..Memory::default() };
-        Ok(Bench { plan, progress, server, pods, rows: Vec::new(), memory })
+        Ok(Bench { flags, progress, server, pods, rows: Vec::new(), memory })
     }
 
     async fn requests(&mut self) -> Result<()> {
-        let plan = self.plan;
-        for kind in &plan.kinds {
-            for &count in &plan.clients {
+        let flags = self.flags;
+        for kind in &flags.kinds {
+            for &count in &flags.clients {
                 let connections = self.server.connections(count).await?;
                 let clients = requests::clients(kind, &self.pods, &connections, count).await?;
                 self.server.reset_peak_memory()?;
@@ -120,9 +120,9 @@ impl<'a> Bench<'a> {
     }
 
     async fn fan_outs(&mut self) -> Result<()> {
-        let plan = self.plan;
+        let flags = self.flags;
         for (name, watched) in watchers::ROWS {
-            for &count in &plan.watchers {
+            for &count in &flags.watchers {
                 let connections = self.server.connections(count).await?;
                 let before = self.server.usage()?.memory_bytes;
                 let clients = watchers::open(watched, &self.pods, &connections, count).await?;
@@ -136,18 +136,18 @@ impl<'a> Bench<'a> {
     }
 
     async fn row(&mut self, name: &'static str, unit: &'static str, count: usize, mut clients: Clients) -> Result<()> {
-        self.progress.doing(format!("{name}, {count} clients, {} pods", self.memory.objects));
+        self.progress.set_message(format!("{name}, {count} clients, {} pods", self.memory.objects));
         let usage = || Ok((self.server.usage()?, Usage::of(std::process::id())?));
         // Concurrent writes share WAL syncs, so many take no longer than one.
-        let writes = self.plan.kinds.iter().any(|kind| kind.name == name && kind.writes);
-        let measured = if !writes && is_slow(&mut clients, self.plan.window).await? {
+        let writes = self.flags.kinds.iter().any(|kind| kind.name == name && kind.writes);
+        let measured = if !writes && is_slow(&mut clients, self.flags.window()).await? {
             load::once(&mut clients, usage).await
         } else {
-            load::run(&mut clients, self.plan.window, usage).await
+            load::run(&mut clients, self.flags.window(), usage).await
         };
         let round = measured.with_context(|| format!("{name} by {count} clients"))?;
         let row = Row { name, unit, clients: count, objects: self.memory.objects, round, peer: None, limits: None };
-        self.progress.say(&row.line());
+        self.progress.println(&row.line());
         self.progress.round_done();
         self.rows.push(row);
         Ok(())
@@ -159,7 +159,7 @@ impl<'a> Bench<'a> {
 async fn is_slow(clients: &mut Clients, window: Duration) -> Result<bool> {
     for _ in 0..3 {
         let begun = Instant::now();
-        tokio::time::timeout(load::STUCK, clients[0].request()).await.context("a request timed out")??;
+        tokio::time::timeout(load::REQUEST_TIMEOUT, clients[0].request()).await.context("a request timed out")??;
         if begun.elapsed() * u32::try_from(clients.len())? < window / 3 {
             return Ok(false);
         }
@@ -168,6 +168,6 @@ async fn is_slow(clients: &mut Clients, window: Duration) -> Result<bool> {
 }
 
 /// Returns the connection that a client shares with others.
-fn shared(connections: &[Connection], client: usize) -> Connection {
+fn connection_for(connections: &[Connection], client: usize) -> Connection {
     connections[client % connections.len()].clone()
 }

@@ -6,7 +6,7 @@ use http::Method;
 use serde_json::{Value, json};
 
 use super::connection::{ApiRequest, Connection};
-use super::shared;
+use super::connection_for;
 
 /// The number of clients that create the pods concurrently.
 pub const WRITERS: usize = 128;
@@ -55,15 +55,15 @@ impl Pods {
         for n in 0..NAMESPACES {
             let name = format!("bench-{n}");
             let object = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name}}).to_string();
-            connections[0].ask(ApiRequest::json(Method::POST, "/api/v1/namespaces", object)).await?;
+            connections[0].send(ApiRequest::json(Method::POST, "/api/v1/namespaces", object)).await?;
             // Pods need the default ServiceAccount, and no controller runs here to create it.
             let accounts = namespace(n) + "/serviceaccounts";
-            connections[0].ask(ApiRequest::json(Method::POST, accounts, account.clone())).await?;
+            connections[0].send(ApiRequest::json(Method::POST, accounts, account.clone())).await?;
         }
         let creating = (0..count).map(|n| {
             let body = manifest(&format!("pod-{n}"), n).to_string();
-            let connection = shared(connections, n);
-            async move { connection.ask(ApiRequest::json(Method::POST, namespace(n) + "/pods", body)).await }
+            let connection = connection_for(connections, n);
+            async move { connection.send(ApiRequest::json(Method::POST, namespace(n) + "/pods", body)).await }
         });
         stream::iter(creating).buffer_unordered(WRITERS).try_collect::<()>().await?;
         Ok(Pods { count })

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use serde_json::json;
 
-use super::limits::Limits;
+use super::limits::Utilization;
 use crate::measure::{Round, ratio};
 use crate::workloads::Unit;
 
@@ -18,7 +18,7 @@ pub struct Row {
     pub round: Round,
     pub peer: Option<Round>,
     /// Set only for rows that write.
-    pub limits: Option<Limits>,
+    pub limits: Option<Utilization>,
 }
 
 impl Row {

@@ -6,8 +6,8 @@ use http::Method;
 use serde_json::Value;
 
 use super::connection::{ApiRequest, Connection, JSON};
+use super::connection_for;
 use super::pods::{self, Pods};
-use super::shared;
 use crate::workloads::{Client, Clients};
 
 pub const PROTOBUF: &str = "application/vnd.kubernetes.protobuf";
@@ -16,7 +16,7 @@ const MERGE_PATCH: &str = "application/merge-patch+json";
 /// The distance between the clients' first pods, so that they seldom use the same one.
 const STRIDE: usize = 7919;
 /// The placeholder that each update replaces with a counter of the same length.
-const MARK: &str = "0000000000";
+const PLACEHOLDER: &str = "0000000000";
 
 /// A client's number, and the number of its request.
 #[derive(Debug, Clone, Copy)]
@@ -66,7 +66,7 @@ const fn list(name: &'static str, accept: &'static str) -> Kind {
     }
 }
 
-const fn part(name: &'static str, path: fn() -> String) -> Kind {
+const fn partial_list(name: &'static str, path: fn() -> String) -> Kind {
     Kind { name, lists_all: false, writes: false, source: RequestSource::Same { path, accept: JSON } }
 }
 
@@ -83,8 +83,8 @@ pub const KINDS: &[Kind] = &[
     list("list", JSON),
     list("list-protobuf", PROTOBUF),
     list("list-table", TABLE),
-    part("list-namespace", || pods::namespace(0) + "/pods"),
-    part("list-label", || "/api/v1/pods?labelSelector=app%3Dapp-7".to_owned()),
+    partial_list("list-namespace", || pods::namespace(0) + "/pods"),
+    partial_list("list-label", || "/api/v1/pods?labelSelector=app%3Dapp-7".to_owned()),
     one("get", RequestSource::Each(|pods, id| ApiRequest::get(pods.path(id.pod())))),
     write("patch", RequestSource::Each(patch)),
     write("update", RequestSource::Update),
@@ -123,15 +123,15 @@ fn create_empty(_: &Pods, id: RequestId) -> ApiRequest {
 pub async fn clients(kind: &Kind, pods: &Pods, connections: &[Connection], count: usize) -> Result<Clients> {
     let mut clients: Clients = Vec::with_capacity(count);
     for client in 0..count {
-        let connection = shared(connections, client);
-        let next: Next = match kind.source {
+        let connection = connection_for(connections, client);
+        let next: NextRequest = match kind.source {
             RequestSource::Same { path, accept } => {
-                let ask = ApiRequest { accept, ..ApiRequest::get(path()) };
-                Box::new(move |_| ask.clone())
+                let request = ApiRequest { accept, ..ApiRequest::get(path()) };
+                Box::new(move |_| request.clone())
             }
-            RequestSource::Each(ask) => {
+            RequestSource::Each(request) => {
                 let pods = *pods;
-                Box::new(move |count| ask(&pods, RequestId { client, count }))
+                Box::new(move |count| request(&pods, RequestId { client, count }))
             }
             RequestSource::Update => update(&connection, pods.path(client)).await?,
         };
@@ -140,28 +140,28 @@ pub async fn clients(kind: &Kind, pods: &Pods, connections: &[Connection], count
     Ok(clients)
 }
 
-type Next = Box<dyn FnMut(usize) -> ApiRequest + Send>;
+type NextRequest = Box<dyn FnMut(usize) -> ApiRequest + Send>;
 
 /// Returns requests that replace the whole pod, each with a different annotation.
-async fn update(connection: &Connection, path: String) -> Result<Next> {
+async fn update(connection: &Connection, path: String) -> Result<NextRequest> {
     let mut pod: Value = connection.read(ApiRequest::get(path.clone())).await?;
     let metadata = pod["metadata"].as_object_mut().context("the pod has no metadata")?;
     // Update unconditionally, whatever other clients have written.
     metadata.remove("resourceVersion");
     metadata.remove("managedFields");
-    pod["metadata"]["annotations"]["example.com/turn"] = MARK.into();
+    pod["metadata"]["annotations"]["example.com/turn"] = PLACEHOLDER.into();
     let text = pod.to_string();
-    let (before, behind) = text.split_once(MARK).context("it was just put there")?;
-    let (before, behind) = (before.to_owned(), behind.to_owned());
+    let (before, after) = text.split_once(PLACEHOLDER).context("it was just put there")?;
+    let (before, after) = (before.to_owned(), after.to_owned());
     Ok(Box::new(move |count| {
-        let body = Bytes::from(format!("{before}{count:0width$}{behind}", width = MARK.len()));
+        let body = Bytes::from(format!("{before}{count:0width$}{after}", width = PLACEHOLDER.len()));
         ApiRequest::json(Method::PUT, path.clone(), body)
     }))
 }
 
 struct Requester {
     connection: Connection,
-    next: Next,
+    next: NextRequest,
     count: usize,
 }
 
@@ -169,7 +169,7 @@ struct Requester {
 impl Client for Requester {
     async fn request(&mut self) -> Result<u64> {
         self.count += 1;
-        self.connection.ask((self.next)(self.count)).await?;
+        self.connection.send((self.next)(self.count)).await?;
         Ok(0)
     }
 }

@@ -24,7 +24,7 @@ use crate::environment::CONCURRENCY;
 use crate::process::{Process, Usage};
 
 const START_DEADLINE: Duration = Duration::from_secs(60);
-const ASK_AGAIN: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The most clients per connection. Upstream allows 100 streams on one, and watchers must leave room for a writer.
 pub(crate) const PER_CONNECTION: usize = 90;
 
@@ -39,7 +39,7 @@ pub struct Server {
     dir: tempfile::TempDir,
 }
 
-pub(crate) fn identified(ca: &Pair, own: &Pair) -> Result<ClientConfig> {
+pub(crate) fn tls_with_identity(ca: &Pair, own: &Pair) -> Result<ClientConfig> {
     client_config(
         CertificateDer::from_pem_slice(ca.cert_pem.as_bytes())?,
         CertificateDer::from_pem_slice(own.cert_pem.as_bytes())?,
@@ -49,15 +49,10 @@ pub(crate) fn identified(ca: &Pair, own: &Pair) -> Result<ClientConfig> {
 
 impl Server {
     pub async fn start(bin: &Path, parent: &Path) -> Result<Server> {
-        Self::start_as(&bin.join("kube-apiserver"), bin, parent, 0).await
+        Self::start_with(&bin.join("kube-apiserver"), bin, parent, 0, &[]).await
     }
 
-    /// Starts any API server binary that accepts upstream's flags.
-    pub async fn start_as(binary: &Path, bin: &Path, parent: &Path, sync_delay_ms: u8) -> Result<Server> {
-        Self::start_with(binary, bin, parent, sync_delay_ms, &[]).await
-    }
-
-    /// Like [`Self::start_as`], with additional flags for the API server.
+    /// Starts any API server binary that accepts upstream's flags, with the `extra` flags added.
     pub async fn start_with(
         binary: &Path,
         bin: &Path,
@@ -68,7 +63,7 @@ impl Server {
         let dir = tempfile::Builder::new().prefix("api-bench.").tempdir_in(parent)?;
         let ports = free_ports(3)?;
         let [address, client, peer] = ports[..] else { anyhow::bail!("three ports were asked for") };
-        let mut command = store(slowed(&bin.join("kube-store"), sync_delay_ms), dir.path(), client, peer);
+        let mut command = store(with_slow_sync(&bin.join("kube-store"), sync_delay_ms), dir.path(), client, peer);
         command.args(["--quota-backend-bytes", &(8_u64 << 30).to_string()]);
         let store = Process::start(command, &dir.path().join("store.log"))?;
         let files = Files(dir.path());
@@ -80,7 +75,7 @@ impl Server {
         command.args(flags(&files, &ca, &authority, address, client)?).args(extra);
         let process = Process::start(command, &dir.path().join("apiserver.log"))?;
         let admin = authority.issue(&Leaf::client("admin", Some("system:masters")), Timestamp::now())?;
-        let tls = identified(&ca, &admin)?;
+        let tls = tls_with_identity(&ca, &admin)?;
         let mut server = Server { address, tls: Arc::new(tls), process, store, store_address: client, ca, dir };
         server.wait().await?;
         Ok(server)
@@ -91,19 +86,17 @@ impl Server {
         while let Err(error) = self.is_ready().await {
             self.process.check_running().context("kube-apiserver")?;
             if Instant::now() > deadline {
-                return Err(
-                    error.context(format!("kube-apiserver did not become ready: {}", self.process.last_words()))
-                );
+                return Err(error.context(format!("kube-apiserver did not become ready: {}", self.process.log_tail())));
             }
-            tokio::time::sleep(ASK_AGAIN).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         Ok(())
     }
 
     async fn is_ready(&self) -> Result<()> {
         let connection = Connection::open(self.address, self.tls.clone()).await?;
-        connection.ask(ApiRequest::get("/readyz")).await?;
-        connection.ask(ApiRequest::get("/api/v1/namespaces/default")).await
+        connection.send(ApiRequest::get("/readyz")).await?;
+        connection.send(ApiRequest::get("/api/v1/namespaces/default")).await
     }
 
     /// Opens enough connections for this many clients.
@@ -115,7 +108,7 @@ impl Server {
     /// Returns the address, and a TLS configuration for HTTP/1.1 that does a full handshake each time.
     pub fn unauthenticated_target(&self, identity: Option<Pair>) -> Result<(SocketAddr, Arc<ClientConfig>)> {
         let mut tls = match identity {
-            Some(identity) => identified(&self.ca, &identity)?,
+            Some(identity) => tls_with_identity(&self.ca, &identity)?,
             None => daemon::tls::client_config(&self.dir.path().join("ca.crt"), None)?,
         };
         (tls.resumption, tls.alpn_protocols) = (rustls::client::Resumption::disabled(), Vec::new());
@@ -130,12 +123,12 @@ impl Server {
         self.process.reset_peak_memory()
     }
 
-    pub fn usage_of_store(&self) -> Result<Usage> {
+    pub fn store_usage(&self) -> Result<Usage> {
         self.store.usage()
     }
 
     /// Returns the store's `/metrics` response, with its headers.
-    pub async fn metrics_of_store(&self) -> Result<String> {
+    pub async fn read_store_metrics(&self) -> Result<String> {
         store_metrics(self.store_address).await
     }
 
@@ -164,7 +157,7 @@ pub(crate) async fn store_metrics(address: SocketAddr) -> Result<String> {
 
 /// Runs a program under strace to delay its syncs. With `-D`, the child process is the program itself, and no other
 /// system call is intercepted.
-fn slowed(binary: &Path, sync_delay_ms: u8) -> Command {
+fn with_slow_sync(binary: &Path, sync_delay_ms: u8) -> Command {
     if sync_delay_ms == 0 {
         return Command::new(binary);
     }

@@ -10,8 +10,8 @@ use hyper::body::Incoming;
 use tokio::task::JoinSet;
 
 use super::connection::{ApiRequest, Connection};
+use super::connection_for;
 use super::pods::{self, Pods};
-use super::shared;
 use crate::arrivals::Arrivals;
 use crate::environment::CONCURRENCY;
 use crate::workloads::{Client, Clients};
@@ -37,8 +37,8 @@ pub async fn open(watched: Watched, pods: &Pods, connections: &[Connection], cou
         }
     };
     let opening = (0..count).map(|n| {
-        let (connection, path) = (shared(connections, n), path(n));
-        async move { connection.begin(ApiRequest::get(path)).await }
+        let (connection, path) = (connection_for(connections, n), path(n));
+        async move { connection.open_stream(ApiRequest::get(path)).await }
     });
     let opened: Vec<Incoming> = stream::iter(opening).buffer_unordered(CONCURRENCY).try_collect().await?;
     let arrivals = Arc::new(Arrivals::new(if watched == Watched::Same { count } else { 1 }));
@@ -46,7 +46,13 @@ pub async fn open(watched: Watched, pods: &Pods, connections: &[Connection], cou
     for watch in opened {
         reading.spawn(read(watch, arrivals.clone()));
     }
-    Ok(vec![Box::new(Writer { connection: connections[0].clone(), path: pods.path(0), turn: 0, arrivals, reading })])
+    Ok(vec![Box::new(Writer {
+        connection: connections[0].clone(),
+        path: pods.path(0),
+        sequence: 0,
+        arrivals,
+        reading,
+    })])
 }
 
 /// Counts events, which are one per line.
@@ -63,7 +69,7 @@ async fn read(mut watch: Incoming, arrivals: Arc<Arrivals>) -> Result<()> {
 struct Writer {
     connection: Connection,
     path: String,
-    turn: u64,
+    sequence: u64,
     arrivals: Arc<Arrivals>,
     reading: JoinSet<Result<()>>,
 }
@@ -71,11 +77,11 @@ struct Writer {
 #[async_trait::async_trait]
 impl Client for Writer {
     async fn request(&mut self) -> Result<u64> {
-        self.turn += 1;
+        self.sequence += 1;
         self.arrivals.begin();
-        let body = format!(r#"{{"metadata":{{"annotations":{{"example.com/told":"{}"}}}}}}"#, self.turn);
+        let body = format!(r#"{{"metadata":{{"annotations":{{"example.com/told":"{}"}}}}}}"#, self.sequence);
         let patch = ApiRequest::json(Method::PATCH, self.path.clone(), body);
-        self.connection.ask(ApiRequest { content_type: "application/merge-patch+json", ..patch }).await?;
+        self.connection.send(ApiRequest { content_type: "application/merge-patch+json", ..patch }).await?;
         tokio::select! {
             () = self.arrivals.complete() => Ok(1),
             Some(ended) = self.reading.join_next() => {

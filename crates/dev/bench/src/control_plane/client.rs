@@ -47,7 +47,7 @@ impl Client {
 
     /// Sends a request and discards the response without parsing it.
     pub async fn send(&self, request: ApiRequest) -> Result<()> {
-        self.connection().await?.ask(request).await
+        self.connection().await?.send(request).await
     }
 
     pub async fn read(&self, request: ApiRequest) -> Result<Value> {
@@ -84,7 +84,7 @@ impl Client {
         let writers = (0..WRITERS).map(async |writer| {
             for n in (writer..count).step_by(WRITERS) {
                 let (request, sent) = (request(n), Instant::now());
-                connections[writer % connections.len()].ask(request).await?;
+                connections[writer % connections.len()].send(request).await?;
                 self.latencies.lock().await.push(sent.elapsed().as_secs_f64() * 1e3);
             }
             Ok(())

@@ -36,7 +36,7 @@ pub fn prepare(distribution: &Distribution, options: &Options, dir: &Path, extra
         files.write(&format!("{name}.conf"), &pki::kubeconfig::render("bench", &url, &ca.cert_pem, name, &identity))?;
         anyhow::Ok(identity)
     };
-    let admin = server::identified(&ca, &kubeconfig("admin", Leaf::client("admin", Some("system:masters")))?)?;
+    let admin = server::tls_with_identity(&ca, &kubeconfig("admin", Leaf::client("admin", Some("system:masters")))?)?;
     let mut commands = PerDaemon::new();
     for (&daemon, &address) in &addresses {
         let program = if daemon == SecondStore { Store } else { daemon };

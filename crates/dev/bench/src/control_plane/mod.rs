@@ -119,7 +119,7 @@ pub struct ControlPlane {
     hollow: RefCell<Vec<nodes::Group>>,
     daemons: RefCell<PerDaemon<Process>>,
     /// The controller manager's command, until it is started on saved data.
-    held_back: RefCell<Option<Command>>,
+    deferred_controller_manager: RefCell<Option<Command>>,
     logs: PathBuf,
     /// Declared last, so that it is removed after the processes have exited.
     dir: tempfile::TempDir,
@@ -164,7 +164,7 @@ impl ControlPlane {
             hollow: RefCell::default(),
             store_connections: RefCell::default(),
             daemons: RefCell::default(),
-            held_back: RefCell::new(saved.and_then(|_| launch.commands.remove(&ControllerManager))),
+            deferred_controller_manager: RefCell::new(saved.and_then(|_| launch.commands.remove(&ControllerManager))),
             logs,
             dir,
         };
@@ -190,7 +190,7 @@ impl ControlPlane {
 
     /// Starts the controller manager after [`Self::start_from`].
     pub fn start_controllers(&self) -> Result<()> {
-        let command = self.held_back.take().context("the controller manager was already started")?;
+        let command = self.deferred_controller_manager.take().context("the controller manager was already started")?;
         self.daemons.borrow_mut().insert(ControllerManager, Process::start(command, &self.log(ControllerManager))?);
         Ok(())
     }

@@ -101,7 +101,7 @@ impl Client {
                 format!("resourceVersion={}", progress.resume_from)
             };
             let request = ApiRequest::get(format!("{path}{separator}watch=1&allowWatchBookmarks=true&{start}"));
-            let (mut body, mut line) = (self.connection().await?.begin(request).await?, Vec::new());
+            let (mut body, mut line) = (self.connection().await?.open_stream(request).await?, Vec::new());
             while let Some(frame) = body.frame().await {
                 let frame = frame.with_context(|| format!("the watch of {path} failed"))?;
                 let mut rest = frame.data_ref().map_or(&[][..], |data| data);

@@ -113,7 +113,7 @@ fn a_waiter_is_woken_only_when_it_can_proceed() {
         let mut session = session();
         let id = session.open("/a");
         session.send(id, b"question", end);
-        session.await_more(id, Waker::noop());
+        session.register_waker(id, Waker::noop());
         let mut woken = Vec::new();
         session.receive(&mut wire(frame.0, frame.1, id, &[0; 4]), &mut woken).expect("sound");
         assert_eq!(!woken.is_empty(), expected, "{end} {frame:?}");

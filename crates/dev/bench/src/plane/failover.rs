@@ -8,7 +8,7 @@ use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-use super::{APPS, BOUND, Flags, MADE, NAMESPACE, Plane, QUIET, post, workload};
+use super::{APPS, BOUND_PODS, CREATED_PODS, Flags, NAMESPACE, Plane, QUIET, post, workload};
 use crate::api::connection::ApiRequest;
 use crate::process::Process;
 
@@ -20,7 +20,7 @@ const ELECTION: [&str; 4] = [
     "--leader-elect-retry-period=500ms",
 ];
 const DAEMONS: [&str; 2] = ["kube-scheduler", "kube-controller-manager"];
-const ASK_AGAIN: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 const ROUNDS: usize = 3;
 
 pub async fn measure(flags: &Flags, nodes: usize) -> Result<Value> {
@@ -33,8 +33,8 @@ pub async fn measure(flags: &Flags, nodes: usize) -> Result<Value> {
             let mut times = Vec::new();
             for _ in 0..ROUNDS {
                 let standby = plane.daemon_with(name, &ELECTION)?;
-                has_listed(flags, &standby).await?;
-                times.push(replaced(&plane, name, (leader, signal), nth).await?.as_millis());
+                wait_until_idle(flags, &standby).await?;
+                times.push(time_takeover(&plane, name, (leader, signal), nth).await?.as_millis());
                 (*leader, nth) = (standby, nth + 1);
             }
             line[name][how] = json!(times);
@@ -44,19 +44,19 @@ pub async fn measure(flags: &Flags, nodes: usize) -> Result<Value> {
 }
 
 /// Waits until the standby has filled its caches, which shows from outside only as low CPU use.
-async fn has_listed(flags: &Flags, standby: &Process) -> Result<()> {
-    let (begun, mut calm) = (Instant::now(), 0);
-    while calm < 3 {
+async fn wait_until_idle(flags: &Flags, standby: &Process) -> Result<()> {
+    let (begun, mut idle_polls) = (Instant::now(), 0);
+    while idle_polls < 3 {
         ensure!(begun.elapsed().as_secs() < flags.seconds, "timed out waiting for the standby to become idle");
         let before = standby.usage()?.cpu;
         sleep(QUIET).await;
-        calm = if standby.usage()?.cpu - before < QUIET / 4 { calm + 1 } else { 0 };
+        idle_polls = if standby.usage()?.cpu - before < QUIET / 4 { idle_polls + 1 } else { 0 };
     }
     Ok(())
 }
 
 /// Stops the leader, creates a pod or a ReplicaSet, and waits until the standby has bound or created the pod.
-async fn replaced(
+async fn time_takeover(
     plane: &Plane<'_>,
     daemon: &str,
     (leader, signal): (&Process, Signal),
@@ -66,8 +66,8 @@ async fn replaced(
     let mut pod = set["spec"]["template"].clone();
     pod["metadata"]["name"] = set["metadata"]["name"].clone();
     let (path, object, watch) = match daemon {
-        "kube-scheduler" => (format!("{NAMESPACE}/pods"), pod, BOUND),
-        _ => (format!("{APPS}/replicasets"), set, MADE),
+        "kube-scheduler" => (format!("{NAMESPACE}/pods"), pod, BOUND_PODS),
+        _ => (format!("{APPS}/replicasets"), set, CREATED_PODS),
     };
     let end = async {
         // Give the watch time to start.
@@ -77,7 +77,7 @@ async fn replaced(
         leader.signal(signal)?;
         // Wait for the Lease to change hands, or the old leader might do the work.
         while holder(plane, daemon).await? == before {
-            sleep(ASK_AGAIN).await;
+            sleep(POLL_INTERVAL).await;
         }
         post(&plane.connections[0], &path, &object).await.map(|()| ended)
     };

@@ -27,8 +27,8 @@ use crate::api::server::Server;
 const ROUNDS: usize = 3;
 /// The number of authenticated requests per round, and the interval between them.
 const REQUESTS: usize = 1_000;
-const PACE: Duration = Duration::from_millis(2);
-const ARRIVALS: usize = 100;
+const REQUEST_INTERVAL: Duration = Duration::from_millis(2);
+const NEW_CLIENTS: usize = 100;
 const HEAD: &str = "GET /api/v1/pods HTTP/1.1\r\nhost: a\r\n";
 /// A JWT with `alg=none`.
 const TOKEN: &str = "authorization: Bearer eyJhbGciOiJub25lIn0.eyJzdWIiOiJhZG1pbiJ9.\r\n\r\n";
@@ -48,7 +48,7 @@ enum Transport {
     /// The client disconnects after the handshake, as one that expected another server name does.
     HandshakeOnly,
     Expired,
-    WrongAuthority,
+    WrongCa,
 }
 
 const fn flood(name: &'static str, clients: usize, transport: Transport, sent: fn() -> Vec<u8>) -> Flood {
@@ -68,7 +68,7 @@ const FLOODS: [Flood; 10] = [
     }),
     flood("handshakes", 64, Transport::HandshakeOnly, Vec::new),
     flood("expired", 64, Transport::Expired, request),
-    flood("wrong-authority", 64, Transport::WrongAuthority, request),
+    flood("wrong-authority", 64, Transport::WrongCa, request),
     flood("giant-headers", 64, Transport::Tls, || format!("{HEAD}x: {}", "y".repeat(2 << 20)).into()),
     flood("smuggling", 64, Transport::Tls, || {
         format!("{HEAD}content-length: 0\r\ncontent-length: 9\r\n\r\n{HEAD}\r\n").into()
@@ -120,12 +120,12 @@ pub async fn measure(flags: &Flags) -> Result<Value> {
 }
 
 async fn latencies(user: &Connection) -> Result<Vec<Duration>> {
-    let (mut all, mut pace) = (Vec::new(), tokio::time::interval(PACE));
+    let (mut all, mut pace) = (Vec::new(), tokio::time::interval(REQUEST_INTERVAL));
     pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
     for _ in 0..REQUESTS {
         pace.tick().await;
         let begun = Instant::now();
-        user.ask(ApiRequest::get(NAMESPACE)).await?;
+        user.send(ApiRequest::get(NAMESPACE)).await?;
         all.push(begun.elapsed());
     }
     Ok(all)
@@ -134,10 +134,10 @@ async fn latencies(user: &Connection) -> Result<Vec<Duration>> {
 /// Returns the latencies of authenticated clients that connect for a single request.
 async fn new_client_latencies(server: &Server) -> Result<Vec<Duration>> {
     let mut all = Vec::new();
-    for _ in 0..ARRIVALS {
-        tokio::time::sleep(PACE).await;
+    for _ in 0..NEW_CLIENTS {
+        tokio::time::sleep(REQUEST_INTERVAL).await;
         let begun = Instant::now();
-        server.connections(1).await?[0].ask(ApiRequest::get(NAMESPACE)).await?;
+        server.connections(1).await?[0].send(ApiRequest::get(NAMESPACE)).await?;
         all.push(begun.elapsed());
     }
     Ok(all)
@@ -152,7 +152,7 @@ impl Flood {
     fn identity(&self, ca: &Pair) -> Result<Option<Pair>> {
         let (ca, at) = match (self.transport, Timestamp::now()) {
             (Transport::Expired, now) => (ca.clone(), now - SignedDuration::from_hours(24 * 800)),
-            (Transport::WrongAuthority, now) => (Authority::create("kubernetes", now)?, now),
+            (Transport::WrongCa, now) => (Authority::create("kubernetes", now)?, now),
             _ => return Ok(None),
         };
         Ok(Some(Authority::load(&ca)?.issue(&Leaf::client("admin", Some("system:masters")), at)?))

@@ -28,16 +28,16 @@ use tokio::time::Instant;
 use crate::api::connection::{ApiRequest, Connection};
 use crate::api::server::Server;
 use crate::growth::{self, Point};
-use crate::interrupts::unless_stopped;
+use crate::interrupts::run_until_signal;
 use crate::process::{Process, Usage};
 use crate::scheduler::loads::LOADS;
 
 const WRITERS: usize = 128;
 /// How long the daemons' idle usage is measured at the end.
-const REST: Duration = Duration::from_secs(5);
+const IDLE_PERIOD: Duration = Duration::from_secs(5);
 const QUIET: Duration = Duration::from_millis(500);
-const MADE: &str = "/api/v1/pods?watch=1";
-const BOUND: &str = "/api/v1/pods?watch=1&fieldSelector=spec.nodeName!%3D";
+const CREATED_PODS: &str = "/api/v1/pods?watch=1";
+const BOUND_PODS: &str = "/api/v1/pods?watch=1&fieldSelector=spec.nodeName!%3D";
 const APPS: &str = "/apis/apps/v1/namespaces/default";
 const NAMESPACE: &str = "/api/v1/namespaces/default";
 
@@ -91,7 +91,7 @@ pub async fn run(flags: Flags) -> Result<()> {
         let mut known = ROWS.iter().map(|(name, _)| *name).chain(LOADS.iter().map(|load| load.name)).chain(["loads"]);
         ensure!(known.any(|name| name == only), "--only: unknown benchmark {only:?}");
     }
-    unless_stopped(Box::pin(async {
+    run_until_signal(Box::pin(async {
         let mut points = Vec::new();
         for &nodes in &flags.nodes {
             for (name, row) in ROWS.iter().filter(|(name, _)| wanted(name)) {
@@ -159,9 +159,9 @@ impl<'a> Plane<'a> {
     }
 
     /// Waits until `count` objects of a collection meet the condition.
-    async fn until(&self, path: &str, count: usize, holds: fn(&Value) -> bool) -> Result<()> {
+    async fn until(&self, path: &str, count: usize, condition: fn(&Value) -> bool) -> Result<()> {
         let limit = Duration::from_secs(self.flags.seconds);
-        let all = watch::until(&self.connections[0], path, count, holds);
+        let all = watch::until(&self.connections[0], path, count, condition);
         tokio::time::timeout(limit, all)
             .await
             .with_context(|| format!("timed out after {limit:?} waiting for {path}"))?
@@ -185,7 +185,7 @@ impl<'a> Plane<'a> {
     }
 
     /// Returns the number of requests once it is stable, because Events are written well after their cause.
-    async fn requests_at_rest(&self) -> Result<f64> {
+    async fn requests_when_idle(&self) -> Result<f64> {
         let (begun, mut before) = (Instant::now(), -1.0);
         loop {
             let now = self.requests().await?;
@@ -209,10 +209,10 @@ impl<'a> Plane<'a> {
     }
 
     /// What every process has used so far.
-    fn usage(&self, daemons: &[(&'static str, &Process)]) -> Result<Used> {
-        let mut used = Used::from([
+    fn usage(&self, daemons: &[(&'static str, &Process)]) -> Result<UsageByProcess> {
+        let mut used = UsageByProcess::from([
             ("kube-apiserver", self.server.usage()?),
-            ("kube-store", self.server.usage_of_store()?),
+            ("kube-store", self.server.store_usage()?),
             ("bench", Usage::of(std::process::id())?),
         ]);
         for (name, process) in daemons.iter().copied().chain(self.hollow.iter().map(|hollow| ("hollow", hollow))) {
@@ -222,38 +222,38 @@ impl<'a> Plane<'a> {
     }
 
     async fn begin(&self) -> Result<PhaseStart> {
-        Ok(PhaseStart { requests: self.requests_at_rest().await?, used: self.usage(&[])?, at: Instant::now() })
+        Ok(PhaseStart { requests: self.requests_when_idle().await?, used: self.usage(&[])?, at: Instant::now() })
     }
 
     /// Returns the result of a row that has just ended.
     async fn line(&self, begun: PhaseStart, pods: usize, daemons: &[(&'static str, &Process)]) -> Result<Value> {
         let (seconds, used) = (begun.at.elapsed().as_secs_f64(), self.usage(daemons)?);
         let round = |value: f64| (value * 100.0).round() / 100.0;
-        let requests = (self.requests_at_rest().await? - begun.requests) / pods as f64;
+        let requests = (self.requests_when_idle().await? - begun.requests) / pods as f64;
         let memory: BTreeMap<_, _> = used.iter().map(|(name, used)| (name, used.peak_memory_bytes >> 20)).collect();
         Ok(json!({
             "pods": pods, "seconds": round(seconds), "ours": (pods as f64 / seconds).round(), "unit": "pods/s",
-            "requests_per_pod": round(requests), "cpu_us_per_pod": spent(&begun.used, &used, pods), "peak_memory_mib": memory,
+            "requests_per_pod": round(requests), "cpu_us_per_pod": cpu_us_per_operation(&begun.used, &used, pods), "peak_memory_mib": memory,
         }))
     }
 }
 
-type Used = BTreeMap<&'static str, Usage>;
+type UsageByProcess = BTreeMap<&'static str, Usage>;
 
 struct PhaseStart {
     at: Instant,
     requests: f64,
-    used: Used,
+    used: UsageByProcess,
 }
 
 /// Returns each process's CPU time per operation, in microseconds.
-fn spent(before: &Used, after: &Used, count: usize) -> BTreeMap<&'static str, u128> {
+fn cpu_us_per_operation(before: &UsageByProcess, after: &UsageByProcess, count: usize) -> BTreeMap<&'static str, u128> {
     let earlier = |name: &str| before.get(name).map_or(Duration::ZERO, |used| used.cpu);
     after.iter().map(|(name, used)| (*name, (used.cpu - earlier(name)).as_micros() / count as u128)).collect()
 }
 
 async fn post(connection: &Connection, path: &str, object: &Value) -> Result<()> {
-    connection.ask(ApiRequest::json(Method::POST, path, object.to_string())).await
+    connection.send(ApiRequest::json(Method::POST, path, object.to_string())).await
 }
 
 fn template(app: &str) -> Value {
@@ -285,8 +285,9 @@ async fn deployments(flags: &Flags, nodes: usize) -> Result<Value> {
     plane.deploy().await?;
     let mut line = plane.line(begun, flags.deployments * flags.replicas, &daemons).await?;
     let before = plane.usage(&daemons)?;
-    tokio::time::sleep(REST).await;
-    line["cpu_us_per_second_at_rest"] = json!(spent(&before, &plane.usage(&daemons)?, REST.as_secs() as usize));
+    tokio::time::sleep(IDLE_PERIOD).await;
+    line["cpu_us_per_second_at_rest"] =
+        json!(cpu_us_per_operation(&before, &plane.usage(&daemons)?, IDLE_PERIOD.as_secs() as usize));
     Ok(line)
 }
 
@@ -296,6 +297,6 @@ async fn replica_sets(flags: &Flags, nodes: usize) -> Result<Value> {
     let begun = plane.begin().await?;
     let manager =
         plane.daemon_with("kube-controller-manager", &["--leader-elect=false", "--controllers=replicaset"])?;
-    plane.count(MADE, pods).await?;
+    plane.count(CREATED_PODS, pods).await?;
     plane.line(begun, pods, &[("kube-controller-manager", &manager)]).await
 }

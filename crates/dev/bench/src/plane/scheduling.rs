@@ -9,7 +9,7 @@ use anyhow::Result;
 use http::Method;
 use serde_json::{Value, json};
 
-use super::{BOUND, Flags, NAMESPACE, Plane, post, tolerations};
+use super::{BOUND_PODS, Flags, NAMESPACE, Plane, post, tolerations};
 use crate::api::connection::ApiRequest;
 use crate::scheduler::loads::{HIGH, Load, Pods, scaled, too_large};
 
@@ -26,13 +26,13 @@ pub async fn measure(flags: &Flags, nodes: usize, load: &Load, nodes_live: bool)
     let [before, measured] = [load.before, load.measured].map(|pods| scaled(pods, nodes));
     let scheduler = plane.daemon(SCHEDULER)?;
     create(&plane, "before", before).await?;
-    decided(&plane, "before", before).await?;
+    wait_until_scheduled(&plane, "before", before).await?;
     drop(scheduler);
     create(&plane, "measured", measured).await?;
     let begun = plane.begin().await?;
     let scheduler = plane.daemon(SCHEDULER)?;
     tokio::select! {
-        done = decided(&plane, "measured", measured) => done?,
+        done = wait_until_scheduled(&plane, "measured", measured) => done?,
         failed = churn(&plane), if load.churns => failed?,
     }
     plane.line(begun, measured.0, &[(SCHEDULER, &scheduler)]).await
@@ -52,10 +52,10 @@ async fn create(plane: &Plane<'_>, stage: &str, (count, make): Pods) -> Result<(
     plane.post_all(&format!("{NAMESPACE}/pods"), count, |n| named(make(n), stage, n)).await
 }
 
-async fn decided(plane: &Plane<'_>, stage: &str, (count, make): Pods) -> Result<()> {
+async fn wait_until_scheduled(plane: &Plane<'_>, stage: &str, (count, make): Pods) -> Result<()> {
     let these = format!("labelSelector=stage%3D{stage}");
     if make(0) != too_large(0) {
-        return plane.count(&format!("{BOUND}&{these}"), count).await;
+        return plane.count(&format!("{BOUND_PODS}&{these}"), count).await;
     }
     let is_refused = |pod: &Value| pod["status"]["conditions"][0]["reason"] == "Unschedulable";
     plane.until(&format!("/api/v1/pods?{these}"), count, is_refused).await
@@ -72,7 +72,7 @@ async fn churn(plane: &Plane<'_>) -> Result<()> {
         }
         tokio::time::sleep(CHURN).await;
         for (path, _) in &both {
-            plane.connections[0].ask(ApiRequest::json(Method::DELETE, format!("{path}/stranger-0"), "{}")).await?;
+            plane.connections[0].send(ApiRequest::json(Method::DELETE, format!("{path}/stranger-0"), "{}")).await?;
         }
         tokio::time::sleep(CHURN).await;
     }

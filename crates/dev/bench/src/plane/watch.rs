@@ -10,48 +10,48 @@ use serde_json::Value;
 use crate::api::connection::{ApiRequest, Connection};
 
 /// Waits until `count` objects of a collection meet the condition at the same time.
-pub async fn until(connection: &Connection, path: &str, count: usize, holds: fn(&Value) -> bool) -> Result<()> {
-    let mut good = HashSet::new();
-    let note = |line: &[u8]| {
+pub async fn until(connection: &Connection, path: &str, count: usize, condition: fn(&Value) -> bool) -> Result<()> {
+    let mut matching = HashSet::new();
+    let on_event = |line: &[u8]| {
         let event: Value = serde_json::from_slice(line)?;
         let object = &event["object"];
         let uid = object["metadata"]["uid"].as_str().unwrap_or_default().to_owned();
-        if event["type"] != "DELETED" && holds(object) {
-            good.insert(uid)
+        if event["type"] != "DELETED" && condition(object) {
+            matching.insert(uid)
         } else {
-            good.remove(&uid)
+            matching.remove(&uid)
         };
-        Ok(good.len())
+        Ok(matching.len())
     };
     let and = if path.contains('?') { '&' } else { '?' };
-    follow(connection, &format!("{path}{and}watch=1"), count, note).await
+    follow(connection, &format!("{path}{and}watch=1"), count, on_event).await
 }
 
 /// Waits until a watch has delivered `count` new objects.
 pub async fn added(connection: &Connection, watch: &str, count: usize) -> Result<()> {
     let mut seen = 0;
-    let note = |line: &[u8]| {
+    let on_event = |line: &[u8]| {
         seen += usize::from(line.starts_with(br#"{"type":"ADDED""#));
         Ok(seen)
     };
-    follow(connection, watch, count, note).await
+    follow(connection, watch, count, on_event).await
 }
 
-/// Passes each event to `note`, which returns the current count.
+/// Passes each event to `on_event`, which returns the current count.
 async fn follow(
     connection: &Connection,
     path: &str,
     count: usize,
-    mut note: impl FnMut(&[u8]) -> Result<usize>,
+    mut on_event: impl FnMut(&[u8]) -> Result<usize>,
 ) -> Result<()> {
-    let mut watch = connection.begin(ApiRequest::get(path.to_owned())).await?;
+    let mut watch = connection.open_stream(ApiRequest::get(path.to_owned())).await?;
     let (mut line, mut so_far) = (Vec::new(), 0);
     while let Some(frame) = watch.frame().await {
         let frame = frame?;
         let mut rest = frame.data_ref().map_or(&[][..], |data| data);
         while rest.read_until(b'\n', &mut line)? > 0 {
             if line.ends_with(b"\n") {
-                so_far = note(&line)?;
+                so_far = on_event(&line)?;
                 line.clear();
             }
             if so_far >= count {

@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use super::report::{Record, require_passed};
 use super::{Churn, Run, Settings, churn, faults, fill};
 use crate::control_plane::{Distribution, MAX_PODS_PER_NODE, Options, SECOND, positive, rounded};
-use crate::interrupts::unless_stopped;
+use crate::interrupts::run_until_signal;
 
 /// Find the most nodes that each side sustains, by growing one cluster per side until a step fails
 #[derive(Debug, clap::Args)]
@@ -87,7 +87,7 @@ pub async fn run(flags: Flags) -> Result<()> {
     }
     let machine = flags.options.examine()?;
     println!("{}", json!({"bench": "setup", "machine": machine, "sizes": flags.sizes, "options": flags.options}));
-    unless_stopped(Box::pin(async {
+    run_until_signal(Box::pin(async {
         let (mut line, mut failed) = (json!({"bench": "capacity"}), Vec::new());
         for (side, distribution, steps) in &sides {
             println!("{}", json!({"bench": "side", "side": side, "daemons": distribution}));
@@ -102,7 +102,7 @@ pub async fn run(flags: Flags) -> Result<()> {
     .await
 }
 
-/// The peer's limit lies between two steps, so only the ratio to its failed step is certain.
+/// Adds the capacity ratios. The peer's limit lies between two steps, so only the ratio to its failed step is certain.
 fn with_ratios(mut line: Value) -> Value {
     for (name, field) in [("ratio", "sustained_nodes"), ("ratio_at_least", "failed_nodes")] {
         let both = line["ours"]["sustained_nodes"].as_f64().zip(line["peer"][field].as_f64());
@@ -137,12 +137,12 @@ async fn step(run: &Run<'_>, sizes: &Sizes, nodes: usize) -> Result<()> {
     let plan = |duration, kills| Churn { duration, rate: sizes.rate, list_period: 10 * SECOND, kills, ends_early };
     // Ending early would fail the step without its further attempts.
     let steady = Churn { ends_early: false, ..plan(Duration::from_secs(sizes.seconds), Vec::new()) };
-    let mut checks = judge(run, &steady, |_| true).await?;
+    let mut checks = run_and_check(run, &steady, |_| true).await?;
     for _ in 1..sizes.attempts {
         if only_latency_failed(&checks) {
             eprintln!("{nodes} nodes missed a latency objective; trying again");
             reset();
-            checks = judge(run, &steady, |_| true).await?;
+            checks = run_and_check(run, &steady, |_| true).await?;
         }
     }
     require_passed(&checks)?;
@@ -150,7 +150,7 @@ async fn step(run: &Run<'_>, sizes: &Sizes, nodes: usize) -> Result<()> {
         return Ok(());
     }
     let (mut record, kills) = (reset(), plan(Duration::ZERO, faults::plan(run, Duration::ZERO, Duration::ZERO)));
-    let checks = judge(run, &kills, |line| !is_latency(line) && line["bench"] != "events").await;
+    let checks = run_and_check(run, &kills, |line| !is_latency(line) && line["bench"] != "events").await;
     // The summary has the memory and CPU use of the first period.
     record.kills = run.record.take().kills;
     run.record.replace(record);
@@ -158,7 +158,7 @@ async fn step(run: &Run<'_>, sizes: &Sizes, nodes: usize) -> Result<()> {
 }
 
 /// Runs one period of rollouts, and prints and returns the checks that apply to it.
-async fn judge(run: &Run<'_>, plan: &Churn, applies: fn(&Value) -> bool) -> Result<Vec<Value>> {
+async fn run_and_check(run: &Run<'_>, plan: &Churn, applies: fn(&Value) -> bool) -> Result<Vec<Value>> {
     let result = Box::pin(churn::run(run, plan)).await;
     let checks: Vec<_> = run.record.borrow().checks().into_iter().filter(applies).collect();
     checks.iter().for_each(|line| println!("{line}"));

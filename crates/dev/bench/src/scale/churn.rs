@@ -14,7 +14,7 @@ use crate::control_plane::{Counters, SECOND};
 
 const VERIFY_TIMEOUT: Duration = Duration::from_secs(300);
 const PROFILE_DURATION: Duration = Duration::from_secs(30);
-/// A run never ends early because of this few slow or failed requests.
+/// Up to this many slow or failed requests never end a run early.
 const TOLERATED_REQUESTS: f64 = 5.0;
 
 /// Adds its results to the run's record. Fails if it has to end early.

@@ -15,7 +15,7 @@ use crate::control_plane::watch::Object;
 use crate::control_plane::{Counters, NodeMode, SECOND, rounded};
 
 const WRITERS_AT_KILL: usize = 8;
-/// One more writer kills the daemon as soon as this many of its writes have returned.
+/// The daemon is killed as soon as an additional writer has completed this many writes.
 const WRITES_BEFORE_KILL: usize = 10;
 const RETRY: Duration = Duration::from_millis(100);
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(600);
@@ -72,7 +72,7 @@ async fn measure_kill(run: &Run<'_>, daemon: Daemon) -> Result<Kill> {
         let writable = run.now();
         pending = "/readyz and the nodes".to_owned();
         run.plane.wait_ready(ApiServer).await?;
-        anyhow::Ok([killed, writable, run.now(), nodes_back(run).await])
+        anyhow::Ok([killed, writable, run.now(), nodes_recovered_at(run).await])
     };
     let writers = join_all((0..WRITERS_AT_KILL).map(|_| write(2 * WRITES_BEFORE_KILL)));
     let times = timeout(RECOVERY_TIMEOUT, Box::pin(futures::future::join(kill_and_recover, writers))).await;
@@ -117,7 +117,7 @@ async fn counters(run: &Run<'_>) -> Result<Counters> {
 }
 
 /// Returns the time from which all nodes have stayed healthy.
-async fn nodes_back(run: &Run<'_>) -> f64 {
+async fn nodes_recovered_at(run: &Run<'_>) -> f64 {
     let mut since = None;
     loop {
         let is_healthy = run.plane.nodes_are_healthy().await;
@@ -129,7 +129,7 @@ async fn nodes_back(run: &Run<'_>) -> f64 {
     }
 }
 
-/// The watch can miss a node while it reconnects, but a node also counts when it finds itself NotReady.
+/// Combines our watch's count with the nodes' own, because the watch can miss a NotReady node while it reconnects.
 pub(super) fn not_ready_nodes(watched: usize, counted: &Counters) -> u64 {
     counted.get("node_ready_repairs").max(watched as u64)
 }

@@ -30,7 +30,7 @@ use crate::control_plane::{
     ControlPlane, Daemon, Distribution, MAX_PODS_PER_NODE, NodeMode, Options, PerDaemon, PodShape, SECOND, positive,
     rounded,
 };
-use crate::interrupts::unless_stopped;
+use crate::interrupts::run_until_signal;
 
 /// The app of the pods whose startup is timed.
 const STARTUP_APP: &str = "startup";
@@ -229,9 +229,9 @@ pub async fn run(flags: Flags) -> Result<()> {
         "daemons": distribution});
     println!("{setup}");
     if let Some(dir) = &flags.save_store {
-        return unless_stopped(Box::pin(saved::save(&flags, &distribution, dir))).await;
+        return run_until_signal(Box::pin(saved::save(&flags, &distribution, dir))).await;
     }
-    unless_stopped(Box::pin(measure(&flags, &distribution))).await
+    run_until_signal(Box::pin(measure(&flags, &distribution))).await
 }
 
 async fn measure(flags: &Flags, distribution: &Distribution) -> Result<()> {

@@ -24,7 +24,7 @@ pub struct Sample {
     /// The kernel's high-water marks, which include peaks between samples.
     #[serde(skip)]
     pub peak_memory_mib: PerDaemon<f64>,
-    /// With two stores, this and the next are the larger one's.
+    /// With two stores, this field and the next one are those of the larger store.
     pub store_mib: Option<f64>,
     pub store_in_use_mib: Option<f64>,
     #[serde(skip)]

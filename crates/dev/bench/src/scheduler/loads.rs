@@ -39,32 +39,32 @@ pub const LOADS: &[Load] = &[
     load("pod-anti-affinity", Some(60.0), (1_000, anti_affinity), (2_000, anti_affinity)),
     load("spreading", Some(460.0), (5_000, plain), (5_000, spreading)),
     load("preemption", Some(570.0), (20_000, low), (5_000, high)),
-    load("daemonset", None, (1_000, plain), (NODES, for_its_node)),
+    load("daemonset", None, (1_000, plain), (NODES, pinned_to_node)),
     Load { churns: true, ..load("churn", None, (1_000, plain), (10_000, plain)) },
     load("unschedulable", None, (1_000, plain), (10_000, too_large)),
     load("backlog", None, (10_000, too_large), (10_000, plain)),
 ];
 
-pub fn sized(cpu: &str, priority: i32) -> Value {
+pub fn pod_requesting(cpu: &str, priority: i32) -> Value {
     let requests = json!({"cpu": cpu, "memory": "500Mi"});
     json!({"metadata": {"labels": {"app": "load"}}, "spec": {"priority": priority,
         "containers": [{"name": "main", "image": "main", "resources": {"requests": requests}}]}})
 }
 
 fn plain(_: usize) -> Value {
-    sized("100m", 0)
+    pod_requesting("100m", 0)
 }
 
 pub fn low(_: usize) -> Value {
-    sized("900m", 0)
+    pod_requesting("900m", 0)
 }
 
 pub fn high(_: usize) -> Value {
-    sized("3000m", HIGH)
+    pod_requesting("3000m", HIGH)
 }
 
 pub fn too_large(_: usize) -> Value {
-    sized("9", 0)
+    pod_requesting("9", 0)
 }
 
 fn node_affinity(_: usize) -> Value {
@@ -75,7 +75,7 @@ fn node_affinity(_: usize) -> Value {
     pod
 }
 
-fn near(kind: &str, key: &str) -> Value {
+fn with_affinity(kind: &str, key: &str) -> Value {
     let mut pod = plain(0);
     let term = json!({"labelSelector": {"matchLabels": {"app": "load"}}, "topologyKey": key});
     pod["spec"]["affinity"][kind]["requiredDuringSchedulingIgnoredDuringExecution"] = json!([term]);
@@ -83,11 +83,11 @@ fn near(kind: &str, key: &str) -> Value {
 }
 
 fn pod_affinity(_: usize) -> Value {
-    near("podAffinity", ZONE)
+    with_affinity("podAffinity", ZONE)
 }
 
 fn anti_affinity(_: usize) -> Value {
-    near("podAntiAffinity", HOST)
+    with_affinity("podAntiAffinity", HOST)
 }
 
 fn spreading(_: usize) -> Value {
@@ -97,7 +97,7 @@ fn spreading(_: usize) -> Value {
     pod
 }
 
-fn for_its_node(index: usize) -> Value {
+fn pinned_to_node(index: usize) -> Value {
     let mut pod = plain(0);
     let terms =
         json!([{"matchFields": [{"key": "metadata.name", "operator": "In", "values": [format!("node-{index}")]}]}]);

@@ -41,7 +41,7 @@ pub struct Flags {
 }
 
 /// With churn, a node and an unschedulable pod are added or removed after this many decisions.
-const CHURN: usize = 100;
+const CHURN_INTERVAL: usize = 100;
 
 /// The result of a workload.
 struct Measured {
@@ -95,15 +95,15 @@ fn measure(load: &Load, nodes: usize, seed: u64) -> anyhow::Result<Measured> {
         core.node_changed(&node(index)?, now);
     }
     // The initial pods are scheduled the same way, but not measured.
-    place(&mut core, pods("before", scaled(load.before, nodes))?, None, now)?;
-    let stranger = PodInfo { priority: loads::HIGH, ..pods("stranger", (1, loads::too_large))?.remove(0) };
-    let churn = load.churns.then_some((node(nodes)?, Arc::new(stranger)));
-    place(&mut core, pods("pod", scaled(load.measured, nodes))?, churn, now)
+    schedule_all(&mut core, pods("before", scaled(load.before, nodes))?, None, now)?;
+    let unschedulable = PodInfo { priority: loads::HIGH, ..pods("stranger", (1, loads::too_large))?.remove(0) };
+    let churn = load.churns.then_some((node(nodes)?, Arc::new(unschedulable)));
+    schedule_all(&mut core, pods("pod", scaled(load.measured, nodes))?, churn, now)
 }
 
 /// Schedules until no pod can make progress. The clock does not advance, because an idle scheduler waits for no
 /// backoff.
-fn place(
+fn schedule_all(
     core: &mut Core,
     pods: Vec<PodInfo>,
     churn: Option<(NodeInfo, Arc<PodInfo>)>,
@@ -112,9 +112,9 @@ fn place(
     let mut measured = Measured { pods: pods.len(), bound: 0, elapsed: Duration::ZERO, slowest: Duration::ZERO };
     let started = Instant::now();
     pods.into_iter().for_each(|pod| core.pod_changed(Arc::new(pod), now));
-    for turn in 0.. {
-        if let Some((node, pod)) = churn.as_ref().filter(|_| turn % CHURN == 0) {
-            stir(core, node, pod, now);
+    for decisions in 0.. {
+        if let Some((node, pod)) = churn.as_ref().filter(|_| decisions % CHURN_INTERVAL == 0) {
+            add_or_remove(core, node, pod, now);
         }
         let begun = Instant::now();
         let effect = core.step(now);
@@ -122,7 +122,7 @@ fn place(
         match effect {
             Some(Effect::Bind(binding)) => {
                 measured.bound += 1;
-                confirm(core, &binding, now);
+                confirm_binding(core, &binding, now);
             }
             Some(Effect::Report(report)) => report.victims.iter().for_each(|victim| core.pod_deleted(victim, now)),
             Some(_) => anyhow::bail!("the benchmark does not support PVCs, ResourceClaims or extenders"),
@@ -132,7 +132,7 @@ fn place(
     Ok(Measured { elapsed: started.elapsed(), ..measured })
 }
 
-fn stir(core: &mut Core, node: &NodeInfo, pod: &Arc<PodInfo>, now: Instant) {
+fn add_or_remove(core: &mut Core, node: &NodeInfo, pod: &Arc<PodInfo>, now: Instant) {
     if core.snapshot.node(&node.name).is_some() {
         core.node_deleted(&node.name, now);
         core.pod_deleted(pod, now);
@@ -143,7 +143,7 @@ fn stir(core: &mut Core, node: &NodeInfo, pod: &Arc<PodInfo>, now: Instant) {
 }
 
 /// Reports a binding to the scheduler, as its watch would.
-fn confirm(core: &mut Core, binding: &Binding, now: Instant) {
+fn confirm_binding(core: &mut Core, binding: &Binding, now: Instant) {
     core.bound(binding, now);
     let pod = PodInfo { node_name: (&*binding.node).into(), ..(*binding.pod).clone() };
     core.pod_changed(Arc::new(pod), now);

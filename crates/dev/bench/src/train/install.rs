@@ -34,7 +34,7 @@ pub(super) async fn run(plane: &ControlPlane, n: usize) -> Result<()> {
 async fn read_openapi(plane: &ControlPlane, path: &str) -> Result<()> {
     let index = plane.api.read(ApiRequest::get("/openapi/v3")).await?;
     index["paths"].get(path).with_context(|| format!("{path} is not in /openapi/v3"))?;
-    plane.api.connection().await?.with_gzip().ask(ApiRequest::get(format!("/openapi/v3/{path}"))).await
+    plane.api.connection().await?.with_gzip().send(ApiRequest::get(format!("/openapi/v3/{path}"))).await
 }
 
 fn crd(group: &str) -> Value {

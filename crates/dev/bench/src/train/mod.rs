@@ -23,7 +23,7 @@ use crate::control_plane::Daemon::{ApiServer, Store};
 use crate::control_plane::requests::{deployments_in, list_metadata, merge_patch, post, roll_out, service};
 use crate::control_plane::watch::Object;
 use crate::control_plane::{ControlPlane, Distribution, Options, SECOND, positive};
-use crate::interrupts::unless_stopped;
+use crate::interrupts::run_until_signal;
 
 /// Each document starts with a comment that holds the object's path.
 const CLUSTER_OBJECTS: &str = include_str!("../../data/train-cluster.yaml");
@@ -58,7 +58,7 @@ pub async fn run(flags: Flags) -> Result<()> {
     let dir = flags.options.temporary()?;
     let extra = audit_and_encryption(dir.path())?;
     let extra: Vec<_> = extra.iter().map(|flag| (ApiServer, flag.as_str())).collect();
-    unless_stopped(Box::pin(async {
+    run_until_signal(Box::pin(async {
         let webhook = Webhook::start().await?;
         let plane = Box::pin(ControlPlane::start(&distribution, &flags.options, "train", &extra)).await?;
         plane.supervise(Duration::from_secs(flags.timeout_seconds), Box::pin(mix(&plane, &webhook))).await?;
@@ -143,7 +143,7 @@ async fn operator(plane: &ControlPlane, namespace: &str, count: usize) -> Result
     let issued = plane.api.read(post(format!("{core}/serviceaccounts/operator/token"), &request)).await?;
     let token = issued["status"]["token"].as_str().context("the TokenRequest returned no token")?;
     let client = plane.connect_with_token(token).await?;
-    eventually(async || rejected(client.ask(post(&path, &database(0, 2))).await, "replicas must be odd")).await?;
+    eventually(async || rejected(client.send(post(&path, &database(0, 2))).await, "replicas must be odd")).await?;
     let writes = stream::iter(0..count).map(|n| reconcile(&client, &path, n));
     let watch = plane.api.until(&path, count, |database| database.has_condition("Ready"));
     tokio::try_join!(writes.buffer_unordered(OPERATOR_WORKERS).try_collect::<()>(), watch)?;
@@ -153,7 +153,7 @@ async fn operator(plane: &ControlPlane, namespace: &str, count: usize) -> Result
         ApiRequest::get(format!("{core}/pods?labelSelector=app&limit=20")),
         list_metadata(format!("{core}/secrets")),
     ] {
-        client.ask(request).await?;
+        client.send(request).await?;
     }
     let access = json!({"spec": {"user": "monitor", "resourceAttributes": {"verb": "get", "resource": "nodes"}}});
     plane.api.send(post("/apis/authorization.k8s.io/v1/subjectaccessreviews", &access)).await?;
@@ -162,13 +162,13 @@ async fn operator(plane: &ControlPlane, namespace: &str, count: usize) -> Result
 
 async fn reconcile(client: &Connection, collection: &str, n: usize) -> Result<()> {
     let path = format!("{collection}/db-{n}");
-    client.ask(post(collection, &database(n, 1))).await?;
-    client.ask(apply(&path, database(n, 3).to_string())).await?;
+    client.send(post(collection, &database(n, 1))).await?;
+    client.send(apply(&path, database(n, 3).to_string())).await?;
     let mut object = client.read(ApiRequest::get(&path)).await?;
     object["spec"]["timeout"] = "1m".into();
-    client.ask(ApiRequest::json(Method::PUT, &path, object.to_string())).await?;
+    client.send(ApiRequest::json(Method::PUT, &path, object.to_string())).await?;
     let status = json!({"status": {"conditions": [{"type": "Ready", "status": "True"}]}});
-    client.ask(merge_patch(format!("{path}/status"), &status)).await
+    client.send(merge_patch(format!("{path}/status"), &status)).await
 }
 
 fn database(n: usize, replicas: usize) -> Value {

@@ -25,7 +25,7 @@ use self::crd_set::CrdSet;
 use self::report::{Comparison, Figures, Row};
 use crate::control_plane::Daemon::{self, ApiServer, ControllerManager, Store};
 use crate::control_plane::{ControlPlane, Distribution, MAX_PODS_PER_NODE, Options, positive};
-use crate::interrupts::unless_stopped;
+use crate::interrupts::run_until_signal;
 
 /// Flags for both sides.
 const SHARED_FLAGS: &[(Daemon, &str)] = &[
@@ -253,7 +253,7 @@ pub async fn run(flags: Flags) -> Result<()> {
         "ours": sides[0].1, "peer": sides.get(1).map(|side| &side.1), "options": flags.options,
         "shared_flags": SHARED_FLAGS});
     println!("{setup}");
-    unless_stopped(Box::pin(compare_all(&flags, &sides))).await
+    run_until_signal(Box::pin(compare_all(&flags, &sides))).await
 }
 
 async fn compare_all(flags: &Flags, sides: &[(&str, Distribution)]) -> Result<()> {

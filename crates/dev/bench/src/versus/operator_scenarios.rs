@@ -94,8 +94,10 @@ pub(super) async fn create_crds(plane: &ControlPlane, set: &CrdSet, count: usize
 async fn until_discovered(plane: &ControlPlane, crd: &Crd<'_>) -> Result<()> {
     loop {
         sleep(DISCOVERY_INTERVAL).await;
-        let list =
-            allowing("404 Not Found", plane.api.read(ApiRequest::get(format!("/apis/{}", crd.api_version()))).await)?;
+        let list = ignore_status(
+            "404 Not Found",
+            plane.api.read(ApiRequest::get(format!("/apis/{}", crd.api_version()))).await,
+        )?;
         let mut resources = list.iter().filter_map(|list| list["resources"].as_array()).flatten();
         if resources.any(|resource| resource["name"] == crd.plural()) {
             return Ok(());
@@ -104,7 +106,7 @@ async fn until_discovered(plane: &ControlPlane, crd: &Crd<'_>) -> Result<()> {
 }
 
 /// Turns a response with this status into `None`.
-fn allowing<T>(status: &str, result: Result<T>) -> Result<Option<T>> {
+fn ignore_status<T>(status: &str, result: Result<T>) -> Result<Option<T>> {
     match result {
         Err(error) if error.to_string().contains(status) => Ok(None),
         result => result.map(Some),
@@ -117,7 +119,7 @@ pub(super) async fn first_writes(plane: &ControlPlane, set: &CrdSet, count: usiz
     let (mut times, mut rejected) = (Vec::new(), 0);
     for crd in (0..count).map(|n| set.get(n)) {
         let (request, started) = (post(crd.collection(), &crd.object("first")), Instant::now());
-        rejected += usize::from(allowing("422 Unprocessable", plane.api.send(request).await)?.is_none());
+        rejected += usize::from(ignore_status("422 Unprocessable", plane.api.send(request).await)?.is_none());
         times.push(started.elapsed().as_secs_f64() * 1e3);
     }
     let details = json!({"median_ms": median(times.iter().copied()), "rejected": rejected});
@@ -184,7 +186,7 @@ async fn openapi(plane: &ControlPlane, set: &CrdSet, count: usize, row: Row, rea
             let url = index["paths"][format!("apis/{version}")]["serverRelativeURL"].as_str();
             let url = url.with_context(|| format!("{version} is not in /openapi/v3"))?;
             // The hash in the index may be a placeholder, which would lead to a redirect.
-            connection.ask(ApiRequest::get(url.split_once('?').map_or(url, |(path, _)| path))).await?;
+            connection.send(ApiRequest::get(url.split_once('?').map_or(url, |(path, _)| path))).await?;
         }
         Ok(())
     };

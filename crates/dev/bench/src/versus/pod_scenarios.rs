@@ -10,7 +10,7 @@ use crate::api::pods::NAMESPACES;
 use crate::control_plane::requests::{DEPLOYMENTS, deployments_in, post, roll_out};
 use crate::control_plane::watch::Object;
 use crate::control_plane::{ControlPlane, NodeMode, PodShape};
-use crate::scheduler::loads::{HIGH, high, low, sized};
+use crate::scheduler::loads::{HIGH, high, low, pod_requesting};
 
 const PODS: &str = "/api/v1/namespaces/default/pods";
 /// This many low-priority pods fill a node.
@@ -52,7 +52,7 @@ async fn create_until(
 /// Measures from the first create to the last binding, once the scheduler has shown that it is leading.
 async fn schedule(plane: &ControlPlane, row: Row, count: usize, pod: Value) -> Result<Cost> {
     let bound = "spec.nodeName!%3D";
-    create_until(plane, "warm-up", 1, bound, &|_| sized("10m", 0)).await?;
+    create_until(plane, "warm-up", 1, bound, &|_| pod_requesting("10m", 0)).await?;
     measure(plane, row, count, Box::pin(create_until(plane, "measured", count, bound, &|_| pod.clone()))).await
 }
 

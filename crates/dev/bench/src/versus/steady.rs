@@ -1,4 +1,4 @@
-//! Keeps the operators load running, to show that memory stays level, and that it is returned once everything is deleted.
+//! Runs the operator workload for a long time, to check that memory stays flat and is freed after deletion.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use super::operator_scenarios::{self as operators, LEADERS, LEASES, SECRETS};
 use crate::api::connection::ApiRequest;
 use crate::control_plane::requests::{merge_patch, post};
 use crate::control_plane::{ControlPlane, Daemon, Distribution, Options, SECOND, positive, rounded};
-use crate::interrupts::unless_stopped;
+use crate::interrupts::run_until_signal;
 
 /// The object history would otherwise grow for an hour.
 const FLAGS: &[(Daemon, &str)] =
@@ -71,7 +71,7 @@ pub async fn run(flags: Flags) -> Result<()> {
     let distribution = Distribution::examine(&flags.options.bin)?;
     println!("{}", json!({"bench": "setup", "machine": flags.options.examine()?, "flags": flags}));
     let limit = MARGIN + Duration::from_secs(flags.seconds + flags.idle_seconds + flags.deleted_seconds);
-    unless_stopped(Box::pin(async {
+    run_until_signal(Box::pin(async {
         let plane = ControlPlane::start(&distribution, &flags.options, "steady", FLAGS).await?;
         plane.supervise(limit, measure(&plane, &set, &flags)).await
     }))

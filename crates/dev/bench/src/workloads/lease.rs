@@ -17,7 +17,7 @@ pub struct Workload;
 #[async_trait::async_trait]
 impl super::Workload for Workload {
     async fn prepare(&self, environment: &Environment, clients: usize) -> Result<Clients> {
-        let opening: Vec<_> = (0..clients).map(|n| Keeper::open(environment.clone(), n)).collect();
+        let opening: Vec<_> = (0..clients).map(|n| KeepAliveClient::open(environment.clone(), n)).collect();
         stream::iter(opening)
             .buffer_unordered(CONCURRENCY)
             .map_ok(|keeper| -> Box<dyn Client> { Box::new(keeper) })
@@ -26,23 +26,23 @@ impl super::Workload for Workload {
     }
 }
 
-struct Keeper {
+struct KeepAliveClient {
     leases: Vec<i64>,
     next: usize,
     call: Call<LeaseKeepAliveResponse>,
 }
 
-impl Keeper {
-    async fn open(environment: Environment, n: usize) -> Result<Keeper> {
+impl KeepAliveClient {
+    async fn open(environment: Environment, n: usize) -> Result<KeepAliveClient> {
         let store = environment.connection(n);
         let mut leases = Vec::new();
         for _ in 0..LEASES_PER_STREAM {
             leases.push(store.grant(&LeaseGrantRequest { ttl: TTL_SECONDS, id: 0 }).await?.id);
         }
-        Ok(Keeper { leases, next: 0, call: store.keep_alive() })
+        Ok(KeepAliveClient { leases, next: 0, call: store.keep_alive() })
     }
 
-    async fn answered(&mut self) -> Result<()> {
+    async fn read_response(&mut self) -> Result<()> {
         let answer = self.call.message().await?.context("a keep-alive stream has ended")?;
         ensure!(answer.ttl > 0 && answer.id == self.leases[self.next], "a lease was not renewed: {answer:?}");
         self.next = (self.next + 1) % self.leases.len();
@@ -51,10 +51,10 @@ impl Keeper {
 }
 
 #[async_trait::async_trait]
-impl Client for Keeper {
+impl Client for KeepAliveClient {
     async fn request(&mut self) -> Result<u64> {
         self.call.send(&LeaseKeepAliveRequest { id: self.leases[self.next] });
-        self.answered().await?;
+        self.read_response().await?;
         Ok(0)
     }
 }

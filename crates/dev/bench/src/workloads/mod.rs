@@ -36,7 +36,7 @@ impl Unit {
 /// A closed-loop client.
 #[async_trait::async_trait]
 pub trait Client: Send {
-    /// One request and its answer. Returns how many writes were acknowledged.
+    /// Sends one request and waits for the response. Returns how many writes were acknowledged.
     async fn request(&mut self) -> Result<u64>;
 }
 

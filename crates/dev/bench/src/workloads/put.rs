@@ -14,19 +14,20 @@ pub struct Workload;
 #[async_trait::async_trait]
 impl super::Workload for Workload {
     async fn prepare(&self, environment: &Environment, clients: usize) -> Result<Clients> {
-        let client =
-            |n| -> Box<dyn Client> { Box::new(Putter { store: environment.connection(n), value: value(VALUE_BYTES) }) };
+        let client = |n| -> Box<dyn Client> {
+            Box::new(PutClient { store: environment.connection(n), value: value(VALUE_BYTES) })
+        };
         Ok((0..clients).map(client).collect())
     }
 }
 
-struct Putter {
+struct PutClient {
     store: Connection,
     value: Bytes,
 }
 
 #[async_trait::async_trait]
-impl Client for Putter {
+impl Client for PutClient {
     async fn request(&mut self) -> Result<u64> {
         let key = format!("/bench/put/{:06}", rand::rng().random_range(0..KEYS));
         let put = PutRequest { key: key.into(), value: self.value.clone(), ..PutRequest::default() };

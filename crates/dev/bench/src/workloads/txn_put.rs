@@ -1,4 +1,4 @@
-//! Compare and put: each client follows the revision of a key of its own.
+//! Compare-and-swap puts: each client updates its own key, conditional on its last revision.
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
@@ -16,13 +16,13 @@ impl super::Workload for Workload {
     async fn prepare(&self, environment: &Environment, clients: usize) -> Result<Clients> {
         let client = |n| -> Box<dyn Client> {
             let key = format!("/bench/txn/{n:06}").into();
-            Box::new(Swapper { store: environment.connection(n), key, mod_revision: 0, value: value(VALUE_BYTES) })
+            Box::new(CasClient { store: environment.connection(n), key, mod_revision: 0, value: value(VALUE_BYTES) })
         };
         Ok((0..clients).map(client).collect())
     }
 }
 
-struct Swapper {
+struct CasClient {
     store: Connection,
     key: Bytes,
     mod_revision: i64,
@@ -30,7 +30,7 @@ struct Swapper {
 }
 
 #[async_trait::async_trait]
-impl Client for Swapper {
+impl Client for CasClient {
     async fn request(&mut self) -> Result<u64> {
         let put = PutRequest { key: self.key.clone(), value: self.value.clone(), ..PutRequest::default() };
         let txn = TxnRequest {
@@ -45,7 +45,7 @@ impl Client for Swapper {
     }
 }
 
-/// Holds if the key was last written at this revision.
+/// A comparison that succeeds if the key was last written at this revision.
 pub fn unchanged(key: &Bytes, mod_revision: i64) -> Compare {
     Compare {
         result: CompareResult::Equal.into(),

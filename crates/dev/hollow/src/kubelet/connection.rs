@@ -23,11 +23,11 @@ use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
 use tokio_rustls::TlsConnector;
 
-use super::stats::{Counted, STATS, count_failure};
+use super::stats::{GaugeGuard, STATS, count_failure};
 use crate::flags::Flags;
 
-/// The requests of a node share a failed dial for this long.
-const REDIAL: Duration = Duration::from_millis(100);
+/// After a failed dial, a node's requests fail with the same error for this long.
+const REDIAL_DELAY: Duration = Duration::from_millis(100);
 // These four are client-go's.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 const INITIAL_MAX_STREAMS: usize = 100;
@@ -102,7 +102,7 @@ impl Cluster {
 /// A connection. The pool holds one reference, and each open stream another.
 pub type Slot = Rc<SendRequest<Bytes>>;
 
-/// One connection, and as in Go, more when the server's stream limit is reached.
+/// A node's connections. As in Go, another is opened only when the server's stream limit is reached.
 pub struct Pool {
     pub authority: http::uri::Authority,
     address: SocketAddr,
@@ -112,7 +112,7 @@ pub struct Pool {
     open: RefCell<Vec<Slot>>,
     /// Locked while dialing.
     failed_dial: Mutex<Option<(Instant, ErrorKind)>>,
-    connected: RefCell<Weak<Counted>>,
+    connected: RefCell<Weak<GaugeGuard>>,
 }
 
 impl Pool {
@@ -124,7 +124,7 @@ impl Pool {
         let mut failed = self.failed_dial.lock().await;
         match (self.free_slot(), *failed) {
             (Some(slot), _) => return Ok(slot),
-            (None, Some((at, kind))) if at.elapsed() < REDIAL => return Err(kind),
+            (None, Some((at, kind))) if at.elapsed() < REDIAL_DELAY => return Err(kind),
             _ => {}
         }
         let dialed = Box::pin(timeout(HANDSHAKE_TIMEOUT, self.dial())).await;
@@ -166,7 +166,7 @@ impl Pool {
             .map_err(io::Error::other)?;
         STATS.connections.inc();
         let connected =
-            self.connected.take().upgrade().unwrap_or_else(|| Rc::new(Counted::new(&STATS.connected_nodes)));
+            self.connected.take().upgrade().unwrap_or_else(|| Rc::new(GaugeGuard::new(&STATS.connected_nodes)));
         self.connected.replace(Rc::downgrade(&connected));
         tokio::task::spawn_local(connection.map(move |result| {
             tracing::debug!(?result, "connection closed");

@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep};
 
 use super::api::{Failure, Reply, Request};
 use super::node::Node;
-use super::stats::{STATS, Unmet, count_renewal};
+use super::stats::{STATS, UnhealthyGuard, count_renewal};
 use super::wire::{METADATA, SPEC, message, meta, micro_time};
 
 const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases";
@@ -22,7 +22,7 @@ const JITTER: f64 = 0.04;
 const MAX_SPREAD: Duration = Duration::from_secs(10);
 
 /// Runs forever. `starting` is dropped at the first successful write.
-pub async fn run(node: Rc<Node>, node_uid: String, starting: Unmet) {
+pub async fn run(node: Rc<Node>, node_uid: String, starting: UnhealthyGuard) {
     let period = Duration::from_secs(node.flags.renew_seconds);
     let mut spread = period.min(MAX_SPREAD).mul_f64(rand::random());
     let (mut latest, mut unmet) = (None, Some(starting));

@@ -85,9 +85,9 @@ async fn start(cluster: &Cluster, flags: Rc<Flags>, index: u32) -> anyhow::Resul
         reflector(format!("/api/v1/pods?fieldSelector=spec.nodeName%3D{}&", node.name)),
     );
     spawn_local(node.clone().report_status(own_node));
-    let mut pods = Pods::new(node, is_among(index, flags.kubelet.object_watch_percent).then(Objects::default));
+    let mut pods = Pods::new(node, is_sampled(index, flags.kubelet.object_watch_percent).then(Objects::default));
     spawn_local(own_pods.run(move |update| pods.apply(update)));
-    let services = is_among(index, flags.kubelet.service_watch_percent)
+    let services = is_sampled(index, flags.kubelet.service_watch_percent)
         .then_some("/api/v1/services?fieldSelector=spec.clusterIP%21%3DNone&");
     for path in
         ["/apis/storage.k8s.io/v1/csidrivers?", "/apis/node.k8s.io/v1/runtimeclasses?"].into_iter().chain(services)
@@ -103,7 +103,7 @@ async fn start(cluster: &Cluster, flags: Rc<Flags>, index: u32) -> anyhow::Resul
 }
 
 /// Selects `percent` of every hundred nodes, evenly spaced.
-fn is_among(index: u32, percent: u32) -> bool {
+fn is_sampled(index: u32, percent: u32) -> bool {
     index % 100 * percent % 100 < percent
 }
 
@@ -112,7 +112,7 @@ mod tests {
     #[test]
     fn percentages_are_exact() {
         for percent in 0..=100 {
-            assert_eq!((250..350).filter(|index| super::is_among(*index, percent)).count(), percent as usize);
+            assert_eq!((250..350).filter(|index| super::is_sampled(*index, percent)).count(), percent as usize);
         }
     }
 }

@@ -20,7 +20,7 @@ use super::objects::{Object, Objects};
 use super::pod_spec::{self, SERVICE_ACCOUNT};
 use super::pod_status::{self, Step};
 use super::reflector::Update;
-use super::stats::{Counted, STATS};
+use super::stats::{GaugeGuard, STATS};
 use super::wire::{METADATA, Message, SPEC, message, meta};
 
 /// The period at which the kubelet retries status updates.
@@ -47,7 +47,7 @@ struct Entry {
     progress: Rc<Progress>,
     is_listed: bool,
     _task: AbortOnDropHandle<()>,
-    _counted: Counted,
+    _counted: GaugeGuard,
 }
 
 /// The next step, by the newest version of the pod in a watch event or a response.
@@ -67,7 +67,7 @@ impl Progress {
         }
     }
 
-    async fn leaves(&self, step: Step) {
+    async fn wait_until_past(&self, step: Step) {
         while self.step.get() == step {
             self.changed.notified().await;
         }
@@ -113,7 +113,8 @@ impl Pods {
             announced: None,
         });
         let task = AbortOnDropHandle::new(tokio::task::spawn_local(worker.run()));
-        self.by_uid.insert(uid, Entry { progress, is_listed: true, _task: task, _counted: Counted::new(&STATS.pods) });
+        self.by_uid
+            .insert(uid, Entry { progress, is_listed: true, _task: task, _counted: GaugeGuard::new(&STATS.pods) });
     }
 }
 
@@ -150,18 +151,18 @@ impl Worker {
                 Step::Accept | Step::Ready | Step::Kill => {}
                 Step::Start | Step::Run | Step::Finish => tokio::select! {
                     biased;
-                    () = progress.leaves(step) => continue,
+                    () = progress.wait_until_past(step) => continue,
                     () = Box::pin(self.mount(step)) => {}
                 },
                 Step::Delete => return drop(tokio::task::spawn_local(self.delete())),
                 Step::Done => {
                     (self.unmounted, self.watched) = (None, Vec::new());
-                    progress.leaves(step).await;
+                    progress.wait_until_past(step).await;
                     continue;
                 }
             }
             if let Some(deadline) = self.idle_until(step) {
-                let _ = timeout_at(deadline, progress.leaves(step)).await;
+                let _ = timeout_at(deadline, progress.wait_until_past(step)).await;
                 continue;
             }
             match Box::pin(self.report(step)).await {

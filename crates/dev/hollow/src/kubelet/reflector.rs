@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::api::{Api, Body, Failure, Request, report};
-use super::stats::{Counted, STATS, Unmet};
+use super::stats::{GaugeGuard, STATS, UnhealthyGuard};
 use super::wire::{Frames, METADATA, Message, meta};
 
 const INITIAL_BACKOFF: Duration = Duration::from_millis(800);
@@ -88,9 +88,9 @@ pub struct Reflector {
     state: State,
     /// The last resource version: `None` before the first list, and empty after the server refused it.
     version: Option<String>,
-    open: Option<Counted>,
-    broken: Option<Unmet>,
-    _wanted: Counted,
+    open: Option<GaugeGuard>,
+    broken: Option<UnhealthyGuard>,
+    _wanted: GaugeGuard,
 }
 
 impl Reflector {
@@ -111,7 +111,7 @@ impl Reflector {
             version: None,
             open: None,
             broken: None,
-            _wanted: Counted::new(&STATS.wanted_watches),
+            _wanted: GaugeGuard::new(&STATS.wanted_watches),
         })
     }
 
@@ -158,7 +158,7 @@ impl Reflector {
     }
 
     fn mark_open(&mut self) {
-        (self.state, self.open, self.broken) = (State::Watch, Some(Counted::new(&STATS.open_watches)), None);
+        (self.state, self.open, self.broken) = (State::Watch, Some(GaugeGuard::new(&STATS.open_watches)), None);
     }
 
     async fn request_watch(&self) -> Result<Body, Failure> {

@@ -86,36 +86,36 @@ pub fn count_renewal(latency: Duration) {
 }
 
 /// Adds one to a gauge until it is dropped.
-pub struct Counted(&'static Gauge);
+pub struct GaugeGuard(&'static Gauge);
 
-impl Counted {
+impl GaugeGuard {
     pub fn new(gauge: &'static Gauge) -> Self {
         gauge.inc();
         Self(gauge)
     }
 }
 
-impl Drop for Counted {
+impl Drop for GaugeGuard {
     fn drop(&mut self) {
         self.0.dec();
     }
 }
 
-/// Counts a node in `healthy_nodes` from when its last [`Unmet`] is dropped until it gets another.
+/// Counts a node in `healthy_nodes` from when its last [`UnhealthyGuard`] is dropped until it gets another.
 #[derive(Default)]
 pub struct NodeHealth {
     unmet: Cell<u32>,
-    counted: Cell<Option<Counted>>,
+    counted: Cell<Option<GaugeGuard>>,
 }
 
-/// An unmet condition of a node's health, such as a broken watch.
-pub struct Unmet(Rc<NodeHealth>);
+/// Marks a node as unhealthy until it is dropped, for example while a watch is broken.
+pub struct UnhealthyGuard(Rc<NodeHealth>);
 
 impl NodeHealth {
-    pub fn unmet(self: &Rc<Self>) -> Unmet {
+    pub fn unmet(self: &Rc<Self>) -> UnhealthyGuard {
         self.unmet.update(|count| count + 1);
         self.counted.set(None);
-        Unmet(self.clone())
+        UnhealthyGuard(self.clone())
     }
 
     pub fn is_healthy(&self) -> bool {
@@ -123,10 +123,10 @@ impl NodeHealth {
     }
 }
 
-impl Drop for Unmet {
+impl Drop for UnhealthyGuard {
     fn drop(&mut self) {
         self.0.unmet.update(|count| count - 1);
-        self.0.counted.set(self.0.is_healthy().then(|| Counted::new(&STATS.healthy_nodes)));
+        self.0.counted.set(self.0.is_healthy().then(|| GaugeGuard::new(&STATS.healthy_nodes)));
     }
 }
 
