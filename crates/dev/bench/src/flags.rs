@@ -10,7 +10,7 @@ use crate::workloads::{self, Kind};
 
 /// The number and size of the keys that the fill benchmark writes.
 #[derive(Debug, Clone, Copy)]
-pub struct Load {
+pub(crate) struct Load {
     pub keys: usize,
     pub value_bytes: usize,
 }

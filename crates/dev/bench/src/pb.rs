@@ -5,7 +5,7 @@
 // Only a part of the protocol is used here.
 #![allow(dead_code)]
 
-pub mod authpb {
+mod authpb {
     include!(concat!(env!("OUT_DIR"), "/authpb.rs"));
 }
 pub mod mvccpb {

@@ -149,7 +149,7 @@ pub fn table(rows: &[Row]) -> String {
 }
 
 #[cfg(test)]
-pub mod tests {
+pub(crate) mod tests {
     use super::*;
     use crate::workloads::KINDS;
 

@@ -84,7 +84,7 @@ fn planned_rounds(flags: &Flags) -> usize {
     flags.members.len() * flags.kinds.len() * flags.clients.len() * flags.rounds * 2
 }
 
-pub fn write(file: &Path, text: &str) -> Result<()> {
+pub(crate) fn write(file: &Path, text: &str) -> Result<()> {
     std::fs::write(file, text).with_context(|| format!("cannot write {}", file.display()))
 }
 

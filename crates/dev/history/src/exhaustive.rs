@@ -12,7 +12,7 @@ use crate::operation::{Answer, At, Operation, Outcome, Request};
 use crate::state::State;
 
 /// The longest history that can be tried, in steps; a read of a past revision counts twice.
-pub const MAX_OPERATIONS: usize = 64;
+const MAX_OPERATIONS: usize = 64;
 
 /// Returns whether some order explains all responses, or `None` if the history is too long.
 pub fn is_linearizable(history: &History) -> Option<bool> {

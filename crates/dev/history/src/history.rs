@@ -21,7 +21,7 @@ pub struct History {
 
 /// The operation or watch that received a response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Source {
+pub(crate) enum Source {
     Operation(usize),
     Watch(usize),
 }

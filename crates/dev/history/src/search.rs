@@ -21,7 +21,7 @@ use crate::violation::{Kind, MAX_VIOLATIONS, Violation};
 pub const MAX_STEPS: usize = 500_000;
 
 /// What the search found.
-pub enum Found {
+pub(crate) enum Found {
     /// Every revision has a writer, and all checks pass.
     Explained,
     /// No assignment of writers explains the history. This one explains the most revisions.
@@ -38,7 +38,7 @@ struct Choice {
     rest: Vec<Writer>,
 }
 
-pub struct Search<'a> {
+pub(crate) struct Search<'a> {
     index: &'a Index<'a>,
     state: State,
     log: Vec<Placed>,

@@ -45,7 +45,7 @@ impl State {
     }
 
     /// Reverts the changes of the last transaction.
-    pub fn undo(&mut self, changes: &[Event]) {
+    pub(crate) fn undo(&mut self, changes: &[Event]) {
         if changes.is_empty() {
             return;
         }
@@ -82,7 +82,7 @@ impl State {
     }
 
     /// The leases that have keys.
-    pub fn attached_leases(&self) -> Vec<i64> {
+    pub(crate) fn attached_leases(&self) -> Vec<i64> {
         let mut leases: Vec<i64> = self.kvs.values().map(|kv| kv.lease).filter(|lease| *lease != 0).collect();
         leases.sort_unstable();
         leases.dedup();

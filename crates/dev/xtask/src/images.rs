@@ -9,8 +9,8 @@ use anyhow::Context;
 use coxswain::images::{import, pause, static_binary};
 use coxswain::oci::{Entry, Image, Store};
 
-pub const USER_IMAGE: &str = "busybox:1.36";
-pub const WEB_IMAGE: &str = "coxswain/web:v1";
+pub(crate) const USER_IMAGE: &str = "busybox:1.36";
+pub(crate) const WEB_IMAGE: &str = "coxswain/web:v1";
 const BUSYBOX: &str = "/bin/busybox";
 const PATH: &str = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
@@ -34,7 +34,7 @@ pub fn ensure(root: &Path, bin: &Path, out: &Path) -> anyhow::Result<()> {
 }
 
 /// Imports the image that the benchmark's pod runs.
-pub fn import_user(images: &Path, socket: &Path) -> anyhow::Result<()> {
+pub(crate) fn import_user(images: &Path, socket: &Path) -> anyhow::Result<()> {
     import(&images.join("busybox-1.36.tar"), socket)
 }
 

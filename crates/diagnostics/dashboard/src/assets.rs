@@ -18,7 +18,7 @@ pub struct Asset {
     pub bytes: &'static [u8],
 }
 
-pub enum Assets {
+pub(crate) enum Assets {
     Embedded(&'static [Asset]),
     Directory(PathBuf),
 }

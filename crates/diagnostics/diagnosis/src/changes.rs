@@ -1,8 +1,8 @@
 //! Finds the change that caused a problem, and how to revert it.
 
 pub mod change;
-pub mod correlation;
-pub mod field_conflict;
-pub mod helm_rollback;
-pub mod relevance;
+pub(crate) mod correlation;
+pub(crate) mod field_conflict;
+pub(crate) mod helm_rollback;
+pub(crate) mod relevance;
 pub mod revert;

@@ -7,7 +7,7 @@ pub mod deletion;
 pub mod dependents;
 pub mod network;
 pub mod nodes;
-pub mod operators;
+pub(crate) mod operators;
 pub mod pods;
 pub mod routing;
 pub mod rules;

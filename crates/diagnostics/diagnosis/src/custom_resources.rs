@@ -2,5 +2,5 @@
 
 pub mod catalog;
 pub mod links;
-pub mod operators;
+pub(crate) mod operators;
 pub mod status;

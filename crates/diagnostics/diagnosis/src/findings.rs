@@ -2,7 +2,7 @@
 
 pub mod command_flags;
 pub mod outcome;
-pub mod overview;
+pub(crate) mod overview;
 pub mod problem;
 pub mod report;
 pub mod risk;

@@ -3,4 +3,4 @@
 pub mod address;
 pub mod destination;
 pub mod text;
-pub mod typos;
+pub(crate) mod typos;

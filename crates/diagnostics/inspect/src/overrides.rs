@@ -95,7 +95,7 @@ impl Overrides {
     }
 
     /// Whether the flags choose the API server, so that no context is needed.
-    pub fn selects_cluster(&self) -> bool {
+    pub(crate) fn selects_cluster(&self) -> bool {
         non_empty(self.server.as_ref()).or(non_empty(self.cluster.as_ref())).is_some()
     }
 

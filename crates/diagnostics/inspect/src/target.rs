@@ -27,10 +27,10 @@ impl FromStr for Target {
     }
 }
 
-pub fn is_path_segment(name: &str) -> bool {
+pub(crate) fn is_path_segment(name: &str) -> bool {
     !matches!(name, "" | "." | "..") && !name.contains(['/', '%'])
 }
 
-pub fn valid_namespace(name: &str) -> Result<&str, Error> {
+pub(crate) fn valid_namespace(name: &str) -> Result<&str, Error> {
     if is_path_segment(name) { Ok(name) } else { Err(Error::Invalid(format!("invalid namespace {name:?}"))) }
 }

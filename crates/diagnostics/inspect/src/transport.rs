@@ -59,17 +59,17 @@ impl Error {
 }
 
 /// Reads a JSON document and its headers. Fails on an error status, after [`Transport::timeout`], or beyond 16 MiB.
-pub async fn get_response(api: &dyn Transport, path: &str) -> Result<Response<Value>, Error> {
+pub(crate) async fn get_response(api: &dyn Transport, path: &str) -> Result<Response<Value>, Error> {
     let response = fetch(api, path, "application/json", MAX_RESPONSE_BYTES).await?.ok_or_else(too_large)?;
     let (head, body) = response.into_parts();
     Ok(Response::from_parts(head, parse(&body)?))
 }
 
-pub async fn get_json(api: &dyn Transport, path: &str) -> Result<Value, Error> {
+pub(crate) async fn get_json(api: &dyn Transport, path: &str) -> Result<Value, Error> {
     get_response(api, path).await.map(Response::into_body)
 }
 
-pub fn too_large() -> Error {
+pub(crate) fn too_large() -> Error {
     Error::Transport(format!("the response is larger than {} MiB", MAX_RESPONSE_BYTES >> 20))
 }
 

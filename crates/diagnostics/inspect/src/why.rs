@@ -83,7 +83,7 @@ pub async fn cluster_faults(api: &dyn Transport) -> Result<Vec<ClusterFault>, Er
 }
 
 /// The API server's error, if the namespace does not exist and the user may know that.
-pub async fn missing_namespace(api: &dyn Transport, name: &str) -> Option<Error> {
+pub(crate) async fn missing_namespace(api: &dyn Transport, name: &str) -> Option<Error> {
     get_json(api, &NAMESPACE.path("", name)).await.err().filter(|error| error.code() == 404)
 }
 

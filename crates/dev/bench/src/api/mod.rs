@@ -3,14 +3,14 @@
 //! It runs as in production, with TLS, client certificates and RBAC, on one kube-store member that syncs its disk.
 
 mod chart;
-pub mod connection;
+pub(crate) mod connection;
 pub mod flags;
 pub mod history;
 mod limits;
 pub(crate) mod pods;
 mod report;
 pub(crate) mod requests;
-pub mod server;
+pub(crate) mod server;
 pub(crate) mod watchers;
 
 use std::path::Path;

@@ -3,16 +3,16 @@
 mod client;
 mod counters;
 mod distribution;
-pub mod events;
+pub(crate) mod events;
 mod launch;
 mod memory_guard;
-pub mod metrics;
+pub(crate) mod metrics;
 mod nodes;
 mod options;
 mod perf;
 mod pod_shape;
-pub mod requests;
-pub mod watch;
+pub(crate) mod requests;
+pub(crate) mod watch;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

@@ -52,7 +52,7 @@ pub fn is_workload(kind: &str) -> bool {
 }
 
 /// Whether the cause is in how a container's program behaves.
-pub fn is_about_program(cause: Cause) -> bool {
+fn is_about_program(cause: Cause) -> bool {
     use Cause::{ContainerFailed, ContainerStart, CrashLoop, HTTPError, InitContainer, JobFailed, LogErrors};
     use Cause::{LivenessProbe, OOMKilled, PortClosed, ReadinessProbe, Restarting, StartupProbe};
     matches!(cause, CrashLoop | ContainerFailed | ContainerStart | InitContainer | JobFailed | OOMKilled | Restarting)

@@ -28,7 +28,7 @@ pub fn fields(before: &Value, after: &Value) -> Vec<Value> {
 
 /// Names the group of fields that must be reverted together, such as a volume and its mounts, or a request and its
 /// limit.
-pub fn field_group(path: &str) -> String {
+pub(crate) fn field_group(path: &str) -> String {
     let item = |list: &str| path.split_once(list).and_then(|(head, rest)| Some((head, rest.split_once(']')?.0)));
     if let Some((_, name)) = item(".volumes[").or_else(|| item(".volumeMounts[")) {
         format!("volume {name}")

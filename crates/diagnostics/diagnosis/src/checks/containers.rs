@@ -1,13 +1,13 @@
 //! Checks of one container and the program in it.
 
 pub mod container;
-pub mod container_log;
+pub(crate) mod container_log;
 pub mod dependency;
 pub mod dns;
 pub mod environment;
-pub mod log_cause;
-pub mod log_subject;
-pub mod peer_dns;
+pub(crate) mod log_cause;
+pub(crate) mod log_subject;
+pub(crate) mod peer_dns;
 pub mod rbac;
-pub mod resource_limits;
+pub(crate) mod resource_limits;
 pub mod running;

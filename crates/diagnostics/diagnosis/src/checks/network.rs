@@ -1,7 +1,7 @@
 //! Checks of Services, connections and NetworkPolicies.
 
 pub mod connection;
-pub mod isolation;
+pub(crate) mod isolation;
 pub mod policy;
 pub mod port;
 pub mod selectors;

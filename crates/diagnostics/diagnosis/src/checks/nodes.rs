@@ -2,7 +2,7 @@
 
 pub mod disruption;
 pub mod fit;
-pub mod network_plugin;
+pub(crate) mod network_plugin;
 pub mod node;
-pub mod node_setup;
+pub(crate) mod node_setup;
 pub mod pod_network;

@@ -1,6 +1,6 @@
 //! Checks of pods, including their scheduling.
 
-pub mod flapping;
+pub(crate) mod flapping;
 pub mod pending;
 pub mod pod;
 pub mod snapshot;

@@ -4,4 +4,4 @@ pub mod backend;
 pub mod certificate;
 pub mod gateway;
 pub mod ingress;
-pub mod route_rules;
+pub(crate) mod route_rules;

@@ -1,4 +1,4 @@
 //! Checks of PVs and PVCs.
 
 pub mod volume;
-pub mod volume_node;
+pub(crate) mod volume_node;

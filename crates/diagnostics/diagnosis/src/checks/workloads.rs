@@ -1,10 +1,10 @@
 //! Checks of workload controllers and autoscalers.
 
-pub mod autoscaler;
+pub(crate) mod autoscaler;
 pub mod cron;
 pub mod job;
-pub mod lost_pods;
+pub(crate) mod lost_pods;
 pub mod rollout;
-pub mod surge;
+pub(crate) mod surge;
 pub mod template;
 pub mod workload;

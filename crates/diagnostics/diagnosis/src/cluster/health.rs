@@ -6,16 +6,16 @@ use serde_json::Value;
 use crate::cluster::object::{Object as _, elapsed, statuses};
 
 /// The kubelet resets the restart back-off of a container that has run this long.
-pub const STABLE_SECONDS: i64 = 600;
+pub(crate) const STABLE_SECONDS: i64 = 600;
 /// Allows for the delay of status updates.
-pub const SLACK_SECONDS: i64 = 10;
+pub(crate) const SLACK_SECONDS: i64 = 10;
 /// A pod with more of its grace period left can hold up a rollout or drain.
-pub const LONG_GRACE_SECONDS: i64 = 120;
+pub(crate) const LONG_GRACE_SECONDS: i64 = 120;
 /// Deletion counts as stuck this long after `deletionTimestamp`, which includes a pod's grace period.
 const STUCK_SECONDS: i64 = 10;
 
 /// Whether a deletion is stuck.
-pub fn is_overdue(object: &Value, now: Timestamp) -> bool {
+pub(crate) fn is_overdue(object: &Value, now: Timestamp) -> bool {
     elapsed(object.time("/metadata/deletionTimestamp"), now) >= STUCK_SECONDS
 }
 
@@ -26,12 +26,12 @@ pub fn is_healthy(pod: &Value, now: Timestamp) -> bool {
 }
 
 /// Whether a container has ever started.
-pub fn has_run(status: &Value) -> bool {
+pub(crate) fn has_run(status: &Value) -> bool {
     status.has("/state/running") || status.has("/state/terminated") || status.has("/lastState/terminated")
 }
 
 /// Whether a container exited because its node or runtime restarted, or the kubelet replaced the pod's sandbox.
-pub fn is_caused_by_node(pod: &Value, exit: &Value) -> bool {
+pub(crate) fn is_caused_by_node(pod: &Value, exit: &Value) -> bool {
     let sandbox = pod.condition("PodReadyToStartContainers", "True").and_then(|it| it.time("/lastTransitionTime"));
     // Times have whole seconds, so a container that exits at once can seem as old as its sandbox.
     let is_older = |since| exit.time("/startedAt") < Some(since) && exit.time("/finishedAt") <= Some(since);
@@ -42,7 +42,7 @@ pub fn is_caused_by_node(pod: &Value, exit: &Value) -> bool {
 }
 
 /// Whether a running container was recently OOM-killed, or has not yet run for twice as long as its short previous run.
-pub fn is_unstable(pod: &Value, status: &Value, now: Timestamp) -> bool {
+pub(crate) fn is_unstable(pod: &Value, status: &Value, now: Timestamp) -> bool {
     let last = status.at("/lastState/terminated");
     let (Some(started), Some(finished)) = (status.time("/state/running/startedAt"), last.time("/finishedAt")) else {
         return false;

@@ -27,7 +27,7 @@ const MAX_BYTES: usize = 96 << 20;
 /// The size limit of a list that only one check needs.
 const MAX_EXTRA_BYTES: usize = 4 << 20;
 /// The error of a read beyond the limits of a scan.
-pub const LIMIT_REACHED: &str = "the scan reached its limit; name a namespace or an object";
+pub(crate) const LIMIT_REACHED: &str = "the scan reached its limit; name a namespace or an object";
 
 type Cache<T> = RefCell<BTreeMap<String, Result<T, String>>>;
 
@@ -133,7 +133,7 @@ impl<'a> Inventory<'a> {
     }
 
     /// The sorted namespaces and names of a kind, including those in `namespace`.
-    pub fn all_names(&self, kind: Kind<'_>, namespace: &str) -> Result<Names, String> {
+    pub(crate) fn all_names(&self, kind: Kind<'_>, namespace: &str) -> Result<Names, String> {
         let scope = if self.covers(namespace) { self.namespace } else { namespace };
         cached(&self.names, format!("{} {scope}", kind.plural), || {
             let source = if self.covers(namespace) { self.source } else { self.remote()? };
@@ -149,7 +149,12 @@ impl<'a> Inventory<'a> {
     }
 
     /// Like [`Source::list`], but may leave out objects that lack one of `keys`.
-    pub fn list_by(&self, query: Query<'_>, keys: &[Key<'_>], visit: &mut dyn FnMut(Value)) -> Result<(), String> {
+    pub(crate) fn list_by(
+        &self,
+        query: Query<'_>,
+        keys: &[Key<'_>],
+        visit: &mut dyn FnMut(Value),
+    ) -> Result<(), String> {
         let selector = Selector::parse(query.labels).map_err(|error| error.to_string())?;
         let mut keys = keys.to_vec();
         for term in selector.requirements() {
@@ -173,7 +178,7 @@ impl<'a> Inventory<'a> {
     }
 
     /// Counts the pods of `query` against the limit, because a run of the scheduler's filters decodes them.
-    pub fn reserve_snapshot(&self, query: Query<'_>) -> Result<(), String> {
+    pub(crate) fn reserve_snapshot(&self, query: Query<'_>) -> Result<(), String> {
         self.charge(&self.scheduled_pods, 1, MAX_SCHEDULED_PODS)?;
         self.charge(&self.scheduled_pods, self.load(query, true)?.objects, MAX_SCHEDULED_PODS)
     }

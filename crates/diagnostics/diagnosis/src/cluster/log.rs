@@ -135,7 +135,7 @@ pub struct Message {
 
 impl Message {
     /// Whether it repeats, and the next occurrence is not overdue.
-    pub fn is_ongoing(&self, now: Timestamp) -> bool {
+    pub(crate) fn is_ongoing(&self, now: Timestamp) -> bool {
         let span = elapsed(self.first, self.last.unwrap_or(now));
         let interval = span / (self.count as i64 - 1).max(1);
         let is_due = interval <= MAX_INTERVAL_SECONDS && self.age(now) <= 2 * interval + 10;
@@ -143,7 +143,7 @@ impl Message {
     }
 
     /// Whether a program is likely to be stuck after this error.
-    pub fn may_block_program(&self) -> bool {
+    pub(crate) fn may_block_program(&self) -> bool {
         let line = normalize_line(&self.text);
         let words = ["exception", "died", "dead", "crash", "abort", "exit", "stop", "giving up", "start", "initializ"];
         self.failure.is_some() || self.count > 1 || words.iter().any(|word| line.contains(word))
@@ -162,7 +162,7 @@ pub fn split(line: &str) -> (Option<Timestamp>, &str) {
 }
 
 /// Whether a line is part of a stack trace.
-pub fn is_stack_frame(line: &str) -> bool {
+pub(crate) fn is_stack_frame(line: &str) -> bool {
     let text = line.trim_start();
     let starts = |prefixes: &[&str]| prefixes.iter().any(|prefix| text.starts_with(prefix));
     starts(&["goroutine ", "Traceback (", "File \""])

@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use serde_json::Value;
 
 /// In a scan, this field of a healthy pod counts the equal pods that it stands for.
-pub const COPIES: &str = "scanCopies";
+pub(crate) const COPIES: &str = "scanCopies";
 
 /// The annotation that lists the causes to silence.
 pub const SILENCE: &str = "coxswain.io/why-silence";
@@ -150,13 +150,13 @@ pub fn statuses(pod: &Value) -> impl Iterator<Item = &Value> {
 }
 
 /// The decoded value of a Secret's key.
-pub fn secret_value(secret: &Value, key: &str) -> String {
+pub(crate) fn secret_value(secret: &Value, key: &str) -> String {
     let decoded = base64::engine::general_purpose::STANDARD.decode(secret["data"][key].text(""));
     String::from_utf8_lossy(&decoded.unwrap_or_default()).into_owned()
 }
 
 /// A ReplicaSet keeps its copy of a Deployment's annotation after that is removed, so the copy does not count.
-pub fn silenced_causes(object: &Value) -> &str {
+pub(crate) fn silenced_causes(object: &Value) -> &str {
     let is_copy = object["kind"] == "ReplicaSet" && object.has("/metadata/ownerReferences/0");
     if is_copy { "" } else { object["metadata"]["annotations"][SILENCE].text("") }
 }

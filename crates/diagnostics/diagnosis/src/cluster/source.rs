@@ -9,7 +9,7 @@ use crate::cluster::object::Object as _;
 
 const UNSUPPORTED: &str = "this source does not provide it";
 /// A field selector that leaves out the events of an ordinary pod start.
-pub const NOTABLE_EVENTS: &str =
+pub(crate) const NOTABLE_EVENTS: &str =
     "reason!=Scheduled,reason!=Pulling,reason!=Pulled,reason!=Created,reason!=Started,reason!=SuccessfulCreate";
 
 /// Read access to a cluster. Objects have their `apiVersion` and `kind`. An error is the reason to show to the user.
@@ -173,7 +173,7 @@ impl<'a> Query<'a> {
 }
 
 /// Like [`Source::list`], but fails with the first error of `visit`.
-pub fn try_list(
+pub(crate) fn try_list(
     source: &(impl Source + ?Sized),
     query: Query<'_>,
     visit: &mut dyn FnMut(&Value) -> Result<(), String>,

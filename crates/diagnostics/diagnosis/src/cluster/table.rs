@@ -93,7 +93,7 @@ impl Key<'_> {
     }
 }
 
-pub struct Row {
+pub(crate) struct Row {
     json: String,
     namespace: String,
     pub name: String,

@@ -63,12 +63,12 @@ impl Events {
     }
 
     /// Leaves out the events of an ordinary pod start. A scan has listed these events, so it needs no further request.
-    pub fn notable(cx: &mut Investigation<'_>, namespace: &str, key: Key<'_>) -> Self {
+    pub(crate) fn notable(cx: &mut Investigation<'_>, namespace: &str, key: Key<'_>) -> Self {
         Self::read(cx, namespace, NOTABLE_EVENTS, key)
     }
 
     /// Like [`Self::of`], but a scan uses [`Self::notable`].
-    pub fn notable_of(cx: &mut Investigation<'_>, object: &Value) -> Self {
+    pub(crate) fn notable_of(cx: &mut Investigation<'_>, object: &Value) -> Self {
         let key = Key::Parent(object.uid());
         if cx.is_scan() { Self::read(cx, object.namespace(), NOTABLE_EVENTS, key) } else { Self::of(cx, object) }
     }
@@ -104,7 +104,7 @@ impl Events {
     }
 
     /// The latest of `failures`, unless one of `successes` followed it.
-    pub fn unresolved(&self, failures: &[&str], successes: &[&str]) -> Option<&Event> {
+    pub(crate) fn unresolved(&self, failures: &[&str], successes: &[&str]) -> Option<&Event> {
         let latest = self.latest(|event| failures.contains(&&*event.reason) || successes.contains(&&*event.reason));
         latest.filter(|event| failures.contains(&&*event.reason))
     }

@@ -14,7 +14,7 @@ const MAX_FILE_BYTES: usize = 16 << 10;
 const MAX_SETTINGS: usize = 300;
 
 /// A variable, a mounted file or the command line. Values from Secrets are left empty.
-pub struct Setting {
+pub(crate) struct Setting {
     /// The variable's name or the file's path. Empty for the command line.
     pub name: String,
     pub value: String,
@@ -28,7 +28,7 @@ impl Setting {
     }
 }
 
-pub struct Program<'a> {
+pub(crate) struct Program<'a> {
     pub pod: &'a Value,
     pub spec: &'a Value,
     pub name: &'a str,
@@ -46,7 +46,7 @@ impl Program<'_> {
     }
 
     /// The certainty of a suspicious setting: at least `Latent` if the program is failing.
-    pub fn certainty(&self, otherwise: Certainty) -> Certainty {
+    pub(crate) fn certainty(&self, otherwise: Certainty) -> Certainty {
         if self.symptom.is_some() { otherwise.max(Certainty::Latent) } else { otherwise }
     }
 

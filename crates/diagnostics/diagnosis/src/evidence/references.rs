@@ -74,7 +74,7 @@ pub fn objects(pod: &Value) -> impl Iterator<Item = Reference> {
 }
 
 /// Whether a key of a ConfigMap or Secret can reach the pod.
-pub fn may_read(pod: &Value, object: &Reference, key: &str) -> bool {
+pub(crate) fn may_read(pod: &Value, object: &Reference, key: &str) -> bool {
     let uses = uses(pod).remove(&(object.kind == "Secret", object.name.as_str())).unwrap_or_default();
     uses.iter().any(|usage| usage.keys.is_empty() || usage.keys.contains(&key))
 }
@@ -136,7 +136,7 @@ fn check_keys(cx: &mut Investigation<'_>, object: &Value, usage: &Use<'_>) {
 }
 
 /// Masks the values of the pod's Secrets in the findings from `first` on, since programs and probes may print them.
-pub fn mask_secrets(cx: &mut Investigation<'_>, pod: &Value, first: usize) {
+pub(crate) fn mask_secrets(cx: &mut Investigation<'_>, pod: &Value, first: usize) {
     let could_have_values =
         |status: &Value| health::has_run(status) || status.text("/state/waiting/reason").ends_with("ContainerError");
     if first < cx.findings.len() && statuses(pod).any(could_have_values) {
@@ -190,7 +190,7 @@ pub fn started(status: &Value, previous: bool) -> Option<Timestamp> {
 }
 
 /// Whether a container may know Secret values that no longer exist, and so cannot be masked.
-pub fn may_hold_old_secret(cx: &mut Investigation<'_>, pod: &Value, started: Option<Timestamp>) -> bool {
+pub(crate) fn may_hold_old_secret(cx: &mut Investigation<'_>, pod: &Value, started: Option<Timestamp>) -> bool {
     // A container that failed to start has the time zero.
     let Some(started) = started.filter(|time| time.as_second() > 0) else { return false };
     uses(pod).into_iter().filter(|((is_secret, _), _)| *is_secret).any(|((_, name), uses)| {

@@ -45,7 +45,7 @@ pub struct Diagnosis {
 
 /// Everything that an investigation records besides problems.
 #[derive(Default)]
-pub struct Remarks {
+pub(crate) struct Remarks {
     pub notes: Vec<String>,
     pub unchecked: Vec<Unchecked>,
     pub not_examined: Vec<Unchecked>,

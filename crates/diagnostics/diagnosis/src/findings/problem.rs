@@ -15,7 +15,7 @@ const CONTEXT_LINES: usize = 4;
 
 /// How a problem affects the verdict. All but `Certain` are listed as suspicions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Certainty {
+pub(crate) enum Certainty {
     /// Often intended. The verdict can still be `Healthy`.
     Advice,
     /// The configuration has no effect or cannot work, but nothing is seen to fail. This counts as a `Symptom` for a
@@ -59,7 +59,7 @@ pub struct Problem {
 
 /// The data by which problems are grouped and matched with changes.
 #[derive(Clone, Debug, Default)]
-pub struct ProblemMeta {
+pub(crate) struct ProblemMeta {
     /// Identifies the object or, for a pod, its controller. Equal problems in one scope are merged.
     pub scope: String,
     /// Identifies a cause that unrelated objects can share.

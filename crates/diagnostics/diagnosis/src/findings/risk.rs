@@ -13,7 +13,7 @@ use crate::findings::report::Cause;
 use Loss::{Capacity, Data, Security};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Loss {
+pub(crate) enum Loss {
     Capacity,
     Data,
     Security,
@@ -21,7 +21,7 @@ pub enum Loss {
 
 /// A loss and its consequence. `Display` prints it as "removes LOSS: CONSEQUENCE".
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Harm(pub Loss, pub &'static str);
+pub(crate) struct Harm(pub Loss, pub &'static str);
 
 impl fmt::Display for Harm {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -47,7 +47,7 @@ const TAINT: Harm = Harm(Security, "the taint may keep workloads off a reserved 
 const BUDGET: Harm = Harm(Capacity, "a drain can then evict pods that are needed");
 
 #[rustfmt::skip]
-pub const RISKY_STEPS: &[RiskyStep] = &[
+pub(crate) const RISKY_STEPS: &[RiskyStep] = &[
     (&["reduce what the namespace"], "reducing it", Harm(Capacity, "workloads get fewer pods or resources"), CHECK_REPLICAS),
     (&["relax the budget", "lower minAvailable", "raise maxUnavailable"], "relaxing the budget", BUDGET, CHECK_REPLICAS),
     (&["stop the other pod", "remove a pod from", "move pods off"], "stopping a pod", FEWER_PODS, ADD_NODE),
@@ -79,7 +79,7 @@ pub fn find(text: &str, phrases: &[&str]) -> Option<usize> {
 }
 
 /// Puts a harmless step before advice that starts with a harmful one, and appends what each harmful step removes.
-pub fn add_cautions(advice: &mut String) {
+pub(crate) fn add_cautions(advice: &mut String) {
     // Steps that are joined by "; and" are all required, so they all count as the first step.
     let separators: &[&str] = if advice.contains("; and ") { &[". "] } else { &[". ", " or "] };
     let end_of_first = find(advice, separators).unwrap_or(advice.len());
@@ -91,7 +91,7 @@ pub fn add_cautions(advice: &mut String) {
 }
 
 /// The harm of undoing an `operation` on an object of this kind. `fields` are those that the undo of an update reverts.
-pub fn undo_harm(kind: &str, operation: &str, fields: &[Value], cause: Option<Cause>) -> Option<Harm> {
+pub(crate) fn undo_harm(kind: &str, operation: &str, fields: &[Value], cause: Option<Cause>) -> Option<Harm> {
     let moves_webhook = !fields.is_empty() && fields.iter().all(|it| it.text("/path").contains(".clientConfig"));
     match kind {
         "NetworkPolicy" if operation == "Created" => {

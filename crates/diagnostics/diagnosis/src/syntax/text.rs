@@ -32,7 +32,7 @@ pub fn json_text(value: &Value) -> String {
 }
 
 /// Like [`json_text`], on one line.
-pub fn json_line(value: &Value) -> String {
+pub(crate) fn json_line(value: &Value) -> String {
     escape_json(&value.to_string())
 }
 
@@ -49,7 +49,7 @@ fn escape_json(json: &str) -> String {
 }
 
 /// Quotes text so that a shell reads it as one word.
-pub fn shell_word(text: &str) -> String {
+pub(crate) fn shell_word(text: &str) -> String {
     let is_plain = !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || "/._-:@,=".contains(c));
     if is_plain { text.to_owned() } else { format!("'{}'", text.replace('\'', "'\\''")) }
 }
@@ -92,7 +92,7 @@ pub fn labels(object: &Value) -> String {
 }
 
 /// A pod's labels, without those that a controller changes for each revision or pod.
-pub fn stable_labels(pod: &Value) -> Vec<(&str, &str)> {
+pub(crate) fn stable_labels(pod: &Value) -> Vec<(&str, &str)> {
     let endings = ["-hash", "-generation", "controller-uid", "job-name", "/pod-name", "-index"];
     let mut labels = pod.pairs("/metadata/labels");
     labels.retain(|(key, _)| !endings.iter().any(|end| key.ends_with(end)));
