@@ -1,4 +1,4 @@
-//! The sequential model: what a store would do if its clients came one after the other.
+//! The sequential model: a store that handles one request at a time.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -45,7 +45,7 @@ impl State {
     }
 
     /// Reverts the changes of the last transaction.
-    pub fn undo(&mut self, changes: &[Event]) {
+    pub(crate) fn undo(&mut self, changes: &[Event]) {
         if changes.is_empty() {
             return;
         }
@@ -82,7 +82,7 @@ impl State {
     }
 
     /// The leases that have keys.
-    pub fn attached_leases(&self) -> Vec<i64> {
+    pub(crate) fn attached_leases(&self) -> Vec<i64> {
         let mut leases: Vec<i64> = self.kvs.values().map(|kv| kv.lease).filter(|lease| *lease != 0).collect();
         leases.sort_unstable();
         leases.dedup();

@@ -15,11 +15,10 @@ const NONCE_PLACEHOLDER: &str = "__CSP_NONCE__";
 pub struct Asset {
     /// Relative to `web/dist`.
     pub path: &'static str,
-    /// The content.
     pub bytes: &'static [u8],
 }
 
-pub enum Assets {
+pub(crate) enum Assets {
     Embedded(&'static [Asset]),
     Directory(PathBuf),
 }

@@ -8,11 +8,9 @@ use http_body_util::BodyExt as _;
 use kube::client::Body;
 use serde_json::Value;
 
-pub const JSON: &str = "application/json";
 pub const MAX_RESPONSE_BYTES: usize = 16 << 20;
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Any error of a [`Transport`].
 pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 /// Sends requests to an API server as one user.
@@ -60,17 +58,18 @@ impl Error {
     }
 }
 
-/// Reads a JSON document. Fails like [`get_bytes`], or if the body is not JSON.
-pub async fn get_json(api: &dyn Transport, path: &str) -> Result<Value, Error> {
-    parse(&get_bytes(api, path, JSON).await?)
+/// Reads a JSON document and its headers. Fails on an error status, after [`Transport::timeout`], or beyond 16 MiB.
+pub(crate) async fn get_response(api: &dyn Transport, path: &str) -> Result<Response<Value>, Error> {
+    let response = fetch(api, path, "application/json", MAX_RESPONSE_BYTES).await?.ok_or_else(too_large)?;
+    let (head, body) = response.into_parts();
+    Ok(Response::from_parts(head, parse(&body)?))
 }
 
-/// Reads a response body. Fails on an error status, after [`Transport::timeout`], or beyond 16 MiB.
-pub async fn get_bytes(api: &dyn Transport, path: &str, accept: &str) -> Result<Vec<u8>, Error> {
-    Ok(fetch(api, path, accept, MAX_RESPONSE_BYTES).await?.ok_or_else(too_large)?.into_body())
+pub(crate) async fn get_json(api: &dyn Transport, path: &str) -> Result<Value, Error> {
+    get_response(api, path).await.map(Response::into_body)
 }
 
-pub fn too_large() -> Error {
+pub(crate) fn too_large() -> Error {
     Error::Transport(format!("the response is larger than {} MiB", MAX_RESPONSE_BYTES >> 20))
 }
 
@@ -86,10 +85,10 @@ pub async fn fetch(
     limit: usize,
 ) -> Result<Option<Response<Vec<u8>>>, Error> {
     let exchange = async {
-        let (head, mut body) = api.get(path, accept).await.map_err(|error| failed(&*error))?.into_parts();
+        let (head, mut body) = api.get(path, accept).await.map_err(|error| transport_error(&*error))?.into_parts();
         let mut bytes = Vec::new();
         while let Some(frame) = body.frame().await {
-            let data = frame.map_err(|error| failed(&error))?.into_data().unwrap_or_default();
+            let data = frame.map_err(|error| transport_error(&error))?.into_data().unwrap_or_default();
             if bytes.len() + data.len() > limit {
                 return Ok(None);
             }
@@ -103,35 +102,14 @@ pub async fn fetch(
         Err(Error::Api { code: head.status.as_u16(), message })
     };
     let timeout = api.timeout();
-    let late = |_| Error::Transport(format!("the API server did not respond within {timeout:?}"));
-    tokio::time::timeout(timeout, exchange).await.map_err(late)?
+    let timed_out = |_| Error::Transport(format!("the API server did not respond within {timeout:?}"));
+    tokio::time::timeout(timeout, exchange).await.map_err(timed_out)?
 }
 
-fn failed(error: &(dyn std::error::Error + 'static)) -> Error {
+fn transport_error(error: &(dyn std::error::Error + 'static)) -> Error {
     let chain = || std::iter::successors(Some(error), |error| error.source());
-    if let Some(error) = chain().find(|error| error.is::<client::outbound::CredentialError>()) {
-        return Error::Transport(error.to_string());
-    }
-    Error::Transport(match chain().find_map(|error| error.downcast_ref()) {
-        Some(error) => credentials_error(error),
+    Error::Transport(match chain().find(|error| error.is::<client::outbound::CredentialError>()) {
+        Some(error) => error.to_string(),
         None => format!("failed to reach the API server: {}", chain().last().unwrap_or(error)),
     })
-}
-
-/// Describes a failure to get credentials.
-///
-/// kube's own messages quote the plugin's environment and output, which may hold credentials.
-pub fn credentials_error(error: &kube::client::AuthError) -> String {
-    use kube::client::AuthError::{AuthExecParse, AuthExecRun};
-    match error {
-        AuthExecRun { out, .. } => {
-            format!(
-                "the exec credential plugin failed ({}) {}",
-                out.status,
-                String::from_utf8_lossy(&out.stderr).trim()
-            )
-        }
-        AuthExecParse(_) => "the exec credential plugin did not print a valid ExecCredential".to_owned(),
-        other => format!("failed to get credentials: {other}"),
-    }
 }

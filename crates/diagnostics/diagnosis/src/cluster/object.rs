@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use serde_json::Value;
 
 /// In a scan, this field of a healthy pod counts the equal pods that it stands for.
-pub const COPIES: &str = "scanCopies";
+pub(crate) const COPIES: &str = "scanCopies";
 
 /// The annotation that lists the causes to silence.
 pub const SILENCE: &str = "coxswain.io/why-silence";
@@ -21,12 +21,10 @@ pub trait Object {
         !self.at(pointer).is_null()
     }
 
-    /// A string.
     fn text(&self, pointer: &str) -> &str {
         self.at(pointer).as_str().unwrap_or_default()
     }
 
-    /// An integer.
     fn int(&self, pointer: &str) -> i64 {
         self.at(pointer).as_i64().unwrap_or_default()
     }
@@ -46,7 +44,6 @@ pub trait Object {
         self.scalar(pointer).parse::<api::quantity::Quantity>().ok().map(|quantity| quantity.as_f64())
     }
 
-    /// The elements of a list.
     fn items(&self, pointer: &str) -> std::slice::Iter<'_, Value> {
         self.at(pointer).as_array().map(Vec::as_slice).unwrap_or_default().iter()
     }
@@ -61,14 +58,20 @@ pub trait Object {
         self.at(pointer).as_i64().map_or_else(|| self.text(pointer).to_owned(), |number| number.to_string())
     }
 
-    /// `metadata.name`.
     fn name(&self) -> &str {
         self.text("/metadata/name")
     }
 
-    /// `metadata.namespace`.
     fn namespace(&self) -> &str {
         self.text("/metadata/namespace")
+    }
+
+    fn uid(&self) -> &str {
+        self.text("/metadata/uid")
+    }
+
+    fn created(&self) -> Option<Timestamp> {
+        self.time("/metadata/creationTimestamp")
     }
 
     /// The API group, which is empty for the core group.
@@ -76,7 +79,6 @@ pub trait Object {
         self.text("/apiVersion").split_once('/').map_or("", |(group, _)| group)
     }
 
-    /// `status.phase`.
     fn phase(&self) -> &str {
         self.text("/status/phase")
     }
@@ -91,6 +93,15 @@ pub trait Object {
         self.has("/metadata/deletionTimestamp")
     }
 
+    /// Whether a pod is neither finished nor being deleted.
+    fn is_active(&self) -> bool {
+        !self.is_finished() && !self.is_deleted()
+    }
+
+    fn is_headless(&self) -> bool {
+        self.text("/spec/clusterIP") == "None"
+    }
+
     /// Whether it has the condition `Ready=True`.
     fn is_ready(&self) -> bool {
         self.condition("Ready", "True").is_some()
@@ -101,7 +112,6 @@ pub trait Object {
         self.items("/metadata/ownerReferences").any(|reference| reference["uid"] == owner["metadata"]["uid"])
     }
 
-    /// Whether its labels match.
     fn is_selected_by(&self, selector: &Selector) -> bool {
         selector.matches_by(|key| self.at("/metadata/labels")[key].as_str())
     }
@@ -140,13 +150,13 @@ pub fn statuses(pod: &Value) -> impl Iterator<Item = &Value> {
 }
 
 /// The decoded value of a Secret's key.
-pub fn secret_value(secret: &Value, key: &str) -> String {
+pub(crate) fn secret_value(secret: &Value, key: &str) -> String {
     let decoded = base64::engine::general_purpose::STANDARD.decode(secret["data"][key].text(""));
     String::from_utf8_lossy(&decoded.unwrap_or_default()).into_owned()
 }
 
 /// A ReplicaSet keeps its copy of a Deployment's annotation after that is removed, so the copy does not count.
-pub fn silenced_causes(object: &Value) -> &str {
+pub(crate) fn silenced_causes(object: &Value) -> &str {
     let is_copy = object["kind"] == "ReplicaSet" && object.has("/metadata/ownerReferences/0");
     if is_copy { "" } else { object["metadata"]["annotations"][SILENCE].text("") }
 }

@@ -1,4 +1,5 @@
-//! Finds the tool or operator that manages an object. Advice goes through it, because it reverts or rejects other edits.
+//! Finds the tool or operator that manages an object. Fixes must be made there, because it reverts or rejects
+//! direct edits.
 
 use std::fmt;
 
@@ -141,9 +142,7 @@ fn owners(object: &Value) -> impl Iterator<Item = Reference> {
 /// Reads an object of a common built-in kind as optional evidence.
 pub fn read(cx: &mut Investigation<'_>, object: &Reference) -> Option<Value> {
     let kind = KINDS.into_iter().find(|kind| kind.kind == object.kind && !object.is_custom())?;
-    let mut found = None;
-    cx.optional(&mut |cx| found = cx.get(kind, &object.namespace, &object.name).found());
-    found
+    cx.read_optional(|cx| cx.get(kind, &object.namespace, &object.name).found())
 }
 
 /// The manager of an object or of the workload that it comes from, and the object that it manages.

@@ -14,7 +14,7 @@ const MAX_FILE_BYTES: usize = 16 << 10;
 const MAX_SETTINGS: usize = 300;
 
 /// A variable, a mounted file or the command line. Values from Secrets are left empty.
-pub struct Setting {
+pub(crate) struct Setting {
     /// The variable's name or the file's path. Empty for the command line.
     pub name: String,
     pub value: String,
@@ -28,12 +28,12 @@ impl Setting {
     }
 }
 
-pub struct Program<'a> {
+pub(crate) struct Program<'a> {
     pub pod: &'a Value,
     pub spec: &'a Value,
     pub name: &'a str,
     pub settings: Vec<Setting>,
-    /// Log lines about a current failure, most telling first.
+    /// Log lines about a current failure, most relevant first.
     pub errors: Vec<String>,
     /// The index of the finding or suspicion that describes that failure.
     pub symptom: Option<usize>,
@@ -45,8 +45,8 @@ impl Program<'_> {
         self.errors.iter().find(|line| log::failure(line).is_some_and(|kind| kinds.contains(&kind)))
     }
 
-    /// A doubtful setting matters more if the program fails.
-    pub fn certainty(&self, otherwise: Certainty) -> Certainty {
+    /// The certainty of a suspicious setting: at least `Latent` if the program is failing.
+    pub(crate) fn certainty(&self, otherwise: Certainty) -> Certainty {
         if self.symptom.is_some() { otherwise.max(Certainty::Latent) } else { otherwise }
     }
 

@@ -8,7 +8,6 @@ use crate::cluster::source::{
     LIMIT_RANGE, MUTATING_WEBHOOKS, NAMESPACE, PRIORITY_CLASS, RESOURCE_QUOTA, RUNTIME_CLASS, SERVICE_ACCOUNT,
     VALIDATING_WEBHOOKS,
 };
-use crate::cluster::table::Key;
 use crate::evidence::events::{Event, Events};
 use crate::evidence::investigation::Investigation;
 use crate::evidence::missing;
@@ -17,11 +16,8 @@ use crate::syntax::text::{self, kubectl};
 
 /// Reports why a controller's last create request failed, if it did.
 pub fn check(cx: &mut Investigation<'_>, owner: &Value) {
-    // Most controllers in a scan have no such event, and need no request of their own.
-    let may_have_event = !cx.is_scan()
-        || Events::notable(cx, owner.namespace(), Key::Parent(owner.text("/metadata/uid")))
-            .latest(|it| it.is_warning)
-            .is_some();
+    // A scan requests the events of a controller only if its cached events have a warning, which is rare.
+    let may_have_event = !cx.is_scan() || Events::notable_of(cx, owner).latest(|it| it.is_warning).is_some();
     let events = may_have_event.then(|| Events::of(cx, owner));
     // The condition keeps the first error, while events have the latest.
     let event = events.and_then(|it| it.unresolved(&["FailedCreate"], &["SuccessfulCreate"]).map(Event::describe));
@@ -35,29 +31,32 @@ pub fn report(cx: &mut Investigation<'_>, owner: &Value, error: String) {
     let after = |prefix: &str, end: char| error.split_once(prefix).and_then(|(_, rest)| rest.split(end).next());
     let (namespace, index) = (owner.namespace(), cx.findings.len());
     let blocks = format!("blocks {}", Reference::to(owner));
+    let report_quota = |cx: &mut Investigation<'_>, quota: &str, fix: &str| {
+        cx.report(Cause::Quota, &format!("ResourceQuota {quota} {blocks}"))
+            .group_by(&format!("{namespace} {quota}"))
+            .blame([Reference::named(RESOURCE_QUOTA, namespace, quota)])
+            .fix(fix)
+            .next(kubectl("describe", &format!("resourcequota/{quota}"), namespace));
+    };
     if let Some(webhook) = after("admission webhook \"", '"') {
         report_webhook(cx, webhook, &format!("Admission webhook {webhook} {blocks}"), true);
     } else if let Some(webhook) = after("failed calling webhook \"", '"') {
         report_webhook(cx, webhook, &format!("Admission webhook {webhook} cannot be called, which {blocks}"), false);
     } else if let Some(quota) = after("exceeded quota: ", ',') {
-        cx.report(Cause::Quota, &format!("ResourceQuota {quota} {blocks}"))
-            .shared(&format!("{namespace} {quota}"))
-            .blame([Reference::named(RESOURCE_QUOTA, namespace, quota)])
-            .fix("Raise the quota, or reduce what the namespace requests.")
-            .next(kubectl("describe", &format!("resourcequota/{quota}"), namespace));
+        report_quota(cx, quota, "Raise the quota, or reduce what the namespace requests.");
     } else if let Some(quota) = after("failed quota: ", ':') {
-        cx.report(Cause::Quota, &format!("ResourceQuota {quota} {blocks}"))
-            .shared(&format!("{namespace} {quota}"))
-            .blame([Reference::named(RESOURCE_QUOTA, namespace, quota)])
-            .fix("Set the requests and limits that the quota requires, or add a LimitRange with defaults.")
-            .next(kubectl("describe", &format!("resourcequota/{quota}"), namespace));
+        report_quota(
+            cx,
+            quota,
+            "Set the requests and limits that the quota requires, or add a LimitRange with defaults.",
+        );
     } else if let Some(level) = after("violates PodSecurity \"", '"') {
         cx.report(Cause::PodSecurity, &format!("Pod Security level {level} of namespace {namespace} {blocks}"))
             .blame([Reference::named(NAMESPACE, "", namespace)])
             .fix("Change the pod template as the error describes.")
             .next(kubectl("describe namespace", namespace, ""));
     } else {
-        let (hint, blamed) = named_by(cx, owner, &error);
+        let (hint, blamed) = objects_in_error(cx, owner, &error);
         cx.report(Cause::CreateRejected, &format!("The API server rejects what {} creates", Reference::to(owner)))
             .facts(hint)
             .blame(blamed)
@@ -67,7 +66,7 @@ pub fn report(cx: &mut Investigation<'_>, owner: &Value, error: String) {
 }
 
 /// Finds the objects that a rejection is about, and a line of evidence on them.
-fn named_by(cx: &mut Investigation<'_>, owner: &Value, error: &str) -> (Option<String>, Vec<Reference>) {
+fn objects_in_error(cx: &mut Investigation<'_>, owner: &Value, error: &str) -> (Option<String>, Vec<Reference>) {
     let (namespace, error) = (owner.namespace(), error.to_lowercase());
     for (kind, scope, field) in [
         (SERVICE_ACCOUNT, namespace, "serviceAccountName"),
@@ -100,15 +99,11 @@ fn report_webhook(cx: &mut Investigation<'_>, name: &str, summary: &str, has_ans
     finding.blame([Reference::to(&configuration)]).next(Reference::to(&configuration).kubectl("describe"));
     let service = webhook(&configuration).unwrap_or_default().at("/clientConfig/service").clone();
     if !has_answered && !service.is_null() {
-        finding.shared(name);
+        finding.group_by(name);
         let first = cx.findings.len();
-        cx.trace(first - 1, |cx| {
-            cx.within(&configuration, &mut |cx| {
-                _ = service::follow(cx, service.text("/namespace"), service.text("/name"))
-            });
+        cx.explain_last_finding(|cx| {
+            cx.with_object(&configuration, |cx| service::follow(cx, service.text("/namespace"), service.text("/name")));
         });
-        cx.findings[first..]
-            .iter_mut()
-            .for_each(|problem| _ = problem.fact(format!("Admission webhook {name} needs it")));
+        cx.add_fact_from(first, &format!("Admission webhook {name} needs it"));
     }
 }

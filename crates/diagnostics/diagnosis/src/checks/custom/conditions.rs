@@ -29,28 +29,26 @@ pub fn check(cx: &mut Investigation<'_>, object: &Value) {
         has_signal = true;
         let observed = condition["observedGeneration"].as_i64().or(object["status"]["observedGeneration"].as_i64());
         if observed.is_some_and(|observed| observed < object.int("/metadata/generation")) {
-            cx.unexplained("has a change that its controller has not processed yet");
+            cx.note_unexplained("has a change that its controller has not processed yet");
         }
         if status == "Unknown" {
-            cx.unexplained(&format!("has condition {name}=Unknown {}", text::reason(condition)));
+            cx.note_unexplained(&format!("has condition {name}=Unknown {}", text::reason(condition)));
         } else if status == bad && condition["reason"] != "ScalingDisabled" {
             cx.report(Cause::Condition, &format!("{} reports {name}={status}", Reference::to(object)))
                 .fact(text::condition(condition))
                 .fix(if object["kind"] == "APIService" { API_SERVICE_FIX } else { "" })
-                .trace
+                .meta
                 .is_effect = found;
             if object["kind"] == "APIService" && object.has("/spec/service") {
                 let target = object.at("/spec/service");
-                cx.trace(cx.findings.len() - 1, |cx| {
-                    _ = service::follow(cx, target.text("/namespace"), target.text("/name"))
-                });
+                cx.explain_last_finding(|cx| service::follow(cx, target.text("/namespace"), target.text("/name")));
             }
         }
     }
     match (has_signal, is_built_in) {
         (true, _) => {}
         (false, true) => cx.note("exists, and has no conditions that indicate health"),
-        (false, false) => cx.unexplained("has no conventional conditions and owns no workloads"),
+        (false, false) => cx.note_unexplained("has no conventional conditions and owns no workloads"),
     }
 }
 
@@ -58,9 +56,7 @@ pub fn check(cx: &mut Investigation<'_>, object: &Value) {
 pub fn dependents(cx: &mut Investigation<'_>, owner: &Value) -> Vec<Value> {
     let kinds = [DEPLOYMENT, STATEFUL_SET, DAEMON_SET, REPLICA_SET, JOB, POD, SERVICE, PVC];
     let lists = kinds.map(|kind| {
-        cx.select_by(kind.within(owner.namespace()), &[Key::Parent(owner.text("/metadata/uid"))], &|object| {
-            object.is_owned_by(owner)
-        })
+        cx.select_by(kind.within(owner.namespace()), &[Key::Parent(owner.uid())], &|object| object.is_owned_by(owner))
     });
     lists.into_iter().flatten().flatten().collect()
 }

@@ -5,7 +5,6 @@ use serde_json::Value;
 use crate::checks::containers::container;
 use crate::cluster::health::{STABLE_SECONDS, is_caused_by_node};
 use crate::cluster::object::{Object as _, containers, statuses};
-use crate::cluster::table::Key;
 use crate::evidence::events::Events;
 use crate::evidence::investigation::Investigation;
 use crate::findings::problem::Certainty;
@@ -14,11 +13,11 @@ use crate::syntax::text;
 
 const MIN_FAILURES: i64 = 3;
 const RECENT_SECONDS: i64 = 120;
-/// A program that ran for less did not get past its start.
+/// A run shorter than this counts as a failed start, not as a periodic restart.
 const STARTED_SECONDS: i64 = 30;
 
 pub fn check(cx: &mut Investigation<'_>, pod: &Value) {
-    let events = Events::notable(cx, pod.namespace(), Key::Parent(pod.text("/metadata/uid")));
+    let events = Events::notable_of(cx, pod);
     statuses(pod).for_each(|status| check_restarts(cx, pod, status, &events));
     let ready_for = pod.condition("Ready", "True").map_or(0, |ready| cx.age(ready, "/lastTransitionTime"));
     for event in events.iter().filter(|it| it.is_warning && it.count >= MIN_FAILURES && it.age < RECENT_SECONDS) {

@@ -1,7 +1,7 @@
 //! Builds the scheduler's view of the cluster for one pod, without keeping the cluster's pods.
 //!
 //! Most pods matter only through their requests, which are added to their node's totals. Pods that interact through
-//! affinity, spreading, ports or volumes are reduced to those fields, and equal ones share one allocation.
+//! affinity, spreading, ports or volumes are reduced to those fields, and equal ones share one `Arc`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,8 +14,9 @@ use scheduling::storage::Storage;
 use scheduling::{NodeInfo, PodInfo, Snapshot};
 use serde_json::Value;
 
+use crate::checks::storage::volume;
 use crate::cluster::object::{Object as _, decode};
-use crate::cluster::source::{NAMESPACE, NODE, POD, PV, PVC, Query, STORAGE_CLASS, Source};
+use crate::cluster::source::{NAMESPACE, NODE, POD, PV, PVC, STORAGE_CLASS, Source, try_list};
 use crate::evidence::investigation::Investigation;
 
 const MAX_SNAPSHOTS: usize = 4;
@@ -27,7 +28,7 @@ pub fn build(cx: &mut Investigation<'_>, pod: &Value) -> Result<(Snapshot, PodIn
     cx.snapshots += 1;
     within_limit(cx.snapshots, MAX_SNAPSHOTS, "differently unschedulable pods")?;
     let running = POD.within("").fields("status.phase!=Succeeded,status.phase!=Failed");
-    cx.inventory.map_or(Ok(()), |inventory| inventory.permit_snapshot(running))?;
+    cx.inventory.map_or(Ok(()), |inventory| inventory.reserve_snapshot(running))?;
     let (source, pod) = (cx.source, pod_info(pod)?);
     let (mut nodes, mut snapshot, mut distinct) = (BTreeMap::new(), Snapshot::default(), Vec::new());
     try_list(source, NODE.within(""), &mut |node| {
@@ -73,20 +74,6 @@ fn within_limit(count: usize, limit: usize, what: &str) -> Result<(), String> {
     if count > limit { Err(format!("the limit is {limit} {what}")) } else { Ok(()) }
 }
 
-fn try_list(
-    source: &dyn Source,
-    query: Query<'_>,
-    visit: &mut dyn FnMut(&Value) -> Result<(), String>,
-) -> Result<(), String> {
-    let mut result = Ok(());
-    source.list(query, &mut |object| {
-        if result.is_ok() {
-            result = visit(&object);
-        }
-    })?;
-    result
-}
-
 /// Whether a filter may need more of `other` than its requests.
 fn interacts(pod: &PodInfo, other: &PodInfo) -> bool {
     let selects = |terms: &[AffinityTerm], of: &PodInfo| terms.iter().any(|term| term.selector.matches(&of.labels));
@@ -127,7 +114,7 @@ fn storage(source: &dyn Source, pod: &PodInfo) -> Result<Storage, String> {
     for name in &pod.claims {
         let Some(claim) = source.get(PVC, &pod.namespace, name)? else { continue };
         storage.claims.insert((pod.namespace.clone(), name.clone()), Arc::new(decode(&claim)?));
-        let (bound, class) = (claim.text("/spec/volumeName"), crate::checks::storage::volume::class_name(&claim));
+        let (bound, class) = (claim.text("/spec/volumeName"), volume::class_name(&claim));
         if let Some(volume) = source.get(PV, "", bound)? {
             storage.volumes.insert(bound.into(), Arc::new(decode(&volume)?));
         } else if let Some(found) = source.get(STORAGE_CLASS, "", class)? {
@@ -136,9 +123,7 @@ fn storage(source: &dyn Source, pod: &PodInfo) -> Result<Storage, String> {
     }
     if !storage.classes.is_empty() {
         try_list(source, PV.within(""), &mut |volume| {
-            if volume.phase() == "Available"
-                && storage.classes.contains_key(crate::checks::storage::volume::class_name(volume))
-            {
+            if volume.phase() == "Available" && storage.classes.contains_key(volume::class_name(volume)) {
                 storage.volumes.insert(volume.name().into(), Arc::new(decode(volume)?));
             }
             within_limit(storage.volumes.len(), MAX_VOLUMES, "available PersistentVolumes")
