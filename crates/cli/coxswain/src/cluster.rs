@@ -141,6 +141,9 @@ impl Cluster {
         ensure!(is_known, "the cluster in {shown} was written by a newer release; upgrade Coxswain");
         let mut cluster: Self = serde_json::from_value(record).with_context(corrupt)?;
         ensure!(cluster.index < MAX_CLUSTERS && cluster.nodes <= MAX_NODES, corrupt());
+        for (daemon, arguments) in &mut cluster.settings.extra_args {
+            host_setup::migrate_settings::arguments(daemon, arguments);
+        }
         cluster.dir = dir.canonicalize().with_context(|| format!("failed to resolve {shown}"))?;
         if cluster.name.is_empty() {
             cluster.name = names::name_for(&cluster.dir);

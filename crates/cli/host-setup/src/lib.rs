@@ -22,6 +22,7 @@ pub mod images;
 pub mod ingress;
 pub mod kernel;
 pub mod lease_override;
+pub mod migrate_settings;
 pub mod monitoring;
 pub mod registries;
 pub mod rest;

@@ -205,7 +205,7 @@ pub fn open(backup: &Path) -> anyhow::Result<(Host, sealed::Files)> {
         entry(backup, name.trim_start_matches('/'), |entry| Ok(entry.read_to_string(&mut text)?))
             .map(|_| (name.to_owned(), text))
     };
-    let host: Host = serde_json::from_str(&text(HOST)?.1)?;
+    let host = serde_json::from_str::<Host>(&text(HOST)?.1)?.migrated();
     // Earlier releases did not save this one.
     let is_there = |name: &&String| host.api_flag("encryption-provider-config") != Some(name) || text(name).is_ok();
     let secrets = host.secrets().iter().filter(is_there).map(|name| text(name)).collect::<anyhow::Result<_>>()?;

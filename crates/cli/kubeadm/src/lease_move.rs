@@ -50,7 +50,7 @@ pub struct MoveLeases {
     #[arg(long, value_name = "PREFIX", requires = "etcd_servers")]
     etcd_prefix: Option<String>,
     /// How long to watch the frozen Leases for writes by older or upstream API servers, which cancel the move
-    #[arg(long, value_name = "DURATION", default_value = "15s", value_parser = gosyntax::duration::compat::parse)]
+    #[arg(long, value_name = "DURATION", default_value = "15s", value_parser = gosyntax::duration::parse)]
     quiet_period: Duration,
     /// Refuse to begin if raising the target's revision to the source's takes more writes than this
     #[arg(long, value_name = "COUNT", default_value_t = 10_000_000)]

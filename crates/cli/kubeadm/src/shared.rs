@@ -120,7 +120,12 @@ pub fn configured(host: &Host, map: &Value) -> anyhow::Result<Host> {
         .context("invalid KubeletConfiguration in ConfigMap kubeadm-config")?;
     let proxy = map["data"]["KubeProxyConfiguration"].as_str().map(daemon::config::yaml).transpose();
     let proxy = proxy.context("invalid KubeProxyConfiguration in ConfigMap kubeadm-config")?.unwrap_or_default();
-    Ok(Host { cluster, kubelet, proxy, lacks_load_balancer_unit: false, ..host.clone() })
+    let stored = Host { cluster, kubelet, proxy, lacks_load_balancer_unit: false, ..host.clone() };
+    let migrated = stored.clone().migrated();
+    if migrated != stored {
+        eprintln!("warning: ConfigMap kubeadm-config has invalid values, which are converted or left out");
+    }
+    Ok(migrated)
 }
 
 fn configuration(host: &Host) -> Value {

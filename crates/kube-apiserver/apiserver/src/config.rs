@@ -510,6 +510,7 @@ mod tests {
         assert_eq!(["30000+100", "65535+1"].map(|text| port_range(text).ok()), [Some((30_000, 30_100)), None]);
         check(&["--feature-gates=kube:WatchList=false"], "always enabled");
         check(&["--advertise-address=10.0.0.1", "--enable-admission-plugins=AlwaysDeny"], "is not implemented");
+        check(&["--apiserver-count=0"], "should be a positive number");
         check(&["--etcd-servers-overrides=/events#http://a,/pods#http://b"], "in one etcd cluster");
         check(&["--advertise-address=10.0.0.1", "--requestheader-client-ca-file=/dev/null"], "username-headers");
         check(&["--advertise-address=10.0.0.1", "--etcd-prefix=/"], "--etcd-prefix");

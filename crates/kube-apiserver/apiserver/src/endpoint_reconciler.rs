@@ -18,21 +18,19 @@ pub struct Flags {
     #[arg(long, value_name = "TYPE", default_value = "lease")]
     pub endpoint_reconciler_type: Type,
     /// Number of API servers, for --endpoint-reconciler-type=master-count
-    // A string, so that a configuration with an invalid count still starts after an upgrade.
-    #[arg(long, value_name = "COUNT", default_value = "1")]
-    pub apiserver_count: String,
+    #[arg(long, value_name = "COUNT", default_value = "1", value_parser = count)]
+    pub apiserver_count: NonZeroUsize,
+}
+
+fn count(text: &str) -> Result<NonZeroUsize, String> {
+    text.parse().map_err(|_| format!("--apiserver-count should be a positive number, but value '{text}' provided"))
 }
 
 impl Flags {
-    /// Returns the reconciler. An invalid count is only a warning.
     pub fn selected(&self) -> EndpointReconciler {
         match self.endpoint_reconciler_type {
             Type::Lease => EndpointReconciler::Lease,
-            Type::MasterCount => {
-                let warn = |error: &_| tracing::warn!(%error, "invalid --apiserver-count; using 1");
-                let count = self.apiserver_count.parse::<NonZeroUsize>().inspect_err(warn);
-                EndpointReconciler::MasterCount(count.unwrap_or(NonZeroUsize::MIN))
-            }
+            Type::MasterCount => EndpointReconciler::MasterCount(self.apiserver_count),
             Type::None => EndpointReconciler::None,
         }
     }

@@ -41,8 +41,7 @@ impl EtcdOverrides {
     }
 }
 
-/// Earlier versions start with any text after `/events#`, so an invalid entry for Events is only a warning. Its
-/// servers of the form `host:port` get `scheme`.
+/// An invalid entry for Events is only a warning, as the manual states. Its servers of the form `host:port` get `scheme`.
 fn parse(text: &str, scheme: &str) -> Result<Overrides, String> {
     let url = |server: &str| match server.rsplit_once(':') {
         Some((host, port)) if !host.contains('/') && port.parse::<u16>().is_ok() => format!("{scheme}://{server}"),

@@ -44,7 +44,7 @@ struct File {
     conntrack: Conntrack,
     detect_local_mode: String,
     detect_local: DetectLocal,
-    feature_gates: Value,
+    feature_gates: BTreeMap<String, bool>,
     healthz_bind_address: Option<String>,
     hostname_override: String,
     iptables: Section,
@@ -245,14 +245,9 @@ const EXTERNAL_IPS: &str = "AllowServiceExternalIPs";
 
 fn gates(file: &File, flag: &str) -> anyhow::Result<Gates> {
     let mut external_ips = true;
-    if !file.feature_gates.is_object() && !file.feature_gates.is_null() {
-        tracing::warn!("ignoring featureGates in the configuration file, because it is not a map");
-    }
-    for (name, value) in file.feature_gates.as_object().into_iter().flatten() {
-        let value = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+    for (name, value) in &file.feature_gates {
         if name == EXTERNAL_IPS {
-            external_ips =
-                gosyntax::boolean(&value).with_context(|| format!("featureGates: {name}: use true or false"))?;
+            external_ips = *value;
         } else if let Err(error) = Gates::kubernetes(&format!("{name}={value}"), &[]) {
             // No other gate concerns kube-proxy.
             tracing::warn!(%error, "ignoring a feature gate in the configuration file");
@@ -405,7 +400,7 @@ fn duration(text: &str, default: Duration) -> anyhow::Result<Duration> {
     if text.is_empty() {
         return Ok(default);
     }
-    let duration = gosyntax::duration::compat::parse(text)?;
+    let duration = gosyntax::duration::parse(text)?;
     Ok(if duration.is_zero() { default } else { duration })
 }
 
@@ -474,6 +469,8 @@ mod tests {
         check("clusterCDR: 1\n", &[], "unknown field \"clusterCDR\"");
         check("iptables:\n  masqueradeBits: 1\n", &[], "masqueradeBits");
         check("iptables:\n  syncPeriod: soon\n", &[], "iptables.syncPeriod: invalid duration");
+        check("iptables:\n  syncPeriod: PT30S\n", &[], "iptables.syncPeriod: invalid duration");
+        check("featureGates: {NFTablesProxyMode: enabled}\n", &[], "featureGates");
         check("", &["--feature-gates=A=true"], "unrecognized feature gate: A");
         check("", &["--proxy-mode=userspace"], "unsupported proxy mode \"userspace\"");
         check("", &["--cluster-cidr=10.0.0.0/8,11.0.0.0/8"], "only one CIDR per IP family");
@@ -499,7 +496,6 @@ mod tests {
         let allowed =
             |yaml, flag| gates(&daemon::config::yaml(yaml).expect("valid"), flag).expect("valid").is_on(EXTERNAL_IPS);
         assert!(allowed("featureGates: {Removed: true}", ""));
-        assert!(allowed("featureGates: {NFTablesProxyMode: enabled}", "") && allowed("featureGates: []", ""));
         assert!(!allowed("featureGates: {AllowServiceExternalIPs: false}", ""));
         assert!(!allowed("featureGates: {AllowServiceExternalIPs: true}", "AllowServiceExternalIPs=false"));
     }

@@ -9,14 +9,14 @@ use serde::Deserialize;
 pub struct Conntrack {
     pub max_per_core: Option<u32>,
     pub min: Option<u32>,
-    #[serde(deserialize_with = "gosyntax::duration::compat::optional")]
+    #[serde(deserialize_with = "gosyntax::duration::deserialize_optional")]
     pub tcp_established_timeout: Option<SignedDuration>,
-    #[serde(deserialize_with = "gosyntax::duration::compat::optional")]
+    #[serde(deserialize_with = "gosyntax::duration::deserialize_optional")]
     pub tcp_close_wait_timeout: Option<SignedDuration>,
     pub tcp_be_liberal: bool,
-    #[serde(deserialize_with = "gosyntax::duration::compat::optional")]
+    #[serde(deserialize_with = "gosyntax::duration::deserialize_optional")]
     pub udp_timeout: Option<SignedDuration>,
-    #[serde(deserialize_with = "gosyntax::duration::compat::optional")]
+    #[serde(deserialize_with = "gosyntax::duration::deserialize_optional")]
     pub udp_stream_timeout: Option<SignedDuration>,
 }
 

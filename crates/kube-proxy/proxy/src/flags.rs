@@ -134,5 +134,5 @@ pub struct Flags {
 }
 
 fn duration(text: &str) -> anyhow::Result<SignedDuration> {
-    Ok(gosyntax::duration::compat::parse(text)?.try_into()?)
+    Ok(gosyntax::duration::parse(text)?.try_into()?)
 }

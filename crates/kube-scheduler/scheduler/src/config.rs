@@ -46,11 +46,11 @@ pub struct File {
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 pub struct LeaderElection {
     pub leader_elect: bool,
-    #[serde(deserialize_with = "crate::go_duration::duration")]
+    #[serde(deserialize_with = "gosyntax::duration::deserialize")]
     pub lease_duration: Duration,
-    #[serde(deserialize_with = "crate::go_duration::duration")]
+    #[serde(deserialize_with = "gosyntax::duration::deserialize")]
     pub renew_deadline: Duration,
-    #[serde(deserialize_with = "crate::go_duration::duration")]
+    #[serde(deserialize_with = "gosyntax::duration::deserialize")]
     pub retry_period: Duration,
     pub resource_lock: String,
     pub resource_name: String,

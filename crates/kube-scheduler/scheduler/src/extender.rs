@@ -35,7 +35,7 @@ pub struct ExtenderConfig {
     #[serde(rename = "enableHTTPS")]
     enable_https: bool,
     tls_config: Option<TlsConfig>,
-    #[serde(rename = "httpTimeout", deserialize_with = "crate::go_duration::duration")]
+    #[serde(rename = "httpTimeout", deserialize_with = "gosyntax::duration::deserialize")]
     timeout: Duration,
     node_cache_capable: bool,
     managed_resources: Vec<ManagedResource>,

@@ -7,7 +7,7 @@ use clap::Parser;
 use daemon::LogArgs;
 use daemon::flags::BooleanArg as _;
 use daemon::gates::Gates;
-use gosyntax::duration::compat::parse as duration;
+use gosyntax::duration::parse as duration;
 
 use crate::config::LeaderElection;
 use crate::pod_groups::Groups;

@@ -15,7 +15,6 @@ pub mod explain;
 pub mod extender;
 mod fencing;
 pub mod flags;
-mod go_duration;
 pub mod informers;
 pub mod metrics;
 mod metrics_collector;

@@ -31,7 +31,7 @@ pub struct Provider {
     /// The plugin's executable.
     name: PathBuf,
     match_images: Vec<String>,
-    #[serde(deserialize_with = "gosyntax::duration::compat::deserialize")]
+    #[serde(deserialize_with = "gosyntax::duration::deserialize_signed")]
     default_cache_duration: SignedDuration,
     api_version: String,
     #[serde(default)]
@@ -94,7 +94,7 @@ pub struct Workload {
 #[serde(rename_all = "camelCase")]
 struct ProviderResponse {
     cache_key_type: Scope,
-    #[serde(default, deserialize_with = "gosyntax::duration::compat::optional")]
+    #[serde(default, deserialize_with = "gosyntax::duration::deserialize_optional")]
     cache_duration: Option<SignedDuration>,
     auth: Option<Keyring>,
 }

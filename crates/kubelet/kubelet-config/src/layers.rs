@@ -10,7 +10,7 @@ use crate::fields::{API_VERSION, KIND, KubeletConfiguration};
 use crate::flags::Flags;
 use crate::overrides::{FLAGS, ValueSyntax};
 use crate::unsupported::{self, Field};
-use crate::{lenient, memory_qos};
+use crate::{feature_gates, memory_qos};
 
 /// The fields whose paths are relative to the file that contains them.
 const PATHS: [&str; 6] = [
@@ -78,9 +78,8 @@ fn finish(mut all: Layers, flags: &Flags) -> anyhow::Result<Merged> {
     if let Some((_, error)) = all.refused.pop_first() {
         return Err(error);
     }
-    lenient::remove_invalid(&mut all.fields, &mut all.ignored)?;
     let mut config: KubeletConfiguration = serde_json::from_value(all.fields.into())?;
-    lenient::remove_unsupported_gates(&mut config, &mut all.ignored)?;
+    feature_gates::remove_unsupported(&mut config, &mut all.ignored)?;
     if config.node_status_update_frequency.is_zero() {
         config.node_status_update_frequency = KubeletConfiguration::default().node_status_update_frequency;
         all.ignored.push("nodeStatusUpdateFrequency (must be positive)".to_owned());
@@ -135,13 +134,9 @@ impl Layers {
             Field::Ignored => self.ignored.push(field.to_owned()),
             Field::Supported if memory_qos::FIELDS.contains(&field) => merge(&mut self.memory_qos, field, value),
             Field::Supported => {
-                if value.is_object() || !lenient::covers(field, &value) {
-                    quote_amounts(field, &mut value);
-                }
+                quote_amounts(field, &mut value);
                 merge(&mut self.fields, field, value);
-                let mut strict = self.fields.clone();
-                strict.retain(|field, value| !lenient::covers(field, value));
-                if let Err(error) = serde_json::from_value::<KubeletConfiguration>(strict.into()) {
+                if let Err(error) = serde_json::from_value::<KubeletConfiguration>(self.fields.clone().into()) {
                     // Drops serde's list of all known fields, which is too long to be useful.
                     bail!("{}", error.to_string().split(", expected one of").next().unwrap_or_default());
                 }
@@ -189,9 +184,6 @@ fn merge(fields: &mut Map<String, Value>, field: &str, value: Value) {
     let may_be_nothing = field == "resolvConf" || field.contains('.');
     match value {
         Value::Object(members) => {
-            if fields.get(field).is_some_and(|old| !old.is_object() && lenient::covers(field, old)) {
-                fields.remove(field);
-            }
             if let Value::Object(within) = fields.entry(field).or_insert_with(|| json!({})) {
                 members.into_iter().for_each(|(name, member)| merge(within, &name, member));
             }

@@ -3,11 +3,11 @@
 //! Of the kubelet crates, it may depend on none. See `docs/design/node.md`.
 
 pub mod credential_provider;
+mod feature_gates;
 pub mod fields;
 pub mod flags;
 pub mod keyring;
 mod layers;
-mod lenient;
 pub mod memory_qos;
 pub mod overrides;
 pub mod resource_managers;

@@ -15,10 +15,8 @@ pub(crate) const FIELDS: [&str; 2] = [RESERVATION, THROTTLING];
 
 /// Validates the merged fields. Adds those that have no effect to `ignored`.
 pub(crate) fn parse(fields: &Map<String, Value>, is_on: bool, ignored: &mut Vec<String>) -> anyhow::Result<Policy> {
-    let given =
-        |field| fields.get(field).filter(|value| **value != 0 && value.as_object().is_none_or(|it| !it.is_empty()));
     let mut policy = Policy::default();
-    match given(RESERVATION) {
+    match fields.get(RESERVATION) {
         Some(name) if name == TIERED => {
             ensure!(is_on, "{RESERVATION}: {TIERED} requires the MemoryQoS feature gate, which is off before 1.37");
             policy.reserves = true;
@@ -26,11 +24,11 @@ pub(crate) fn parse(fields: &Map<String, Value>, is_on: bool, ignored: &mut Vec<
         Some(name) if name != "None" => bail!("{RESERVATION}: {name} must be None or {TIERED}"),
         _ => {}
     }
-    // Earlier releases accepted any value, so an invalid one must not keep the kubelet from starting.
-    match given(THROTTLING).map(|value| value.as_f64().filter(|factor| *factor > 0.0 && *factor <= 1.0)) {
-        Some(_) if !is_on => ignored.push(THROTTLING.to_owned()),
-        Some(None) => ignored.push(format!("{THROTTLING} (must be greater than 0 and at most 1)")),
-        factor => policy.throttling_factor = factor.flatten(),
+    if let Some(value) = fields.get(THROTTLING) {
+        let factor = value.as_f64().filter(|factor| *factor > 0.0 && *factor <= 1.0);
+        ensure!(factor.is_some(), "{THROTTLING} {value} must be greater than 0 and less than or equal to 1.0");
+        policy.throttling_factor = factor.filter(|_| is_on);
+        ignored.extend((!is_on).then(|| THROTTLING.to_owned()));
     }
     Ok(policy)
 }

@@ -32,7 +32,7 @@ impl ValueSyntax {
             Switches => items
                 .map(|item| {
                     let pair = item.split_once('=');
-                    pair.map(|(name, value)| (name.trim(), value.trim()))
+                    pair.and_then(|(name, value)| Some((name.trim(), gosyntax::boolean(value.trim())?)))
                         .with_context(|| format!("{item:?} must have the form Name=true or Name=false"))
                 })
                 .collect(),

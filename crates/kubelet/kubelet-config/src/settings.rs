@@ -19,7 +19,7 @@ use crate::fields::KubeletConfiguration;
 use crate::flags::Flags;
 use crate::layers::{self, Merged};
 use crate::memory_qos;
-use crate::resource_managers::{CpuOptions, validate_reservations};
+use crate::resource_managers::{CpuOptions, TopologyOptions, TopologyPolicy, validate_reservations};
 
 /// The validated configuration and flags.
 #[derive(Debug, Clone)]
@@ -83,12 +83,18 @@ impl Settings {
         if config.merge_default_eviction_settings {
             config.eviction_hard = eviction::defaults().into_iter().chain(config.eviction_hard).collect();
         }
+        if let Err(error) = TopologyOptions::parse(&config.topology_manager_policy_options) {
+            // Upstream reads the options only if there is a policy.
+            ensure!(config.topology_manager_policy == TopologyPolicy::None, "topologyManagerPolicyOptions: {error:#}");
+            ignored.push(format!("topologyManagerPolicyOptions ({error:#})"));
+            config.topology_manager_policy_options.clear();
+        }
         validate(&config)?;
-        let kept = podsync::cpus::parse(&config.reserved_system_cpus)
+        let reserved_cpus = podsync::cpus::parse(&config.reserved_system_cpus)
             .context("reservedSystemCPUs: must be a CPU list such as 0-1,4")?;
-        if !kept.is_empty() {
+        if !reserved_cpus.is_empty() {
             config.kube_reserved.remove("cpu");
-            config.system_reserved.insert("cpu".to_owned(), kept.len().to_string());
+            config.system_reserved.insert("cpu".to_owned(), reserved_cpus.len().to_string());
         }
         let mut taints = config.register_with_taints.clone();
         if !flags.register_with_taints.is_empty() {
@@ -203,8 +209,11 @@ fn validate(config: &KubeletConfiguration) -> anyhow::Result<()> {
     let (high, low) = (config.image_gc_high_threshold_percent, config.image_gc_low_threshold_percent);
     ensure!(high <= 100, "imageGCHighThresholdPercent: must be between 0 and 100");
     ensure!(low < high, "imageGCLowThresholdPercent: must be less than imageGCHighThresholdPercent, which is {high}");
-    let (least, most) = (config.image_minimum_gc_age, config.image_maximum_gc_age);
-    ensure!(most.is_zero() || most > least, "imageMaximumGCAge: must be greater than imageMinimumGCAge, or 0");
+    let (minimum_age, maximum_age) = (config.image_minimum_gc_age, config.image_maximum_gc_age);
+    ensure!(
+        maximum_age.is_zero() || maximum_age > minimum_age,
+        "imageMaximumGCAge: must be greater than imageMinimumGCAge, or 0"
+    );
     let longest = config.crash_loop_back_off.max_container_restart_period.as_secs();
     ensure!((1..=300).contains(&longest), "crashLoopBackOff.maxContainerRestartPeriod: must be between 1s and 300s");
     ensure!(config.max_parallel_image_pulls != Some(0), "maxParallelImagePulls: must be positive");
@@ -219,8 +228,8 @@ fn validate(config: &KubeletConfiguration) -> anyhow::Result<()> {
     validate_reserved(config)?;
     validate_features(config)?;
     config.tls_policy()?;
-    cri_endpoint(&config.container_runtime_endpoint)?;
-    thresholds(config)?;
+    config.tracing.iter().try_for_each(traces::Config::validate).context("tracing")?;
+    cri::socket_path(&config.container_runtime_endpoint).context("containerRuntimeEndpoint")?;
     Ok(())
 }
 
@@ -255,12 +264,8 @@ fn thresholds(config: &KubeletConfiguration) -> anyhow::Result<Thresholds> {
     Thresholds::parse(&wanted).map_err(|error| anyhow!(error))
 }
 
-fn cri_endpoint(endpoint: &str) -> anyhow::Result<()> {
-    cri::Client::check_endpoint(endpoint).context("containerRuntimeEndpoint")
-}
-
-fn node_name(chosen: Option<&str>) -> anyhow::Result<String> {
-    let name = match chosen.filter(|name| !name.is_empty()) {
+fn node_name(name_override: Option<&str>) -> anyhow::Result<String> {
+    let name = match name_override.filter(|name| !name.is_empty()) {
         Some(name) => name.to_owned(),
         None => nix::unistd::gethostname()?.to_string_lossy().into_owned(),
     };

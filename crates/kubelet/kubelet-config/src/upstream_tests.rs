@@ -174,8 +174,8 @@ fn invalid_and_unsupported_values_are_refused_by_name() {
         ("", "--feature-gates=NodeSwap", "Name=true"),
         ("featureGates: {ContainerCheckpoint: false}", "", "ContainerCheckpoint"),
         ("featureGates: {ContainerCheckPoint: false}", "", "unrecognized feature gate"),
-        ("", "--feature-gates=ProcMountType=off", "weaken security"),
-        ("featureGates: 1", "--feature-gates=AllBeta=false", "weaken security"),
+        ("", "--feature-gates=ProcMountType=false", "weaken security"),
+        ("", "--feature-gates=AllBeta=false", "weaken security"),
         ("enableSystemLogQuery: true", "--feature-gates=NodeLogQuery=false", "weaken security"),
         ("memorySwap: {swapBehavior: LimitedSwap}", "--feature-gates=NodeSwap=false", "weaken security"),
         ("memoryReservationPolicy: TieredReservation", "", "MemoryQoS"),
@@ -191,28 +191,12 @@ fn invalid_and_unsupported_values_are_refused_by_name() {
         ("cpuManagerPolicyOptions: {align-by-socket: true}", "--cpu-manager-policy=static", "alpha option"),
         ("cpuCFSQuotaPeriod: 2s", "", "between 1ms and 1s"),
         ("tlsCurvePreferences: [1]", "", "tlsCurvePreferences"),
-    ] {
-        let error = load(fields, flags).expect_err(expected);
-        assert!(error.contains(expected), "{error}");
-    }
-}
-
-#[test]
-fn values_that_the_first_release_ignored_only_cause_a_warning() {
-    for (fields, flags, expected) in [
-        ("featureGates: {CSIVolumeHealth: true}", "", "CSIVolumeHealth"),
-        ("featureGates: {QOSReserved: 'true'}", "", "not implemented"),
-        ("featureGates: {Removed: false}", "", "unrecognized"),
-        ("featureGates: {NodeSwap: false, NodeLogQuery: false}", "", "always enabled"),
+        ("featureGates: {QOSReserved: 'true'}", "", "expected a boolean"),
         ("featureGates: []", "", "featureGates"),
-        ("", "--feature-gates=AllAlpha=true,AllBeta=true", "AllBeta"),
-        ("", "--feature-gates=MemoryQoS=yes", "not a boolean"),
-        ("", "--node-status-update-frequency=0s", "must be positive"),
+        ("", "--feature-gates=MemoryQoS=yes", "Name=true"),
         ("tracing: {samplingRatePerMillion: -1}", "", "samplingRatePerMillion"),
-        ("memoryThrottlingFactor: 2", "--feature-gates=MemoryQoS=true", "at most 1"),
-        ("memoryThrottlingFactor: 0.9", "", "memoryThrottlingFactor"),
         ("tracing: {other: 1}", "", "tracing"),
-        ("topologyManagerPolicyOptions: {max-allowable-numa-nodes: 2}", "", "at least 8"),
+        ("memoryThrottlingFactor: 2", "", "less than or equal to 1.0"),
         ("topologyManagerScope: Pod", "", "topologyManagerScope"),
         ("makeIPTablesUtilChains: 1", "", "makeIPTablesUtilChains"),
         ("enableSystemLogQuery: 0", "", "enableSystemLogQuery"),
@@ -220,9 +204,26 @@ fn values_that_the_first_release_ignored_only_cause_a_warning() {
         ("cpuManagerPolicyOptions: 0", "", "cpuManagerPolicyOptions"),
         ("reservedMemory: {}", "", "reservedMemory"),
     ] {
+        let error = load(fields, flags).expect_err(expected);
+        assert!(error.contains(expected), "{error}");
+    }
+}
+
+#[test]
+fn unsupported_gates_and_values_without_effect_only_cause_a_warning() {
+    for (fields, flags, expected) in [
+        ("featureGates: {CSIVolumeHealth: true}", "", "CSIVolumeHealth"),
+        ("featureGates: {QOSReserved: true}", "", "not implemented"),
+        ("featureGates: {Removed: false}", "", "unrecognized"),
+        ("featureGates: {NodeSwap: false, NodeLogQuery: false}", "", "always enabled"),
+        ("", "--feature-gates=AllAlpha=true,AllBeta=true", "AllBeta"),
+        ("", "--node-status-update-frequency=0s", "must be positive"),
+        ("memoryThrottlingFactor: 0.9", "", "memoryThrottlingFactor"),
+        ("topologyManagerPolicyOptions: {max-allowable-numa-nodes: 2}", "", "at least 8"),
+    ] {
         let Settings { config, ignored, .. } = load(fields, flags).expect(expected);
         assert!(ignored.concat().contains(expected), "{ignored:?}");
-        assert!(config.tracing.is_none() && !config.node_status_update_frequency.is_zero());
+        assert!(!config.node_status_update_frequency.is_zero());
     }
 }
 

@@ -93,7 +93,7 @@ pub fn rpc_error(call: &'static str, status: tonic::Status) -> Error {
     }
 }
 
-/// `unix:///run/containerd/containerd.sock` or a bare path.
+/// Parses an endpoint: `unix:///run/containerd/containerd.sock`, or a bare path.
 pub fn socket_path(endpoint: &str) -> Result<PathBuf> {
     let path = endpoint.strip_prefix("unix://").unwrap_or(endpoint);
     if path.starts_with('/') { Ok(PathBuf::from(path)) } else { Err(Error::Endpoint(endpoint.to_owned())) }
@@ -139,11 +139,6 @@ macro_rules! calls {
 }
 
 impl Client {
-    /// Validates an endpoint as [`Client::new`] does.
-    pub fn check_endpoint(endpoint: &str) -> Result<()> {
-        socket_path(endpoint).map(drop)
-    }
-
     /// Creates a client without connecting.
     pub fn new(endpoint: &str) -> Result<Client> {
         let channel = lazy_channel(&socket_path(endpoint)?);

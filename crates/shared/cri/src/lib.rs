@@ -10,4 +10,4 @@ pub mod subscription;
 pub mod tasks;
 pub mod v1;
 
-pub use client::{Client, Error, Observer, Result, lazy_channel, rpc_error};
+pub use client::{Client, Error, Observer, Result, lazy_channel, rpc_error, socket_path};

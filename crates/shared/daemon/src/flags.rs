@@ -63,7 +63,7 @@ pub fn refused(table: &[(&'static str, &'static [&'static str], &'static str)]) 
                 if is_boolean {
                     gosyntax::boolean(other) == gosyntax::boolean(value)
                 } else {
-                    let duration = |text| gosyntax::duration::compat::parse(text).ok();
+                    let duration = |text| gosyntax::duration::parse(text).ok();
                     *other == value || duration(other).is_some_and(|other| Some(other) == duration(value))
                 }
             };

@@ -54,7 +54,7 @@ fn pairs(text: &str) -> Result<BTreeMap<&str, bool>, String> {
 }
 
 /// Checks the value of a gate that this daemon cannot switch. Returns the warning to log, if any.
-fn check(name: &str, value: bool, allow_unknown: bool) -> Result<Option<String>, String> {
+fn check(name: &str, value: bool) -> Result<Option<String>, String> {
     let refuse = |reason| Err(format!("cannot set feature gate {name} to {value}: {reason}"));
     match (support(name), value) {
         (Some(Support::On), false) => refuse("the feature is always enabled"),
@@ -62,7 +62,6 @@ fn check(name: &str, value: bool, allow_unknown: bool) -> Result<Option<String>,
         (Some(Support::Ignored), _) => Ok(Some(format!("feature gate {name} has no effect"))),
         (Some(_), _) => Ok(None),
         (None, _) if name == "AllBeta" => refuse("beta features cannot be switched together"),
-        (None, _) if allow_unknown => Ok(Some(format!("ignoring unrecognized feature gate {name}"))),
         (None, _) => Err(format!("unrecognized feature gate: {name}")),
     }
 }
@@ -88,21 +87,12 @@ impl Gates {
     /// Reads the gates of a Kubernetes daemon. `switchable` gates take either value and start at upstream's default.
     /// Every [`Gate`] also takes either value; see [`Gates::features`]. Other gates are checked against `data/feature-gates.txt`.
     pub fn kubernetes(text: &str, switchable: &[&'static str]) -> Result<Self, String> {
-        Self::checked(text, switchable, false)
-    }
-
-    /// Like [`Gates::kubernetes`], but only warns about unknown gates, such as those that upstream has removed.
-    pub fn kubernetes_lenient(text: &str, switchable: &[&'static str]) -> Result<Self, String> {
-        Self::checked(text, switchable, true)
-    }
-
-    fn checked(text: &str, switchable: &[&'static str], allow_unknown: bool) -> Result<Self, String> {
         let mut values = pairs(text)?;
         let is_on = |gate: &&str| values.remove(*gate).unwrap_or_else(|| support(gate) == Some(Support::On));
         let on = switchable.iter().copied().filter(is_on).collect();
         let given = Gate::all().filter_map(|gate| Some((gate, values.remove(gate.name())?))).collect();
         for (name, value) in values {
-            check(name, value, allow_unknown)?.into_iter().for_each(warn_once);
+            check(name, value)?.into_iter().for_each(warn_once);
         }
         Ok(Self(on, given))
     }
@@ -122,7 +112,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_word_counts_and_strangers_are_refused() {
+    fn the_last_value_counts_and_unknown_gates_are_refused() {
         let on = |text| Gates::parse(text, &["A", "B"]).map(|gates| (gates.is_on("A"), gates.is_on("B")));
         assert_eq!(on(""), Ok((false, false)));
         assert_eq!(on("A=true, B=true,A=false"), Ok((false, true)));
@@ -144,8 +134,6 @@ mod tests {
             assert_eq!(error(text).as_deref(), Some(expected));
         }
         assert_eq!(check("EventedPLEG", true, false), Ok(Some("feature gate EventedPLEG has no effect".into())));
-        assert!(Gates::kubernetes_lenient("Removed=true", &[]).is_ok());
-        assert!(Gates::kubernetes_lenient("KMSv1=true", &[]).is_err());
     }
 
     #[test]

@@ -62,7 +62,7 @@ fn term(number: &str, unit: &str) -> Option<i128> {
 
 /// Parses a duration that is not negative; it may exceed Go's limit. Use it as the `value_parser` of a flag.
 pub fn parse(text: &str) -> Result<Duration, Error> {
-    unsigned(signed(text)?, text)
+    signed(text)?.try_into().map_err(|_| Error::Negative(text.to_owned()))
 }
 
 /// Deserializes a configuration field with [`parse`], into a `Duration` or an `Option` of one.
@@ -70,37 +70,19 @@ pub fn deserialize<'de, D: Deserializer<'de>, T: From<Duration>>(from: D) -> Res
     parse(&String::deserialize(from)?).map(T::from).map_err(D::Error::custom)
 }
 
-fn signed(text: &str) -> Result<SignedDuration, Error> {
+/// Parses a duration with an optional sign; it may exceed Go's limit.
+pub fn signed(text: &str) -> Result<SignedDuration, Error> {
     unbounded(text).and_then(SignedDuration::try_from_nanos_i128).ok_or_else(|| Error::Invalid(text.to_owned()))
 }
 
-fn unsigned(duration: SignedDuration, text: &str) -> Result<Duration, Error> {
-    duration.try_into().map_err(|_| Error::Negative(text.to_owned()))
+/// Deserializes a configuration field with [`signed`].
+pub fn deserialize_signed<'de, D: Deserializer<'de>>(from: D) -> Result<SignedDuration, D::Error> {
+    signed(&String::deserialize(from)?).map_err(D::Error::custom)
 }
 
-/// Go's syntax, with a fallback for released settings that also accept `PT90S` and `1h 30m`. Not for new settings.
-pub mod compat {
-    use super::*;
-
-    /// Parses a duration with an optional sign.
-    pub fn signed(text: &str) -> Result<SignedDuration, Error> {
-        super::signed(text).or_else(|error| text.parse().map_err(|_| error))
-    }
-
-    /// Parses a duration that is not negative.
-    pub fn parse(text: &str) -> Result<Duration, Error> {
-        unsigned(signed(text)?, text)
-    }
-
-    /// Deserializes a configuration field with [`signed`].
-    pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<SignedDuration, D::Error> {
-        signed(&String::deserialize(from)?).map_err(D::Error::custom)
-    }
-
-    /// Deserializes a configuration field that may be null.
-    pub fn optional<'de, D: Deserializer<'de>>(from: D) -> Result<Option<SignedDuration>, D::Error> {
-        Option::<String>::deserialize(from)?.as_deref().map(signed).transpose().map_err(D::Error::custom)
-    }
+/// Like [`deserialize_signed`], for a field that may be null.
+pub fn deserialize_optional<'de, D: Deserializer<'de>>(from: D) -> Result<Option<SignedDuration>, D::Error> {
+    Option::<String>::deserialize(from)?.as_deref().map(signed).transpose().map_err(D::Error::custom)
 }
 
 #[cfg(test)]
@@ -137,11 +119,8 @@ mod tests {
     }
 
     #[test]
-    fn released_spellings_keep_working() {
+    fn flags_may_exceed_the_limit_of_go() {
         assert_eq!(parse("8760000h"), Ok(Duration::from_secs(8_760_000 * 3600)));
-        for text in ["PT90S", "1m 30s", "30s1m"] {
-            assert_eq!(compat::parse(text), Ok(Duration::from_secs(90)));
-        }
     }
 
     #[test]

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::Context as _;
-use host_setup::files;
+use host_setup::{files, migrate_settings};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -35,8 +35,11 @@ impl NodeSettings {
     pub fn load(dir: &Path) -> anyhow::Result<Self> {
         let path = dir.join(Self::FILE);
         let Some(text) = files::read(&path)? else { return Ok(Self::default()) };
-        serde_json::from_str(&text)
-            .with_context(|| format!("{} is corrupt; delete it, and pass --config to `up` again", path.display()))
+        let mut settings: Self = serde_json::from_str(&text)
+            .with_context(|| format!("{} is corrupt; delete it, and pass --config to `up` again", path.display()))?;
+        migrate_settings::kubelet(&mut settings.kubelet_config);
+        settings.nodes.values_mut().for_each(|node| migrate_settings::arguments("kubelet", &mut node.kubelet_args));
+        Ok(settings)
     }
 
     /// Reads the settings of one node.

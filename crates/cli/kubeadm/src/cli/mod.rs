@@ -18,7 +18,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, ensure};
 use clap::{Args, CommandFactory as _, Parser, Subcommand};
-use gosyntax::duration::compat::signed as duration;
+use gosyntax::duration::signed as duration;
 pub use host_setup::volumes::Volumes;
 use host_setup::{firewall, system};
 

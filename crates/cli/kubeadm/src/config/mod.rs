@@ -13,7 +13,7 @@ use std::num::NonZeroU16;
 use std::path::Path;
 
 use anyhow::{Context, ensure};
-use gosyntax::duration::compat::signed as duration;
+use gosyntax::duration::signed as duration;
 use host_setup::certs::{Dirs, Wanted};
 use host_setup::files;
 use host_setup::rest::{Api, HostAccess};
@@ -45,7 +45,7 @@ impl Host {
         let Some(text) = files::read(&path)? else { return Ok(None) };
         let host: Self = serde_json::from_str(&text).with_context(|| format!("{} is corrupt", path.display()))?;
         let lacks_load_balancer_unit = host.has_load_balancer_unit() && !dir.join("kube-load-balancer.env").exists();
-        Ok(Some(Self { lacks_load_balancer_unit, ..host }))
+        Ok(Some(Self { lacks_load_balancer_unit, ..host.migrated() }))
     }
 
     /// Whether `kube-load-balancer` announces the addresses of Services, which kube-podnet does if it is enabled.

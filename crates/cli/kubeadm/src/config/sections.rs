@@ -297,7 +297,7 @@ section!(BootstrapToken {
     token: Option<String> = None,
     description: String = String::new(),
     /// Zero means that the token never expires.
-    #[serde(deserialize_with = "gosyntax::duration::compat::deserialize")]
+    #[serde(deserialize_with = "gosyntax::duration::deserialize_signed")]
     ttl: SignedDuration = SignedDuration::from_hours(24),
     expires: Option<jiff::Timestamp> = None,
     usages: Vec<String> = vec!["signing".into(), "authentication".into()],
@@ -305,19 +305,19 @@ section!(BootstrapToken {
 });
 
 section!(Timeouts {
-    #[serde(deserialize_with = "gosyntax::duration::compat::deserialize")]
+    #[serde(deserialize_with = "gosyntax::duration::deserialize_signed")]
     control_plane_component_health_check: SignedDuration = SignedDuration::from_mins(2),
-    #[serde(deserialize_with = "gosyntax::duration::compat::deserialize")]
+    #[serde(deserialize_with = "gosyntax::duration::deserialize_signed")]
     kubelet_health_check: SignedDuration = SignedDuration::from_mins(2),
     /// Long enough for a leader election.
     #[serde(rename = "kubernetesAPICall")]
-    #[serde(deserialize_with = "gosyntax::duration::compat::deserialize")]
+    #[serde(deserialize_with = "gosyntax::duration::deserialize_signed")]
     api_call: SignedDuration = SignedDuration::from_mins(2),
     #[serde(rename = "etcdAPICall")]
-    #[serde(deserialize_with = "gosyntax::duration::compat::deserialize")]
+    #[serde(deserialize_with = "gosyntax::duration::deserialize_signed")]
     store_call: SignedDuration = SignedDuration::from_mins(2),
     /// The signature of a new token takes a while to appear in `cluster-info`.
-    #[serde(deserialize_with = "gosyntax::duration::compat::deserialize")]
+    #[serde(deserialize_with = "gosyntax::duration::deserialize_signed")]
     discovery: SignedDuration = SignedDuration::from_secs(20),
 } besides tls_bootstrap, upgrade_manifests);
 

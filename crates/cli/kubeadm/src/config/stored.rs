@@ -1,4 +1,28 @@
-//! Upgrades the documents in the ConfigMap `kubeadm-config`.
+//! Upgrades the settings that earlier releases stored: in the ConfigMap `kubeadm-config`, `host.json` and backups.
+
+use host_setup::migrate_settings;
+
+use super::Host;
+
+impl Host {
+    /// Replaces the values that only earlier releases accepted. Call it wherever stored settings are read.
+    #[must_use]
+    pub fn migrated(mut self) -> Self {
+        let cluster = &mut self.cluster;
+        migrate_settings::duration(&mut cluster.certificate_validity_period);
+        cluster.ca_certificate_validity_period.iter_mut().for_each(migrate_settings::duration);
+        for (daemon, args) in [
+            ("kube-apiserver", &mut cluster.api_server.extra_args),
+            ("kube-scheduler", &mut cluster.scheduler.extra_args),
+            ("kubelet", &mut self.local.node_registration.kubelet_extra_args),
+        ] {
+            args.iter_mut().for_each(|arg| migrate_settings::flag(daemon, &arg.name, &mut arg.value));
+        }
+        self.kubelet.as_object_mut().into_iter().for_each(migrate_settings::kubelet);
+        self.proxy.as_object_mut().into_iter().for_each(migrate_settings::proxy);
+        self
+    }
+}
 
 /// Converts the JSON of earlier releases to YAML, at a fixed version: documents are compared for their settings only.
 pub fn upgrade(text: &str) -> String {
@@ -11,6 +35,28 @@ mod tests {
 
     use super::*;
     use crate::config::{Arg, Cluster};
+
+    #[test]
+    fn stored_values_of_earlier_releases_are_migrated_but_new_input_is_refused() -> anyhow::Result<()> {
+        let mut old = crate::config::tests::host(true);
+        old.cluster.certificate_validity_period = "PT48H".into();
+        old.kubelet["tracing"] = 1.into();
+        old.proxy = json!({"apiVersion": "kubeproxy.config.k8s.io/v1alpha1", "iptables": {"syncPeriod": "1 min"}});
+        assert!(old.validate().is_err() && crate::component_configs::check(&old).is_err());
+
+        let dir = tempfile::tempdir()?;
+        std::fs::write(dir.path().join("host.json"), json!(old).to_string())?;
+        let map = json!({"data": {
+            "ClusterConfiguration": json!(old.cluster).to_string(),
+            "KubeletConfiguration": old.kubelet.to_string(),
+            "KubeProxyConfiguration": old.proxy.to_string(),
+        }});
+        for host in [Host::of_release(dir.path())?.expect("written above"), crate::shared::configured(&old, &map)?] {
+            host.validate().and_then(|()| crate::component_configs::check(&host))?;
+            assert_eq!((host.validity().as_hours(), &host.proxy["iptables"]["syncPeriod"]), (48, &json!("1m")));
+        }
+        Ok(())
+    }
 
     #[test]
     fn subnets_are_plain_lines_and_json_is_converted_without_loss() {

@@ -18,7 +18,7 @@ pub struct Leases {
     #[arg(long, value_name = "FILE")]
     backup: Option<PathBuf>,
     /// How long to wait for former leaders to step down; at least the longest Lease duration in use
-    #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = gosyntax::duration::compat::parse)]
+    #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = gosyntax::duration::parse)]
     quiet_period: Duration,
     /// Print what would be discarded, and change nothing
     #[arg(long)]

@@ -27,7 +27,7 @@ pub struct Worker {
     #[arg(value_name = "IP:PORT")]
     server: SocketAddr,
     /// How long to wait for that API server
-    #[arg(long, value_name = "DURATION", default_value = "30m", value_parser = gosyntax::duration::compat::parse)]
+    #[arg(long, value_name = "DURATION", default_value = "30m", value_parser = gosyntax::duration::parse)]
     timeout: Duration,
     /// Check the API server, and change nothing
     #[arg(long)]
