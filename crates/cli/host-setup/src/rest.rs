@@ -42,9 +42,9 @@ pub struct HostAccess {
 }
 
 impl HostAccess {
-    fn context(&self) -> anyhow::Result<kubeconfig::Context> {
+    fn context(&self) -> anyhow::Result<Kubeconfig> {
         let file = if self.is_control_plane { "admin.conf" } else { "kubelet.conf" };
-        Ok(kubeconfig::Context::read(&Path::new(KUBECONFIG_DIR).join(file))?)
+        Ok(kubeconfig::read(&Path::new(KUBECONFIG_DIR).join(file))?)
     }
 }
 
@@ -56,7 +56,7 @@ pub struct Api {
     /// The time that is left of [`Api::with_write_limit`].
     write_limit: Option<Mutex<Duration>>,
     /// The configuration of the client, for connections that upgrade.
-    context: Option<Box<kubeconfig::Context>>,
+    context: Option<Box<Kubeconfig>>,
 }
 
 impl Api {
@@ -79,18 +79,18 @@ impl Api {
 
     /// Connects with a local kubeconfig, without watching it for changes.
     pub fn by(path: &Path) -> anyhow::Result<Self> {
-        Self::connect(kubeconfig::Context::read(path)?)
+        Self::connect(kubeconfig::read(path)?)
     }
 
     /// Uses only the static credentials of `config`, so a kubeconfig from discovery cannot run an exec plugin.
     pub fn of(config: Kubeconfig) -> anyhow::Result<Self> {
-        Self::connect(kubeconfig::Context::complete(Kubeconfig { files: Vec::new(), ..config })?)
+        Self::connect(config.into_static()?)
     }
 
-    fn connect(mut context: kubeconfig::Context) -> anyhow::Result<Self> {
+    fn connect(mut context: Kubeconfig) -> anyhow::Result<Self> {
         let _within = RUNTIME.enter();
-        context.config.files.clear();
-        let client = client::connect::connect_context(context.clone(), "kubeadm")?;
+        context.files.clear();
+        let client = client::connect::connect_to(context.clone(), "kubeadm")?;
         Ok(Self { context: Some(Box::new(context)), ..Self::new(client) })
     }
 
@@ -109,7 +109,7 @@ impl Api {
     pub fn own(host: &HostAccess) -> anyhow::Result<Self> {
         let mut context = host.context()?;
         if let Some(server) = host.direct_server {
-            context.config.server = format!("https://{server}").parse()?;
+            context.server = format!("https://{server}").parse()?;
         }
         Self::connect(context)
     }
@@ -117,7 +117,7 @@ impl Api {
     /// Like [`Api::own`], but connects only to `server`.
     pub fn at(host: &HostAccess, server: SocketAddr) -> anyhow::Result<Self> {
         let mut context = host.context()?;
-        (context.config.server, context.config.others) = (format!("https://{server}").parse()?, Vec::new());
+        (context.server, context.others) = (format!("https://{server}").parse()?, Vec::new());
         Self::connect(context)
     }
 

@@ -83,7 +83,7 @@ impl Token {
     pub fn discover(&self, endpoint: &str, pins: &[String]) -> anyhow::Result<Kubeconfig> {
         let server = format!("https://{endpoint}");
         let trusted = self.trusted(&Api::anonymous(&server)?.get(CLUSTER_INFO)?, pins)?;
-        Ok(Kubeconfig { token: Some(self.text()), ..Kubeconfig::of(server.parse()?, Some(trusted.as_bytes()), None)? })
+        Kubeconfig::of(server.parse()?, Some(trusted.as_bytes()), None)?.with_token(self.text())
     }
 
     pub fn join_command(&self, endpoint: &str, bundle: &str) -> String {

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use bytes::Bytes;
-use client::kubeconfig::Context;
+use client::kubeconfig::Kubeconfig;
 use client::outbound::Dial;
 use http::header::{AUTHORIZATION, USER_AGENT};
 use http::{HeaderValue, StatusCode};
@@ -55,7 +55,7 @@ impl Upstream {
                 let context = flags.connect.context.clone().or(flags.connect.read()?.current_context);
                 let args = ConnectArgs { context, ..flags.connect.clone() };
                 let context = args.load()?;
-                let local = Local { args, server: context.config.server.clone(), reloaded: None.into() };
+                let local = Local { args, server: context.server.clone(), reloaded: None.into() };
                 (local_client(context).await?, Some(local))
             }
         };
@@ -105,10 +105,7 @@ impl Upstream {
 impl Local {
     async fn reconnect(&self) -> anyhow::Result<kube::Client> {
         let context = self.args.load()?;
-        anyhow::ensure!(
-            context.config.server == self.server,
-            "the context now names another server; restart to use it"
-        );
+        anyhow::ensure!(context.server == self.server, "the context now names another server; restart to use it");
         local_client(context).await
     }
 }
@@ -129,7 +126,7 @@ fn anonymous_client(server: &http::Uri, flags: &Flags) -> anyhow::Result<kube::C
 }
 
 /// The client of local mode, which acts as the kubeconfig's user.
-async fn local_client(mut context: Context) -> anyhow::Result<kube::Client> {
+async fn local_client(mut context: Kubeconfig) -> anyhow::Result<kube::Client> {
     (context.settings.dial, context.settings.builder) = (Dial::new(tcp()), http_builder());
     client::connect::connect_interactive(context, "kube-dashboard").await.context("failed to create the API client")
 }

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use client::kubeconfig::Context;
+use client::kubeconfig::Kubeconfig as Context;
 use kube::config::{Kubeconfig, KubeconfigError};
 
 use crate::overrides::Overrides;
@@ -43,7 +43,7 @@ impl ConnectArgs {
         let mut context = Context::from_merged(&merged, &files)
             .map_err(|error| Error::Invalid(format!("invalid kubeconfig: {error:#}")))?;
         if let Some(namespace) = self.namespace.clone().filter(|namespace| !namespace.is_empty()) {
-            context.config.namespace = namespace;
+            context.namespace = namespace;
         }
         Ok(context)
     }

@@ -102,11 +102,11 @@ fn empty_paths_in_a_kubeconfig_are_absent() {
         "users": [{"name": "a", "user": {"client-certificate": "", "client-key": "", "tokenFile": ""}}],
     });
     std::fs::write(&path, file.to_string()).expect("writable");
-    let of_daemon = client::kubeconfig::Context::read(&path);
+    let of_daemon = client::kubeconfig::read(&path);
     let of_command = crate::connect::ConnectArgs { kubeconfig: Some(path.clone()), ..Default::default() }.load();
     std::fs::remove_file(&path).expect("written above");
     for context in [of_daemon.expect("valid"), of_command.expect("valid")] {
-        assert!(context.config.ca.is_empty() && context.settings.user.is_anonymous());
+        assert!(context.settings.ca.is_empty() && context.settings.user.is_anonymous());
     }
 }
 

@@ -80,7 +80,7 @@ fn checked(mut args: Args) -> anyhow::Result<Flags> {
 
 async fn run_controllers(args: Args, token: CancellationToken) -> anyhow::Result<()> {
     let flags = checked(args)?;
-    let trusted = client::in_cluster::unless_kubeconfig(&flags.kubeconfig)?.ca;
+    let trusted = client::in_cluster::unless_kubeconfig(&flags.kubeconfig)?.settings.ca;
     let flags = Arc::new(flags.with_default_root_ca(&trusted));
     let client = connect_at(&flags.kubeconfig, &flags.master, NAME)?;
     let as_accounts = || client::Accounts::connect(&flags.kubeconfig, &flags.master, NAME, ACCOUNTS, client.clone());

@@ -75,14 +75,15 @@ fn connect(config: &Config) -> anyhow::Result<kube::Client> {
     let Some(server) = config.master.clone() else {
         return client::connect::connect_at(&config.kubeconfig, "", "kube-proxy");
     };
-    let file = client::in_cluster::unless_kubeconfig(&config.kubeconfig)?;
+    let mut file = client::in_cluster::unless_kubeconfig(&config.kubeconfig)?;
     let is_in_cluster = config.kubeconfig.as_os_str().is_empty();
     anyhow::ensure!(!is_in_cluster || server.scheme_str() == Some("https"), "--master must use https");
     anyhow::ensure!(
         file.others.is_empty(),
         "--master cannot be used with a kubeconfig that lists multiple API servers"
     );
-    client::connect::connect_to(client::kubeconfig::Kubeconfig { server, ..file }, "kube-proxy")
+    file.server = server;
+    client::connect::connect_to(file, "kube-proxy")
 }
 
 /// Detects the features of the mode's command, and fails early if it is missing.

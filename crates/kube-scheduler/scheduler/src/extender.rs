@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use client::kubeconfig::{self, Kubeconfig};
+use client::kubeconfig::Kubeconfig;
 use client::outbound;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::{Node, Pod};
@@ -160,7 +160,7 @@ impl ExtenderConfig {
         let cert = tls.cert_data.map(|data| data.0).or(read(&tls.cert_file)?);
         let key = tls.key_data.map(|data| data.0.0).or(read(&tls.key_file)?);
         let config = Kubeconfig::of(self.url().parse()?, ca.as_deref(), cert.as_deref().zip(key.as_deref()))?;
-        let mut settings = kubeconfig::Context::complete(config)?.settings.or_env_proxy();
+        let mut settings = config.settings.or_env_proxy();
         settings.insecure = tls.insecure && self.is_https();
         settings.server_name = Some(tls.server_name).filter(|name| !name.is_empty());
         let http = outbound::Client::new(settings, &format!("kube-scheduler/{}", daemon::VERSION))?;

@@ -57,7 +57,7 @@ impl Accounts {
         namespace: &'static str,
         own: kube::Client,
     ) -> anyhow::Result<Self> {
-        let anonymous: Restrict = |context| context.settings.user = User::default();
+        let anonymous: Restrict = |config| config.settings.user = User::default();
         Ok(Self { transport: Transport::new(load(kubeconfig, master)?, anonymous, user_agent)?, own, namespace })
     }
 

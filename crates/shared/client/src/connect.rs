@@ -14,7 +14,7 @@ use kube::client::middleware::BaseUriLayer;
 use tower::{BoxError, Service, ServiceBuilder};
 
 use crate::in_cluster;
-use crate::kubeconfig::{Context, Kubeconfig};
+use crate::kubeconfig::{self, Kubeconfig};
 use crate::outbound;
 use crate::pool::{Pool, ResponseBody, Restrict};
 
@@ -27,72 +27,60 @@ pub fn connect(kubeconfig: &Path, user_agent: &str) -> anyhow::Result<kube::Clie
 /// Like [`connect`]. Unless it is empty, `master` replaces the server URL of the kubeconfig. An empty `kubeconfig`
 /// selects the in-cluster configuration.
 pub fn connect_at(kubeconfig: &Path, master: &str, user_agent: &str) -> anyhow::Result<kube::Client> {
-    connect_context(load(kubeconfig, master)?, user_agent)
+    connect_to(load(kubeconfig, master)?, user_agent)
         .with_context(|| format!("failed to create an API client from kubeconfig {}", kubeconfig.display()))
 }
 
 /// Connects to other servers of the cluster, such as kubelets, with the same user and CAs. Requests have absolute URLs.
 pub fn connect_anywhere(kubeconfig: &Path, user_agent: &str) -> anyhow::Result<kube::Client> {
-    let without_api_server: Restrict = |Context { config, settings, .. }| {
-        config.others.clear();
+    let without_api_server: Restrict = |Kubeconfig { others, settings, .. }| {
+        others.clear();
         (settings.server_name, settings.proxy, settings.insecure) = (None, None, false);
     };
     Ok(client(Transport {
         server: None,
-        ..Transport::new(Context::read(kubeconfig)?, without_api_server, user_agent)?
+        ..Transport::new(kubeconfig::read(kubeconfig)?, without_api_server, user_agent)?
     }))
 }
 
-pub(crate) fn load(kubeconfig: &Path, master: &str) -> anyhow::Result<Context> {
-    let mut context = if kubeconfig.as_os_str().is_empty() {
-        Context::complete(in_cluster::unless_kubeconfig(kubeconfig)?)?
-    } else {
-        Context::read(kubeconfig)?
-    };
-    context.config = with_master(context.config, master)?;
-    Ok(context)
+pub(crate) fn load(kubeconfig: &Path, master: &str) -> anyhow::Result<Kubeconfig> {
+    with_master(in_cluster::unless_kubeconfig(kubeconfig)?, master)
 }
 
-fn with_master(config: Kubeconfig, master: &str) -> anyhow::Result<Kubeconfig> {
+fn with_master(mut config: Kubeconfig, master: &str) -> anyhow::Result<Kubeconfig> {
     if master.is_empty() {
         return Ok(config);
     }
     ensure!(config.others.is_empty(), "--master cannot be used with a kubeconfig that lists multiple API servers");
     let url = if master.contains("://") { master.to_owned() } else { format!("https://{master}") };
-    let server: http::Uri = url.parse().with_context(|| format!("--master: invalid URL {master:?}"))?;
+    config.server = url.parse().with_context(|| format!("--master: invalid URL {master:?}"))?;
     // Plain HTTP would expose the bearer tokens.
-    ensure!(server.scheme_str() == Some("https"), "--master: {master:?} must use https");
-    Ok(Kubeconfig { server, ..config })
+    ensure!(config.server.scheme_str() == Some("https"), "--master: {master:?} must use https");
+    Ok(config)
 }
 
-/// Connects to the server of `config`. [`Context::complete`] supplies the remaining kubeconfig fields.
+/// Like [`connect`], for a kubeconfig that has been read.
 pub fn connect_to(config: Kubeconfig, user_agent: &str) -> anyhow::Result<kube::Client> {
-    connect_context(Context::complete(config)?, user_agent)
-}
-
-/// Like [`connect`], for a context that has been read.
-pub fn connect_context(context: Context, user_agent: &str) -> anyhow::Result<kube::Client> {
-    if let Some(kubeconfig) = context.config.files.first().map(|path| path.display()) {
-        if context.settings.user.is_anonymous() {
+    if let Some(kubeconfig) = config.files.first().map(|path| path.display()) {
+        if config.settings.user.is_anonymous() {
             tracing::warn!(%kubeconfig, "the kubeconfig has no credentials; requests are anonymous");
         }
-        if context.settings.insecure {
+        if config.settings.insecure {
             tracing::warn!(%kubeconfig, "insecure-skip-tls-verify is set; the API server is not verified");
         }
     }
-    Transport::new(context, |_| (), user_agent).map(client)
+    Transport::new(config, |_| (), user_agent).map(client)
 }
 
 /// Connects as kubectl does: runs the credential plugin first, and honors `HTTPS_PROXY`. The client uses HTTP/1.1, so
 /// requests can be upgraded, and does not watch the kubeconfig.
 pub fn connect_interactive(
-    context: Context,
+    config: Kubeconfig,
     user_agent: &'static str,
 ) -> BoxFuture<'static, anyhow::Result<kube::Client>> {
     Box::pin(async move {
-        let Context { config, settings, .. } = context;
-        let (user, agent) = (settings.user.clone(), versioned(user_agent)?);
-        let transport = outbound::Transport::new(settings.or_env_proxy())?;
+        let (user, agent) = (config.settings.user.clone(), versioned(user_agent)?);
+        let transport = outbound::Transport::new(config.settings.or_env_proxy())?;
         user.sign_in().await?;
         let service = ServiceBuilder::new().layer(BaseUriLayer::new(config.server)).service_fn(
             move |mut request: http::Request<Body>| {
@@ -119,12 +107,12 @@ pub(crate) struct Transport {
 }
 
 impl Transport {
-    pub fn new(context: Context, restrict: Restrict, user_agent: &str) -> anyhow::Result<Self> {
+    pub fn new(config: Kubeconfig, restrict: Restrict, user_agent: &str) -> anyhow::Result<Self> {
         Ok(Self {
-            server: Some(context.config.server.clone()),
-            namespace: context.config.namespace.clone(),
+            server: Some(config.server.clone()),
+            namespace: config.namespace.clone(),
             agent: versioned(user_agent)?,
-            pool: Pool::new(context, restrict)?,
+            pool: Pool::new(config, restrict)?,
         })
     }
 }

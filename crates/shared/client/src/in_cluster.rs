@@ -34,7 +34,9 @@ pub(crate) fn load(dir: &Path, server: http::Uri) -> anyhow::Result<Kubeconfig> 
     ensure!(!token.is_empty(), "{} is empty", token_file.display());
     let config = Kubeconfig::of(server, Some(read(&ca_file)?.as_bytes()), None);
     let config = config.with_context(|| format!("invalid {}", ca_file.display()))?;
-    Ok(Kubeconfig { token: Some(token), files: vec![dir.to_owned(), token_file, ca_file], ..config })
+    let mut config = config.with_token(token)?;
+    config.files = vec![dir.to_owned(), token_file, ca_file];
+    Ok(config)
 }
 
 #[cfg(test)]

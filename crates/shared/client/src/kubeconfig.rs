@@ -10,7 +10,6 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
-use rustls::pki_types::CertificateDer;
 use rustls::sign::CertifiedKey;
 use serde::Deserialize;
 
@@ -22,96 +21,65 @@ pub use self::file::Error;
 
 const SERVERS: &str = "coxswain.io/servers";
 
-/// The server, CAs and static credentials of a context. [`Context`] has the remaining fields.
-#[derive(Clone, Debug)]
+/// One context of a kubeconfig, with every field applied.
+#[derive(Clone)]
 pub struct Kubeconfig {
     pub server: http::Uri,
     /// Fallback API servers, from the extension `coxswain.io/servers`.
     pub others: Vec<SocketAddr>,
     pub namespace: String,
-    pub ca: Vec<CertificateDer<'static>>,
+    /// The CAs, TLS options, proxy and user that connections use.
+    pub settings: Settings,
+    /// The user's static client certificate. Connections take it from `settings`.
     pub identity: Option<CertifiedKey>,
+    /// The user's static bearer token. Connections take it from `settings`; see [`Kubeconfig::with_token`].
     pub token: Option<String>,
-    /// This file and every file it refers to.
+    /// The files to watch: the kubeconfig, then every file that it refers to.
     pub files: Vec<PathBuf>,
+    /// The cluster and user as the file has them, to detect changes.
+    entries: Box<(Cluster, AuthInfo)>,
 }
 
 impl Kubeconfig {
     /// Builds a configuration from PEM: the CAs of the server, and a client certificate with its key.
-    pub fn of(server: http::Uri, ca: Option<&[u8]>, own: Option<(&[u8], &[u8])>) -> anyhow::Result<Self> {
-        let ca = certificates(ca)?;
-        let identity = own.map(|(cert, key)| identity(cert, key)).transpose()?;
-        Ok(Self {
+    pub fn of(server: http::Uri, ca: Option<&[u8]>, client: Option<(&[u8], &[u8])>) -> anyhow::Result<Self> {
+        Self {
             server,
             others: Vec::new(),
             namespace: "default".to_owned(),
-            ca,
-            identity,
+            settings: Settings::trusting(certificates(ca)?),
+            identity: client.map(|(cert, key)| identity(cert, key)).transpose()?,
             token: None,
             files: Vec::new(),
-        })
-    }
-
-    fn has_credentials_of(&self, other: &Self) -> bool {
-        let [ours, theirs] = [self, other].map(|config| config.identity.as_ref().map(|key| &key.cert));
-        self.token == other.token && ours == theirs
-    }
-}
-
-/// One context of a kubeconfig, with every field applied.
-#[derive(Clone)]
-pub struct Context {
-    /// The servers, the namespace and the files to watch.
-    pub config: Kubeconfig,
-    /// The TLS options, proxy and user that connections use.
-    pub settings: Settings,
-    entries: Box<(Cluster, AuthInfo)>,
-}
-
-impl Context {
-    /// Reads the current context of an API client. Relative paths start at the file's directory.
-    pub fn read(path: &Path) -> Result<Self, Error> {
-        let context = Self::read_webhook(path)?;
-        if !is_https(&context.config.server) && context.config.ca.is_empty() && !context.settings.user.is_anonymous() {
-            return Err(Error::Invalid(path.to_owned(), "a user with credentials needs an https server".into()));
+            entries: Box::default(),
         }
-        Ok(context)
+        .into_static()
     }
 
-    /// Like [`Context::read`], but allows credentials over plain HTTP.
-    pub fn read_webhook(path: &Path) -> Result<Self, Error> {
-        let context = Self::resolve(&File::read(path)?, sources_of(path), &[path.to_owned()]);
-        context.map_err(|error| Error::Invalid(path.to_owned(), format!("{error:#}")))
+    /// Keeps only the servers, the namespace, the CAs and the static credentials. No credential plugin can run then.
+    pub fn into_static(self) -> anyhow::Result<Self> {
+        let user = User::fixed(Credential::new(self.identity.clone(), self.token.as_deref())?);
+        let settings = Settings { user, ..Settings::trusting(self.settings.ca) };
+        Ok(Self { settings, files: Vec::new(), entries: Box::default(), ..self })
+    }
+
+    /// Like [`Kubeconfig::into_static`], with this bearer token.
+    pub fn with_token(self, token: String) -> anyhow::Result<Self> {
+        Self { token: Some(token), ..self }.into_static()
     }
 
     /// Resolves the current context of `merged`, which was read from `files`. Relative paths start at the working
     /// directory.
     pub fn from_merged(merged: &kube::config::Kubeconfig, files: &[PathBuf]) -> anyhow::Result<Self> {
         let file = serde_json::from_value(serde_json::to_value(merged)?)?;
-        let mut context = Self::resolve(&file, Sources::new(PathBuf::new()), files)?;
         // No single file describes this context, so it cannot be reloaded from one.
-        context.config.files.clear();
-        Ok(context)
-    }
-
-    /// Completes `config` from the first of its `files`. Without files, no credential plugin can run. Credentials
-    /// that differ from the file's replace its whole user.
-    pub fn complete(config: Kubeconfig) -> anyhow::Result<Self> {
-        let file = config.files.first().filter(|path| path.is_file());
-        let read = file.map(|path| Self::read_webhook(path)).transpose()?;
-        let keeps_user = read.as_ref().is_some_and(|read| read.config.has_credentials_of(&config));
-        let (mut settings, entries) = read.map(|read| (read.settings, read.entries)).unwrap_or_default();
-        settings.ca.clone_from(&config.ca);
-        if !keeps_user {
-            settings.user = User::fixed(Credential::new(config.identity.clone(), config.token.as_deref())?);
-        }
-        Ok(Self { config, settings, entries })
+        Ok(Self { files: Vec::new(), ..Self::resolve(&file, Sources::new(PathBuf::new()), files)? })
     }
 
     pub(crate) fn is_same_as(&self, other: &Self) -> bool {
-        self.entries == other.entries
-            && self.config.ca == other.config.ca
-            && self.config.has_credentials_of(&other.config)
+        let [ours, theirs] = [self, other].map(|config| config.identity.as_ref().map(|key| &key.cert));
+        (&self.entries, &self.settings.ca, &self.token, ours)
+            == (&other.entries, &other.settings.ca, &other.token, theirs)
     }
 
     fn resolve(file: &File, mut sources: Sources, kubeconfigs: &[PathBuf]) -> anyhow::Result<Self> {
@@ -141,12 +109,11 @@ impl Context {
             proxy: cluster.proxy_url.get().map(Proxy::fixed).transpose().context("invalid proxy-url")?,
             disable_compression: cluster.disable_compression == Some(true),
             user,
-            ..Settings::trusting(ca.clone())
+            ..Settings::trusting(ca)
         };
         let namespace = context.namespace.get().unwrap_or("default").to_owned();
         let files = [kubeconfigs, sources.files.as_slice()].concat();
-        let config = Kubeconfig { server, others, namespace, ca, identity, token, files };
-        Ok(Self { config, settings, entries: Box::new((cluster, info)) })
+        Ok(Self { server, others, namespace, settings, identity, token, files, entries: Box::new((cluster, info)) })
     }
 }
 
@@ -159,9 +126,19 @@ fn sources_of(kubeconfig: &Path) -> Sources {
     Sources::new(kubeconfig.parent().unwrap_or(Path::new(".")).to_owned())
 }
 
-/// Returns the [`Context::config`] of [`Context::read`].
+/// Reads the current context of an API client. Relative paths start at the file's directory.
 pub fn read(path: &Path) -> Result<Kubeconfig, Error> {
-    Context::read(path).map(|context| context.config)
+    let config = read_webhook(path)?;
+    if !is_https(&config.server) && config.settings.ca.is_empty() && !config.settings.user.is_anonymous() {
+        return Err(Error::Invalid(path.to_owned(), "a user with credentials needs an https server".into()));
+    }
+    Ok(config)
+}
+
+/// Like [`read`], but allows credentials over plain HTTP.
+pub fn read_webhook(path: &Path) -> Result<Kubeconfig, Error> {
+    let config = Kubeconfig::resolve(&File::read(path)?, sources_of(path), &[path.to_owned()]);
+    config.map_err(|error| Error::Invalid(path.to_owned(), format!("{error:#}")))
 }
 
 /// Returns every user in a file, by name.
@@ -181,7 +158,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_slip_is_told_by_its_line_and_not_quoted() {
+    fn a_syntax_error_names_its_line_without_quoting_it() {
         let path = std::env::temp_dir().join(format!("coxswain-slip-{}", std::process::id()));
         std::fs::write(&path, "users:\n- user:\n    token: sesame\n   name: [\n").expect("writable");
         let said = read(&path).err().map(|error| error.to_string()).unwrap_or_default();
@@ -190,11 +167,11 @@ mod tests {
     }
 
     #[test]
-    fn a_webhook_needs_neither_a_user_nor_an_authority() {
+    fn a_webhook_needs_neither_a_user_nor_a_ca() {
         let path = std::env::temp_dir().join(format!("coxswain-webhook-{}", std::process::id()));
         let text = "{clusters: [{name: c, cluster: {server: 'http://a/b'}}], contexts: [{name: x, context: {cluster: c}}], current-context: x}";
         std::fs::write(&path, text).expect("writable");
-        let of_webhook = Context::read_webhook(&path).map(|context| context.config);
+        let of_webhook = read_webhook(&path);
         std::fs::write(&path, text.replacen('{', "{users: [{user: {token: t}}], ", 1)).expect("writable");
         let of_api = read(&path);
         std::fs::remove_file(&path).expect("written above");

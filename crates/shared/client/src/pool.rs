@@ -14,7 +14,7 @@ use kube::client::Body;
 use parking_lot::Mutex;
 use tower::BoxError;
 
-use crate::kubeconfig::Context;
+use crate::kubeconfig::{self, Kubeconfig};
 use crate::outbound::Transport;
 use crate::streams::{Connections, Stream};
 
@@ -36,7 +36,7 @@ const CONNECTION_WINDOW_BYTES: u32 = 32 << 20;
 const ANY_SERVER: &str = "kubernetes";
 
 /// Removes the parts of a kubeconfig that a client must not use.
-pub type Restrict = fn(&mut Context);
+pub type Restrict = fn(&mut Kubeconfig);
 
 /// The body of a response. Its stream counts as open until it is dropped.
 pub type ResponseBody = BoxBody<Bytes, hyper::Error>;
@@ -46,7 +46,7 @@ pub type ResponseBody = BoxBody<Bytes, hyper::Error>;
 pub struct Pool(Arc<Mutex<State>>);
 
 struct State {
-    context: Context,
+    config: Kubeconfig,
     /// The index of the server that is tried first.
     first_server: usize,
     since: Instant,
@@ -55,8 +55,8 @@ struct State {
 }
 
 impl State {
-    fn new(context: Context, first_server: usize) -> anyhow::Result<Self> {
-        let (config, mut settings) = (&context.config, context.settings.clone());
+    fn new(config: Kubeconfig, first_server: usize) -> anyhow::Result<Self> {
+        let mut settings = config.settings.clone();
         if !config.others.is_empty() {
             let servers = &mut settings.servers;
             servers.push(config.server.clone());
@@ -77,7 +77,7 @@ impl State {
             .http2_initial_stream_window_size(STREAM_WINDOW_BYTES)
             .http2_initial_connection_window_size(CONNECTION_WINDOW_BYTES);
         let template = Transport::new(settings)?;
-        Ok(Self { context, first_server, since: Instant::now(), template, connections: Connections::new() })
+        Ok(Self { config, first_server, since: Instant::now(), template, connections: Connections::new() })
     }
 
     fn open_stream(&mut self) -> (Arc<Transport>, Stream) {
@@ -87,10 +87,10 @@ impl State {
 
 impl Pool {
     /// Creates a pool that reloads the files that the configuration was read from.
-    pub fn new(mut context: Context, restrict: Restrict) -> anyhow::Result<Self> {
-        let files = context.config.files.clone();
-        restrict(&mut context);
-        let pool = Arc::new(Mutex::new(State::new(context, 0)?));
+    pub fn new(mut config: Kubeconfig, restrict: Restrict) -> anyhow::Result<Self> {
+        let files = config.files.clone();
+        restrict(&mut config);
+        let pool = Arc::new(Mutex::new(State::new(config, 0)?));
         if let Some(path) = files.first() {
             match Watch::new(files.iter().map(PathBuf::as_path)) {
                 Ok(watch) => drop(tokio::spawn(follow(path.clone(), restrict, Arc::downgrade(&pool), watch))),
@@ -104,7 +104,7 @@ impl Pool {
 
     #[cfg(test)]
     pub fn token(&self) -> Option<String> {
-        self.0.lock().context.config.token.clone()
+        self.0.lock().config.token.clone()
     }
 
     pub async fn send(self, request: Request<Body>) -> Result<Response<ResponseBody>, BoxError> {
@@ -122,9 +122,9 @@ impl Pool {
 
     fn fail_over(&self) {
         let mut state = self.0.lock();
-        if !state.context.config.others.is_empty()
+        if !state.config.others.is_empty()
             && state.since.elapsed() > FAILOVER_INTERVAL
-            && let Ok(next) = State::new(state.context.clone(), state.first_server + 1)
+            && let Ok(next) = State::new(state.config.clone(), state.first_server + 1)
         {
             *state = next;
         }
@@ -141,12 +141,11 @@ async fn follow(path: PathBuf, restrict: Restrict, pool: Weak<Mutex<State>>, mut
 }
 
 fn reload(path: &std::path::Path, restrict: Restrict, state: &Mutex<State>) -> anyhow::Result<()> {
-    let server = state.lock().context.config.server.clone();
-    let mut new =
-        if path.is_dir() { Context::complete(crate::in_cluster::load(path, server)?)? } else { Context::read(path)? };
+    let server = state.lock().config.server.clone();
+    let mut new = if path.is_dir() { crate::in_cluster::load(path, server)? } else { kubeconfig::read(path)? };
     restrict(&mut new);
     let mut state = state.lock();
-    if !new.is_same_as(&state.context) {
+    if !new.is_same_as(&state.config) {
         *state = State::new(new, state.first_server)?;
         tracing::info!(kubeconfig = %path.display(), "reloaded kubeconfig");
     }
@@ -166,8 +165,8 @@ mod tests {
         write("token", "first\n");
         assert!(load(dir.path(), url.clone()).is_err(), "the CA is required");
         write("ca.crt", &pki::Authority::create("ca", jiff::Timestamp::now()).expect("a CA").cert_pem);
-        let context = Context::complete(load(dir.path(), url).expect("complete")).expect("valid");
-        let pool = Pool::new(context, |_| ()).expect("a pool");
+        let config = load(dir.path(), url).expect("complete");
+        let pool = Pool::new(config, |_| ()).expect("a pool");
         assert_eq!(pool.token().expect("a token"), "first");
         write("token", "second");
         let rotated = async {

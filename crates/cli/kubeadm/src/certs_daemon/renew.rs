@@ -110,8 +110,9 @@ pub fn these(
 fn as_node(wanted: &certs::Wanted, own: &Pair, has_expired: bool) -> anyhow::Result<Api> {
     let former = if has_expired { Shared::known()?.former } else { Vec::new() };
     let (bundle, own) = (files::text(paths::CA)?, (own.cert_pem.as_bytes(), own.key_pem.as_bytes()));
-    let config = Kubeconfig::of(wanted.server.parse()?, Some(bundle.as_bytes()), Some(own))?;
-    Api::of(Kubeconfig { others: [wanted.others.clone(), former].concat(), ..config })
+    let mut config = Kubeconfig::of(wanted.server.parse()?, Some(bundle.as_bytes()), Some(own))?;
+    config.others = [wanted.others.clone(), former].concat();
+    Api::of(config)
 }
 
 /// Returns only the certificate's PEM block, even if the file also holds a key.

@@ -100,7 +100,7 @@ impl Join {
             None => self.by_token(timeout)?,
         };
         if let Some(token) = self.tls_bootstrap_token.as_ref().or(self.token.as_ref()) {
-            found.token = Some(token.text());
+            found = found.with_token(token.text())?;
         }
         ensure!(
             found.token.is_some() || found.identity.is_some(),
@@ -190,7 +190,7 @@ fn by_file(path: &Path) -> anyhow::Result<Kubeconfig> {
         .map_err(|error| anyhow::anyhow!("{}: {}", path.display(), daemon::config::yaml_error_message(&error)))?;
     if file["current-context"].as_str().is_some_and(|name| !name.is_empty()) {
         let config = client::kubeconfig::read(path)?;
-        ensure!(!config.ca.is_empty(), "discovery file {} has no certificate-authority", path.display());
+        ensure!(!config.settings.ca.is_empty(), "discovery file {} has no certificate-authority", path.display());
         return Ok(config);
     }
     let field = |name| {

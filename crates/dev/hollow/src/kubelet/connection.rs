@@ -45,11 +45,11 @@ pub struct Cluster {
 
 impl Cluster {
     pub async fn load(flags: &Flags) -> anyhow::Result<Self> {
-        let client::kubeconfig::Context { config, settings, .. } =
-            client::kubeconfig::Context::read(&flags.kubeconfig)?;
+        let config = client::kubeconfig::read(&flags.kubeconfig)?;
+        let settings = config.settings;
         let is_direct = settings.proxy.is_none() && config.others.is_empty() && config.server.path() == "/";
         ensure!(
-            is_direct && config.server.scheme_str() == Some("https") && !config.ca.is_empty(),
+            is_direct && config.server.scheme_str() == Some("https") && !settings.ca.is_empty(),
             "separately connected nodes need a kubeconfig with one https server and its CA, without a path or proxy"
         );
         let authority = config.server.authority().context("the server URL has no host")?.clone();
@@ -65,7 +65,7 @@ impl Cluster {
             authority,
             address: address.with_context(|| format!("{host} has no address"))?,
             name: settings.server_name.unwrap_or(host).try_into().context("invalid TLS server name")?,
-            verifier: Arc::new(Servers::new(config.ca).context("invalid CA in the kubeconfig")?),
+            verifier: Arc::new(Servers::new(settings.ca).context("invalid CA in the kubeconfig")?),
             ca: Authority::load(&Pair { cert_pem, key_pem }).context("invalid client CA")?,
         })
     }

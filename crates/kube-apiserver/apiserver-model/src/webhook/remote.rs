@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use ::client::kubeconfig::Context;
+use ::client::kubeconfig::{self, Kubeconfig};
 use ::client::outbound::{self, Client, Options, Retry, Settings};
 use anyhow::Context as _;
 use bytes::Bytes;
@@ -33,9 +33,9 @@ impl Remote {
 
     /// Returns a client of the webhook that a kubeconfig file describes.
     pub fn webhook(kubeconfig: &Path, timeout: Duration, dialer: &Dialer) -> anyhow::Result<Self> {
-        let Context { config, settings, .. } = Context::read_webhook(kubeconfig)?;
+        let Kubeconfig { server, settings, .. } = kubeconfig::read_webhook(kubeconfig)?;
         let mut remote = Self::new(settings, timeout, dialer).with_context(|| kubeconfig.display().to_string())?;
-        remote.url = outbound::clean_url(&config.server.to_string());
+        remote.url = outbound::clean_url(&server.to_string());
         remote.options.retry = Retry::IfRequested;
         Ok(remote)
     }

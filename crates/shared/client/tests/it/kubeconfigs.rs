@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use client::connect::{connect_interactive, connect_to};
-use client::kubeconfig::{self, Context, Kubeconfig};
+use client::kubeconfig::{self, Kubeconfig};
 use serde_json::{Value, json};
 
 use crate::servers::{Fixture, jwt};
@@ -18,7 +18,7 @@ async fn get(client: &kube::Client, path: &str) -> anyhow::Result<Value> {
 /// Sends a request as a daemon and as a command, and checks that the server sees no difference.
 async fn echo(path: &Path) -> anyhow::Result<Value> {
     let echo = get(&client::connect(path, "test")?, "/").await?;
-    let merged = Context::from_merged(&kube::config::Kubeconfig::read_from(path)?, &[path.to_owned()])?;
+    let merged = Kubeconfig::from_merged(&kube::config::Kubeconfig::read_from(path)?, &[path.to_owned()])?;
     assert_eq!(get(&connect_interactive(merged, "test").await?, "/").await?, echo);
     Ok(echo)
 }
@@ -96,7 +96,7 @@ async fn exec_credentials_are_cached_until_they_expire_or_get_a_401() {
     user["exec"]["provideClusterInfo"] = true.into();
     let cluster = json!({"extensions": [{"name": "client.authentication.k8s.io/exec", "extension": {"a": 1}}]});
     let config = kubeconfig::read(&fixture.kubeconfig(cluster, user)).expect("valid");
-    let detached = connect_to(Kubeconfig { files: Vec::new(), ..config.clone() }, "test").expect("a client");
+    let detached = connect_to(config.clone().into_static().expect("valid"), "test").expect("a client");
     assert_eq!(get(&detached, "/").await.expect("no plugin runs")["authorization"], Value::Null);
 
     let client = connect_to(config, "test").expect("a client");

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use client::kubeconfig::Context;
+use client::kubeconfig;
 use client::outbound::{Client, Options, Retry};
 use serde_json::{Value, json};
 
@@ -16,7 +16,8 @@ fn connect(fixture: &Fixture, cluster: Value) -> Client {
     let pair = fixture.issue("ann");
     fixture.write("ann.pem", &format!("{}{}", pair.cert_pem, pair.key_pem));
     let user = json!({"token": "t", "client-certificate": "ann.pem", "client-key": "ann.pem", "as": "bob"});
-    Client::new(Context::read(&fixture.kubeconfig(cluster, user)).expect("valid").settings, "test").expect("a client")
+    Client::new(kubeconfig::read(&fixture.kubeconfig(cluster, user)).expect("valid").settings, "test")
+        .expect("a client")
 }
 
 async fn post(client: &Client, url: &str, options: &Options) -> Result<Value, String> {
