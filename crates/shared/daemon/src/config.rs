@@ -1,8 +1,10 @@
 //! Configuration files: Kubernetes component configuration in YAML, checked strictly before anything is started.
 
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use serde::de::DeserializeOwned;
+use serde_saphyr::granit_parser::{Event, Parser};
 
 use crate::null_collections::NullAsEmpty;
 use crate::yaml_scalars::{self, OddDecimal};
@@ -76,22 +78,38 @@ pub fn lines(text: &str) -> impl DoubleEndedIterator<Item = &str> {
     text.split_terminator('\n').flat_map(|line| line.strip_suffix('\r').unwrap_or(line).split('\r'))
 }
 
-/// Splits YAML into its documents that are not empty, each with the number of lines above it.
+/// Returns the `---` of each document, or `None` for a document without one. It ends at the first syntax error.
+fn document_markers(yaml: &str) -> impl Iterator<Item = Option<Range<usize>>> {
+    Parser::new_from_str(yaml).map_while(Result::ok).filter_map(|(event, span)| match event {
+        Event::DocumentStart { explicit, .. } => Some(span.byte_range().filter(|_| explicit)),
+        _ => None,
+    })
+}
+
+/// Returns the text up to the second document, whose content does not matter.
+pub fn first_document(yaml: &str) -> &str {
+    // Most request bodies have no marker, and need not be parsed twice.
+    let second = yaml.contains("---").then(|| document_markers(yaml).skip(1).flatten().next());
+    second.flatten().map_or(yaml, |marker| &yaml[..marker.start])
+}
+
+/// Returns the text of each YAML document that is not empty, with the number of lines above it. A document with a
+/// syntax error extends to the end of the text, and fails when it is decoded.
 ///
-/// The parser cannot do this: it stops at the first error, and at JSON that is not also YAML.
+/// serde-saphyr's `from_str_multiple` needs one type for all documents, but callers choose the type by `kind`, or keep
+/// the text with its comments.
 pub fn documents(text: &str) -> Vec<(usize, String)> {
-    let mut all = vec![(0, String::new())];
-    for (above, line) in lines(text).enumerate() {
-        // Concatenated files have a byte order mark in the middle.
-        let line = line.trim_start_matches('\u{feff}');
-        let after_marker = line.strip_prefix("---").filter(|rest| rest.is_empty() || rest.starts_with([' ', '\t']));
-        match (after_marker.map(str::trim_start), all.last_mut()) {
-            (None, Some((_, document))) => document.extend([line, "\n"]),
-            (Some(node), _) if !node.is_empty() && !node.starts_with('#') => all.push((above, format!("{node}\n"))),
-            _ => all.push((above + 1, String::new())),
+    // Concatenated files have a byte order mark in the middle.
+    let text = String::from_iter(lines(text).flat_map(|line| [line.trim_start_matches('\u{feff}'), "\n"]));
+    let (mut all, mut start, mut above) = (Vec::new(), 0, 0);
+    for marker in document_markers(&text).flatten().chain(std::iter::once(text.len()..text.len())) {
+        let document = &text[start..marker.start];
+        let document = if start == 0 { document } else { document.trim_start_matches([' ', '\t']) };
+        if document.lines().map(str::trim).any(|line| !line.is_empty() && !line.starts_with('#')) {
+            all.push((above, document.to_owned()));
         }
+        (start, above) = (marker.end, above + document.matches('\n').count());
     }
-    all.retain(|(_, document)| document.lines().any(|line| !line.trim().is_empty() && !line.trim().starts_with('#')));
     all
 }
 
@@ -155,7 +173,31 @@ mod tests {
     }
 
     #[test]
-    fn strict_and_clear() {
+    fn documents_keep_their_lines_and_comments() {
+        let text = "# é\r\n---\r\n  a: |\r\n    ---\r\n--- # b\n\u{feff}b: 1\n---\n--- {c: \"\\ud83d\\ude00\"}\n---\nd: [\n---\ne: 1";
+        let expected = [
+            (1, "\n  a: |\n    ---\n"),
+            (4, "# b\nb: 1\n"),
+            (7, "{c: \"\\ud83d\\ude00\"}\n"),
+            (8, "\nd: [\n---\ne: 1\n"),
+        ];
+        assert_eq!(documents(text), expected.map(|(above, document)| (above, document.to_owned())));
+        assert_eq!(documents("  a: 1\n  b: 2"), [(0, "  a: 1\n  b: 2\n".to_owned())]);
+    }
+
+    #[test]
+    fn whatever_follows_the_first_document_is_cut_off() {
+        for first in
+            ["a: 1\n", "\u{feff}---\na: é\r", "%YAML 1.1\n# a\n---\na: |\n  ---\n", "---\n", "{a: 1}\n...\n", "a\n"]
+        {
+            for rest in ["", "---", "---\nb: [", "--- @", "---\n\t\"", "---\n\u{1}"] {
+                assert_eq!(first_document(&format!("{first}{rest}")), first, "{rest:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn unknown_fields_wrong_kinds_and_wrong_types_are_named() {
         check("apiVersion: x/v1\nkind: Example\nport: 80\n", Ok(80));
         check("apiVersion: x/v1\nkind: Example\nport: '8080'\n", Ok(8080));
         check("apiVersion: x/v1\nkind: Example\nport: 80\nprot: 1\n", Err("prot"));

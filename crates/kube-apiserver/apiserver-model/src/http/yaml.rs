@@ -12,9 +12,10 @@ use super::body::MAX_BODY;
 const MAX_NODES: usize = 250_000;
 const ERRORS_HEADING: &str = "yaml: unmarshal errors:";
 
-/// Parses the first document. Also returns an error message that lists its duplicate keys, of which the last counts.
+/// Parses the first document, which is all that upstream reads. Also returns an error message that lists its duplicate
+/// keys, of which the last counts.
 pub fn read(bytes: &[u8]) -> Result<(Value, Option<String>), String> {
-    let text = first_document(std::str::from_utf8(bytes).map_err(|error| error.to_string())?);
+    let text = daemon::config::first_document(std::str::from_utf8(bytes).map_err(|error| error.to_string())?);
     daemon::indentation::check(text)?;
     let text = &yaml_scalars::normalize(text, OddDecimal::Float);
     let words = |error: Error| daemon::config::yaml_error_message(&error);
@@ -43,22 +44,6 @@ pub fn warnings(repeated: &str) -> impl Iterator<Item = &str> {
 pub fn duplicate_keys(yaml: &str) -> Option<String> {
     let found = duplicate_keys::find(yaml);
     (!found.is_empty()).then(|| format!("{ERRORS_HEADING}\n  {}", found.join("\n  ")))
-}
-
-/// Returns the first document, which is all that upstream reads. In YAML, a line that starts with the marker always
-/// separates documents.
-fn first_document(text: &str) -> &str {
-    let (mut length, mut begun) = (0, false);
-    for line in text.split_inclusive(['\n', '\r']) {
-        if begun
-            && line.strip_prefix("---").is_some_and(|rest| rest.chars().next().is_none_or(|c| c.is_ascii_whitespace()))
-        {
-            break;
-        }
-        begun |= !matches!(line.trim_start_matches('\u{feff}').trim_start().chars().next(), None | Some('#' | '%'));
-        length += line.len();
-    }
-    &text[..length]
 }
 
 /// Aliases are limited by their expanded size, not by their number per anchor.
