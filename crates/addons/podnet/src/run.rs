@@ -61,7 +61,7 @@ pub async fn run(config: Config, token: CancellationToken) -> anyhow::Result<()>
     let is_encrypted = config.mode == Mode::Wireguard;
     let chains = is_encrypted.then(|| wireguard::filter::chains(&config.bridge_name, &config.cluster_cidrs));
     let chains = chains.unwrap_or_default();
-    if netfilter::nft::finds("").await.is_err_and(|error| error.is_not_installed()) {
+    if netfilter::nft::all_exist("").await.is_err_and(|error| error.is_not_installed()) {
         tracing::warn!("nft is not installed, so VXLAN is accepted from any host");
     } else if let Some(policies) = &mut policies {
         policies.restrict_tunnels(nodes.clone(), chains);

@@ -44,7 +44,7 @@ impl Network {
     /// `lost` is notified when one of our routes may have been removed.
     pub async fn new(config: Config, lost: Arc<Notify>) -> anyhow::Result<Self> {
         let random_fully = Iptables::V4
-            .abilities()
+            .capabilities()
             .await
             .map(|able| able.random_fully)
             .context("iptables is required but is missing or not working")?;

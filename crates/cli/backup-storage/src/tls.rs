@@ -8,7 +8,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::ensure;
-use daemon::servers::Servers;
+use daemon::server_verifier::ServerVerifier;
 use host_setup::files;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, ServerName};
@@ -28,12 +28,12 @@ pub fn agent(config: Config, ca_file: &Path) -> anyhow::Result<Agent> {
         .map(|pem| CertificateDer::from_pem_slice(pem.as_bytes()))
         .collect::<Result<Vec<_>, _>>()?;
     // One unsupported certificate must not make a whole bundle unusable.
-    trusted.retain(|certificate| Servers::new(vec![certificate.clone()]).is_ok());
+    trusted.retain(|certificate| ServerVerifier::new(vec![certificate.clone()]).is_ok());
     ensure!(!trusted.is_empty(), "s3.caFile {} contains no certificate", ca_file.display());
     let tls = ClientConfig::builder_with_provider(daemon::tls::provider())
         .with_safe_default_protocol_versions()?
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(Servers::new(trusted)?))
+        .with_custom_certificate_verifier(Arc::new(ServerVerifier::new(trusted)?))
         .with_no_client_auth();
     let tcp = ().chain(ConnectProxyConnector::default()).chain(TcpConnector::default());
     Ok(Agent::with_parts(config, tcp.chain(TlsConnector(Arc::new(tls))), DefaultResolver::default()))

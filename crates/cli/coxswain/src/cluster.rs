@@ -401,6 +401,17 @@ mod tests {
     }
 
     #[test]
+    fn extra_args_that_only_earlier_releases_accepted_are_migrated() -> anyhow::Result<()> {
+        let dir = tempfile::tempdir()?;
+        let mut cluster = Cluster { dir: dir.path().into(), ..Cluster::default() };
+        cluster.settings.extra_args.insert("kube-proxy".into(), vec!["--iptables-sync-period=PT90S".into()]);
+        cluster.save()?;
+        let loaded = Cluster::load(&cluster.dir)?.expect("saved above");
+        assert_eq!(loaded.settings.extra_args["kube-proxy"], ["--iptables-sync-period=1m30s"]);
+        Ok(())
+    }
+
+    #[test]
     fn a_version_1_record_keeps_its_addresses_and_a_newer_one_is_refused() -> anyhow::Result<()> {
         let dir = tempfile::tempdir()?;
         fs::write(dir.path().join(RECORD), r#"{"index": 2, "nodes": 3, "store": {"members": 3}, "ip_forward": "0"}"#)?;

@@ -61,7 +61,7 @@ impl Volume {
     fn new(record: Record, host_path: PathBuf, exists: bool, is_used: bool, live: &[Value]) -> Option<Self> {
         let own = live.iter().find(|volume| api::meta::name(volume) == record.name());
         let own = own.filter(|volume| volume["status"]["phase"] != "Released").and_then(decode);
-        let objection = own.and_then(|volume| record.objection(&volume));
+        let objection = own.and_then(|volume| record.stale_reason(&volume));
         let state = match state(&record.path, exists, live) {
             _ if objection.is_some() => STALE,
             Some(MISSING | "Released") if record.moved_to.is_some() => exists.then_some("OldCopy")?,

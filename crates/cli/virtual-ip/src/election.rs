@@ -70,7 +70,7 @@ async fn compete(node: &dyn Node, ip: IpAddr, is_leader: &watch::Sender<bool>, t
     };
     match node.client() {
         Ok(client) => {
-            Box::pin(leader::run(client, election(node, ip), token.clone(), lead)).await;
+            Box::pin(leader::run(client, election(node, ip), std::time::Duration::ZERO, token.clone(), lead)).await;
         }
         Err(error) => tracing::warn!(target: LOG, error = format!("{error:#}"), "failed to create an API client"),
     }

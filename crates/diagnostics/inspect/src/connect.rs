@@ -2,7 +2,6 @@
 
 use std::path::{Path, PathBuf};
 
-use client::kubeconfig::Kubeconfig as Context;
 use kube::config::{Kubeconfig, KubeconfigError};
 
 use crate::overrides::Overrides;
@@ -24,11 +23,11 @@ pub struct ConnectArgs {
 
 impl ConnectArgs {
     /// Loads the selected context. Fails if it is missing or invalid.
-    pub fn load(&self) -> Result<Context, Error> {
+    pub fn load(&self) -> Result<client::kubeconfig::Kubeconfig, Error> {
         self.load_with(&Overrides::default())
     }
 
-    fn load_with(&self, overrides: &Overrides) -> Result<Context, Error> {
+    fn load_with(&self, overrides: &Overrides) -> Result<client::kubeconfig::Kubeconfig, Error> {
         let needs_context = !overrides.selects_cluster();
         let files = if needs_context { self.files()? } else { self.files().unwrap_or_default() };
         let mut merged = if needs_context { merge(&files)? } else { merge_any(&files)? };
@@ -40,7 +39,7 @@ impl ConnectArgs {
         }
         merged.current_context = Some(name);
         let merged = overrides.apply(merged)?;
-        let mut context = Context::from_merged(&merged, &files)
+        let mut context = client::kubeconfig::Kubeconfig::from_merged(&merged, &files)
             .map_err(|error| Error::Invalid(format!("invalid kubeconfig: {error:#}")))?;
         if let Some(namespace) = self.namespace.clone().filter(|namespace| !namespace.is_empty()) {
             context.namespace = namespace;

@@ -198,7 +198,7 @@ impl Executor {
     /// Waits for the rate limit, and returns whether this instance still leads. For writes that are not part of a plan.
     pub async fn may_write(&self) -> bool {
         if let Some(rate) = &self.rate {
-            self.term.run_until_cancelled(rate.turn()).await;
+            self.term.run_until_cancelled(rate.acquire()).await;
         }
         !self.term.is_cancelled() && !self.tenure.has_lapsed()
     }
@@ -310,7 +310,7 @@ impl Executor {
 
     async fn apply(&self, op: &Op) -> Result<Option<Written>, Error> {
         if let Some(rate) = &self.rate {
-            self.term.run_until_cancelled(rate.turn()).await;
+            self.term.run_until_cancelled(rate.acquire()).await;
         }
         let share = self.share(op.target.namespace.as_deref().unwrap_or_default());
         let _slot = tokio::select! { biased; own = share.acquire() => own, shared = self.slots.acquire() => shared };

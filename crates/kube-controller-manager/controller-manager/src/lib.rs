@@ -99,7 +99,7 @@ async fn run_controllers(args: Args, token: CancellationToken) -> anyhow::Result
     let election = Election { tenure: manager.tenure.clone(), ..election(&flags, candidate.identity.clone()) };
     while let Some(Some(standby)) = token.run_until_cancelled(manager.stand_by(&token)).await {
         let work = |leading| standby.take_over(leading);
-        leader::run_with(client.clone(), election.clone(), candidate.solo_lease_duration, standby.term(), work).await;
+        leader::run(client.clone(), election.clone(), candidate.solo_lease_duration, standby.term(), work).await;
         if token.is_cancelled() {
             // Freeing the caches of a large cluster would take longer than the rest of the shutdown.
             std::mem::forget(standby);

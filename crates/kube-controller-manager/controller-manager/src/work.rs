@@ -138,10 +138,10 @@ type Reading = (&'static str, &'static str, fn(&Queue<Key>) -> f64);
 const READINGS: [Reading; 3] = [
     ("workqueue_depth", "Current depth of the workqueue", |queue| queue.depth() as f64),
     ("workqueue_unfinished_work_seconds", "Total seconds spent on items still in progress", |queue| {
-        queue.under_way().iter().sum::<Duration>().as_secs_f64()
+        queue.active_durations().iter().sum::<Duration>().as_secs_f64()
     }),
     ("workqueue_longest_running_processor_seconds", "Seconds spent on the oldest item in progress", |queue| {
-        queue.under_way().into_iter().max().unwrap_or_default().as_secs_f64()
+        queue.active_durations().into_iter().max().unwrap_or_default().as_secs_f64()
     }),
 ];
 

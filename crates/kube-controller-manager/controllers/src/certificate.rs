@@ -315,7 +315,7 @@ mod tests {
 
     #[test]
     fn a_request_does_not_outlive_its_certificate() {
-        let pem = pki::Authority::create_for("a", MIN_LIFETIME, at(1000)).expect("made").cert_pem;
+        let pem = pki::Authority::create_with("a", Default::default(), MIN_LIFETIME, at(1000)).expect("made").cert_pem;
         let mut issued = request("x", "", json!([{"type": "Approved", "status": "True"}]));
         issued.status.get_or_insert_default().certificate = Some(ByteString(pem.into_bytes()));
         assert_eq!([1599, 1600].map(|second| clean(&issued, at(second)).ops.len()), [0, 1]);

@@ -47,7 +47,7 @@ impl Kernel {
     pub async fn is_intact(self, probe: &Probe) -> Result<bool, Error> {
         let canaries = match probe {
             Probe::Iptables(canaries) => canaries,
-            Probe::Nftables(text) => return nft::finds(text).await,
+            Probe::Nftables(text) => return nft::all_exist(text).await,
         };
         for ((table, chain), words) in canaries {
             let listing = self.iptables().list(table.as_str(), chain).await?;

@@ -49,7 +49,7 @@ pub fn rules_config(
     config: &Config,
     node_info: &NodeInfo,
     family: Family,
-    abilities: netfilter::Abilities,
+    capabilities: netfilter::Capabilities,
 ) -> proxyrules::Config {
     let mut rules = proxyrules::Config::new(family, &config.node_name);
     rules.mode = config.mode;
@@ -60,8 +60,8 @@ pub fn rules_config(
     rules.masquerade_bit = config.masquerade_bit;
     rules.masquerade_all = config.masquerade_all;
     rules.conntrack_tcp_be_liberal = config.conntrack.tcp_be_liberal;
-    rules.random_fully = abilities.random_fully;
-    if !abilities.any_mask {
+    rules.random_fully = capabilities.random_fully;
+    if !capabilities.any_mask {
         rules.compact_above = usize::MAX;
     }
     rules.localhost_node_ports = config.localhost_node_ports;
@@ -122,7 +122,7 @@ mod tests {
     fn liberal_conntrack_reaches_the_rules() {
         let flags = Flags::parse_from(["kube-proxy", "--hostname-override=n", "--conntrack-tcp-be-liberal"]);
         let config = Config::load(&flags).expect("valid");
-        let rules = rules_config(&config, &NodeInfo::default(), Family::V4, netfilter::Abilities::ALL);
+        let rules = rules_config(&config, &NodeInfo::default(), Family::V4, netfilter::Capabilities::ALL);
         assert!(rules.conntrack_tcp_be_liberal);
     }
 }

@@ -9,7 +9,7 @@ use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::Api;
 use kube::runtime::watcher;
-use netfilter::{Abilities, nft};
+use netfilter::{Capabilities, nft};
 use proxyrules::{Family, Mode, ServiceKey, bounds};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -31,7 +31,7 @@ type Proxiers = Arc<[Arc<Proxier>]>;
 /// Runs until the token is cancelled.
 pub async fn run(config: Config, token: CancellationToken) -> anyhow::Result<()> {
     crate::iptables_backend::select().await?;
-    let abilities = abilities(config.mode).await?;
+    let capabilities = capabilities(config.mode).await?;
     let client = connect(&config)?;
     config.conntrack.apply().await;
     let metrics_server = daemon::health::Health::new();
@@ -49,7 +49,7 @@ pub async fn run(config: Config, token: CancellationToken) -> anyhow::Result<()>
         () = token.cancelled() => return Ok(()),
         node_info = wait => node_info.context("the Node watch stopped unexpectedly")?.clone().unwrap_or_default(),
     };
-    let proxiers = proxiers(&config, &first, abilities, &proxy_health, &metrics)?;
+    let proxiers = proxiers(&config, &first, capabilities, &proxy_health, &metrics)?;
     let services = watch_services(&client, proxiers.clone(), config.external_ips, &token);
     let slices = watch_slices(&client, proxiers.clone(), &token);
     tokio::select! {
@@ -63,7 +63,7 @@ pub async fn run(config: Config, token: CancellationToken) -> anyhow::Result<()>
         tokio::spawn(async move { proxier.run(&health, token).await })
     };
     let loops: Vec<_> = proxiers.iter().map(spawn).collect();
-    follow_node(&config, node_info, abilities, &proxiers, &token).await;
+    follow_node(&config, node_info, capabilities, &proxiers, &token).await;
     for running in loops {
         running.await.context("proxy rule sync loop failed")?;
     }
@@ -87,15 +87,15 @@ fn connect(config: &Config) -> anyhow::Result<kube::Client> {
 }
 
 /// Detects the features of the mode's command, and fails early if it is missing.
-async fn abilities(mode: Mode) -> anyhow::Result<Abilities> {
+async fn capabilities(mode: Mode) -> anyhow::Result<Capabilities> {
     match mode {
         Mode::Iptables => crate::iptables_backend::commands(Family::V4)
-            .abilities()
+            .capabilities()
             .await
             .context("iptables is required but is missing or not working"),
         Mode::Nftables => nft::list_chains(Family::V4.nft())
             .await
-            .map(|_| Abilities::ALL)
+            .map(|_| Capabilities::ALL)
             .context("nft is required but is missing or not working"),
     }
 }
@@ -123,7 +123,7 @@ async fn serve(
 fn proxiers(
     config: &Config,
     node_info: &NodeInfo,
-    abilities: Abilities,
+    capabilities: Capabilities,
     health: &Arc<ProxyHealth>,
     metrics: &Metrics,
 ) -> anyhow::Result<Proxiers> {
@@ -133,7 +133,7 @@ fn proxiers(
         families.push(Family::V6);
     }
     let build = |family| {
-        let rules = rules_config(config, node_info, family, abilities);
+        let rules = rules_config(config, node_info, family, capabilities);
         if rules.serves_localhost() {
             let path = "/proc/sys/net/ipv4/conf/all/route_localnet";
             std::fs::write(path, "1")
@@ -217,7 +217,7 @@ fn watch_slices(client: &kube::Client, proxiers: Proxiers, token: &CancellationT
 async fn follow_node(
     config: &Config,
     mut node_info: watch::Receiver<Option<NodeInfo>>,
-    abilities: Abilities,
+    capabilities: Capabilities,
     proxiers: &Proxiers,
     token: &CancellationToken,
 ) {
@@ -228,7 +228,7 @@ async fn follow_node(
         }
         let node_info = node_info.borrow_and_update().clone().unwrap_or_default();
         for proxier in proxiers.iter().filter(|_| node_info.is_sufficient(config)) {
-            proxier.node_changed(rules_config(config, &node_info, proxier.family(), abilities));
+            proxier.node_changed(rules_config(config, &node_info, proxier.family(), capabilities));
         }
     }
 }

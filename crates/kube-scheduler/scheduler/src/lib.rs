@@ -155,7 +155,7 @@ async fn contend<F: Future<Output = ()> + Send>(
         let tenure = Tenure::default();
         let term = Election { tenure: tenure.clone(), ..election.clone() };
         let lead = |leading| work(tenure, leading);
-        leader::run_with(client.clone(), term, candidate.solo_lease_duration, token.clone(), lead).await;
+        leader::run(client.clone(), term, candidate.solo_lease_duration, token.clone(), lead).await;
     }
 }
 

@@ -73,7 +73,7 @@ impl Writer {
     /// Waits for the client rate limit, if there is one.
     pub(crate) async fn throttle(&self) {
         if let Some(rate) = &self.rate {
-            rate.turn().await;
+            rate.acquire().await;
         }
     }
 
@@ -84,7 +84,13 @@ impl Writer {
                 "Preempted" => ("Preempting", Some(reference(scheduler))),
                 _ => ("Scheduling", None),
             };
-            recorder.act(&reference(about), kind, reason, truncated(note), Some(Action { action, related }));
+            recorder.event_with_action(
+                &reference(about),
+                kind,
+                reason,
+                truncated(note),
+                Some(Action { action, related }),
+            );
         }
     }
 

@@ -41,7 +41,7 @@ pub struct Provider {
     token_attributes: Option<TokenAttributes>,
     /// Responses and their expiry, by workload and scope.
     #[serde(skip)]
-    answers: Arc<tokio::sync::Mutex<BTreeMap<String, (Timestamp, Keyring)>>>,
+    cache: Arc<tokio::sync::Mutex<BTreeMap<String, (Timestamp, Keyring)>>>,
 }
 
 /// Configures a provider that exchanges the pod's ServiceAccount token for credentials (KEP-4412).
@@ -145,7 +145,7 @@ impl Provider {
     }
 
     fn matches(&self, image: &str) -> bool {
-        self.match_images.iter().any(|pattern| keyring::is_for(pattern, image))
+        self.match_images.iter().any(|pattern| keyring::pattern_matches(pattern, image))
     }
 
     /// Returns the credentials for an image, or none if the provider fails, since the image may be public.
@@ -155,7 +155,7 @@ impl Provider {
         if !self.matches(image) || (needs_workload && workload.is_none()) {
             return Vec::new();
         }
-        self.known(image, workload).await.unwrap_or_else(|error| {
+        self.cached_or_run(image, workload).await.unwrap_or_else(|error| {
             tracing::warn!(
                 error = format!("{error:#}"), provider = ?self.name, image,
                 "image credential provider failed"
@@ -164,33 +164,34 @@ impl Provider {
         })
     }
 
-    async fn known(&self, image: &str, workload: Option<&Workload>) -> anyhow::Result<Vec<AuthConfig>> {
+    async fn cached_or_run(&self, image: &str, workload: Option<&Workload>) -> anyhow::Result<Vec<AuthConfig>> {
         if workload.is_some() && self.token_attributes.iter().any(|token| token.cache_type == CacheType::Token) {
             // Each pull has a new token, so there is nothing to reuse.
-            let answer = tokio::time::timeout(TIMEOUT, self.ask(image, workload)).await??;
-            return Ok(keyring::matching(&answer.auth.unwrap_or_default(), image));
+            let response = tokio::time::timeout(TIMEOUT, self.run_plugin(image, workload)).await??;
+            return Ok(keyring::matching(&response.auth.unwrap_or_default(), image));
         }
         let owner = workload.map(|workload| (&workload.service_account_uid, &workload.annotations));
         let key = |scope: Scope| format!("{owner:?} {}", scope.key(image));
-        let (mut answers, now) = (self.answers.lock().await, Timestamp::now());
-        answers.retain(|_, (until, _)| *until > now);
+        let (mut cache, now) = (self.cache.lock().await, Timestamp::now());
+        cache.retain(|_, (until, _)| *until > now);
         if let Some((_, known)) =
-            [Scope::Image, Scope::Registry, Scope::Global].iter().find_map(|scope| answers.get(&key(*scope)))
+            [Scope::Image, Scope::Registry, Scope::Global].iter().find_map(|scope| cache.get(&key(*scope)))
         {
             return Ok(keyring::matching(known, image));
         }
-        let answer = tokio::time::timeout(TIMEOUT, self.ask(image, workload)).await??;
-        let mut logins = answer.auth.iter().flat_map(|auth| keyring::matching(auth, image));
+        let response = tokio::time::timeout(TIMEOUT, self.run_plugin(image, workload)).await??;
+        let mut logins = response.auth.iter().flat_map(|auth| keyring::matching(auth, image));
         ensure!(
             workload.is_none_or(|workload| logins.all(|login| login.password != workload.token)),
             "a provider that returns the ServiceAccount token as the password needs cacheType: Token"
         );
-        let until = now.checked_add(answer.cache_duration.unwrap_or(self.default_cache_duration))?;
-        let (_, known) = answers.entry(key(answer.cache_key_type)).or_insert((until, answer.auth.unwrap_or_default()));
+        let until = now.checked_add(response.cache_duration.unwrap_or(self.default_cache_duration))?;
+        let (_, known) =
+            cache.entry(key(response.cache_key_type)).or_insert((until, response.auth.unwrap_or_default()));
         Ok(keyring::matching(known, image))
     }
 
-    async fn ask(&self, image: &str, workload: Option<&Workload>) -> anyhow::Result<ProviderResponse> {
+    async fn run_plugin(&self, image: &str, workload: Option<&Workload>) -> anyhow::Result<ProviderResponse> {
         let mut request = serde_json::json!({"apiVersion": self.api_version, "kind": "CredentialProviderRequest",
             "image": keyring::repository(image)});
         if let Some(workload) = workload {

@@ -88,6 +88,11 @@ pub struct KubeletConfiguration {
     pub shutdown_grace_period_by_pod_priority: Vec<Period>,
     pub fail_swap_on: bool,
     pub memory_swap: MemorySwap,
+    /// `/configz` shows this field and the next only while they are enforced. See [`crate::memory_qos::encode_into`].
+    #[serde(skip_serializing)]
+    pub memory_reservation_policy: String,
+    #[serde(skip_serializing)]
+    pub memory_throttling_factor: Option<f64>,
     pub container_log_max_size: String,
     pub container_log_max_files: u32,
     #[serde(with = "go_duration")]
@@ -317,6 +322,8 @@ impl Default for KubeletConfiguration {
             shutdown_grace_period_by_pod_priority: Vec::new(),
             fail_swap_on: true,
             memory_swap: MemorySwap::default(),
+            memory_reservation_policy: "None".into(),
+            memory_throttling_factor: None,
             container_log_max_size: "10Mi".into(),
             container_log_max_files: 5,
             container_log_monitor_interval: Duration::from_secs(10),

@@ -64,7 +64,7 @@ pub fn of_node(root_dir: &Path) -> Keyring {
 
 /// Returns the credentials that match an image, most specific pattern first.
 pub fn matching(keyring: &Keyring, image: &str) -> Vec<AuthConfig> {
-    let mut found: Vec<_> = keyring.iter().filter(|(pattern, _)| is_for(pattern, image)).collect();
+    let mut found: Vec<_> = keyring.iter().filter(|(pattern, _)| pattern_matches(pattern, image)).collect();
     found.sort_by_key(|(pattern, _)| std::cmp::Reverse(split(pattern)));
     found.into_iter().map(|(_, login)| login.config(image)).collect()
 }
@@ -113,16 +113,16 @@ pub fn repository(image: &str) -> String {
 }
 
 /// Matches an image against a pattern. Host labels can contain `*`, the ports must be equal, and the path is a prefix.
-pub fn is_for(pattern: &str, image: &str) -> bool {
-    let ((allowed, beginning), host) = (split(pattern), registry(image));
+pub fn pattern_matches(pattern: &str, image: &str) -> bool {
+    let ((allowed, path_prefix), host) = (split(pattern), registry(image));
     let [(allowed, wanted_port), (name, port)] = [allowed, host].map(|of| of.rsplit_once(':').unwrap_or((of, "")));
     wanted_port == port
         && allowed.split('.').count() == name.split('.').count()
-        && allowed.split('.').zip(name.split('.')).all(|(allowed, label)| fits(allowed, label))
-        && repository(image)[host.len() + 1..].starts_with(beginning)
+        && allowed.split('.').zip(name.split('.')).all(|(allowed, label)| glob_matches(allowed, label))
+        && repository(image)[host.len() + 1..].starts_with(path_prefix)
 }
 
-fn fits(glob: &str, text: &str) -> bool {
+fn glob_matches(glob: &str, text: &str) -> bool {
     let mut pieces = glob.split('*');
     let (Some(first), Some(last)) = (pieces.next(), pieces.next_back()) else { return glob == text };
     let between = text.strip_prefix(first).and_then(|rest| rest.strip_suffix(last));

@@ -6,11 +6,11 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, bail};
 use serde_json::{Map, Value, json};
 
+use crate::feature_gates;
 use crate::fields::{API_VERSION, KIND, KubeletConfiguration};
 use crate::flags::Flags;
 use crate::overrides::{FLAGS, ValueSyntax};
 use crate::unsupported::{self, Field};
-use crate::{feature_gates, memory_qos};
 
 /// The fields whose paths are relative to the file that contains them.
 const PATHS: [&str; 6] = [
@@ -28,7 +28,6 @@ const DEFAULTED_NUMBERS: [&str; 3] = ["maxPods", "nodeLeaseDurationSeconds", "po
 #[derive(Default)]
 struct Layers {
     fields: Map<String, Value>,
-    memory_qos: Map<String, Value>,
     ignored: Vec<String>,
     /// Unsupported values in files, by field. A later layer can still override them.
     refused: BTreeMap<String, anyhow::Error>,
@@ -37,8 +36,6 @@ struct Layers {
 /// The result of all layers.
 pub struct Merged {
     pub config: KubeletConfiguration,
-    /// The values of [`memory_qos::FIELDS`].
-    pub memory_qos: Map<String, Value>,
     /// The fields that were given but are ignored.
     pub ignored: Vec<String>,
 }
@@ -84,7 +81,7 @@ fn finish(mut all: Layers, flags: &Flags) -> anyhow::Result<Merged> {
         config.node_status_update_frequency = KubeletConfiguration::default().node_status_update_frequency;
         all.ignored.push("nodeStatusUpdateFrequency (must be positive)".to_owned());
     }
-    Ok(Merged { config, memory_qos: all.memory_qos, ignored: all.ignored })
+    Ok(Merged { config, ignored: all.ignored })
 }
 
 /// Lists the `*.conf` files in `dir` and its subdirectories, sorted by path.
@@ -109,8 +106,9 @@ impl Layers {
             }
         }
         self.add_document(&file, &|field| {
-            let names_it = |line: &str| line.split(':').next().is_some_and(|key| key.trim().trim_matches('"') == field);
-            format!("{}:{}: {field}", path.display(), daemon::config::lines(&text).position(names_it).unwrap_or(0) + 1)
+            let has_field =
+                |line: &str| line.split(':').next().is_some_and(|key| key.trim().trim_matches('"') == field);
+            format!("{}:{}: {field}", path.display(), daemon::config::lines(&text).position(has_field).unwrap_or(0) + 1)
         })
     }
 
@@ -132,7 +130,6 @@ impl Layers {
             Field::NoOp => {}
             Field::Ignored if self.ignored.iter().any(|known| known == field) => {}
             Field::Ignored => self.ignored.push(field.to_owned()),
-            Field::Supported if memory_qos::FIELDS.contains(&field) => merge(&mut self.memory_qos, field, value),
             Field::Supported => {
                 quote_amounts(field, &mut value);
                 merge(&mut self.fields, field, value);
@@ -181,14 +178,14 @@ fn quote_amounts(field: &str, value: &mut Value) {
 
 /// Applies a merge patch. An empty string also selects the default.
 fn merge(fields: &mut Map<String, Value>, field: &str, value: Value) {
-    let may_be_nothing = field == "resolvConf" || field.contains('.');
+    let keeps_empty_string = field == "resolvConf" || field.contains('.');
     match value {
         Value::Object(members) => {
             if let Value::Object(within) = fields.entry(field).or_insert_with(|| json!({})) {
                 members.into_iter().for_each(|(name, member)| merge(within, &name, member));
             }
         }
-        _ if value.is_null() || (value == "" && !may_be_nothing) => drop(fields.remove(field)),
+        _ if value.is_null() || (value == "" && !keeps_empty_string) => drop(fields.remove(field)),
         _ => drop(fields.insert(field.to_owned(), value)),
     }
 }

@@ -74,7 +74,7 @@ impl Settings {
         Ok(Self::new(layers::read_document(document, flags)?, flags)?.ignored)
     }
 
-    fn new(Merged { mut config, memory_qos, mut ignored }: Merged, flags: &Flags) -> anyhow::Result<Settings> {
+    fn new(Merged { mut config, mut ignored }: Merged, flags: &Flags) -> anyhow::Result<Settings> {
         ignored.extend(remove_containerfs_thresholds(&mut config));
         let defaults = Features::of(flags.emulated_version());
         for gate in Gate::all().filter(|gate| defaults.is_on(*gate)) {
@@ -137,7 +137,7 @@ impl Settings {
                 &config.shutdown_grace_period_by_pod_priority,
             )
             .map_err(|why| anyhow!(why))?,
-            memory_qos: memory_qos::parse(&memory_qos, is_memory_qos_on, &mut ignored)?,
+            memory_qos: memory_qos::parse(&config, is_memory_qos_on, &mut ignored)?,
             ignored,
             config,
         })

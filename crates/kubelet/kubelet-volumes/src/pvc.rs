@@ -162,7 +162,7 @@ pub async fn setup(deps: &dyn CsiDeps, pod: &Pod, volume: &Volume, pod_dir: &Pat
     if claim.metadata.deletion_timestamp.is_some() && csi::published_path(volume, pod_dir).is_none() {
         return Err("PVC is being deleted".to_owned());
     }
-    if let Some(why) = moves::hold(&found).filter(|_| local_volumes::is_provisioned(&found)) {
+    if let Some(why) = moves::blocking_reason(&found).filter(|_| local_volumes::is_provisioned(&found)) {
         return Err(format!("PVC {why}"));
     }
     if let Some(id) = found

@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 use tower::BoxError;
 
-use crate::connect::{Transport, addressed, load};
+use crate::connect::{Transport, load, with_base_url};
 use crate::outbound::User;
 use crate::pool::Restrict;
 
@@ -37,33 +37,31 @@ struct NoToken {
 pub struct Accounts {
     /// Has no credentials, so that only the token authenticates a request.
     transport: Transport,
-    own: kube::Client,
+    daemon_client: kube::Client,
     namespace: &'static str,
 }
 
-impl std::fmt::Debug for Accounts {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Accounts").field("namespace", &self.namespace).finish_non_exhaustive()
-    }
-}
-
 impl Accounts {
-    /// Connects like [`connect_at`](crate::connect::connect_at), for the ServiceAccounts of `namespace`. `own` requests
-    /// their tokens.
+    /// Connects like [`connect_at`](crate::connect::connect_at), for the ServiceAccounts of `namespace`.
+    /// `daemon_client` requests their tokens.
     pub fn connect(
         kubeconfig: &Path,
         master: &str,
         user_agent: &str,
         namespace: &'static str,
-        own: kube::Client,
+        daemon_client: kube::Client,
     ) -> anyhow::Result<Self> {
         let anonymous: Restrict = |config| config.settings.user = User::default();
-        Ok(Self { transport: Transport::new(load(kubeconfig, master)?, anonymous, user_agent)?, own, namespace })
+        Ok(Self {
+            transport: Transport::new(load(kubeconfig, master)?, anonymous, user_agent)?,
+            daemon_client,
+            namespace,
+        })
     }
 
     /// Returns a client for the ServiceAccount with this name.
     pub fn client(&self, name: &str) -> kube::Client {
-        let api = Api::namespaced(self.own.clone(), self.namespace);
+        let api = Api::namespaced(self.daemon_client.clone(), self.namespace);
         let account = Arc::new(Account { name: name.to_owned(), api, token: Mutex::default() });
         let pool = self.transport.pool.clone();
         let authorized = tower::service_fn(move |mut request: http::Request<Body>| {
@@ -71,17 +69,17 @@ impl Accounts {
             async move {
                 let token = account.token().await?;
                 request.headers_mut().insert(header::AUTHORIZATION, token);
-                let answer = pool.send(request).await?;
-                if answer.status() == StatusCode::UNAUTHORIZED {
+                let response = pool.send(request).await?;
+                if response.status() == StatusCode::UNAUTHORIZED {
                     // The token is no longer valid, for example because the ServiceAccount was recreated.
                     *account.token.lock() = None;
                 }
-                Ok::<_, BoxError>(answer)
+                Ok::<_, BoxError>(response)
             }
         });
         let agent = [self.transport.agent.as_bytes(), b"/", name.as_bytes()].concat();
         let agent = HeaderValue::from_bytes(&agent).expect("names of accounts are letters, digits and dashes");
-        addressed(Transport { agent, ..self.transport.clone() }, authorized)
+        with_base_url(Transport { agent, ..self.transport.clone() }, authorized)
     }
 }
 
@@ -94,13 +92,13 @@ struct Account {
 
 impl Account {
     async fn token(&self) -> Result<HeaderValue, BoxError> {
-        let known = self.token.lock().clone();
-        if let Some((token, renew)) = &known
+        let cached = self.token.lock().clone();
+        if let Some((token, renew)) = &cached
             && Instant::now() < *renew
         {
             return Ok(token.clone());
         }
-        let (token, renew) = match (self.request_token().await, known) {
+        let (token, renew) = match (self.request_token().await, cached) {
             (Ok(token), _) => (token, RENEW_AFTER),
             (Err(error), Some((token, _))) => {
                 tracing::warn!(account = self.name, error, "failed to renew ServiceAccount token; will retry");
@@ -114,16 +112,16 @@ impl Account {
 
     async fn request_token(&self) -> Result<HeaderValue, BoxError> {
         let spec = TokenRequestSpec { expiration_seconds: Some(LIFETIME_SECONDS), ..Default::default() };
-        let (wanted, params) = (TokenRequest { spec: Some(spec), ..Default::default() }, PostParams::default());
-        let request_token = || self.api.create_token_request(&self.name, &params, &wanted);
-        let answer = match request_token().await {
+        let (request, params) = (TokenRequest { spec: Some(spec), ..Default::default() }, PostParams::default());
+        let request_token = || self.api.create_token_request(&self.name, &params, &request);
+        let response = match request_token().await {
             Err(kube::Error::Api(status)) if status.code == 404 => {
                 self.create_account().await?;
                 request_token().await?
             }
-            asked => asked?,
+            result => result?,
         };
-        header(&answer)
+        header(&response)
     }
 
     async fn create_account(&self) -> kube::Result<()> {
@@ -131,13 +129,13 @@ impl Account {
         match self.api.create(&PostParams::default(), &ServiceAccount { metadata, ..Default::default() }).await {
             // Another client created it first.
             Err(kube::Error::Api(status)) if status.code == 409 => Ok(()),
-            made => made.map(drop),
+            result => result.map(drop),
         }
     }
 }
 
-fn header(answer: &TokenRequest) -> Result<HeaderValue, BoxError> {
-    let token = answer.status.as_ref().map(|status| status.token.as_deref().unwrap_or_default()).unwrap_or_default();
+fn header(response: &TokenRequest) -> Result<HeaderValue, BoxError> {
+    let token = response.status.as_ref().map(|status| status.token.as_deref().unwrap_or_default()).unwrap_or_default();
     let mut value = HeaderValue::from_str(&format!("Bearer {token}"))?;
     value.set_sensitive(true);
     Ok(value)

@@ -79,7 +79,7 @@ pub fn connect_interactive(
     user_agent: &'static str,
 ) -> BoxFuture<'static, anyhow::Result<kube::Client>> {
     Box::pin(async move {
-        let (user, agent) = (config.settings.user.clone(), versioned(user_agent)?);
+        let (user, agent) = (config.settings.user.clone(), user_agent_header(user_agent)?);
         let transport = outbound::Transport::new(config.settings.or_env_proxy())?;
         user.sign_in().await?;
         let service = ServiceBuilder::new().layer(BaseUriLayer::new(config.server)).service_fn(
@@ -92,7 +92,7 @@ pub fn connect_interactive(
     })
 }
 
-fn versioned(user_agent: &str) -> anyhow::Result<HeaderValue> {
+fn user_agent_header(user_agent: &str) -> anyhow::Result<HeaderValue> {
     Ok(HeaderValue::from_str(&format!("{user_agent}/{}", daemon::VERSION))?)
 }
 
@@ -111,7 +111,7 @@ impl Transport {
         Ok(Self {
             server: Some(config.server.clone()),
             namespace: config.namespace.clone(),
-            agent: versioned(user_agent)?,
+            agent: user_agent_header(user_agent)?,
             pool: Pool::new(config, restrict)?,
         })
     }
@@ -119,11 +119,11 @@ impl Transport {
 
 fn client(transport: Transport) -> kube::Client {
     let pool = transport.pool.clone();
-    addressed(transport, tower::service_fn(move |request| pool.clone().send(request)))
+    with_base_url(transport, tower::service_fn(move |request| pool.clone().send(request)))
 }
 
 /// Returns a client that adds the server URL and the `User-Agent` header to each request.
-pub(crate) fn addressed<S>(transport: Transport, service: S) -> kube::Client
+pub(crate) fn with_base_url<S>(transport: Transport, service: S) -> kube::Client
 where
     S: Service<http::Request<Body>, Response = http::Response<ResponseBody>, Error = BoxError> + Send + 'static,
     S::Future: Send + 'static,

@@ -35,7 +35,7 @@ impl Args {
         self.authentication_kubeconfig.get_or_insert_default();
     }
 
-    pub fn guard(&self, health: &Health, name: &'static str) -> anyhow::Result<()> {
+    pub fn install(&self, health: &Health, name: &'static str) -> anyhow::Result<()> {
         let Some(first) = &self.authentication_kubeconfig else { return Ok(()) };
         let tokens = Api::all(connect_at(first, "", name)?);
         let access = Api::all(connect_at(self.authorization_kubeconfig.as_ref().unwrap_or(first), "", name)?);
@@ -60,7 +60,7 @@ pub async fn review_token(client: kube::Client, token: String, path: String) -> 
     review(&Api::all(client.clone()), &Api::all(client), Credential::Token(token), path).await
 }
 
-fn named(subject: pki::Facts) -> Option<UserInfo> {
+fn user_of_certificate(subject: pki::Facts) -> Option<UserInfo> {
     if subject.common_name.is_empty() {
         return None;
     }
@@ -73,11 +73,11 @@ fn named(subject: pki::Facts) -> Option<UserInfo> {
 
 async fn user(tokens: &Api<TokenReview>, credential: Credential) -> kube::Result<Option<UserInfo>> {
     match credential {
-        Credential::Certificate(der) => Ok(pki::inspect::facts_of(&der).ok().and_then(named)),
+        Credential::Certificate(der) => Ok(pki::inspect::facts_of(&der).ok().and_then(user_of_certificate)),
         Credential::Token(token) => {
             let _permit = TOKEN_REVIEWS.acquire().await;
-            let asked = TokenReview { spec: TokenReviewSpec { token, audiences: None }, ..Default::default() };
-            let status = tokens.create(&PostParams::default(), &asked).await?.status.unwrap_or_default();
+            let review = TokenReview { spec: TokenReviewSpec { token, audiences: None }, ..Default::default() };
+            let status = tokens.create(&PostParams::default(), &review).await?.status.unwrap_or_default();
             Ok(status.user.filter(|_| status.authenticated == Some(true)))
         }
     }
@@ -103,8 +103,8 @@ async fn review(
         resource_attributes: None,
     };
     let _permit = ACCESS_REVIEWS.acquire().await;
-    let answer = access.create(&PostParams::default(), &SubjectAccessReview { spec, ..Default::default() }).await?;
-    Ok(if answer.status.is_some_and(|status| status.allowed) { StatusCode::OK } else { StatusCode::FORBIDDEN })
+    let response = access.create(&PostParams::default(), &SubjectAccessReview { spec, ..Default::default() }).await?;
+    Ok(if response.status.is_some_and(|status| status.allowed) { StatusCode::OK } else { StatusCode::FORBIDDEN })
 }
 
 #[cfg(test)]
@@ -119,7 +119,7 @@ mod tests {
         let ca = Authority::load(&Authority::create("ca", now).expect("made")).expect("loaded");
         for (name, expected) in [("ann", true), ("", false)] {
             let pair = ca.issue(&Leaf::client(name, Some("system:masters")), now).expect("issued");
-            assert_eq!(named(pki::inspect::facts(&pair.cert_pem).expect("read")).is_some(), expected);
+            assert_eq!(user_of_certificate(pki::inspect::facts(&pair.cert_pem).expect("read")).is_some(), expected);
         }
     }
 }

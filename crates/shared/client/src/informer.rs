@@ -13,13 +13,10 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fmt::{self, Debug};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use daemon::CancellationToken;
 use futures::{FutureExt as _, Stream, StreamExt, stream};
-use k8s_openapi::api::core::v1::Namespace;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ListMeta;
-use kube::api::ListParams;
 use kube::runtime::watcher::{self, Event};
 use kube::{Api, Resource};
 use packed::Packer;
@@ -35,7 +32,6 @@ pub use skim::Fields;
 
 /// An informer packs objects only while it has at least this many.
 const PACK_FROM: usize = 64;
-const REVISION_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Makes [`Informer::catch_up`] ask the server for the current resourceVersion of its own resource.
 pub const LATEST: u64 = u64::MAX;
@@ -59,15 +55,6 @@ where
         let failed = event.is_err();
         Some((event, (events, errors, failed)))
     })
-}
-
-/// Returns the current resourceVersion of Namespaces, or [`LATEST`] if the request fails.
-///
-/// Prefer [`LATEST`]: this value means nothing to a resource in another store, as Leases and Events can be.
-pub async fn revision(client: &kube::Client) -> u64 {
-    let (namespaces, one) = (Api::<Namespace>::all(client.clone()), ListParams::default().limit(1));
-    let listed = tokio::time::timeout(REVISION_TIMEOUT, namespaces.list_metadata(&one)).await;
-    listed.ok().and_then(|list| list.ok()?.metadata.resource_version?.parse().ok()).unwrap_or(LATEST)
 }
 
 /// `namespace/name`, or `name` for cluster-scoped objects.
@@ -188,9 +175,9 @@ where
     /// Waits until the handlers have processed all changes up to a resourceVersion of this resource, or the informer is
     /// stopped. [`LATEST`] includes every write that completed before the call.
     pub async fn catch_up(&self, revision: u64) {
-        let (waits, done) = oneshot::channel();
+        let (sender, done) = oneshot::channel();
         // The reflector drops the sender both when it has caught up and when it stops.
-        drop(self.catch_ups.send((revision, waits)).await);
+        drop(self.catch_ups.send((revision, sender)).await);
         drop(done.await);
     }
 
@@ -259,7 +246,7 @@ where
 
     /// Runs until the token is cancelled.
     pub fn start(self, token: CancellationToken) -> Informer<K> {
-        let ((sender, synced), (catch_ups, asked)) = (watch::channel(false), mpsc::channel(1));
+        let ((sender, synced), (catch_ups, requests)) = (watch::channel(false), mpsc::channel(1));
         let handlers = Arc::new(Mutex::new(self.handlers));
         let informer = Informer {
             objects: Arc::default(),
@@ -294,7 +281,7 @@ where
             version: None,
             errors: 0,
         };
-        reflector.spawn(sender, asked, token);
+        reflector.spawn(sender, requests, token);
         informer
     }
 }
@@ -304,7 +291,7 @@ struct State<K> {
     handlers: Arc<Mutex<Vec<Handler<K>>>>,
     trim: Option<Trim<K>>,
     /// The keys seen in the current list. `None` if the cache was empty when the list began.
-    fresh: Option<HashSet<Key>>,
+    listed: Option<HashSet<Key>>,
     fields: Option<Fields>,
     packing: Option<(Packer, Arc<Decoder<K>>)>,
     count: usize,
@@ -349,7 +336,7 @@ impl<K: Resource + Clone + DeserializeOwned + Send + Sync> Cache for State<K> {
 
 impl<K: Resource + Clone> State<K> {
     fn new(handlers: Arc<Mutex<Vec<Handler<K>>>>) -> Self {
-        Self { objects: Arc::default(), handlers, trim: None, fresh: None, fields: None, packing: None, count: 0 }
+        Self { objects: Arc::default(), handlers, trim: None, listed: None, fields: None, packing: None, count: 0 }
     }
 
     fn step(&mut self, event: Event<K>) {
@@ -359,18 +346,18 @@ impl<K: Resource + Clone> State<K> {
     /// `json` is the text from which the event's object was decoded.
     fn step_with(&mut self, event: Event<K>, json: Option<&[u8]>) {
         match event {
-            Event::Init => self.fresh = (self.count > 0).then(HashSet::new),
+            Event::Init => self.listed = (self.count > 0).then(HashSet::new),
             Event::InitApply(object) => {
-                if let Some(fresh) = &mut self.fresh {
-                    fresh.insert(Key::of(&object));
+                if let Some(listed) = &mut self.listed {
+                    listed.insert(Key::of(&object));
                 }
                 self.put(object, json);
             }
             Event::Apply(object) => self.put(object, json),
             Event::Delete(object) => self.remove(&Key::of(&object), Some(object)),
             Event::InitDone => {
-                let Some(fresh) = self.fresh.take() else { return };
-                for key in self.keys().into_iter().filter(|key| !fresh.contains(key)) {
+                let Some(listed) = self.listed.take() else { return };
+                for key in self.keys().into_iter().filter(|key| !listed.contains(key)) {
                     self.remove(&key, None);
                 }
             }
@@ -475,8 +462,8 @@ mod tests {
     /// A kind that is not served must not be requested ten times a second.
     #[tokio::test(start_paused = true)]
     async fn what_always_fails_is_asked_for_less_and_less() {
-        let asked = Arc::new(Mutex::new(0));
-        let count = asked.clone();
+        let requests = Arc::new(Mutex::new(0));
+        let count = requests.clone();
         let service = tower::service_fn(move |_: http::Request<kube::client::Body>| {
             *count.lock() += 1;
             let body = br#"{"kind": "Status", "status": "Failure", "code": 404, "reason": "NotFound"}"#.to_vec();
@@ -486,8 +473,8 @@ mod tests {
         let api = Api::<ConfigMap>::all(kube::Client::new(service, "default"));
         let mut events = events(api, watcher::Config::default()).boxed();
         let all = async { while events.next().await.is_some() {} };
-        assert!(tokio::time::timeout(Duration::from_secs(60), all).await.is_err(), "it never ends");
-        assert!((10..30).contains(&*asked.lock()), "{}", asked.lock());
+        assert!(tokio::time::timeout(std::time::Duration::from_secs(60), all).await.is_err(), "it never ends");
+        assert!((10..30).contains(&*requests.lock()), "{}", requests.lock());
     }
 
     #[test]

@@ -48,7 +48,7 @@ pub struct Election {
     pub lease_duration: Duration,
     pub renew_deadline: Duration,
     pub retry_period: Duration,
-    /// How often lease and deadline have been doubled; clones share it.
+    /// How often the lease duration and the renew deadline have been doubled. Clones share it.
     pub doublings: Arc<AtomicU32>,
     pub tenure: Tenure,
 }
@@ -160,7 +160,7 @@ enum Role {
 }
 
 impl Observed {
-    fn note(&mut self, lease: &Lease) {
+    fn observe(&mut self, lease: &Lease) {
         if self.version != lease.metadata.resource_version {
             let seconds = lease.spec.as_ref().and_then(|spec| spec.lease_duration_seconds).unwrap_or(0);
             let duration = Duration::from_secs(u64::try_from(seconds).unwrap_or(0));
@@ -170,7 +170,7 @@ impl Observed {
     }
 
     /// Returns the time until the Lease expires.
-    fn left(&self) -> Duration {
+    fn time_left(&self) -> Duration {
         self.since.map_or(Duration::ZERO, |since| self.duration.saturating_sub(since.elapsed()))
     }
 }
@@ -186,17 +186,10 @@ fn holder(lease: &Lease) -> &str {
 /// Waits to become the leader, and runs `work` with a token that is cancelled when leadership is lost. Releases the
 /// Lease on exit, so that the next leader need not wait. Returns true if leadership was lost, and false if `token` was
 /// cancelled or the work finished.
-pub async fn run<F, Fut>(client: kube::Client, election: Election, token: CancellationToken, work: F) -> bool
-where
-    F: FnOnce(CancellationToken) -> Fut,
-    Fut: Future<Output = ()> + Send,
-{
-    run_with(client, election, Duration::ZERO, token, work).await
-}
-
-/// Like [`run`]. Unless `solo` is zero, a leader without a standby holds the Lease for that long and renews it less
-/// often, and a standby announces itself to restore the configured timing.
-pub async fn run_with<F, Fut>(
+///
+/// Unless `solo` is zero, a leader without a standby holds the Lease for that long and renews it less often, and a
+/// standby announces itself to restore the configured timing.
+pub async fn run<F, Fut>(
     client: kube::Client,
     election: Election,
     solo: Duration,
@@ -209,27 +202,27 @@ where
 {
     let role = if solo.is_zero() { Role::Passive } else { Role::Announcing(solo) };
     let api: Api<Lease> = Api::namespaced(client.clone(), &election.namespace);
-    metrics::lead(&election.name, false);
+    metrics::set_leader(&election.name, false);
     let mut observed = Observed::default();
     loop {
-        match attempt(&api, &election, role, &mut observed).await {
+        match acquire_or_renew(&api, &election, role, &mut observed).await {
             Ok(true) => break,
             Ok(false) => {}
             Err(error) => tracing::debug!(%error, "failed to acquire leader election Lease; will retry"),
         }
         tokio::select! {
             () = token.cancelled() => return false,
-            () = stand_by(&api, &election, role, &mut observed) => {}
+            () = wait_until_free(&api, &election, role, &mut observed) => {}
         }
     }
     tracing::info!(lease = election.name, identity = election.identity, "became leader");
-    announce(&client, &election, true);
+    report_leadership(&client, &election, true);
     election.solo(if observed.began_solo { solo } else { Duration::ZERO }).extend_tenure(&observed);
     let leading = token.child_token();
     let mut work = std::pin::pin!(work(leading.clone()));
     // Renewals stop at shutdown, so that a hanging write delays the standby no longer than a crash would.
     let term = async {
-        if token.run_until_cancelled(hold(&api, &election, solo, &mut observed)).await.is_none() {
+        if token.run_until_cancelled(keep_renewing(&api, &election, solo, &mut observed)).await.is_none() {
             election.tenure.end_within(election.doubled(election.renew_deadline));
             election.tenure.lapse().await;
         }
@@ -244,7 +237,7 @@ where
         release(&api, &election).await;
         return false;
     }
-    announce(&client, &election, false);
+    report_leadership(&client, &election, false);
     // Work that is still running when the Lease expires is dropped, because another leader may have started.
     if !is_done {
         drop(tokio::time::timeout(election.lease_duration.saturating_sub(election.renew_deadline), work).await);
@@ -253,8 +246,8 @@ where
     !token.is_cancelled()
 }
 
-fn announce(client: &kube::Client, election: &Election, leads: bool) {
-    metrics::lead(&election.name, leads);
+fn report_leadership(client: &kube::Client, election: &Election, leads: bool) {
+    metrics::set_leader(&election.name, leads);
     let mut lease = Lease::default();
     (lease.metadata.name, lease.metadata.namespace) = (Some(election.name.clone()), Some(election.namespace.clone()));
     let message = format!("{} {}", election.identity, if leads { "became leader" } else { "stopped leading" });
@@ -267,8 +260,8 @@ fn announce(client: &kube::Client, election: &Election, leads: bool) {
 }
 
 /// Waits until the Lease may be free, or for a retry period if it cannot be watched.
-async fn stand_by(api: &Api<Lease>, election: &Election, role: Role, observed: &mut Observed) {
-    if observed.left().is_zero() {
+async fn wait_until_free(api: &Api<Lease>, election: &Election, role: Role, observed: &mut Observed) {
+    if observed.time_left().is_zero() {
         // Another instance acquired the free Lease first, or the API server is unreachable.
         return tokio::time::sleep(election.retry_period.min(ACQUIRE_RETRY)).await;
     }
@@ -278,11 +271,11 @@ async fn stand_by(api: &Api<Lease>, election: &Election, role: Role, observed: &
     loop {
         let event = tokio::select! {
             event = events.next() => event,
-            () = tokio::time::sleep(observed.left()) => return,
+            () = tokio::time::sleep(observed.time_left()) => return,
         };
         match event {
             Some(Ok(WatchEvent::Added(lease) | WatchEvent::Modified(lease))) if !holder(&lease).is_empty() => {
-                observed.note(&lease);
+                observed.observe(&lease);
                 if role != Role::Passive && !has_standby(&lease) {
                     return;
                 }
@@ -290,38 +283,38 @@ async fn stand_by(api: &Api<Lease>, election: &Election, role: Role, observed: &
             Some(Ok(WatchEvent::Added(_) | WatchEvent::Modified(_) | WatchEvent::Deleted(_))) => return,
             Some(Ok(WatchEvent::Bookmark(_))) => {}
             Some(Ok(WatchEvent::Error(_)) | Err(_)) | None => {
-                return tokio::time::sleep(election.retry_period.min(observed.left())).await;
+                return tokio::time::sleep(election.retry_period.min(observed.time_left())).await;
             }
         }
     }
 }
 
 /// Renews the Lease until a renewal misses the deadline or another instance holds it.
-async fn hold(api: &Api<Lease>, election: &Election, solo: Duration, observed: &mut Observed) {
+async fn keep_renewing(api: &Api<Lease>, election: &Election, solo: Duration, observed: &mut Observed) {
     let sent = |observed: &Observed| observed.sent.expect("the lease has been written");
-    let (mut renewed, mut prompt) = (sent(observed), 0);
+    let (mut renewed, mut prompt_renewals) = (sent(observed), 0);
     let mut why = "timed out renewing the Lease".to_owned();
     let solo = &election.solo(solo);
-    let (mut current, mut alone) = if observed.began_solo { (solo, SOLO_AFTER + 1) } else { (election, 0) };
+    let (mut current, mut solo_renewals) = if observed.began_solo { (solo, SOLO_AFTER + 1) } else { (election, 0) };
     let mut pause = current.retry_period;
     while renewed.elapsed() < current.doubled(current.renew_deadline) {
         let left = move || current.doubled(current.renew_deadline).saturating_sub(renewed.elapsed());
         tokio::time::sleep(pause.min(left())).await;
-        let requested = if alone >= SOLO_AFTER { solo } else { election };
-        match tokio::time::timeout(left(), attempt(api, requested, Role::Passive, observed)).await {
+        let requested = if solo_renewals >= SOLO_AFTER { solo } else { election };
+        match tokio::time::timeout(left(), acquire_or_renew(api, requested, Role::Passive, observed)).await {
             Ok(Ok(true)) => {
                 let took = std::mem::replace(&mut renewed, sent(observed)).elapsed();
-                prompt = if took < (current.retry_period + current.renew_deadline) / 2 {
-                    RESET_AFTER_RENEWALS.min(prompt + 1)
+                prompt_renewals = if took < (current.retry_period + current.renew_deadline) / 2 {
+                    RESET_AFTER_RENEWALS.min(prompt_renewals + 1)
                 } else {
                     0
                 };
-                if prompt == RESET_AFTER_RENEWALS {
+                if prompt_renewals == RESET_AFTER_RENEWALS {
                     election.doublings.store(0, Ordering::Relaxed);
                 }
-                alone = if observed.has_standby { 0 } else { (alone + 1).min(SOLO_AFTER + 1) };
+                solo_renewals = if observed.has_standby { 0 } else { (solo_renewals + 1).min(SOLO_AFTER + 1) };
                 // The long deadline applies only while both the last write and the next have the long duration.
-                current = if alone > SOLO_AFTER { solo } else { election };
+                current = if solo_renewals > SOLO_AFTER { solo } else { election };
                 pause = current.retry_period;
                 current.extend_tenure(observed);
             }
@@ -338,7 +331,12 @@ async fn hold(api: &Api<Lease>, election: &Election, solo: Duration, observed: &
 }
 
 /// Acquires or renews the Lease. Returns false if another instance holds it.
-async fn attempt(api: &Api<Lease>, election: &Election, role: Role, observed: &mut Observed) -> kube::Result<bool> {
+async fn acquire_or_renew(
+    api: &Api<Lease>,
+    election: &Election,
+    role: Role,
+    observed: &mut Observed,
+) -> kube::Result<bool> {
     let found = api.get_opt(&election.name).await?;
     // Relisting at the start of a term can outlast the short deadline on a slow host.
     let solo = match role {
@@ -350,17 +348,17 @@ async fn attempt(api: &Api<Lease>, election: &Election, role: Role, observed: &m
         let mut lease = Lease::default();
         lease.metadata.name = Some(election.name.clone());
         lease.metadata.namespace = Some(election.namespace.clone());
-        lease.spec = Some(claim(election, None, Timestamp::now()));
+        lease.spec = Some(spec_as_holder(election, None, Timestamp::now()));
         (observed.sent, observed.began_solo) = (Some(Instant::now()), solo.is_some());
         return api.create(&PostParams::default(), &lease).await.map(|_| true);
     };
     let holder = holder(&lease);
     if holder != election.identity && !holder.is_empty() {
-        observed.note(&lease);
-        if !observed.left().is_zero() {
+        observed.observe(&lease);
+        if !observed.time_left().is_zero() {
             if role != Role::Passive && !has_standby(&lease) {
                 lease.metadata.annotations.get_or_insert_default().insert(STANDBY.into(), election.identity.clone());
-                // Notes only the version: this write does not extend the holder's term.
+                // Records only the version: this write does not extend the holder's term.
                 observed.version =
                     api.replace(&election.name, &PostParams::default(), &lease).await?.metadata.resource_version;
             }
@@ -374,11 +372,11 @@ async fn attempt(api: &Api<Lease>, election: &Election, role: Role, observed: &m
     }
     observed.has_standby = has_standby(&lease);
     (observed.sent, observed.began_solo) = (Some(Instant::now()), solo.is_some());
-    lease.spec = Some(claim(election, lease.spec.as_ref(), Timestamp::now()));
+    lease.spec = Some(spec_as_holder(election, lease.spec.as_ref(), Timestamp::now()));
     api.replace(&election.name, &PostParams::default(), &lease).await.map(|_| true)
 }
 
-fn claim(election: &Election, old: Option<&LeaseSpec>, now: Timestamp) -> LeaseSpec {
+fn spec_as_holder(election: &Election, old: Option<&LeaseSpec>, now: Timestamp) -> LeaseSpec {
     let mut spec = old.cloned().unwrap_or_default();
     if spec.holder_identity.as_deref() != Some(&election.identity) {
         spec.lease_transitions = Some(spec.lease_transitions.map_or(0, |n| n + 1));
@@ -391,7 +389,7 @@ fn claim(election: &Election, old: Option<&LeaseSpec>, now: Timestamp) -> LeaseS
 }
 
 async fn release(api: &Api<Lease>, election: &Election) {
-    let give_back = async {
+    let clearing = async {
         match clear_holder(api, election).await {
             // A renewal that was in flight when the work ended caused the conflict. There is at most one.
             Err(kube::Error::Api(status)) if status.code == 409 => clear_holder(api, election).await,
@@ -400,7 +398,7 @@ async fn release(api: &Api<Lease>, election: &Election) {
     };
     // Upstream's timeout, which outlasts a leader election in the store. If the API server is down, the request fails
     // immediately.
-    match tokio::time::timeout(election.renew_deadline, give_back).await {
+    match tokio::time::timeout(election.renew_deadline, clearing).await {
         Ok(Ok(())) => {}
         Ok(Err(error)) => tracing::warn!(lease = election.name, %error, "failed to release leader election Lease"),
         Err(_) => tracing::warn!(lease = election.name, "timed out releasing leader election Lease"),
@@ -432,12 +430,12 @@ mod tests {
     fn a_change_of_hands_is_counted_and_a_renewal_is_not() {
         let election = Election::new("x", "me".into());
         let now = Timestamp::UNIX_EPOCH;
-        let first = claim(&election, None, now);
+        let first = spec_as_holder(&election, None, now);
         assert_eq!((first.lease_transitions, first.holder_identity.as_deref()), (Some(0), Some("me")));
-        let renewed = claim(&election, Some(&first), now + Duration::from_secs(2));
+        let renewed = spec_as_holder(&election, Some(&first), now + Duration::from_secs(2));
         assert_eq!(renewed.lease_transitions, Some(0));
         assert_eq!(renewed.acquire_time, first.acquire_time);
-        let other = claim(&Election::new("x", "you".into()), Some(&renewed), now);
+        let other = spec_as_holder(&Election::new("x", "you".into()), Some(&renewed), now);
         assert_eq!(other.lease_transitions, Some(1));
     }
 
@@ -474,13 +472,14 @@ mod tests {
             }
             token.cancel();
         };
-        assert!(!run(client, Election::new("x", "me".into()), token.clone(), work).await);
+        assert!(!run(client, Election::new("x", "me".into()), Duration::ZERO, token.clone(), work).await);
     }
 
     #[tokio::test(start_paused = true)]
     async fn the_lease_is_given_back_though_a_last_renewal_comes_between() {
         let (client, _) = server(|write| write == 1);
-        run(client.clone(), Election::new("x", "me".into()), CancellationToken::new(), |_| async {}).await;
+        run(client.clone(), Election::new("x", "me".into()), Duration::ZERO, CancellationToken::new(), |_| async {})
+            .await;
         assert_eq!(holder(&Api::default_namespaced(client).get("x").await.expect("it is there")), "");
     }
 
@@ -489,7 +488,9 @@ mod tests {
         let (client, _) = server(|write| write > 0);
         let began = Instant::now();
         let never_ends = |_| std::future::pending();
-        assert!(run(client, Election::new("x", "me".into()), CancellationToken::new(), never_ends).await);
+        assert!(
+            run(client, Election::new("x", "me".into()), Duration::ZERO, CancellationToken::new(), never_ends).await
+        );
         assert!(began.elapsed() >= RENEW_DEADLINE && began.elapsed() <= LEASE_DURATION);
     }
 
@@ -501,7 +502,7 @@ mod tests {
                 token.cancel();
                 tokio::time::sleep(lingers).await;
             };
-            assert!(!run(client.clone(), Election::new("x", "me".into()), token.clone(), work).await);
+            assert!(!run(client.clone(), Election::new("x", "me".into()), Duration::ZERO, token.clone(), work).await);
             assert!(began.elapsed() <= LEASE_DURATION && writes.load(Ordering::Relaxed) <= 2);
             assert_eq!(holder(&Api::default_namespaced(client).get("x").await.expect("it is there")), held_by);
         }
@@ -514,10 +515,10 @@ mod tests {
         let (client, _) = server(|write| matches!(write, 1..=3 | 5..=7));
         let [lease_duration, renew_deadline, retry_period] = [2_000, 1_400, 500].map(Duration::from_millis);
         let election = Election { lease_duration, renew_deadline, retry_period, ..Election::new("x", "me".into()) };
-        let seconds = || claim(&election, None, Timestamp::UNIX_EPOCH).lease_duration_seconds;
+        let seconds = || spec_as_holder(&election, None, Timestamp::UNIX_EPOCH).lease_duration_seconds;
         for (works, is_lost, next) in [(10, true, 4), (10, false, 4), (100, false, 2)] {
             let work = |_| tokio::time::sleep(Duration::from_secs(works));
-            let lost = run(client.clone(), election.clone(), CancellationToken::new(), work).await;
+            let lost = run(client.clone(), election.clone(), Duration::ZERO, CancellationToken::new(), work).await;
             assert_eq!((lost, seconds()), (is_lost, Some(next)));
         }
     }
@@ -526,7 +527,7 @@ mod tests {
     async fn the_clock_tells_a_frozen_leader_before_its_token_does() {
         let ((client, _), election) = (server(|_| false), Election::new("x", "me".into()));
         let (tenure, token) = (election.tenure.clone(), CancellationToken::new());
-        let mut leader = std::pin::pin!(run(client, election, token, |_| std::future::pending()));
+        let mut leader = std::pin::pin!(run(client, election, Duration::ZERO, token, |_| std::future::pending()));
         assert!(tokio::time::timeout(10 * LEASE_DURATION, &mut leader).await.is_err() && !tenure.has_lapsed());
         tokio::time::sleep(RENEW_DEADLINE).await;
         assert!(tenure.has_lapsed());
@@ -538,7 +539,7 @@ mod tests {
         let (client, writes) = server(|_| false);
         let start = |name: &str| {
             let (election, token) = (Election::new("x", name.into()), CancellationToken::new());
-            tokio::spawn(run_with(client.clone(), election, SOLO, token, |_| std::future::pending()))
+            tokio::spawn(run(client.clone(), election, SOLO, token, |_| std::future::pending()))
         };
         // The holder, the duration and the writes per minute.
         let settled = async || {
@@ -577,7 +578,7 @@ mod tests {
                 .expect("written");
             let (election, began) = (Election::new("x", "me".into()), Instant::now());
             let work = CancellationToken::cancelled_owned;
-            assert!(run_with(client, election, Duration::from_secs(60), CancellationToken::new(), work).await);
+            assert!(run(client, election, Duration::from_secs(60), CancellationToken::new(), work).await);
             assert_eq!(began.elapsed().as_secs(), seconds);
         }
     }

@@ -27,14 +27,14 @@ pub use queue::Queue;
 pub use recorder::Recorder;
 
 /// Returns whether a patch with a UID was rejected because the object was deleted and recreated.
-pub fn is_replaced(refusal: &kube::core::Status) -> bool {
-    let mut causes = refusal.details.iter().flat_map(|details| &details.causes);
-    refusal.code == 422 && causes.any(|cause| cause.field == "metadata.uid")
+pub fn is_replaced(status: &kube::core::Status) -> bool {
+    let mut causes = status.details.iter().flat_map(|details| &details.causes);
+    status.code == 422 && causes.any(|cause| cause.field == "metadata.uid")
 }
 
-/// Reads a response body from an untrusted server. Fails if it exceeds `most_bytes`.
-pub async fn text_within(body: kube::client::Body, most_bytes: usize) -> kube::Result<String> {
+/// Reads a response body from an untrusted server. Fails if it exceeds `max_bytes`.
+pub async fn text_within(body: kube::client::Body, max_bytes: usize) -> kube::Result<String> {
     use http_body_util::{BodyExt as _, Limited};
-    let whole = Limited::new(body, most_bytes).collect().await.map_err(kube::Error::Service)?.to_bytes();
+    let whole = Limited::new(body, max_bytes).collect().await.map_err(kube::Error::Service)?.to_bytes();
     Ok(String::from_utf8_lossy(&whole).into_owned())
 }

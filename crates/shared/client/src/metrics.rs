@@ -56,7 +56,7 @@ pub(crate) fn count_dropped_events(event_type: &str, count: u64) {
     }
 }
 
-pub(crate) fn lead(lease: &str, is_leader: bool) {
+pub(crate) fn set_leader(lease: &str, is_leader: bool) {
     if let Some(all) = METRICS.get() {
         all.leading.get_or_create(&[("name", lease.to_owned())]).set(is_leader.into());
     }
@@ -82,14 +82,14 @@ impl Call {
         })
     }
 
-    pub fn end(self, answer: Option<&Response<Incoming>>) {
+    pub fn end(self, response: Option<&Response<Incoming>>) {
         let (all, labels) = (self.metrics, [("host", self.host), ("verb", self.method.as_str().to_owned())]);
         all.duration.get_or_create(&labels).observe(self.begun.elapsed().as_secs_f64());
         all.sent.get_or_create(&labels).observe(self.bytes as f64);
-        if let Some(bytes) = answer.and_then(|answer| answer.body().size_hint().exact()) {
+        if let Some(bytes) = response.and_then(|response| response.body().size_hint().exact()) {
             all.received.get_or_create(&labels).observe(bytes as f64);
         }
-        let code = answer.map_or_else(|| "<error>".to_owned(), |answer| answer.status().as_str().to_owned());
+        let code = response.map_or_else(|| "<error>".to_owned(), |response| response.status().as_str().to_owned());
         let [host, (_, method)] = labels;
         all.requests.get_or_create(&[("code", code), host, ("method", method)]).inc();
     }

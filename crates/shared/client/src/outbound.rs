@@ -60,7 +60,6 @@ impl Error {
 
 /// The limits and options of one request.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Options {
     /// Covers all redirects and retries.
     pub timeout: Duration,

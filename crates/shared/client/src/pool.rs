@@ -2,10 +2,10 @@
 //! connection by the certificate that opened it. Requests and watches in flight finish on the old connections.
 
 use std::path::PathBuf;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use daemon::watch_file::Watch;
+use daemon::watch_file::reload_on_change;
 use http::{Request, Response};
 use http_body_util::BodyExt as _;
 use http_body_util::combinators::BoxBody;
@@ -91,12 +91,17 @@ impl Pool {
         let files = config.files.clone();
         restrict(&mut config);
         let pool = Arc::new(Mutex::new(State::new(config, 0)?));
-        if let Some(path) = files.first() {
-            match Watch::new(files.iter().map(PathBuf::as_path)) {
-                Ok(watch) => drop(tokio::spawn(follow(path.clone(), restrict, Arc::downgrade(&pool), watch))),
-                Err(error) => {
-                    tracing::warn!(%error, "failed to watch kubeconfig for changes; restart to apply any change");
+        if let Some(path) = files.first().cloned() {
+            let reload_or_warn = move |state: &Mutex<State>| {
+                if let Err(error) = reload(&path, restrict, state) {
+                    tracing::warn!(
+                        error = format!("{error:#}"),
+                        "failed to reload kubeconfig; keeping the previous one"
+                    );
                 }
+            };
+            if let Err(error) = reload_on_change(files.iter().map(PathBuf::as_path), &pool, reload_or_warn) {
+                tracing::warn!(%error, "failed to watch kubeconfig for changes; restart to apply any change");
             }
         }
         Ok(Self(pool))
@@ -109,15 +114,15 @@ impl Pool {
 
     pub async fn send(self, request: Request<Body>) -> Result<Response<ResponseBody>, BoxError> {
         let (transport, stream) = self.0.lock().open_stream();
-        let answer = transport.send(request).await;
-        if answer.as_ref().map_or(true, |answer| answer.status().is_server_error()) {
+        let response = transport.send(request).await;
+        if response.as_ref().map_or(true, |response| response.status().is_server_error()) {
             self.fail_over();
         }
         let keep_stream = move |error: hyper::Error| {
             let _open: &Stream = &stream;
             error
         };
-        Ok(answer?.map(|body| body.map_err(keep_stream).boxed()))
+        Ok(response?.map(|body| body.map_err(keep_stream).boxed()))
     }
 
     fn fail_over(&self) {
@@ -127,15 +132,6 @@ impl Pool {
             && let Ok(next) = State::new(state.config.clone(), state.first_server + 1)
         {
             *state = next;
-        }
-    }
-}
-
-async fn follow(path: PathBuf, restrict: Restrict, pool: Weak<Mutex<State>>, mut watch: Watch) {
-    while watch.changed().await.is_ok() {
-        let Some(pool) = pool.upgrade() else { return };
-        if let Err(error) = reload(&path, restrict, &pool) {
-            tracing::warn!(error = format!("{error:#}"), "failed to reload kubeconfig; keeping the previous one");
         }
     }
 }

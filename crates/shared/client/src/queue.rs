@@ -23,7 +23,7 @@ use tokio::time::Instant;
 use backlog::Backlog;
 use lanes::Lanes;
 
-/// Upstream's per-item back-off: 5 ms doubling to 1000 s; capped lower here, since a retry is cheap and a stall is not.
+/// Upstream's backoff per key starts at 5 ms and doubles up to 1000 s. Our limit is lower, because retries are cheap.
 const RETRY_FIRST: Duration = Duration::from_millis(5);
 const RETRY_MAX: Duration = Duration::from_secs(60);
 
@@ -51,7 +51,7 @@ struct Inner<T> {
     ready: Lanes<T>,
     backlog: Backlog<T>,
     is_held: bool,
-    is_backlogs_turn: bool,
+    prefers_backlog: bool,
     waiting: HashSet<T>,
     active: HashMap<T, InProgress>,
     shared_workers: usize,
@@ -95,12 +95,13 @@ impl<T: Clone + Eq + Hash + Send + 'static> Queue<T> {
         Self::in_lanes(|_| "")
     }
 
+    /// Creates a queue in which `lane` returns the lane of each key.
     pub fn in_lanes(lane: fn(&T) -> &str) -> Self {
         let inner = Inner {
             ready: Lanes::new(lane),
             backlog: Backlog::new(lane),
             is_held: false,
-            is_backlogs_turn: false,
+            prefers_backlog: false,
             waiting: HashSet::new(),
             active: HashMap::new(),
             shared_workers: usize::MAX,
@@ -154,12 +155,12 @@ impl<T: Clone + Eq + Hash + Send + 'static> Queue<T> {
 
     /// Returns how long an active key waited in the queue.
     pub fn waited(&self, key: &T) -> Option<Duration> {
-        self.inner.lock().active.get(key).map(|turn| turn.waited)
+        self.inner.lock().active.get(key).map(|work| work.waited)
     }
 
     /// Returns how long each active key has been processed so far.
-    pub fn under_way(&self) -> Vec<Duration> {
-        self.inner.lock().active.values().map(|turn| turn.begun.elapsed()).collect()
+    pub fn active_durations(&self) -> Vec<Duration> {
+        self.inner.lock().active.values().map(|work| work.begun.elapsed()).collect()
     }
 
     /// Returns the number of consecutive failures of a key.
@@ -173,8 +174,8 @@ impl<T: Clone + Eq + Hash + Send + 'static> Queue<T> {
             let notified = self.wake.notified();
             let deadline = {
                 let mut inner = self.inner.lock();
-                inner.promote(Instant::now());
-                if let Some(key) = inner.take() {
+                inner.enqueue_due(Instant::now());
+                if let Some(key) = inner.pop_next() {
                     if inner.depth() > 0 {
                         self.wake.notify_one();
                     }
@@ -203,8 +204,8 @@ impl<T: Clone + Eq + Hash + Send + 'static> Queue<T> {
             }
             Outcome::Retry | Outcome::RetryWithin(_) => {
                 let failures = inner.failures.entry(key.clone()).or_default();
-                let most = if let Outcome::RetryWithin(most) = outcome { most } else { Duration::MAX };
-                let delay = backoff(*failures).min(most);
+                let limit = if let Outcome::RetryWithin(limit) = outcome { limit } else { Duration::MAX };
+                let delay = backoff(*failures).min(limit);
                 *failures = failures.saturating_add(1);
                 inner.add_at(key, Instant::now() + delay);
             }
@@ -303,7 +304,7 @@ impl<T: Clone + Eq + Hash> Inner<T> {
         self.delayed.insert((at, self.serial), key);
     }
 
-    fn promote(&mut self, now: Instant) {
+    fn enqueue_due(&mut self, now: Instant) {
         while let Some(entry) = self.delayed.first_entry() {
             if entry.key().0 > now {
                 return;
@@ -313,13 +314,13 @@ impl<T: Clone + Eq + Hash> Inner<T> {
         }
     }
 
-    fn take(&mut self) -> Option<T> {
-        self.is_backlogs_turn = !self.is_backlogs_turn || self.ready.len() == 0;
+    fn pop_next(&mut self) -> Option<T> {
+        self.prefers_backlog = !self.prefers_backlog || self.ready.len() == 0;
         let (active, lane_of, shared) = (&self.active, self.ready.lane_of, self.shared_workers);
         let busy: HashSet<&str> =
             if active.len() < shared { HashSet::new() } else { active.keys().map(lane_of).collect() };
         let is_open = |lane: &str| !busy.contains(lane);
-        let old = if self.is_backlogs_turn { self.backlog.pop(&is_open) } else { None };
+        let old = if self.prefers_backlog { self.backlog.pop(&is_open) } else { None };
         let (key, since) = old.or_else(|| self.ready.pop(&is_open)).or_else(|| self.backlog.pop(&is_open))?;
         self.waiting.remove(&key);
         let begun = Instant::now();
@@ -392,7 +393,7 @@ mod tests {
             order.push(queue.next().await);
         }
         assert_eq!(order, ["a1", "b1", "c1", "a2", "b2", "a3"]);
-        assert_eq!((queue.waited(&"a3"), queue.under_way().len()), (Some(Duration::from_secs(2)), 6));
+        assert_eq!((queue.waited(&"a3"), queue.active_durations().len()), (Some(Duration::from_secs(2)), 6));
     }
 
     #[tokio::test(start_paused = true)]
@@ -432,7 +433,7 @@ mod tests {
         queue.inner.lock().release();
         [6, 2].into_iter().for_each(|key| queue.add(key));
         assert_eq!(queue.depth(), 6);
-        assert_eq!(Vec::from_iter(std::iter::from_fn(|| queue.inner.lock().take())), [1, 6, 5, 2, 4, 3]);
+        assert_eq!(Vec::from_iter(std::iter::from_fn(|| queue.inner.lock().pop_next())), [1, 6, 5, 2, 4, 3]);
     }
 
     #[tokio::test(start_paused = true)]
@@ -463,7 +464,7 @@ mod tests {
         ["c1", "b1", "a2", "a1"].into_iter().for_each(|key| queue.add(key));
         queue.inner.lock().release();
         queue.add("a3");
-        let taken = || Vec::from_iter(std::iter::from_fn(|| queue.inner.lock().take()));
+        let taken = || Vec::from_iter(std::iter::from_fn(|| queue.inner.lock().pop_next()));
         assert_eq!(taken(), ["a1", "b1", "c1"]);
         queue.add("d1");
         assert_eq!(taken(), ["d1"]);
@@ -477,7 +478,7 @@ mod tests {
         queue.limit_lanes(2);
         let taken = |keys: [&'static str; 3]| {
             keys.into_iter().for_each(|key| queue.add(key));
-            std::iter::from_fn(|| queue.inner.lock().take()).count()
+            std::iter::from_fn(|| queue.inner.lock().pop_next()).count()
         };
         assert_eq!([["a1", "a2", "a3"], ["b1", "b2", "b3"], ["c1", "c2", "c3"]].map(taken), [2, 1, 1]);
     }

@@ -27,23 +27,23 @@ impl Args {
 #[derive(Debug)]
 pub struct Rate {
     interval: Duration,
-    saved: Duration,
+    burst_credit: Duration,
     next: Mutex<Instant>,
 }
 
 impl Rate {
     pub fn new(qps: f64, burst: usize) -> Self {
         let interval = Duration::from_secs_f64((1.0 / qps).min(86_400.0));
-        let saved = interval.saturating_mul(u32::try_from(burst.saturating_sub(1)).unwrap_or(u32::MAX));
-        let next = Instant::now().checked_sub(saved).unwrap_or_else(Instant::now);
-        Rate { interval, saved, next: Mutex::new(next) }
+        let burst_credit = interval.saturating_mul(u32::try_from(burst.saturating_sub(1)).unwrap_or(u32::MAX));
+        let next = Instant::now().checked_sub(burst_credit).unwrap_or_else(Instant::now);
+        Rate { interval, burst_credit, next: Mutex::new(next) }
     }
 
     /// Waits until the next request is allowed.
-    pub async fn turn(&self) {
+    pub async fn acquire(&self) {
         let at = {
             let mut next = self.next.lock();
-            let earliest = Instant::now().checked_sub(self.saved).unwrap_or(*next);
+            let earliest = Instant::now().checked_sub(self.burst_credit).unwrap_or(*next);
             let at = (*next).max(earliest);
             *next = at + self.interval;
             at
@@ -63,7 +63,7 @@ mod tests {
         let start = Instant::now();
         let mut times = Vec::new();
         for _ in 0..8 {
-            rate.turn().await;
+            rate.acquire().await;
             times.push(start.elapsed().as_millis() / 100);
         }
         assert_eq!(times, [0, 0, 0, 0, 0, 1, 2, 3]);

@@ -60,10 +60,6 @@ struct Shared {
     runtime: Handle,
 }
 
-// No code of the caller runs while a lock is held.
-impl std::panic::UnwindSafe for Recorder {}
-impl std::panic::RefUnwindSafe for Recorder {}
-
 impl std::fmt::Debug for Recorder {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Recorder").finish_non_exhaustive()
@@ -75,18 +71,25 @@ impl Recorder {
     /// host.
     pub fn new(client: Client, component: &str, host: Option<&str>) -> Self {
         let source = EventSource { component: Some(component.to_owned()), host: host.map(ToOwned::to_owned) };
-        Self::counting(Writer::new(client, source), PENDING.clone())
+        Self::with_pending(Writer::new(client, source), PENDING.clone())
     }
 
-    fn counting(writer: Writer, pending: Pending) -> Self {
+    fn with_pending(writer: Writer, pending: Pending) -> Self {
         Self { shared: Arc::new(Shared { writer, backlog: Mutex::default(), pending, runtime: Handle::current() }) }
     }
 
     pub fn event(&self, about: &ObjectReference, kind: Type, reason: &str, message: impl Into<String>) {
-        self.act(about, kind, reason, message.into(), None);
+        self.event_with_action(about, kind, reason, message.into(), None);
     }
 
-    pub fn act(&self, about: &ObjectReference, kind: Type, reason: &str, message: String, action: Option<Action>) {
+    pub fn event_with_action(
+        &self,
+        about: &ObjectReference,
+        kind: Type,
+        reason: &str,
+        message: String,
+        action: Option<Action>,
+    ) {
         let event = Queued::new(about, kind, reason, &message, action.as_ref());
         self.shared.pending.add();
         let pushed = self.shared.backlog.lock().push(about, event);

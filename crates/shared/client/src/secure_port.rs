@@ -99,7 +99,7 @@ impl Args {
         if port == 0 {
             return Ok(());
         }
-        self.delegation.guard(health, name)?;
+        self.delegation.install(health, name)?;
         health.open(self.authorization_always_allow_paths.clone());
         crate::metrics::register(health.metrics());
         let dir = self.cert_dir.as_deref().filter(|dir| !dir.is_empty());

@@ -12,20 +12,20 @@ use serde::de::{DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, Seq
 /// inside maps and enums.
 pub type SkippedFields = fn(&str) -> &'static [&'static str];
 
-/// Decodes without the `unread` fields. The format must be self-describing, as JSON is.
-pub fn decode<'de, T: Deserialize<'de>, D: Deserializer<'de>>(inner: D, unread: SkippedFields) -> Result<T, D::Error> {
-    T::deserialize(Rules { unread, here: &[] }.over(inner))
+/// Decodes without the `skipped` fields. The format must be self-describing, as JSON is.
+pub fn decode<'de, T: Deserialize<'de>, D: Deserializer<'de>>(inner: D, skipped: SkippedFields) -> Result<T, D::Error> {
+    T::deserialize(Rules { skipped, here: &[] }.wrap(inner))
 }
 
 #[derive(Clone, Copy)]
 struct Rules {
-    unread: SkippedFields,
+    skipped: SkippedFields,
     /// The fields to skip in the current struct.
     here: &'static [&'static str],
 }
 
 impl Rules {
-    fn over<T>(self, inner: T) -> Skipping<T> {
+    fn wrap<T>(self, inner: T) -> Skipping<T> {
         Skipping { inner, rules: self }
     }
 }
@@ -45,16 +45,16 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for Skipping<D> {
         fields: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, D::Error> {
-        let rules = Rules { here: (self.rules.unread)(name), ..self.rules };
-        self.inner.deserialize_struct(name, fields, rules.over(visitor))
+        let rules = Rules { here: (self.rules.skipped)(name), ..self.rules };
+        self.inner.deserialize_struct(name, fields, rules.wrap(visitor))
     }
 
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, D::Error> {
-        self.inner.deserialize_option(self.rules.over(visitor))
+        self.inner.deserialize_option(self.rules.wrap(visitor))
     }
 
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, D::Error> {
-        self.inner.deserialize_seq(self.rules.over(visitor))
+        self.inner.deserialize_seq(self.rules.wrap(visitor))
     }
 
     fn deserialize_newtype_struct<V: Visitor<'de>>(self, name: &'static str, visitor: V) -> Result<V::Value, D::Error> {
@@ -92,15 +92,15 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for Skipping<V> {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, fields: A) -> Result<V::Value, A::Error> {
-        self.inner.visit_map(self.rules.over(fields))
+        self.inner.visit_map(self.rules.wrap(fields))
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, items: A) -> Result<V::Value, A::Error> {
-        self.inner.visit_seq(self.rules.over(items))
+        self.inner.visit_seq(self.rules.wrap(items))
     }
 
     fn visit_some<D: Deserializer<'de>>(self, some: D) -> Result<V::Value, D::Error> {
-        self.inner.visit_some(self.rules.over(some))
+        self.inner.visit_some(self.rules.wrap(some))
     }
 
     fn visit_none<E: Error>(self) -> Result<V::Value, E> {
@@ -130,7 +130,7 @@ impl<'de, A: MapAccess<'de>> MapAccess<'de> for Skipping<A> {
     }
 
     fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, A::Error> {
-        self.inner.next_value_seed(self.rules.over(seed))
+        self.inner.next_value_seed(self.rules.wrap(seed))
     }
 }
 
@@ -138,7 +138,7 @@ impl<'de, A: SeqAccess<'de>> SeqAccess<'de> for Skipping<A> {
     type Error = A::Error;
 
     fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, A::Error> {
-        self.inner.next_element_seed(self.rules.over(seed))
+        self.inner.next_element_seed(self.rules.wrap(seed))
     }
 }
 
@@ -146,7 +146,7 @@ impl<'de, S: DeserializeSeed<'de>> DeserializeSeed<'de> for Skipping<S> {
     type Value = S::Value;
 
     fn deserialize<D: Deserializer<'de>>(self, value: D) -> Result<S::Value, D::Error> {
-        self.inner.deserialize(self.rules.over(value))
+        self.inner.deserialize(self.rules.wrap(value))
     }
 }
 
@@ -163,8 +163,8 @@ mod tests {
             "livenessProbe": {"tcpSocket": {"port": 80}}, "tty": true, "command": null, "unknown": [1]});
         let mut pod = json!({"metadata": {"labels": {"env": "a"}, "creationTimestamp": "2026-01-01T00:00:00Z"},
             "spec": {"containers": [container], "ephemeralContainers": [container]}});
-        let unread: SkippedFields = |of| if of == "Container" { &["env"] } else { &[] };
-        let read: Pod = decode(&mut serde_json::Deserializer::from_str(&pod.to_string()), unread).expect("a pod");
+        let skipped: SkippedFields = |of| if of == "Container" { &["env"] } else { &[] };
+        let read: Pod = decode(&mut serde_json::Deserializer::from_str(&pod.to_string()), skipped).expect("a pod");
         pod["spec"]["containers"][0]["env"].take();
         assert_eq!(read, serde_json::from_value(pod).expect("a pod"));
     }

@@ -31,24 +31,24 @@ pub enum Error {
     #[error("container runtime endpoint {0:?}: only unix sockets are supported")]
     Endpoint(String),
     /// The runtime's error, formatted as upstream does.
-    #[error("rpc error: code = {code} desc = {message}")]
-    Rpc { call: &'static str, code: &'static str, not_found: bool, unimplemented: bool, message: String },
+    #[error("rpc error: code = {} desc = {message}", code_name(*code))]
+    Rpc { call: &'static str, code: Code, message: String },
 }
 
 pub type Result<T> = std::result::Result<T, Error>;
 
 impl Error {
     pub fn is_not_found(&self) -> bool {
-        matches!(self, Error::Rpc { not_found: true, .. })
+        matches!(self, Error::Rpc { code: Code::NotFound, .. })
     }
 
     pub fn is_unimplemented(&self) -> bool {
-        matches!(self, Error::Rpc { unimplemented: true, .. })
+        matches!(self, Error::Rpc { code: Code::Unimplemented, .. })
     }
 
     /// Returns whether the call exceeded its deadline.
     pub fn is_timeout(&self) -> bool {
-        matches!(self, Error::Rpc { code: "DeadlineExceeded", .. })
+        matches!(self, Error::Rpc { code: Code::DeadlineExceeded, .. })
     }
 
     /// The runtime's message without the RPC envelope.
@@ -61,36 +61,16 @@ impl Error {
 }
 
 /// gRPC code names as Go prints them.
-fn code_name(code: Code) -> &'static str {
+fn code_name(code: Code) -> String {
     match code {
-        Code::Ok => "OK",
-        Code::Cancelled => "Canceled",
-        Code::Unknown => "Unknown",
-        Code::InvalidArgument => "InvalidArgument",
-        Code::DeadlineExceeded => "DeadlineExceeded",
-        Code::NotFound => "NotFound",
-        Code::AlreadyExists => "AlreadyExists",
-        Code::PermissionDenied => "PermissionDenied",
-        Code::ResourceExhausted => "ResourceExhausted",
-        Code::FailedPrecondition => "FailedPrecondition",
-        Code::Aborted => "Aborted",
-        Code::OutOfRange => "OutOfRange",
-        Code::Unimplemented => "Unimplemented",
-        Code::Internal => "Internal",
-        Code::Unavailable => "Unavailable",
-        Code::DataLoss => "DataLoss",
-        Code::Unauthenticated => "Unauthenticated",
+        Code::Ok => "OK".to_owned(),
+        Code::Cancelled => "Canceled".to_owned(),
+        other => format!("{other:?}"),
     }
 }
 
 pub fn rpc_error(call: &'static str, status: tonic::Status) -> Error {
-    Error::Rpc {
-        call,
-        code: code_name(status.code()),
-        not_found: status.code() == Code::NotFound,
-        unimplemented: status.code() == Code::Unimplemented,
-        message: status.message().to_owned(),
-    }
+    Error::Rpc { call, code: status.code(), message: status.message().to_owned() }
 }
 
 /// Parses an endpoint: `unix:///run/containerd/containerd.sock`, or a bare path.
@@ -99,7 +79,7 @@ pub fn socket_path(endpoint: &str) -> Result<PathBuf> {
     if path.starts_with('/') { Ok(PathBuf::from(path)) } else { Err(Error::Endpoint(endpoint.to_owned())) }
 }
 
-/// Is notified of every completed call.
+/// Records every completed call, for metrics.
 pub trait Observer: Send + Sync {
     fn called(&self, call: &'static str, took: Duration, has_failed: bool);
 }
@@ -179,18 +159,18 @@ impl Client {
         Client { observer: Some(Arc::new(observer)), ..self }
     }
 
-    /// `asked` is boxed: the generated futures are large, and callers hold several.
+    /// Awaits a reply within `limit`. `reply` is boxed, because the generated futures are large and callers hold several.
     pub(crate) async fn call<T>(
         &self,
         name: &'static str,
         limit: Duration,
-        asked: impl Future<Output = tonic::Result<tonic::Response<T>>> + Unpin,
+        reply: impl Future<Output = tonic::Result<tonic::Response<T>>> + Unpin,
     ) -> Result<T> {
-        let (began, answer) = (Instant::now(), tokio::time::timeout(limit, asked).await);
-        let answer = answer.unwrap_or_else(|_| Err(tonic::Status::deadline_exceeded("context deadline exceeded")));
-        let has_failed = answer.as_ref().is_err_and(|status| status.code() != Code::NotFound);
+        let (began, result) = (Instant::now(), tokio::time::timeout(limit, reply).await);
+        let result = result.unwrap_or_else(|_| Err(tonic::Status::deadline_exceeded("context deadline exceeded")));
+        let has_failed = result.as_ref().is_err_and(|status| status.code() != Code::NotFound);
         self.observer.iter().for_each(|observer| observer.called(name, began.elapsed(), has_failed));
-        answer.map(tonic::Response::into_inner).map_err(|status| rpc_error(name, status))
+        result.map(tonic::Response::into_inner).map_err(|status| rpc_error(name, status))
     }
 
     /// The connection, for the runtime's other services on the same socket.

@@ -15,7 +15,7 @@ use crate::subscription::CRI_NAMESPACE;
 const ROOT_LABEL: &str = "containerd.io/gc.root";
 
 /// Makes a request in the namespace that CRI uses.
-pub(crate) fn named<T>(message: T) -> Request<T> {
+pub(crate) fn in_cri_namespace<T>(message: T) -> Request<T> {
     let mut request = Request::new(message);
     request.metadata_mut().insert("containerd-namespace", tonic::metadata::MetadataValue::from_static(CRI_NAMESPACE));
     request
@@ -25,19 +25,21 @@ pub(crate) fn named<T>(message: T) -> Request<T> {
 /// until [`remove`] is called.
 pub async fn view(client: &Client, snapshotter: &str, key: &str, parent: &str) -> Result<Vec<Mount>> {
     let mut service = SnapshotsClient::new(client.channel());
-    let asked = ViewSnapshotRequest {
+    let request = ViewSnapshotRequest {
         snapshotter: snapshotter.to_owned(),
         key: key.to_owned(),
         parent: parent.to_owned(),
         labels: HashMap::from([(ROOT_LABEL.to_owned(), "true".to_owned())]),
     };
-    let viewed = client.call("view_snapshot", CALL_TIMEOUT, Box::pin(service.view(named(asked)))).await;
+    let viewed = client.call("view_snapshot", CALL_TIMEOUT, Box::pin(service.view(in_cri_namespace(request)))).await;
     match viewed {
-        Ok(answer) => Ok(answer.mounts),
-        Err(Error::Rpc { code: "AlreadyExists", .. }) => {
-            let asked = MountsRequest { snapshotter: snapshotter.to_owned(), key: key.to_owned() };
-            let answer = client.call("snapshot_mounts", CALL_TIMEOUT, Box::pin(service.mounts(named(asked)))).await?;
-            Ok(answer.mounts)
+        Ok(response) => Ok(response.mounts),
+        Err(Error::Rpc { code: tonic::Code::AlreadyExists, .. }) => {
+            let request = MountsRequest { snapshotter: snapshotter.to_owned(), key: key.to_owned() };
+            let response = client
+                .call("snapshot_mounts", CALL_TIMEOUT, Box::pin(service.mounts(in_cri_namespace(request))))
+                .await?;
+            Ok(response.mounts)
         }
         Err(error) => Err(error),
     }
@@ -45,9 +47,9 @@ pub async fn view(client: &Client, snapshotter: &str, key: &str, parent: &str) -
 
 /// Removes a snapshot. A missing one is not an error.
 pub async fn remove(client: &Client, snapshotter: &str, key: &str) -> Result<()> {
-    let asked = RemoveSnapshotRequest { snapshotter: snapshotter.to_owned(), key: key.to_owned() };
+    let request = RemoveSnapshotRequest { snapshotter: snapshotter.to_owned(), key: key.to_owned() };
     let mut service = SnapshotsClient::new(client.channel());
-    match client.call("remove_snapshot", CALL_TIMEOUT, Box::pin(service.remove(named(asked)))).await {
+    match client.call("remove_snapshot", CALL_TIMEOUT, Box::pin(service.remove(in_cri_namespace(request)))).await {
         Err(error) if !error.is_not_found() => Err(error),
         _ => Ok(()),
     }

@@ -25,7 +25,7 @@ pub async fn subscribe(client: &Client, source: Source) -> Result<BoxStream<'sta
     }
     if source == Source::Cri {
         let stream = client.runtime.clone().get_container_events(GetEventsRequest {}).await?;
-        return Ok(noteworthy(stream.into_inner(), |event| {
+        return Ok(filter_events(stream.into_inner(), |event| {
             let has_stopped = event.container_event_type() == ContainerEventType::ContainerStoppedEvent;
             has_stopped.then_some(Event::Exited { id: event.container_id })
         }));
@@ -34,10 +34,10 @@ pub async fn subscribe(client: &Client, source: Source) -> Result<BoxStream<'sta
         .map(|topic| format!("topic==\"{topic}\",namespace==\"{CRI_NAMESPACE}\""))
         .to_vec();
     let stream = EventsClient::new(client.channel()).subscribe(SubscribeRequest { filters }).await?;
-    Ok(noteworthy(stream.into_inner(), |envelope| decode(&envelope.topic, &envelope.event?.value)))
+    Ok(filter_events(stream.into_inner(), |envelope| decode(&envelope.topic, &envelope.event?.value)))
 }
 
-fn noteworthy<T: Send + 'static>(stream: Streaming<T>, read: fn(T) -> Option<Event>) -> BoxStream<'static, Event> {
+fn filter_events<T: Send + 'static>(stream: Streaming<T>, read: fn(T) -> Option<Event>) -> BoxStream<'static, Event> {
     stream.take_while(|item| ready(item.is_ok())).filter_map(move |item| ready(item.ok().and_then(read))).boxed()
 }
 

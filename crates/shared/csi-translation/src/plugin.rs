@@ -4,7 +4,6 @@ use k8s_openapi::api::core::v1::{PersistentVolume, Volume};
 
 /// An in-tree volume plugin that a CSI driver has replaced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Plugin {
     /// Amazon Elastic Block Store.
     AwsEbs,

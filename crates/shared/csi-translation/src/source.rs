@@ -14,7 +14,6 @@ use crate::topology::{BETA_ZONE, ZONE, ZONE_SEPARATOR, label};
 
 /// The reason why an in-tree volume has no CSI equivalent.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     /// An `aws://` URL does not name a volume.
     #[error("invalid EBS volume ID {0:?}: expected aws://ZONE/vol-ID or vol-ID")]

@@ -59,19 +59,19 @@ impl CaBundle {
         purpose: Purpose,
         now: UnixTime,
     ) -> Result<(), CertificateError> {
-        let own = Certificate::read(certificate)?;
-        own.check(purpose, now)?;
+        let leaf = Certificate::read(certificate)?;
+        leaf.check(purpose, now)?;
         if self.0.contains(certificate) {
             return Ok(());
         }
-        let able = |c: &Certificate<'_>| c.may_sign() && c.check(purpose, now).is_ok();
-        let read = |c| Certificate::read(c).ok().filter(able);
+        let is_usable_ca = |c: &Certificate<'_>| c.may_sign() && c.check(purpose, now).is_ok();
+        let read = |c| Certificate::read(c).ok().filter(is_usable_ca);
         let anchors = self.0.iter().filter_map(read).collect();
         // Only CAs in the trusted file may be X.509 v1 certificates.
         let intermediates = others.iter().filter_map(read).filter(|c| c.is_ca()).collect();
         let chains = ChainBuilder { anchors, intermediates, signatures_left: Cell::new(MAX_SIGNATURES) };
         if chains.found_by_webpki(certificate, purpose, now)
-            || !own.has_unknown_critical_extension() && chains.reaches_anchor(&own, 0)
+            || !leaf.has_unknown_critical_extension() && chains.reaches_anchor(&leaf, 0)
         {
             return Ok(());
         }
@@ -89,7 +89,7 @@ struct ChainBuilder<'a> {
 
 impl ChainBuilder<'_> {
     fn found_by_webpki(&self, certificate: &CertificateDer<'_>, purpose: Purpose, now: UnixTime) -> bool {
-        let Ok(own) = EndEntityCert::try_from(certificate) else { return false };
+        let Ok(leaf) = EndEntityCert::try_from(certificate) else { return false };
         let intermediates: Vec<_> = self.intermediates.iter().map(|c| CertificateDer::from(c.der.as_ref())).collect();
         let algorithms = PROVIDER.signature_verification_algorithms.all;
         let usage = || match purpose {
@@ -104,7 +104,7 @@ impl ChainBuilder<'_> {
             };
             let Ok(anchor) = anchor_from_trusted_cert(authority.der) else { return false };
             let anchors = std::slice::from_ref(&anchor);
-            own.verify_for_usage(algorithms, anchors, &intermediates, now, usage(), None, Some(&short_enough)).is_ok()
+            leaf.verify_for_usage(algorithms, anchors, &intermediates, now, usage(), None, Some(&short_enough)).is_ok()
         })
     }
 
@@ -119,10 +119,10 @@ impl ChainBuilder<'_> {
     /// Returns whether `authority` issued `signed`. CAs with name constraints are left to webpki.
     fn has_signed(&self, authority: &Certificate<'_>, signed: &Certificate<'_>, below: u32) -> bool {
         let fits = authority.parsed.subject().as_raw() == signed.parsed.issuer().as_raw();
-        let free = authority.parsed.name_constraints().is_ok_and(|names| names.is_none())
+        let is_unconstrained = authority.parsed.name_constraints().is_ok_and(|names| names.is_none())
             && !authority.has_unknown_critical_extension();
         let left = self.signatures_left.get();
-        if !fits || !free || !authority.allows_path_length(below) || left == 0 {
+        if !fits || !is_unconstrained || !authority.allows_path_length(below) || left == 0 {
             return false;
         }
         self.signatures_left.set(left - 1);
@@ -149,10 +149,10 @@ impl<'a> Certificate<'a> {
         if now > validity.not_after.timestamp() {
             return Err(CertificateError::Expired);
         }
-        if self.serves(purpose) { Ok(()) } else { Err(CertificateError::InvalidPurpose) }
+        if self.allows_purpose(purpose) { Ok(()) } else { Err(CertificateError::InvalidPurpose) }
     }
 
-    fn serves(&self, purpose: Purpose) -> bool {
+    fn allows_purpose(&self, purpose: Purpose) -> bool {
         let allowed = |usage: BasicExtension<&ExtendedKeyUsage<'_>>| match purpose {
             Purpose::Client => usage.value.any || usage.value.client_auth,
             Purpose::Server => usage.value.any || usage.value.server_auth,
@@ -173,8 +173,8 @@ impl<'a> Certificate<'a> {
 
     fn allows_path_length(&self, authorities: u32) -> bool {
         let limit = |c: BasicExtension<&x509_parser::extensions::BasicConstraints>| c.value.path_len_constraint;
-        let most = self.parsed.basic_constraints().map(|constraints| constraints.and_then(limit));
-        most.is_ok_and(|most| most.is_none_or(|most| authorities <= most))
+        let max_length = self.parsed.basic_constraints().map(|constraints| constraints.and_then(limit));
+        max_length.is_ok_and(|max_length| max_length.is_none_or(|max_length| authorities <= max_length))
     }
 
     /// Returns whether there is a critical extension that this module does not check.
@@ -213,7 +213,7 @@ impl<'a> Certificate<'a> {
 
 /// Returns the certificate's SubjectPublicKeyInfo in DER.
 pub fn public_key(certificate: &CertificateDer<'_>) -> Option<Vec<u8>> {
-    parsed(certificate).ok().map(|own| own.public_key().raw.to_vec())
+    parsed(certificate).ok().map(|leaf| leaf.public_key().raw.to_vec())
 }
 
 /// Returns the signature schemes that are accepted in handshakes.
@@ -227,8 +227,8 @@ pub fn verify_tls13_signature(
     certificate: &CertificateDer<'_>,
     signed: &DigitallySignedStruct,
 ) -> Result<HandshakeSignatureValid, Error> {
-    let own = parsed(certificate)?;
-    let key = SubjectPublicKeyInfoDer::from(own.public_key().raw);
+    let leaf = parsed(certificate)?;
+    let key = SubjectPublicKeyInfoDer::from(leaf.public_key().raw);
     verify_tls13_signature_with_raw_key(message, &key, signed, &PROVIDER.signature_verification_algorithms)
 }
 
@@ -237,11 +237,11 @@ pub fn verify_tls12_signature(
     certificate: &CertificateDer<'_>,
     signed: &DigitallySignedStruct,
 ) -> Result<HandshakeSignatureValid, Error> {
-    let own = parsed(certificate)?;
-    let key = Key::of(own.public_key()).ok_or(CertificateError::BadEncoding)?;
+    let leaf = parsed(certificate)?;
+    let key = Key::of(leaf.public_key()).ok_or(CertificateError::BadEncoding)?;
     let schemes = PROVIDER.signature_verification_algorithms.mapping;
-    let asked = schemes.iter().find(|(scheme, _)| *scheme == signed.scheme);
-    let (_, algorithms) = asked.ok_or(PeerMisbehaved::SignedHandshakeWithUnadvertisedSigScheme)?;
+    let offered = schemes.iter().find(|(scheme, _)| *scheme == signed.scheme);
+    let (_, algorithms) = offered.ok_or(PeerMisbehaved::SignedHandshakeWithUnadvertisedSigScheme)?;
     let mut fitting = algorithms.iter().filter(|algorithm| key.is_for(algorithm.public_key_alg_id()));
     match fitting.any(|algorithm| algorithm.verify_signature(key.bits, message, signed.signature()).is_ok()) {
         true => Ok(HandshakeSignatureValid::assertion()),

@@ -54,26 +54,26 @@ fn remove_if(command: &Command, arguments: Vec<OsString>, is_unset: fn(&Arg) -> 
     let is_last = |word: &OsString| word == "--" || command.find_subcommand(word).is_some();
     let mut words = arguments.into_iter().peekable();
     // Each word with the name of the flag that it belongs to.
-    let mut kept: Vec<(Option<&str>, OsString)> = Vec::new();
+    let mut retained: Vec<(Option<&str>, OsString)> = Vec::new();
     while let Some(word) = words.next_if(|word| !is_last(word)) {
         let word = with_dashes(command, &word).unwrap_or(word);
         let text = word.to_string_lossy();
         let (name, inline) = text.split_once('=').map_or((&*text, None), |(name, value)| (name, Some(value)));
         let find = |name| command.get_arguments().find(|flag| flag.get_long() == Some(name) && takes_text(flag));
         let Some(flag) = name.strip_prefix("--").and_then(find) else {
-            kept.push((None, word));
+            retained.push((None, word));
             continue;
         };
         let separate = words.next_if(|_| inline.is_none());
         let is_empty = inline == Some("") || separate.as_ref().is_some_and(|value| value.is_empty());
         if !is_empty || !is_unset(flag) {
-            kept.extend([word].into_iter().chain(separate).map(|word| (flag.get_long(), word)));
+            retained.extend([word].into_iter().chain(separate).map(|word| (flag.get_long(), word)));
         } else if !matches!(flag.get_action(), ArgAction::Append) {
             // The last value wins, so the earlier ones are unset too.
-            kept.retain(|(name, _)| *name != flag.get_long());
+            retained.retain(|(name, _)| *name != flag.get_long());
         }
     }
-    kept.into_iter().map(|(_, word)| word).chain(words).collect()
+    retained.into_iter().map(|(_, word)| word).chain(words).collect()
 }
 
 #[cfg(test)]
@@ -109,9 +109,10 @@ mod tests {
         ] {
             assert_eq!(remove(&command, words(given)), words(expected), "{given}");
         }
-        for kept in ["--prefix= --port= --on= --unknown=", "--file", "--list --file=", "-- --file=", "restore --file="]
+        for retained in
+            ["--prefix= --port= --on= --unknown=", "--file", "--list --file=", "-- --file=", "restore --file="]
         {
-            assert_eq!(remove(&command, words(kept)), words(kept));
+            assert_eq!(remove(&command, words(retained)), words(retained));
         }
         assert_eq!(remove_invalid(&command, words("--file= --list=")), words("--list="));
     }

@@ -106,7 +106,6 @@ pub fn common() -> Vec<Arg> {
 }
 
 /// A daemon's command line `P`, with `--validate-only` added.
-#[non_exhaustive]
 pub struct Validatable<P> {
     /// The daemon's own flags.
     pub line: P,

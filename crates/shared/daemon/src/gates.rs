@@ -133,7 +133,7 @@ mod tests {
         ] {
             assert_eq!(error(text).as_deref(), Some(expected));
         }
-        assert_eq!(check("EventedPLEG", true, false), Ok(Some("feature gate EventedPLEG has no effect".into())));
+        assert_eq!(check("EventedPLEG", true), Ok(Some("feature gate EventedPLEG has no effect".into())));
     }
 
     #[test]

@@ -27,7 +27,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::connection_limit::ConnectionLimiter;
 use crate::exposition;
-use crate::metrics::{self, Indicators, Metrics};
+use crate::metrics::{self, Metrics, SliMetrics};
 
 /// The timeout of a TLS handshake, and of HTTP/1 request headers. Other idle connections stay until they are evicted.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -40,18 +40,19 @@ const MAX_STREAMS: u32 = 4;
 const MAX_HEAD: usize = 64 << 10;
 /// The length of the listen queue.
 const BACKLOG: u32 = 1_024;
+const PLAIN_TEXT: &str = "text/plain; charset=utf-8";
 
 type Check = Arc<dyn Fn() -> Result<(), String> + Send + Sync>;
 /// Takes a path and query, and updates the state that checks and pages report.
-type Preparation = Arc<dyn Fn(&str, &str) -> BoxFuture<'static, ()> + Send + Sync>;
+type RequestHook = Arc<dyn Fn(&str, &str) -> BoxFuture<'static, ()> + Send + Sync>;
 /// Takes a path and query, and serves a request that matches no check or page.
-type Resource = Arc<dyn Fn(String, String) -> BoxFuture<'static, Option<Answer>> + Send + Sync>;
+type FallbackHandler = Arc<dyn Fn(String, String) -> BoxFuture<'static, Option<Answer>> + Send + Sync>;
 /// Authorizes a credential for a path. Returns 200, or the status code of the rejection.
-type Reviewer = Arc<dyn Fn(Credential, String) -> BoxFuture<'static, StatusCode> + Send + Sync>;
+type Authorizer = Arc<dyn Fn(Credential, String) -> BoxFuture<'static, StatusCode> + Send + Sync>;
 /// A response: status code, content type and body.
 pub type Answer = (StatusCode, &'static str, String);
-/// Takes the query, and returns the status code, content type and body.
-type Page = Arc<dyn Fn(&str) -> (StatusCode, &'static str, String) + Send + Sync>;
+/// Takes the query.
+type Page = Arc<dyn Fn(&str) -> Answer + Send + Sync>;
 
 /// The credential that a client presented.
 #[derive(Clone)]
@@ -61,7 +62,7 @@ pub enum Credential {
     Certificate(Vec<u8>),
 }
 
-/// Named checks and pages; cheap to clone.
+/// A daemon's health checks, metrics and debug pages. Cheap to clone.
 #[derive(Clone, Default)]
 pub struct Health {
     inner: Arc<Inner>,
@@ -73,16 +74,16 @@ struct Inner {
     ready: RwLock<BTreeMap<String, Check>>,
     startup: RwLock<BTreeMap<String, (std::time::Instant, Duration, Check)>>,
     /// Checks with the endpoints that they count for.
-    selective: RwLock<BTreeMap<String, (&'static [&'static str], Check)>>,
+    per_endpoint: RwLock<BTreeMap<String, (&'static [&'static str], Check)>>,
     /// The group of each check. `?exclude=` accepts it in place of the check's name.
     groups: RwLock<BTreeMap<String, &'static str>>,
     pages: RwLock<BTreeMap<String, Page>>,
-    preparation: RwLock<Option<Preparation>>,
-    resource: RwLock<Option<Resource>>,
-    reviewer: RwLock<Option<Reviewer>>,
-    open: RwLock<Vec<String>>,
+    hook: RwLock<Option<RequestHook>>,
+    resource: RwLock<Option<FallbackHandler>>,
+    authorizer: RwLock<Option<Authorizer>>,
+    anonymous_paths: RwLock<Vec<String>>,
     metrics: Metrics,
-    indicators: Indicators,
+    slis: SliMetrics,
 }
 
 impl std::fmt::Debug for Health {
@@ -98,12 +99,12 @@ impl Health {
 
     /// Allows anonymous access to these paths. A trailing `*` matches any suffix.
     pub fn open(&self, paths: Vec<String>) {
-        *self.inner.open.write() = paths;
+        *self.inner.anonymous_paths.write() = paths;
     }
 
     fn is_open(&self, path: &str) -> bool {
         self.inner
-            .open
+            .anonymous_paths
             .read()
             .iter()
             .any(|open| open.strip_suffix('*').map_or(open == path, |start| path.starts_with(start)))
@@ -113,12 +114,12 @@ impl Health {
         &self.inner.metrics
     }
 
-    /// Counts for `/livez`, `/healthz` and `/readyz`.
+    /// Adds a check to `/livez`, `/healthz` and `/readyz`.
     pub fn live(&self, name: &str, check: impl Fn() -> Result<(), String> + Send + Sync + 'static) {
         self.inner.live.write().insert(name.to_owned(), Arc::new(check));
     }
 
-    /// Counts for `/readyz`. A check named `poststarthook/...` also counts for `/healthz`, which older tools poll
+    /// Adds a check to `/readyz`. A check named `poststarthook/...` also counts for `/healthz`, which older tools poll
     /// during startup.
     pub fn ready(&self, name: &str, check: impl Fn() -> Result<(), String> + Send + Sync + 'static) {
         self.inner.ready.write().insert(name.to_owned(), Arc::new(check));
@@ -136,7 +137,7 @@ impl Health {
         name: &str,
         check: impl Fn() -> Result<(), String> + Send + Sync + 'static,
     ) {
-        self.inner.selective.write().insert(name.to_owned(), (endpoints, Arc::new(check)));
+        self.inner.per_endpoint.write().insert(name.to_owned(), (endpoints, Arc::new(check)));
     }
 
     /// Makes `?exclude=GROUP` leave out the check `name` too.
@@ -145,8 +146,8 @@ impl Health {
     }
 
     /// Sets an async hook that runs before each request is served.
-    pub fn prepare(&self, preparation: impl Fn(&str, &str) -> BoxFuture<'static, ()> + Send + Sync + 'static) {
-        *self.inner.preparation.write() = Some(Arc::new(preparation));
+    pub fn prepare(&self, hook: impl Fn(&str, &str) -> BoxFuture<'static, ()> + Send + Sync + 'static) {
+        *self.inner.hook.write() = Some(Arc::new(hook));
     }
 
     /// Sets an async handler for other paths. Only authenticated clients reach it.
@@ -160,9 +161,9 @@ impl Health {
     /// Sets the authorizer. Without one, every verified client certificate is allowed and every token is rejected.
     pub fn review_with(
         &self,
-        reviewer: impl Fn(Credential, String) -> BoxFuture<'static, StatusCode> + Send + Sync + 'static,
+        authorizer: impl Fn(Credential, String) -> BoxFuture<'static, StatusCode> + Send + Sync + 'static,
     ) {
-        *self.inner.reviewer.write() = Some(Arc::new(reviewer));
+        *self.inner.authorizer.write() = Some(Arc::new(authorizer));
     }
 
     fn review<B>(&self, request: &Request<B>) -> Option<BoxFuture<'static, StatusCode>> {
@@ -170,7 +171,7 @@ impl Health {
         let token = || request.headers().get(header::AUTHORIZATION)?.to_str().ok()?.strip_prefix("Bearer ");
         let credential =
             request.extensions().get().cloned().or_else(|| Some(Credential::Token(token()?.trim().to_owned())))?;
-        Some(self.inner.reviewer.read().as_ref()?(credential, path.to_owned()))
+        Some(self.inner.authorizer.read().as_ref()?(credential, path.to_owned()))
     }
 
     /// Adds a page. The function returns the content type and the body.
@@ -182,27 +183,22 @@ impl Health {
     }
 
     /// Adds a page whose function receives the query and also returns the status code.
-    pub fn status_page(
-        &self,
-        path: &str,
-        page: impl Fn(&str) -> (StatusCode, &'static str, String) + Send + Sync + 'static,
-    ) {
+    pub fn status_page(&self, path: &str, page: impl Fn(&str) -> Answer + Send + Sync + 'static) {
         self.inner.pages.write().insert(path.to_owned(), Arc::new(page));
     }
 
-    /// The answer to a GET of a path with a query, or `None` when it is none of these paths. Also used by daemons that
-    /// serve these paths on their main port, which must pass the answer through [`exposition::negotiate`].
-    pub fn respond(&self, path: &str, query: &str) -> Option<(StatusCode, &'static str, String)> {
-        let plain = "text/plain; charset=utf-8";
+    /// Returns the response to a GET request, or `None` if the path is not a check, metrics or a page. A daemon that
+    /// serves these paths on its main port must pass the response through [`exposition::negotiate`].
+    pub fn respond(&self, path: &str, query: &str) -> Option<Answer> {
         match path {
             "/healthz" | "/livez" | "/readyz" => Some(self.check(&path[1..], query)),
             "/metrics" => Some((StatusCode::OK, metrics::CONTENT_TYPE, self.inner.metrics.encode())),
-            "/metrics/slis" => Some((StatusCode::OK, metrics::CONTENT_TYPE, self.inner.indicators.encode())),
+            "/metrics/slis" => Some((StatusCode::OK, metrics::CONTENT_TYPE, self.inner.slis.encode())),
             _ => {
                 let page = self.inner.pages.read().get(path).cloned();
                 let Some(page) = page else { return self.check_one(path) };
                 let (code, kind, body) = page(query);
-                Some((code, if kind.is_empty() { plain } else { kind }, body))
+                Some((code, if kind.is_empty() { PLAIN_TEXT } else { kind }, body))
             }
         }
     }
@@ -210,7 +206,7 @@ impl Health {
     fn checks(&self, endpoint: &str) -> Vec<(String, Check)> {
         let mut checks: Vec<(String, Check)> = vec![("ping".to_owned(), Arc::new(|| Ok(())))];
         checks.extend(self.inner.live.read().clone());
-        for (name, (endpoints, check)) in self.inner.selective.read().iter() {
+        for (name, (endpoints, check)) in self.inner.per_endpoint.read().iter() {
             checks.extend(endpoints.contains(&endpoint).then(|| (name.clone(), check.clone())));
         }
         for (name, (added, grace, check)) in self.inner.startup.read().iter() {
@@ -228,16 +224,14 @@ impl Health {
         let (endpoint, name) = path.strip_prefix('/')?.split_once('/')?;
         let checks = is_health(&path[..=endpoint.len()]).then(|| self.checks(endpoint))?;
         let (_, check) = checks.into_iter().find(|(known, _)| known == name)?;
-        let plain = "text/plain; charset=utf-8";
         Some(match check() {
-            Ok(()) => (StatusCode::OK, plain, "ok".to_owned()),
-            Err(why) => (StatusCode::INTERNAL_SERVER_ERROR, plain, format!("[-]{name} failed: {why}\n")),
+            Ok(()) => (StatusCode::OK, PLAIN_TEXT, "ok".to_owned()),
+            Err(why) => (StatusCode::INTERNAL_SERVER_ERROR, PLAIN_TEXT, format!("[-]{name} failed: {why}\n")),
         })
     }
 
     /// Runs the checks of an endpoint. `?verbose` lists each check, and `?exclude=NAME` skips one.
     fn check(&self, endpoint: &str, query: &str) -> Answer {
-        let plain = "text/plain; charset=utf-8";
         let verbose = query.split('&').any(|part| part.starts_with("verbose"));
         let excluded = query.split('&').filter_map(|part| part.strip_prefix("exclude="));
         let excluded: Vec<String> = excluded.map(|name| name.replace("%2F", "/")).collect();
@@ -249,15 +243,15 @@ impl Health {
                 continue;
             }
             let outcome = check();
-            self.inner.indicators.note(&name, endpoint, outcome.is_ok());
+            self.inner.slis.record(&name, endpoint, outcome.is_ok());
             failed |= outcome.is_err();
             let line = outcome.map_or_else(|why| format!("[-]{name} failed: {why}\n"), |()| format!("[+]{name} ok\n"));
             report.push_str(&line);
         }
         match (failed, verbose) {
-            (true, _) => (StatusCode::INTERNAL_SERVER_ERROR, plain, format!("{report}{endpoint} check failed\n")),
-            (false, true) => (StatusCode::OK, plain, format!("{report}{endpoint} check passed\n")),
-            (false, false) => (StatusCode::OK, plain, "ok".to_owned()),
+            (true, _) => (StatusCode::INTERNAL_SERVER_ERROR, PLAIN_TEXT, format!("{report}{endpoint} check failed\n")),
+            (false, true) => (StatusCode::OK, PLAIN_TEXT, format!("{report}{endpoint} check passed\n")),
+            (false, false) => (StatusCode::OK, PLAIN_TEXT, "ok".to_owned()),
         }
     }
 
@@ -267,12 +261,12 @@ impl Health {
         if let Some(review) = self.review(request) {
             match review.await {
                 StatusCode::OK => trusted = true,
-                code => return response((code, "text/plain; charset=utf-8", format!("{code}\n"))),
+                code => return response((code, PLAIN_TEXT, format!("{code}\n"))),
             }
         }
-        let preparation = self.inner.preparation.read().clone();
-        if let Some(preparation) = preparation {
-            preparation(request.uri().path(), request.uri().query().unwrap_or_default()).await;
+        let hook = self.inner.hook.read().clone();
+        if let Some(hook) = hook {
+            hook(request.uri().path(), request.uri().query().unwrap_or_default()).await;
         }
         let resource = self.inner.resource.read().clone().filter(|_| trusted && request.method() == http::Method::GET);
         if let Some(resource) = resource {
@@ -287,15 +281,14 @@ impl Health {
     /// Serves a request from the current state. Clients that are not `trusted` can read only the health checks.
     fn handle<B>(&self, request: &Request<B>, trusted: bool) -> Response<Full<Bytes>> {
         let path = request.uri().path();
-        let plain = "text/plain; charset=utf-8";
         let (code, kind, body) = if !is_health(path) && !trusted {
-            (StatusCode::UNAUTHORIZED, plain, "a client certificate is required\n".to_owned())
+            (StatusCode::UNAUTHORIZED, PLAIN_TEXT, "a client certificate is required\n".to_owned())
         } else if request.method() != http::Method::GET && request.method() != http::Method::HEAD {
-            (StatusCode::METHOD_NOT_ALLOWED, plain, "only GET is allowed\n".to_owned())
+            (StatusCode::METHOD_NOT_ALLOWED, PLAIN_TEXT, "only GET is allowed\n".to_owned())
         } else {
             self.respond(path, request.uri().query().unwrap_or_default()).unwrap_or((
                 StatusCode::NOT_FOUND,
-                plain,
+                PLAIN_TEXT,
                 "404 page not found\n".to_owned(),
             ))
         };
@@ -314,7 +307,7 @@ fn response((code, kind, body): Answer) -> Response<Full<Bytes>> {
     response
 }
 
-/// Binds, naming the address in the error.
+/// Binds and listens. An error names the address.
 pub async fn bind(address: SocketAddr) -> anyhow::Result<TcpListener> {
     BoundSocket::new(address)?.listen()
 }

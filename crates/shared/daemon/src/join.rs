@@ -46,7 +46,7 @@ pub async fn both(one: impl Future<Output = ()>, other: impl Future<Output = ()>
 /// Copies one direction until EOF. A read error counts as EOF, because TLS reports an abrupt close that way.
 async fn copy(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin) {
     let mut buffer = vec![0; BUFFER];
-    let mut heard = true;
+    let mut is_writable = true;
     loop {
         let count = match from.read(&mut buffer).await {
             Ok(0) => break,
@@ -56,12 +56,12 @@ async fn copy(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin)
                 break;
             }
         };
-        heard = heard && pass_on(&mut to, &buffer[..count]).await.is_ok();
+        is_writable = is_writable && write_and_flush(&mut to, &buffer[..count]).await.is_ok();
     }
     let _ = to.shutdown().await;
 }
 
-async fn pass_on(to: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -> std::io::Result<()> {
+async fn write_and_flush(to: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -> std::io::Result<()> {
     to.write_all(bytes).await?;
     to.flush().await
 }
@@ -114,10 +114,10 @@ mod tests {
         let (mut client, server) = tokio::io::duplex(16);
         let client_side = async {
             client.write_all(client_says).await.expect("everything a client says is read");
-            let mut heard = Vec::new();
-            client.read_to_end(&mut heard).await.expect("an orderly end");
+            let mut is_writable = Vec::new();
+            client.read_to_end(&mut is_writable).await.expect("an orderly end");
             drop(client);
-            heard
+            is_writable
         };
         tokio::join!(join(BufStream::new(server), backend), client_side).1
     }

@@ -24,7 +24,7 @@ pub mod metrics;
 pub mod mount_table;
 pub mod notify;
 mod null_collections;
-pub mod servers;
+pub mod server_verifier;
 pub mod shutdown;
 pub mod skip_verify;
 pub mod telemetry;

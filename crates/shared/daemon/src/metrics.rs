@@ -18,7 +18,7 @@ use crate::build_info;
 /// The content type of a metrics page as a daemon builds it, before [`crate::exposition::negotiate`].
 pub const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
-/// Shared by everything that registers and by the server that prints.
+/// The metrics registry. Clones share it.
 #[derive(Clone, Debug)]
 pub struct Metrics(Arc<Mutex<Registry>>);
 
@@ -53,14 +53,14 @@ impl Metrics {
 
 /// The results of health checks, for `/metrics/slis` (KEP-3466).
 #[derive(Default)]
-pub(crate) struct Indicators {
+pub(crate) struct SliMetrics {
     last: Family<[(&'static str, String); 2], Gauge>,
     all: Family<[(&'static str, String); 3], Counter>,
 }
 
-impl Indicators {
+impl SliMetrics {
     /// `endpoint` is `livez`, `readyz` or `healthz`.
-    pub fn note(&self, check: &str, endpoint: &str, is_healthy: bool) {
+    pub fn record(&self, check: &str, endpoint: &str, is_healthy: bool) {
         let (name, endpoint) = (("name", check.to_owned()), ("type", endpoint.to_owned()));
         self.last.get_or_create(&[name.clone(), endpoint.clone()]).set(is_healthy.into());
         let status = ("status", if is_healthy { "success" } else { "error" }.to_owned());
@@ -81,17 +81,16 @@ struct Process;
 
 impl Collector for Process {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), std::fmt::Error> {
-        let gauge = ConstGauge::new(i64::try_from(resident_bytes()).unwrap_or(i64::MAX));
-        let help = "Resident memory size in bytes.";
-        gauge.encode(encoder.encode_descriptor("process_resident_memory_bytes", help, None, gauge.metric_type())?)?;
-        let open = std::fs::read_dir("/proc/self/fd").map_or(0, Iterator::count);
-        let gauge = ConstGauge::new(i64::try_from(open).unwrap_or(i64::MAX));
-        let help = "Number of open file descriptors.";
-        gauge.encode(encoder.encode_descriptor("process_open_fds", help, None, gauge.metric_type())?)?;
-        let most = getrlimit(Resource::RLIMIT_NOFILE).map_or(0, |(soft, _)| soft);
-        let gauge = ConstGauge::new(i64::try_from(most).unwrap_or(i64::MAX));
-        let help = "Maximum number of open file descriptors.";
-        gauge.encode(encoder.encode_descriptor("process_max_fds", help, None, gauge.metric_type())?)?;
+        let open_files = std::fs::read_dir("/proc/self/fd").map_or(0, Iterator::count) as u64;
+        let max_files = getrlimit(Resource::RLIMIT_NOFILE).map_or(0, |(soft, _)| soft);
+        for (name, help, value) in [
+            ("process_resident_memory_bytes", "Resident memory size in bytes.", resident_bytes()),
+            ("process_open_fds", "Number of open file descriptors.", open_files),
+            ("process_max_fds", "Maximum number of open file descriptors.", max_files),
+        ] {
+            let gauge = ConstGauge::new(i64::try_from(value).unwrap_or(i64::MAX));
+            gauge.encode(encoder.encode_descriptor(name, help, None, gauge.metric_type())?)?;
+        }
         let Some(Times { cpu_seconds, started_seconds }) = times() else { return Ok(()) };
         let cpu = ConstCounter::new(cpu_seconds);
         let help = "Total user and system CPU time spent in seconds.";

@@ -40,6 +40,6 @@ impl ServerCertVerifier for SkipVerify {
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        crate::crypto::PROVIDER.signature_verification_algorithms.supported_schemes()
+        crate::cert_chain::schemes()
     }
 }

@@ -19,7 +19,7 @@ use rustls::{ClientConfig, ServerConfig, SignatureScheme};
 use self::trust::ClientTrust;
 use crate::cert_chain::{self, CaBundle};
 use crate::tls_policy::Policy;
-use crate::watch_file::Watch;
+use crate::watch_file::reload_on_change;
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -114,14 +114,8 @@ impl ReloadingCert {
     pub fn load(cert: &Path, key: &Path) -> Result<Arc<Self>, Error> {
         let current = ArcSwap::from_pointee(certified_key(cert, key)?);
         let this = Arc::new(Self { cert: cert.to_owned(), key: key.to_owned(), current });
-        match Watch::new([cert, key]) {
-            Ok(watch) => drop(tokio::spawn(follow(Arc::downgrade(&this), watch))),
-            Err(error) => {
-                tracing::warn!(
-                    %error, cert = %cert.display(),
-                    "failed to watch TLS certificate files; restart to apply any change"
-                );
-            }
+        if let Err(error) = reload_on_change([cert, key], &this, Self::reload) {
+            tracing::warn!(%error, cert = %cert.display(), "failed to watch TLS certificate files; restart to apply any change");
         }
         Ok(this)
     }
@@ -144,15 +138,6 @@ impl ReloadingCert {
                 self.current.store(Arc::new(new));
             }
             Err(error) => tracing::warn!(%error, "failed to reload TLS certificate; keeping the previous one"),
-        }
-    }
-}
-
-async fn follow(cert: std::sync::Weak<ReloadingCert>, mut watch: Watch) {
-    while watch.changed().await.is_ok() {
-        match cert.upgrade() {
-            Some(cert) => cert.reload(),
-            None => return,
         }
     }
 }
@@ -210,10 +195,12 @@ pub fn server_config_under(
         ServerConfig::builder_with_provider(policy.provider.clone()).with_protocol_versions(&policy.versions)?;
     let builder = match clients {
         ClientAuth::None => builder.with_no_client_auth(),
-        ClientAuth::Optional(ca) => builder.with_client_cert_verifier(trust::of_clients(ca, None, false)?),
-        ClientAuth::Required(ca) => builder.with_client_cert_verifier(trust::of_clients(ca, None, true)?),
-        ClientAuth::Unrevoked { ca, crl } => builder.with_client_cert_verifier(trust::of_clients(ca, Some(crl), true)?),
-        ClientAuth::Requested(trust) => builder.with_client_cert_verifier(trust::requested(trust)),
+        ClientAuth::Optional(ca) => builder.with_client_cert_verifier(trust::client_verifier(ca, None, false)?),
+        ClientAuth::Required(ca) => builder.with_client_cert_verifier(trust::client_verifier(ca, None, true)?),
+        ClientAuth::Unrevoked { ca, crl } => {
+            builder.with_client_cert_verifier(trust::client_verifier(ca, Some(crl), true)?)
+        }
+        ClientAuth::Requested(trust) => builder.with_client_cert_verifier(trust::deferred_verifier(trust)),
     };
     let mut config = builder.with_cert_resolver(cert);
     if !matches!(clients, ClientAuth::None | ClientAuth::Requested(_)) {
@@ -244,7 +231,7 @@ pub fn client_config_under(
         .with_protocol_versions(&policy.versions)?
         // The custom verifier checks the chain and the name as usual, and reloads the CA file.
         .dangerous()
-        .with_custom_certificate_verifier(trust::of_servers(ca)?);
+        .with_custom_certificate_verifier(trust::server_verifier(ca)?);
     let mut config = match identity {
         Some(identity) => builder.with_client_cert_resolver(identity),
         None => builder.with_no_client_auth(),

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use nix::sys::inotify::{AddWatchFlags, InitFlags, Inotify};
@@ -26,6 +27,23 @@ type Stamp = (u64, u64, u64, i64, i64);
 fn stamp(file: &Path) -> Option<Stamp> {
     let found = std::fs::metadata(file).ok()?;
     Some((found.dev(), found.ino(), found.size(), found.mtime(), found.mtime_nsec()))
+}
+
+/// Calls `reload` in a new task whenever one of the files may have changed, until `target` is dropped.
+pub fn reload_on_change<'a, T: Send + Sync + 'static>(
+    files: impl IntoIterator<Item = &'a Path>,
+    target: &Arc<T>,
+    reload: impl Fn(&T) + Send + 'static,
+) -> std::io::Result<()> {
+    let (mut watch, target) = (Watch::new(files)?, Arc::downgrade(target));
+    tokio::spawn(async move {
+        while watch.changed().await.is_ok()
+            && let Some(target) = target.upgrade()
+        {
+            reload(&target);
+        }
+    });
+    Ok(())
 }
 
 impl Watch {

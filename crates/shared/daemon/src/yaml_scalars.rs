@@ -11,7 +11,7 @@ pub enum OddDecimal {
     Text,
 }
 
-/// Syntax errors are left for the parser to report.
+/// Quotes or rewrites such scalars. Syntax errors are left for the parser to report.
 pub fn normalize(yaml: &str, odd_decimal: OddDecimal) -> String {
     let (mut out, mut copied) = (String::with_capacity(yaml.len()), 0);
     for (event, span) in Parser::new_from_str(yaml).map_while(Result::ok) {

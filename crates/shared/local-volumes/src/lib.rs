@@ -19,6 +19,6 @@ pub use new_volume::{new_volume, parent_directory};
 pub use reclaim::{Decision, decide, owns_legacy_directory};
 pub use record::{CLAIM_LINKS, DEFAULT_PARENT, LEGACY_RECORDS, RECORD_COPIES, RECORDS, Record, Successor};
 pub use volume::{
-    CREATED, FINALIZER, HELD, VOLUME_TYPE, affinity, directory, is_built_in, is_provisioned, is_unrelated, node_name,
+    CREATED, FINALIZER, HELD, VOLUME_TYPE, affinity, bytes, capacity, directory, format_bytes, is_built_in,
+    is_provisioned, is_unrelated, node_name, request,
 };
-pub use volume::{bytes, capacity, format_bytes, request};

@@ -31,7 +31,7 @@ pub fn image_bytes(capacity: u64) -> u64 {
 }
 
 /// Returns the node and the size of a limited PV in `parent` whose image has not been created yet.
-pub fn promised<'a>(volume: &'a PersistentVolume, parent: &str) -> Option<(&'a str, u64)> {
+pub fn pending_image<'a>(volume: &'a PersistentVolume, parent: &str) -> Option<(&'a str, u64)> {
     let is_pending = is_limited(volume) && annotation(volume, CREATED).is_none();
     (is_pending && directory(volume)?.parent() == Some(Path::new(parent))).then_some(())?;
     Some((node_name(volume)?, image_bytes(capacity(volume)?)))
@@ -40,7 +40,6 @@ pub fn promised<'a>(volume: &'a PersistentVolume, parent: &str) -> Option<(&'a s
 /// A node's free space for limited volumes in one directory.
 #[derive(Clone, Debug, Deserialize, PartialEq, Eq, Serialize)]
 #[serde(untagged)]
-#[non_exhaustive]
 pub enum Room {
     /// The bytes that can be taken without crossing an eviction threshold.
     Bytes(u64),
@@ -51,7 +50,6 @@ pub enum Room {
 /// A node's room for limited volumes.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Eq, Serialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Report {
     /// Why the node cannot enforce sizes in any directory.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -62,7 +60,6 @@ pub struct Report {
 
 /// Why a node cannot take a limited volume.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Refusal {
     /// The node cannot enforce sizes, for this reason.
     Unsupported(String),
@@ -98,7 +95,7 @@ impl Report {
     }
 }
 
-/// Checks that images of `wanted` bytes fit into a node's directory beside the `promised` bytes.
+/// Checks that images of `wanted` bytes fit into a node's directory, beside pending images of `promised` bytes.
 pub fn admit(report: Option<&Report>, parent: &str, promised: u64, wanted: u64) -> Result<(), Refusal> {
     let report = report.ok_or_else(|| Refusal::Unsupported("its kubelet must be upgraded".to_owned()))?;
     match (&report.problem, report.directories.get(parent)) {

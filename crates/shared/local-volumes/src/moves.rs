@@ -1,7 +1,7 @@
 //! The state of `volumes move`, and its requests to kubelets. See `docs/design/node.md`.
 //!
 //! The source PV holds a [`Move`] in its annotation [`MOVE`]. The target PV has [`INCOMING`] until it has replaced the
-//! source. The scheduler and the kubelet start no pod on a PV for which [`hold`] returns a reason.
+//! source. The scheduler and the kubelet start no pod on a PV for which [`blocking_reason`] returns a reason.
 
 use std::time::Duration;
 
@@ -17,10 +17,10 @@ pub const MOVE: &str = "local.coxswain.io/move";
 pub const INCOMING: &str = "local.coxswain.io/incoming";
 /// Annotation of the target PV, with the comma-separated names of the PVs that had its data before, the latest first.
 pub const REPLACES: &str = "local.coxswain.io/replaces";
-/// Annotation of a source PV that holds pods, with the time from which the PV controller finishes or undoes the move. The
+/// Annotation of a source PV that blocks pods, with the time from which the PV controller finishes or undoes the move. The
 /// controller sets it, and a running command keeps removing it, so their clocks need not agree.
 pub const DEADLINE: &str = "local.coxswain.io/move-deadline";
-/// How long a command may be silent before the PV controller takes over.
+/// How long a command may go without removing [`DEADLINE`] before the PV controller takes over.
 pub const TAKEOVER_AFTER: Duration = Duration::from_secs(60);
 /// Node annotation with the comma-separated UIDs of the PVs that the node has recorded as stale copies.
 pub const SUPERSEDED: &str = "local.coxswain.io/superseded";
@@ -45,7 +45,6 @@ pub const MAX_LIST_BYTES: usize = 8 << 20;
 
 /// How far a move has come. Each transition is a compare-and-swap on the source PV.
 #[derive(Clone, Copy, Debug, Default, Deserialize, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
 pub enum Phase {
     /// Pods run while the data is copied. Leads to `Paused` or `Aborting`.
     #[default]
@@ -63,9 +62,7 @@ pub enum Phase {
 /// A move, as its source PV records it.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
 #[serde(default, rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Move {
-    /// The current phase.
     pub phase: Phase,
     /// Identifies the command that drives the move. A later command takes over by replacing it.
     pub run: String,
@@ -132,8 +129,8 @@ pub fn reserves(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> boo
     own.is_some() && reserved_name(volume) == own
 }
 
-/// Returns why no pod may start with this PV, as a predicate of its PVC.
-pub fn hold(volume: &PersistentVolume) -> Option<String> {
+/// Returns why no pod may start with this PV. The text follows the name of the PVC in a message.
+pub fn blocking_reason(volume: &PersistentVolume) -> Option<String> {
     let moving =
         || "is being moved; if `volumes move` was interrupted, the cluster takes over after a minute".to_owned();
     if is_incoming(volume) {
@@ -152,7 +149,6 @@ pub fn hold(volume: &PersistentVolume) -> Option<String> {
 /// The response of the operation `prepare`.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Serialize)]
 #[serde(default, rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Space {
     /// The disk usage of the volume's files.
     pub used_bytes: u64,
@@ -167,7 +163,6 @@ pub struct Space {
 /// The state of one rsync run.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Eq, Serialize)]
 #[serde(default, rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Progress {
     /// The size of the files that were transferred so far.
     pub bytes: u64,
@@ -200,7 +195,7 @@ mod tests {
             (json!({INCOMING: "pvc-1"}), true),
         ] {
             let volume = from_value(json!({"metadata": {"annotations": annotations}})).expect("a PV");
-            assert_eq!(hold(&volume).is_some(), is_held, "{annotations}");
+            assert_eq!(blocking_reason(&volume).is_some(), is_held, "{annotations}");
         }
     }
 }

@@ -7,7 +7,6 @@ use crate::volume::directory;
 
 /// The action for a recorded directory that no pod uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Decision {
     /// A PV refers to the directory and does not order its deletion.
     Keep,

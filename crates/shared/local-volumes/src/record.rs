@@ -23,7 +23,6 @@ pub const CLAIM_LINKS: [&str; 2] = ["plugins/claim-links", "volumes/kubernetes.i
 /// The PV and PVC through which a directory was last mounted. Unknown values are empty.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Eq, Serialize)]
 #[serde(default, rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Record {
     /// The directory, as the node sees it. Its last component is the PV's name.
     pub path: PathBuf,
@@ -107,7 +106,7 @@ impl Record {
     }
 
     /// Returns why `volume`, the PV of this directory, must not be used, if the node knows of a move that the PV does not.
-    pub fn objection(&self, volume: &PersistentVolume) -> Option<String> {
+    pub fn stale_reason(&self, volume: &PersistentVolume) -> Option<String> {
         let (live, name) = (Self::of(volume, &self.node)?, self.name());
         if live.is_partial() && !self.replaces.is_empty() && !self.is_partial() {
             return Some(format!(
@@ -189,8 +188,8 @@ mod tests {
             (json!({USE_STALE: "pvc-2"}), false),
         ] {
             let restored = volume("1", annotations.clone());
-            assert_eq!(stale.objection(&restored).is_some(), is_refused, "{annotations}");
-            assert_eq!((current.objection(&restored), stale.after_move(&restored)), (None, None));
+            assert_eq!(stale.stale_reason(&restored).is_some(), is_refused, "{annotations}");
+            assert_eq!((current.stale_reason(&restored), stale.after_move(&restored)), (None, None));
         }
     }
 
@@ -199,8 +198,8 @@ mod tests {
         let [incoming, bound] = ["1", "c"].map(|uid| volume(uid, json!({REPLACES: "pvc-0"})));
         let partial = Record::of(&incoming, "b").expect("provisioned");
         let finished = partial.after_move(&bound).expect("bound");
-        assert_eq!((partial.objection(&incoming), finished.objection(&bound)), (None, None));
-        assert!(finished.objection(&incoming).is_some() && finished.is_successor());
+        assert_eq!((partial.stale_reason(&incoming), finished.stale_reason(&bound)), (None, None));
+        assert!(finished.stale_reason(&incoming).is_some() && finished.is_successor());
     }
 
     #[test]

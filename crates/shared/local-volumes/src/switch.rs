@@ -31,8 +31,8 @@ pub enum Step {
     Foreign,
 }
 
-/// Returns the next step. Unless `insists`, a PVC of any class is accepted.
-pub fn next(state: &Move, source: &str, target: &Value, claim: Option<&Value>, insists: bool) -> Step {
+/// Returns the next step. Unless `requires_class`, a PVC of any class is accepted.
+pub fn next(state: &Move, source: &str, target: &Value, claim: Option<&Value>, requires_class: bool) -> Step {
     let (reserved_for, phase) = (target["spec"]["claimRef"]["uid"].as_str(), &target["status"]["phase"]);
     if meta::annotation(target, INCOMING).is_none() {
         return Step::Done;
@@ -43,7 +43,7 @@ pub fn next(state: &Move, source: &str, target: &Value, claim: Option<&Value>, i
     let Some(claim) = claim else { return Step::Create };
     let volume = claim["spec"]["volumeName"].as_str().unwrap_or_default();
     let is_accepted = meta::annotation(claim, ACCEPTED) == Some(&state.target);
-    let has_other_class = insists && !is_accepted && claim["spec"]["storageClassName"] != state.class;
+    let has_other_class = requires_class && !is_accepted && claim["spec"]["storageClassName"] != state.class;
     if ![source, &state.target, ""].contains(&volume) {
         Step::Foreign
     } else if volume == source || meta::is_deleting(claim) || has_other_class {

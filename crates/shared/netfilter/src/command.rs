@@ -1,4 +1,4 @@
-//! Runs a command to its end, within a time limit.
+//! Runs commands within a time limit.
 
 use std::process::{ExitStatus, Output, Stdio};
 use std::time::Duration;
@@ -24,30 +24,31 @@ pub enum Error {
 }
 
 impl Error {
-    /// The program is not on this host.
     pub fn is_not_installed(&self) -> bool {
         matches!(self, Self::Run { source, .. } if source.kind() == std::io::ErrorKind::NotFound)
     }
 }
 
-pub(crate) fn finished(command: &'static str, output: Output) -> Result<Output, Error> {
+/// Returns the standard output of a command that has succeeded.
+pub(crate) fn stdout(command: &'static str, output: Output) -> Result<String, Error> {
     if output.status.success() {
-        return Ok(output);
+        return Ok(String::from_utf8_lossy_owned(output.stdout));
     }
     let stderr = String::from_utf8_lossy(&output.stderr).trim().to_owned();
     Err(Error::Failed { command, stderr })
 }
 
-pub(crate) async fn run(command: &'static str, args: &[&str], stdin: Option<&str>) -> Result<Output, Error> {
-    run_until(command, args, stdin, None).await
+/// Runs a command, and returns its standard output if it succeeds.
+pub(crate) async fn run(command: &'static str, args: &[&str], stdin: Option<&str>) -> Result<String, Error> {
+    stdout(command, run_until(command, args, stdin, None).await?)
 }
 
-/// Runs a command, and returns success as soon as it prints `last_words`, without waiting for it to exit.
+/// Runs a command, and returns success as soon as it prints `success_marker`, without waiting for it to exit.
 pub(crate) async fn run_until(
     command: &'static str,
     args: &[&str],
     stdin: Option<&str>,
-    last_words: Option<&str>,
+    success_marker: Option<&str>,
 ) -> Result<Output, Error> {
     let failed = |source| Error::Run { command, source };
     let mut builder = Command::new(command);
@@ -64,7 +65,7 @@ pub(crate) async fn run_until(
     let mut end = Box::pin(child.wait_with_output());
     let read = async {
         let (mut stdout, mut ended, mut pipe) = (Vec::new(), None, output.expect("it is piped"));
-        while last_words.is_none_or(|words| !stdout.ends_with(words.as_bytes())) {
+        while success_marker.is_none_or(|marker| !stdout.ends_with(marker.as_bytes())) {
             let count = tokio::select! {
                 count = pipe.read_buf(&mut stdout) => count?,
                 done = &mut end, if ended.is_none() => { ended = Some(done?); continue }
@@ -88,7 +89,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn the_last_words_count_or_else_the_end() {
+    async fn a_command_succeeds_at_its_marker_or_at_its_exit() {
         let says = async |script: &str| {
             let output = run_until("sh", &["-c", script], Some("in"), Some("done")).await.expect("it runs");
             (output.status.code(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())

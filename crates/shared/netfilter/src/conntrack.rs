@@ -35,8 +35,8 @@ pub async fn delete_udp(
         let udp = Attribute::CtaTupleOrig(vec![Tuple::Proto(vec![ProtoTuple::Protocol(Protocol::Udp)])]);
         table.send(NLM_F_DUMP, ConntrackMessage::Get(vec![udp]), &by_protocol())?;
         table.receive(|flow| {
-            if ends(&flow).is_some_and(|(destination, replier)| is_stale(destination, replier)) {
-                stale.push(identity(flow));
+            if destination_and_replier(&flow).is_some_and(|(destination, replier)| is_stale(destination, replier)) {
+                stale.push(identifying_attributes(flow));
             }
         })?;
         let count = stale.len();
@@ -63,20 +63,20 @@ impl Table {
         Ok(Self { socket: Socket::new(NETLINK_NETFILTER)?, family, received: vec![0; DATAGRAM_BYTES] })
     }
 
-    /// `more` are attributes that are encoded already.
-    fn send(&self, flags: u16, request: ConntrackMessage, more: &[u8]) -> io::Result<()> {
+    /// `encoded` are attributes that are encoded already.
+    fn send(&self, flags: u16, request: ConntrackMessage, encoded: &[u8]) -> io::Result<()> {
         let request = NetfilterMessage::new(NetfilterHeader::new(self.family, 0, 0), request);
         let mut request = NetlinkMessage::new(NetlinkHeader::default(), NetlinkPayload::from(request));
         request.header.flags = NLM_F_REQUEST | flags;
         request.finalize();
-        let mut bytes = [&vec![0; request.buffer_len()], more].concat();
+        let mut bytes = [&vec![0; request.buffer_len()], encoded].concat();
         request.header.length = u32::try_from(bytes.len()).map_err(io::Error::other)?;
         request.serialize(&mut bytes);
         self.socket.send(&bytes, 0).map(drop)
     }
 
-    /// Calls `take` for each flow in the response.
-    fn receive(&mut self, mut take: impl FnMut(Vec<Attribute>)) -> io::Result<()> {
+    /// Calls `on_flow` for each flow in the response.
+    fn receive(&mut self, mut on_flow: impl FnMut(Vec<Attribute>)) -> io::Result<()> {
         loop {
             let length = self.socket.recv(&mut self.received, 0)?;
             let mut rest = &self.received[..length];
@@ -92,7 +92,7 @@ impl Table {
                     NetlinkPayload::InnerMessage(NetfilterMessage {
                         inner: NetfilterMessageInner::Conntrack(ConntrackMessage::New(flow)),
                         ..
-                    }) => take(flow),
+                    }) => on_flow(flow),
                     _ => {}
                 }
             }
@@ -108,7 +108,7 @@ fn by_protocol() -> Vec<u8> {
 }
 
 /// Returns the original destination and the reply source of a UDP flow.
-fn ends(flow: &[Attribute]) -> Option<(SocketAddr, SocketAddr)> {
+fn destination_and_replier(flow: &[Attribute]) -> Option<(SocketAddr, SocketAddr)> {
     let (mut destination, mut replier) = (None, None);
     for attribute in flow {
         match attribute {
@@ -145,7 +145,7 @@ fn addresses(tuple: &[Tuple]) -> [Option<SocketAddr>; 2] {
 
 /// Keeps the attributes that identify a flow. The ID protects a flow that was recreated meanwhile. Without the tuple,
 /// the deletion would flush the whole table.
-fn identity(mut flow: Vec<Attribute>) -> Vec<Attribute> {
+fn identifying_attributes(mut flow: Vec<Attribute>) -> Vec<Attribute> {
     flow.retain(|one| matches!(one, Attribute::CtaTupleOrig(_)) || [CTA_ID, CTA_ZONE].contains(&one.kind()));
     flow.shrink_to_fit();
     flow

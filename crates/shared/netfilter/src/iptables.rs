@@ -1,14 +1,13 @@
 //! The iptables commands: every change is one `iptables-restore --noflush`, which the kernel applies per table as a whole.
 
 pub use crate::command::Error;
-use crate::command::{finished, run, run_until};
+use crate::command::{run, run_until, stdout};
 
-/// Seconds that a command waits for the lock others may hold.
+/// How long a command waits for the xtables lock.
 const LOCK_SECONDS: &str = "5";
 
 /// The kernel interface of the iptables commands. Each has its own rules.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Backend {
     /// nf_tables.
     Nft,
@@ -46,8 +45,7 @@ impl Iptables {
 
     /// Returns all rules, from `iptables-save`.
     pub async fn save(self) -> Result<String, Error> {
-        let output = finished(self.save, run(self.save, &[], None).await?)?;
-        Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+        run(self.save, &[], None).await
     }
 
     /// Applies rules, and returns once they are in effect, which the command signals by echoing a trailing comment.
@@ -55,43 +53,41 @@ impl Iptables {
     pub async fn restore(self, text: &str) -> Result<(), Error> {
         const COMMITTED: &str = "# committed\n";
         let args = ["-w", LOCK_SECONDS, "--noflush", "--verbose"];
-        let last_words = text.ends_with("COMMIT\n").then_some(COMMITTED);
-        let text = [text, last_words.unwrap_or_default()].concat();
-        finished(self.restore, run_until(self.restore, &args, Some(&text), last_words).await?).map(drop)
+        let success_marker = text.ends_with("COMMIT\n").then_some(COMMITTED);
+        let text = [text, success_marker.unwrap_or_default()].concat();
+        stdout(self.restore, run_until(self.restore, &args, Some(&text), success_marker).await?).map(drop)
     }
 
-    /// One chain and its rules; empty when there is no such chain. Its cost does not grow with other chains (nf_tables).
+    /// Lists the rules of one chain, or nothing if it does not exist. With nf_tables, other chains do not slow this down.
     pub async fn list(self, table: &str, chain: &str) -> Result<String, Error> {
         let args = ["-w", LOCK_SECONDS, "-t", table, "-S", chain];
-        let output = run(self.command, &args, None).await?;
+        let output = run_until(self.command, &args, None, None).await?;
         if output.status.code() == Some(1) {
             return Ok(String::new());
         }
-        let listing = finished(self.command, output)?.stdout;
-        Ok(String::from_utf8_lossy(&listing).into_owned())
+        stdout(self.command, output)
     }
 
-    pub async fn abilities(self) -> Result<Abilities, Error> {
-        let output = finished(self.command, run(self.command, &["--version"], None).await?)?;
-        let version = version(&String::from_utf8_lossy(&output.stdout));
-        Ok(Abilities { random_fully: version >= Some([1, 6, 2]), any_mask: version != Some([1, 8, 7]) })
+    pub async fn capabilities(self) -> Result<Capabilities, Error> {
+        let version = version(&run(self.command, &["--version"], None).await?);
+        Ok(Capabilities { random_fully: version >= Some([1, 6, 2]), any_mask: version != Some([1, 8, 7]) })
     }
 }
 
 /// The features that depend on the iptables version.
 #[derive(Debug, Clone, Copy)]
-pub struct Abilities {
+pub struct Capabilities {
     /// `MASQUERADE --random-fully`, which came with 1.6.2.
     pub random_fully: bool,
     /// Address masks that are not prefixes, which 1.8.7 handles incorrectly.
     pub any_mask: bool,
 }
 
-impl Abilities {
+impl Capabilities {
     pub const ALL: Self = Self { random_fully: true, any_mask: true };
 }
 
-/// From `iptables v1.8.9 (nf_tables)`.
+/// Parses output such as `iptables v1.8.9 (nf_tables)`.
 fn version(output: &str) -> Option<[u32; 3]> {
     let number = output.split_whitespace().find_map(|word| word.strip_prefix('v'))?;
     let mut parts = number.split('.').map(|part| part.parse::<u32>().ok());

@@ -10,4 +10,4 @@ pub mod nft;
 pub mod testing;
 
 pub use command::Error;
-pub use iptables::{Abilities, Iptables};
+pub use iptables::{Capabilities, Iptables};

@@ -1,17 +1,17 @@
 //! The `nft` command: every change is one transaction, which the kernel applies as a whole.
 
-use crate::command::{Error, finished, run};
+use crate::command::{Error, run};
 
 const NFT: &str = "nft";
 
 pub async fn apply(text: &str) -> Result<(), Error> {
-    finished(NFT, run(NFT, &["-f", "-"], Some(text)).await?).map(drop)
+    run(NFT, &["-f", "-"], Some(text)).await.map(drop)
 }
 
 /// Returns whether the tables, chains and rules that `text` refers to exist, without changing anything. Only a "no
 /// such" error gives false.
-pub async fn finds(text: &str) -> Result<bool, Error> {
-    match finished(NFT, run(NFT, &["--check", "-f", "-"], Some(text)).await?) {
+pub async fn all_exist(text: &str) -> Result<bool, Error> {
+    match run(NFT, &["--check", "-f", "-"], Some(text)).await {
         Err(Error::Failed { stderr, .. }) if stderr.contains("No such file or directory") => Ok(false),
         other => other.map(|_| true),
     }
@@ -19,13 +19,12 @@ pub async fn finds(text: &str) -> Result<bool, Error> {
 
 /// The chains of all tables of a family (`ip`, `ip6`), without their rules.
 pub async fn list_chains(family: &str) -> Result<String, Error> {
-    let output = finished(NFT, run(NFT, &["list", "chains", family], None).await?)?;
-    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+    run(NFT, &["list", "chains", family], None).await
 }
 
 /// A table's chains and rules, without the elements of its named sets and the values of its counters. None when there is
 /// no such table, or no `nft` that could have made one.
-pub async fn outline(family: &str, table: &str) -> Result<Option<String>, Error> {
+pub async fn list_table(family: &str, table: &str) -> Result<Option<String>, Error> {
     list(&["--terse", "--stateless", "list", "table", family, table]).await
 }
 
@@ -35,9 +34,8 @@ pub async fn list_map(family: &str, table: &str, map: &str) -> Result<Option<Str
 }
 
 async fn list(args: &[&str]) -> Result<Option<String>, Error> {
-    let output = run(NFT, args, None).await;
-    match output.and_then(|output| finished(NFT, output)) {
-        Ok(output) => Ok(Some(String::from_utf8_lossy(&output.stdout).into_owned())),
+    match run(NFT, args, None).await {
+        Ok(listing) => Ok(Some(listing)),
         Err(error) if error.is_not_installed() => Ok(None),
         Err(Error::Failed { stderr, .. }) if stderr.contains("No such file or directory") => Ok(None),
         Err(error) => Err(error),

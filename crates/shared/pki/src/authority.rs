@@ -88,11 +88,7 @@ impl std::fmt::Debug for Authority {
 impl Authority {
     /// Generates a self-signed CA.
     pub fn create(common_name: &str, now: Timestamp) -> Result<Pair, Error> {
-        Self::create_for(common_name, AUTHORITY_LIFETIME, now)
-    }
-
-    pub fn create_for(common_name: &str, lifetime: SignedDuration, now: Timestamp) -> Result<Pair, Error> {
-        Self::create_with(common_name, Algorithm::default(), lifetime, now)
+        Self::create_with(common_name, Algorithm::default(), AUTHORITY_LIFETIME, now)
     }
 
     /// Generates a self-signed CA with a key of the given type.
@@ -132,7 +128,7 @@ impl Authority {
     }
 
     /// Sets the validity period to start now and last `lifetime`, but not beyond the expiry of the CA.
-    pub(crate) fn valid(
+    pub(crate) fn set_validity(
         &self,
         params: &mut CertificateParams,
         lifetime: SignedDuration,
@@ -143,7 +139,7 @@ impl Authority {
         if own.expired(now) {
             return Err(Error::Expired(own.not_after));
         }
-        params.not_before = beginning(now, lifetime)?;
+        params.not_before = backdated(now, lifetime)?;
         params.not_after = time(end.min(own.not_after))?;
         Ok(())
     }
@@ -165,10 +161,10 @@ impl Authority {
             Usage::Server => vec![ExtendedKeyUsagePurpose::ServerAuth],
             Usage::Both => vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth],
         };
-        params.subject_alt_names = leaf.names.iter().map(|name| subject(name)).collect::<Result<_, _>>()?;
+        params.subject_alt_names = leaf.names.iter().map(|name| alternative_name(name)).collect::<Result<_, _>>()?;
         let key = self.key_algorithm.generate()?;
         let draft = params.signed_by(&key, &self.issuer)?;
-        Ok(Pair { cert_pem: self.sign_again(draft.der(), None)?, key_pem: key.serialize_pem() })
+        Ok(Pair { cert_pem: self.re_sign(draft.der(), None)?, key_pem: key.serialize_pem() })
     }
 }
 
@@ -183,7 +179,7 @@ pub fn service_account_keys_with(algorithm: Algorithm) -> Result<(String, String
     Ok((key.serialize_pem(), key.public_key_pem()))
 }
 
-pub(crate) fn subject(name: &str) -> Result<SanType, Error> {
+pub(crate) fn alternative_name(name: &str) -> Result<SanType, Error> {
     if let Ok(ip) = name.parse::<IpAddr>() {
         return Ok(SanType::IpAddress(ip));
     }
@@ -194,12 +190,12 @@ fn params(common_name: &str, now: Timestamp, lifetime: SignedDuration) -> Result
     let mut params = CertificateParams::default();
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, common_name);
-    params.not_before = beginning(now, lifetime)?;
+    params.not_before = backdated(now, lifetime)?;
     params.not_after = time(now.checked_add(lifetime).map_err(|_| Error::Time)?)?;
     Ok(params)
 }
 
-fn beginning(now: Timestamp, lifetime: SignedDuration) -> Result<time::OffsetDateTime, Error> {
+fn backdated(now: Timestamp, lifetime: SignedDuration) -> Result<time::OffsetDateTime, Error> {
     time(now.checked_sub(BACKDATE.min(lifetime / 10)).map_err(|_| Error::Time)?)
 }
 

@@ -72,18 +72,17 @@ pub fn facts(pem: &str) -> Result<Facts, Error> {
 
 pub fn facts_of(der: &[u8]) -> Result<Facts, Error> {
     let (_, cert) = X509Certificate::from_der(der).map_err(|e| Error::Parse(e.to_string()))?;
-    let texts = |attributes: Vec<Option<String>>| attributes.into_iter().flatten().collect::<Vec<_>>();
     let subject = cert.subject();
-    let common_name = subject.iter_common_name().map(|a| a.as_str().ok().map(ToOwned::to_owned)).collect();
-    let organizations = subject.iter_organization().map(|a| a.as_str().ok().map(ToOwned::to_owned)).collect();
+    let common_name = subject.iter_common_name().find_map(|value| value.as_str().ok()).unwrap_or_default();
+    let organizations = subject.iter_organization().filter_map(|value| value.as_str().ok());
     let names = match cert.subject_alternative_name() {
         Ok(Some(names)) => names.value.general_names.iter().filter_map(name).collect(),
         _ => Vec::new(),
     };
     let time = |at: x509_parser::time::ASN1Time| Timestamp::from_second(at.timestamp()).map_err(|_| Error::Time);
     Ok(Facts {
-        common_name: texts(common_name).into_iter().next().unwrap_or_default(),
-        organizations: texts(organizations),
+        common_name: common_name.to_owned(),
+        organizations: organizations.map(str::to_owned).collect(),
         names,
         not_before: time(cert.validity().not_before)?,
         // "No expiry" is the last second of 9999 (RFC 5280, 4.1.2.5), which is a day beyond `Timestamp::MAX`.

@@ -9,7 +9,7 @@ use crate::authority::{Leaf, Usage};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cluster {
     pub name: String,
-    /// Where the API server is reached: `https://10.0.0.1:6443`.
+    /// The URL of the API server, such as `https://10.0.0.1:6443`.
     pub server: String,
     pub advertise_address: IpAddr,
     /// The first address of the service range.
@@ -64,7 +64,7 @@ pub struct Certificate {
     pub leaf: Leaf,
 }
 
-/// A kubeconfig `<file>` with an identity of the cluster's CA.
+/// A kubeconfig file whose client certificate the cluster's CA issues.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Kubeconfig {
     pub file: String,

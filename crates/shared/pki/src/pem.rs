@@ -7,7 +7,6 @@ const BASE64: GeneralPurpose =
     GeneralPurpose::new(&base64::alphabet::STANDARD, GeneralPurposeConfig::new().with_decode_allow_trailing_bits(true));
 
 /// A decoded PEM block.
-#[non_exhaustive]
 pub struct Block<'a> {
     /// The type, such as `CERTIFICATE`.
     pub label: &'a str,

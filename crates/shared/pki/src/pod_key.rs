@@ -27,7 +27,6 @@ const UNCOMPRESSED_POINT: u8 = 4;
 
 /// The `keyType` of a `podCertificate` volume source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum KeyType {
     Rsa3072,
     Rsa4096,
@@ -38,7 +37,6 @@ pub enum KeyType {
 }
 
 /// A new private key, with the request that proves its possession.
-#[non_exhaustive]
 pub struct Generated {
     /// The key as PKCS #8 in PEM.
     pub key_pem: String,
@@ -108,7 +106,6 @@ fn stub_request(key: &PrivateKey, algorithm: &[u8]) -> Result<Vec<u8>, Error> {
 
 /// Why a public key or a stub request is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Refusal {
     Malformed,
     UnknownType,

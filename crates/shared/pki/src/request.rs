@@ -1,6 +1,6 @@
 //! Creates, parses and signs certificate signing requests (CSRs).
 
-mod strict;
+mod der;
 
 use std::net::IpAddr;
 
@@ -70,7 +70,7 @@ struct Request {
     raw_key: Vec<u8>,
 }
 
-fn unreadable(why: impl ToString) -> Error {
+fn invalid_request(why: impl ToString) -> Error {
     Error::Request(why.to_string())
 }
 
@@ -78,11 +78,11 @@ fn unreadable(why: impl ToString) -> Error {
 ///
 /// Accepts RSA keys from 1,024 bits, because the key size is each signer's policy. [`Authority::sign`] needs 2,048.
 pub fn check(der: &[u8]) -> Result<(), Error> {
-    decode_with(der, SmallRsa::Accept).map(drop)
+    decode(der, SmallRsa::Accept).map(drop)
 }
 
 fn read(pem: &str) -> Result<Request, Error> {
-    decode(&parse_x509_pem(pem.as_bytes()).map_err(unreadable)?.1.contents)
+    decode(&parse_x509_pem(pem.as_bytes()).map_err(invalid_request)?.1.contents, SmallRsa::Reject)
 }
 
 /// How to treat an RSA key of fewer than 2,048 bits.
@@ -92,36 +92,33 @@ enum SmallRsa {
     Reject,
 }
 
-fn decode(der: &[u8]) -> Result<Request, Error> {
-    decode_with(der, SmallRsa::Reject)
-}
-
-fn decode_with(der: &[u8], small_rsa: SmallRsa) -> Result<Request, Error> {
+fn decode(der: &[u8], small_rsa: SmallRsa) -> Result<Request, Error> {
     if der.len() > MAX_BYTES {
-        return Err(unreadable(format!("larger than {MAX_BYTES} bytes")));
+        return Err(invalid_request(format!("larger than {MAX_BYTES} bytes")));
     }
-    let (rest, request) = X509CertificationRequest::from_der(der).map_err(unreadable)?;
+    let (rest, request) = X509CertificationRequest::from_der(der).map_err(invalid_request)?;
     if !rest.is_empty() {
-        return Err(unreadable("trailing data after the request"));
+        return Err(invalid_request("trailing data after the request"));
     }
     let info = &request.certification_request_info;
     let is_small = matches!(info.subject_pki.parsed(), Ok(PublicKey::RSA(rsa)) if rsa.modulus.len() < 2048 / 8);
     if is_small && small_rsa == SmallRsa::Reject {
-        return Err(unreadable("RSA key has fewer than 2048 bits"));
+        return Err(invalid_request("RSA key has fewer than 2048 bits"));
     }
     check_key(&info.subject_pki)?;
     let verify = if is_small { crate::signature::verify_small_rsa } else { crate::signature::verify };
-    verify(&info.subject_pki, &request.signature_algorithm, &request.signature_value, info.raw).map_err(unreadable)?;
+    verify(&info.subject_pki, &request.signature_algorithm, &request.signature_value, info.raw)
+        .map_err(invalid_request)?;
     let (fields, raw_key) = (members(info.raw)?, info.subject_pki.raw.to_vec());
     if fields.get(2) != Some(&raw_key) || members(&raw_key)?.len() != 2 {
-        return Err(unreadable("malformed public key"));
+        return Err(invalid_request("malformed public key"));
     }
-    let strict::Name { common_name, organizations, der: raw_subject } = strict::name(&fields[1])
-        .map_err(|_| unreadable("malformed subject, or a common name or organization that is not UTF-8"))?;
-    let asked = fields.get(3).map(|attributes| strict::alternative_names(attributes)).transpose();
+    let der::Name { common_name, organizations, der: raw_subject } = der::name(&fields[1])
+        .map_err(|_| invalid_request("malformed subject, or a common name or organization that is not UTF-8"))?;
+    let requested = fields.get(3).map(|attributes| der::alternative_names(attributes)).transpose();
     let mut names = Vec::new();
-    for der in asked.map_err(|_| unreadable("malformed or duplicate extensions"))?.unwrap_or_default() {
-        names.extend(name(&GeneralName::from_der(&der).map_err(unreadable)?.1)?);
+    for der in requested.map_err(|_| invalid_request("malformed or duplicate extensions"))?.unwrap_or_default() {
+        names.extend(name(&GeneralName::from_der(&der).map_err(invalid_request)?.1)?);
     }
     let hosts = names.iter().filter(|name| matches!(name, SanType::DnsName(_) | SanType::IpAddress(_))).count();
     let subject = Subject { common_name, organizations, hosts, others: names.len() - hosts };
@@ -129,10 +126,10 @@ fn decode_with(der: &[u8], small_rsa: SmallRsa) -> Result<Request, Error> {
 }
 
 fn check_key(key: &SubjectPublicKeyInfo) -> Result<(), Error> {
-    match key.parsed().map_err(unreadable)? {
+    match key.parsed().map_err(invalid_request)? {
         PublicKey::RSA(_) | PublicKey::EC(_) => Ok(()),
         _ if key.algorithm.algorithm == OID_SIG_ED25519 && key.algorithm.parameters.is_none() => Ok(()),
-        _ => Err(unreadable("public key must be RSA, ECDSA or Ed25519")),
+        _ => Err(invalid_request("public key must be RSA, ECDSA or Ed25519")),
     }
 }
 
@@ -141,15 +138,15 @@ fn name(name: &GeneralName) -> Result<Option<SanType>, Error> {
         GeneralName::DNSName(name) | GeneralName::RFC822Name(name) | GeneralName::URI(name)
             if name.chars().any(char::is_control) =>
         {
-            return Err(unreadable(format!("subject alternative name {name:?} contains a control character")));
+            return Err(invalid_request(format!("subject alternative name {name:?} contains a control character")));
         }
-        GeneralName::Invalid(..) => return Err(unreadable("malformed subject alternative name")),
+        GeneralName::Invalid(..) => return Err(invalid_request("malformed subject alternative name")),
         GeneralName::DNSName(name) => SanType::DnsName(name.try_into()?),
         GeneralName::RFC822Name(name) => SanType::Rfc822Name(name.try_into()?),
         GeneralName::URI(name) => SanType::URI(name.try_into()?),
         GeneralName::IPAddress(bytes) => {
             let v4 = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
-            SanType::IpAddress(v4.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from)).map_err(unreadable)?)
+            SanType::IpAddress(v4.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from)).map_err(invalid_request)?)
         }
         _ => return Ok(None),
     }))
@@ -170,15 +167,11 @@ pub fn hosts(pem: &str) -> Result<Vec<String>, Error> {
     Ok(read(pem)?.names.into_iter().filter_map(host).collect())
 }
 
-/// Generates a key and a CSR for it. Returns the CSR and the key in PEM.
-pub fn make(leaf: &Leaf) -> Result<(String, String), Error> {
-    make_with(leaf, Algorithm::default())
-}
-
 /// Generates a key of the given type. Returns a certificate request and the key, both in PEM.
-pub fn make_with(leaf: &Leaf, algorithm: Algorithm) -> Result<(String, String), Error> {
+pub fn make(leaf: &Leaf, algorithm: Algorithm) -> Result<(String, String), Error> {
     let (key, mut wanted) = (algorithm.generate()?, CertificateParams::default());
-    wanted.subject_alt_names = leaf.names.iter().map(|name| authority::subject(name)).collect::<Result<_, _>>()?;
+    wanted.subject_alt_names =
+        leaf.names.iter().map(|name| authority::alternative_name(name)).collect::<Result<_, _>>()?;
     wanted.distinguished_name = DistinguishedName::new();
     if let Some(organization) = &leaf.organization {
         wanted.distinguished_name.push(DnType::OrganizationName, organization.as_str());
@@ -251,7 +244,7 @@ impl Authority {
             yasna::construct_der(|writer| writer.write_set_of(|set| set.next().write_der(&pair)))
         };
         let names = groups.iter().map(|group| (ORGANIZATION, group.as_str())).chain([(COMMON_NAME, name)]);
-        let (pem, key_pem) = make_with(&Leaf::client(name, None), self.key_algorithm)?;
+        let (pem, key_pem) = make(&Leaf::client(name, None), self.key_algorithm)?;
         let request = Request { raw_subject: sequence(&Vec::from_iter(names.map(attribute))), ..read(&pem)? };
         let usages = ["digital signature", "client auth"].map(str::to_owned);
         Ok(Pair { cert_pem: self.sign_request(request, &usages, lifetime, now)?, key_pem })
@@ -277,18 +270,14 @@ impl Authority {
         params.key_usages.dedup();
         params.extended_key_usages =
             EXTENDED.into_iter().filter(|(name, _)| wanted(name)).map(|(_, usage)| usage).collect();
-        self.valid(&mut params, lifetime, now)?;
+        self.set_validity(&mut params, lifetime, now)?;
         let draft = params.signed_by(&request, &self.issuer)?;
-        self.sign_again(draft.der(), Some((request.raw_subject, request.raw_key)))
+        self.re_sign(draft.der(), Some((request.raw_subject, request.raw_key)))
     }
 
     /// Signs a draft certificate again, optionally with a subject and key that rcgen cannot encode. Returns PEM. See
     /// docs/design/security.md. The issuer is replaced too, because rcgen drops repeated attributes from a name.
-    pub(crate) fn sign_again(
-        &self,
-        draft: &[u8],
-        subject_and_key: Option<(Vec<u8>, Vec<u8>)>,
-    ) -> Result<String, Error> {
+    pub(crate) fn re_sign(&self, draft: &[u8], subject_and_key: Option<(Vec<u8>, Vec<u8>)>) -> Result<String, Error> {
         let unparsed = |why: String| Error::Parse(why);
         let (_, own) = parse_x509_pem(self.cert_pem().as_bytes()).map_err(|error| unparsed(error.to_string()))?;
         let issuer = own.parse_x509().map_err(|error| unparsed(error.to_string()))?.subject().as_raw().to_vec();
@@ -303,7 +292,7 @@ impl Authority {
         let signed = sequence(&fields);
         // A field with a false length would make the requester's following bytes parse as extensions.
         if members(&signed)? != fields {
-            return Err(unreadable("a DER field has an incorrect length"));
+            return Err(invalid_request("a DER field has an incorrect length"));
         }
         let signature = self.issuer.key().sign(&signed)?;
         let signature = yasna::construct_der(|writer| writer.write_bitvec_bytes(&signature, signature.len() * 8));
@@ -411,7 +400,7 @@ oSbWcjbV
         let uid = set(b"\x2b\x06\x01\x04\x01\x83\xc2\x53\x02", 0x0c, b"admin");
         let other = set(b"\x2b\x81\x80\x01", 0x0c, b"x");
         let (town, name) = (set(b"\x55\x04\x07", 0x13, b"Bonn"), set(b"\x55\x04\x03", 0x0c, b"bob"));
-        let request = decode(&with_sets(&[&uid, &town, &other, &name])).expect("read");
+        let request = decode(&with_sets(&[&uid, &town, &other, &name]), SmallRsa::Reject).expect("read");
         assert_eq!((&*request.subject.common_name, request.raw_subject), ("bob", sequence(&[town, name])));
     }
 
@@ -447,7 +436,7 @@ oSbWcjbV
     fn an_authority_that_has_expired_signs_no_request() {
         let then = Timestamp::UNIX_EPOCH;
         let ca = Authority::load(&Authority::create("kubernetes", then).expect("made")).expect("loaded");
-        let (request, _) = make(&Leaf::client("ann", None)).expect("a request");
+        let (request, _) = make(&Leaf::client("ann", None), Algorithm::default()).expect("a request");
         assert!(matches!(
             ca.sign(&request, &[], authority::LEAF_LIFETIME, then + authority::AUTHORITY_LIFETIME),
             Err(Error::Expired(_))

@@ -26,7 +26,7 @@ impl Marks {
     pub async fn ensure(&mut self, bridge: &str) -> anyhow::Result<()> {
         if self.outline.is_none() {
             nft::apply(&script(bridge)).await.with_context(|| format!("failed to write nftables table {TABLE}"))?;
-            let outline = nft::outline(FAMILY, TABLE).await?;
+            let outline = nft::list_table(FAMILY, TABLE).await?;
             self.outline = Some(outline.context("another process is flushing the nftables ruleset")?);
         }
         Ok(())
@@ -34,14 +34,14 @@ impl Marks {
 
     /// Checks the table. If it has changed, the next [`Self::ensure`] writes it again.
     pub async fn is_intact(&mut self) -> anyhow::Result<bool> {
-        let is_intact = self.outline.is_none() || nft::outline(FAMILY, TABLE).await? == self.outline;
+        let is_intact = self.outline.is_none() || nft::list_table(FAMILY, TABLE).await? == self.outline;
         self.outline.take_if(|_| !is_intact);
         Ok(is_intact)
     }
 }
 
 pub async fn remove() -> anyhow::Result<()> {
-    if nft::outline(FAMILY, TABLE).await?.is_some() {
+    if nft::list_table(FAMILY, TABLE).await?.is_some() {
         nft::apply(&format!("delete table {FAMILY} {TABLE}\n")).await?;
     }
     Ok(())

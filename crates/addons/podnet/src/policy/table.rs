@@ -44,7 +44,7 @@ impl Table {
     pub async fn is_intact(&mut self) -> anyhow::Result<bool> {
         let Some(AppliedTable { outline: Some(written), text: Some(text) }) = &self.known else { return Ok(true) };
         let probe = probe(text);
-        if outline().await?.as_ref() != Some(written) || !(probe.is_empty() || nft::finds(&probe).await?) {
+        if outline().await?.as_ref() != Some(written) || !(probe.is_empty() || nft::all_exist(&probe).await?) {
             self.known = None;
         }
         Ok(self.known.is_some())
@@ -52,7 +52,7 @@ impl Table {
 }
 
 pub(super) async fn outline() -> anyhow::Result<Option<String>> {
-    nft::outline(FAMILY, TABLE).await.context("failed to read the NetworkPolicy nftables table")
+    nft::list_table(FAMILY, TABLE).await.context("failed to read the NetworkPolicy nftables table")
 }
 
 /// Returns input for `nft --check` that fails if a map was flushed, which the outline does not show. It deletes the

@@ -238,7 +238,8 @@ mod tests {
             Some((kind, _)) => format!("{kind}s"),
             None => NODES.to_owned(),
         };
-        let request = base64::prelude::BASE64_STANDARD.encode(pki::request::make(leaf).expect("a request").0);
+        let request =
+            base64::prelude::BASE64_STANDARD.encode(pki::request::make(leaf, Default::default()).expect("a request").0);
         let extra = json!({"coxswain.io/expired-at": ["100"]});
         let spec =
             json!({"username": user, "groups": [group], "signerName": signer, "request": request, "extra": extra});
@@ -285,7 +286,14 @@ mod tests {
     #[test]
     fn only_the_holder_renews_an_address_that_others_list() -> anyhow::Result<()> {
         let (now, lifetime) = (Timestamp::now(), jiff::SignedDuration::from_hours(1));
-        let create = || anyhow::Ok(pki::Authority::load(&pki::Authority::create_for("kubernetes", lifetime, now)?)?);
+        let create = || {
+            anyhow::Ok(pki::Authority::load(&pki::Authority::create_with(
+                "kubernetes",
+                Default::default(),
+                lifetime,
+                now,
+            )?)?)
+        };
         let (ca, other_ca) = (create()?, create()?);
         let leaf = |name: &str, ip: &str| Leaf { names: vec![ip.into()], usage: pki::Usage::Server, ..node(name) };
         for (issuer, holder, held, wanted, expected) in [

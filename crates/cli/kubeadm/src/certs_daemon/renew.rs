@@ -140,7 +140,7 @@ fn request_certificate(
     algorithm: pki::key::Algorithm,
     has_expired: bool,
 ) -> anyhow::Result<Pair> {
-    let (request, key_pem) = pki::request::make_with(leaf, algorithm)?;
+    let (request, key_pem) = pki::request::make(leaf, algorithm)?;
     let usages = ["digital signature", if leaf.usage == Usage::Client { "client auth" } else { "server auth" }];
     let spec = json!({"request": BASE64_STANDARD.encode(request), "signerName": signer(leaf), "usages": usages});
     let mut metadata = json!({"generateName": "csr-"});

@@ -7,7 +7,7 @@ use host_setup::{files, system, yaml};
 use serde_json::json;
 
 use super::Source;
-use crate::config::{self, Host, Joining, Purpose, Resetting};
+use crate::config::{self, Host, JoinConfiguration, Purpose, ResetConfiguration};
 use crate::token::Grant;
 use crate::{daemons, images, paths};
 
@@ -89,8 +89,8 @@ fn printed(which: &str, besides: &[String]) -> anyhow::Result<String> {
         json!({"apiVersion": "kubeproxy.config.k8s.io/v1alpha1", "kind": "KubeProxyConfiguration", "mode": "iptables"});
     Ok(match which {
         "current" => Host::current()?.yaml(),
-        "join-defaults" => yaml::render(&json!(Joining::default())),
-        "reset-defaults" => yaml::render(&json!(Resetting::default())),
+        "join-defaults" => yaml::render(&json!(JoinConfiguration::default())),
+        "reset-defaults" => yaml::render(&json!(ResetConfiguration::default())),
         _ if besides.iter().any(|kind| proxy["kind"] == **kind) => Host { proxy, ..Host::default() }.yaml(),
         _ => Host::default().yaml(),
     })

@@ -10,7 +10,7 @@ use host_setup::rest::{Api, SECRETS, has_condition};
 use host_setup::{files, system};
 
 use super::{Local, Steps, carry_out, phase};
-use crate::config::{self, Host, Joining, Purpose};
+use crate::config::{self, Host, JoinConfiguration, Purpose};
 use crate::release::Release;
 use crate::shared::{self, Shared};
 use crate::token::{CERTS, Token};
@@ -128,7 +128,7 @@ impl Join {
     }
 
     /// Fills in the settings that no flag gives from the configuration file.
-    fn complete(&mut self, joining: Joining, host: &mut Host) -> anyhow::Result<()> {
+    fn complete(&mut self, joining: JoinConfiguration, host: &mut Host) -> anyhow::Result<()> {
         let by = joining.discovery.bootstrap_token;
         for (flag, field) in [
             (&mut self.discovery_token, by.token),

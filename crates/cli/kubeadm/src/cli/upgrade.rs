@@ -10,7 +10,7 @@ use host_setup::rollback;
 use serde_json::Value;
 use version_move::{Move, Versions, choice};
 
-use crate::config::{Host, Purpose, Run, Timeouts, UpgradeOptions, Upgrading};
+use crate::config::{Host, Purpose, Run, Timeouts, UpgradeConfiguration, UpgradeOptions};
 use crate::deferred::Write;
 use crate::paths::{CURRENT, PKI};
 use crate::plan::Plan;
@@ -87,7 +87,7 @@ pub struct Target {
 }
 
 /// Selects a subcommand's section of an UpgradeConfiguration.
-type Section = fn(Upgrading) -> UpgradeOptions;
+type Section = fn(UpgradeConfiguration) -> UpgradeOptions;
 
 impl Target {
     /// Returns the host after the upgrade, the cluster's Kubernetes version and the target's, and the file's options and

@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use version_move::named;
 
-use super::{API_VERSION, Cluster, Host, Purpose, Run, foreign};
+use super::{API_VERSION, Cluster, Host, Purpose, Run, ignored_fields};
 
 const OLD_VERSION: &str = "kubeadm.k8s.io/v1beta3";
 const FLAGS: [&str; 5] = [
@@ -35,17 +35,17 @@ impl Host {
             let any: Value = parse(&document)?;
             let kind = any["kind"].as_str().unwrap_or_default();
             match (any["apiVersion"] == API_VERSION, kind) {
-                (true, "ClusterConfiguration") => self.cluster = typed::<Cluster>(&document)?.after(&self.cluster),
+                (true, "ClusterConfiguration") => self.cluster = decode::<Cluster>(&document)?.inherit(&self.cluster),
                 (true, "InitConfiguration") => {
-                    let before = std::mem::replace(&mut self.local, typed(&document)?);
+                    let before = std::mem::replace(&mut self.local, decode(&document)?);
                     // A node keeps its runtime, even if another one is installed too.
                     if any["nodeRegistration"]["criSocket"].as_str().is_none_or(str::is_empty) {
                         self.local.node_registration.cri_socket = before.node_registration.cri_socket;
                     }
                 }
-                (true, "UpgradeConfiguration") => upgrading = typed(&document)?,
-                (true, "JoinConfiguration") => joining = Some(typed(&document)?),
-                (true, "ResetConfiguration") => resetting = typed(&document)?,
+                (true, "UpgradeConfiguration") => upgrading = decode(&document)?,
+                (true, "JoinConfiguration") => joining = Some(decode(&document)?),
+                (true, "ResetConfiguration") => resetting = decode(&document)?,
                 (false, "KubeletConfiguration") => self.kubelet = any.clone(),
                 (false, "KubeProxyConfiguration") => self.proxy = any.clone(),
                 _ if any.is_null() => {}
@@ -55,13 +55,13 @@ impl Host {
                 ),
             }
             if any["apiVersion"] == API_VERSION {
-                foreign::check_fields(&any)?.iter().for_each(|warning| eprintln!("warning: {warning}"));
+                ignored_fields::check_fields(&any)?.iter().for_each(|warning| eprintln!("warning: {warning}"));
             }
             kubernetes_version =
                 any["kubernetesVersion"].as_str().and_then(|it| named(it).ok()?).or(kubernetes_version);
             configures_podnet |= !any["podnet"].is_null();
             if kind == purpose.kind() {
-                run = typed(&document)?;
+                run = decode(&document)?;
             }
         }
         self.local.node_registration.name.make_ascii_lowercase();
@@ -77,7 +77,7 @@ impl Host {
 
 impl Cluster {
     /// Keeps the choices made at `init`, such as skipped add-ons, that a new file does not mention.
-    fn after(mut self, before: &Self) -> Self {
+    fn inherit(mut self, before: &Self) -> Self {
         let dir = self.certificates_dir.take().or_else(|| before.certificates_dir.clone());
         self.certificates_dir = dir.filter(|dir| dir != Path::new(crate::paths::PKI));
         self.podnet.mode = self.podnet.mode.or(before.podnet.mode);
@@ -108,18 +108,18 @@ fn parse<T: DeserializeOwned>(document: &str) -> anyhow::Result<T> {
 }
 
 /// Decodes a document as Go does, where an empty value counts as unset. An error names its line in the file.
-fn typed<T: DeserializeOwned>(document: &str) -> anyhow::Result<T> {
+fn decode<T: DeserializeOwned>(document: &str) -> anyhow::Result<T> {
     let (given, mut pruned): (Value, Value) = (parse(document)?, parse(document)?);
     prune(&mut pruned);
     if pruned == given {
         return parse(document);
     }
-    let what = |error: &anyhow::Error| error.to_string().split(" at line").next().unwrap_or_default().to_owned();
+    let message = |error: &anyhow::Error| error.to_string().split(" at line").next().unwrap_or_default().to_owned();
     parse(&yaml::render(&pruned)).map_err(|error| {
         parse::<T>(document)
             .err()
-            .filter(|placed| what(placed) == what(&error))
-            .unwrap_or_else(|| anyhow::anyhow!(what(&error)))
+            .filter(|located| message(located) == message(&error))
+            .unwrap_or_else(|| anyhow::anyhow!(message(&error)))
     })
 }
 
@@ -182,7 +182,7 @@ mod tests {
 {apiVersion: kubeadm.k8s.io/v1beta4, kind: ResetConfiguration, skipPhases: [b]}";
 
     #[test]
-    fn the_old_version_is_read_and_what_is_for_one_run_is_not_kept() {
+    fn v1beta3_is_read_and_the_settings_of_one_run_are_not_stored() {
         let mut host = Host::default();
         let run = host.overlay_text(OLD, Purpose::Init).expect("valid");
         assert_eq!(json!(host.cluster.api_server.extra_args), json!([{"name": "v", "value": "2"}]));
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_empty_or_unsaid_changes_nothing_and_a_fault_tells_no_secret() {
+    fn empty_fields_change_nothing_and_errors_quote_no_secret() {
         let (mut host, head) =
             (Host::default(), "--- # one\napiVersion: kubeadm.k8s.io/v1beta4\nkind: ClusterConfiguration");
         host.cluster.proxy.disabled = Some(true);

@@ -1,7 +1,7 @@
 //! The configuration of a cluster and a host, and the values derived from it.
 
 mod file;
-mod foreign;
+mod ignored_fields;
 mod sections;
 pub mod shutdown;
 pub mod stored;
@@ -127,7 +127,7 @@ impl Host {
         }
         cluster.etcd.external.iter().try_for_each(External::validate).context("etcd.external")?;
         ensure!(
-            cluster.etcd.external.is_none() || cluster.etcd.local == Member::default(),
+            cluster.etcd.external.is_none() || cluster.etcd.local == LocalEtcd::default(),
             "etcd.local and etcd.external are mutually exclusive"
         );
         self.validate_virtual_ip()?;
@@ -334,10 +334,10 @@ impl Host {
     pub fn secrets(&self) -> Vec<String> {
         let pairs =
             self.authorities().into_iter().flat_map(|ca| ["crt", "key"].map(|end| format!("pki/{}.{end}", ca.path())));
-        let foreign = self.cluster.etcd.external.iter().flat_map(External::files).map(|(_, path)| path);
-        let foreign = foreign.chain(self.api_flag("encryption-provider-config"));
+        let external = self.cluster.etcd.external.iter().flat_map(External::files).map(|(_, path)| path);
+        let external = external.chain(self.api_flag("encryption-provider-config"));
         pairs
-            .chain(["pki/sa.pub", "pki/sa.key", "encryption.yaml"].into_iter().chain(foreign).map(str::to_owned))
+            .chain(["pki/sa.pub", "pki/sa.key", "encryption.yaml"].into_iter().chain(external).map(str::to_owned))
             .collect()
     }
 
@@ -419,7 +419,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_worker_below_a_wildcard_of_the_api_asks_for_its_address_only() {
+    fn a_worker_whose_name_an_api_server_san_covers_requests_only_its_address() {
         let mut host = host(false);
         host.local.node_registration.name = "w.example".into();
         assert_eq!(host.kubelet_names(), ["w.example", "192.0.2.1"]);
@@ -428,7 +428,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_named() {
+    fn errors_name_the_invalid_field() {
         let check = |body: &str, expected: &str| {
             let (mut host, head) =
                 (host(true), "---\napiVersion: kubeadm.k8s.io/v1beta4\nkind: ClusterConfiguration\n");
@@ -474,7 +474,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn what_is_printed_is_taken_again() {
+    fn the_printed_configuration_can_be_read_back() {
         let mut read = Host { is_control_plane: true, ..Host::default() };
         read.overlay_text(&host(true).yaml(), Purpose::Init).expect("its own words");
         assert_eq!(read, host(true));

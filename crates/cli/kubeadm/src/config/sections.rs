@@ -20,7 +20,7 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 }
 
 /// Defines a section in which every field has a default, and unknown fields are rejected. The fields listed as
-/// `besides` are read into [`Run`], or checked by `foreign`.
+/// `besides` are read into [`Run`], or checked by `ignored_fields`.
 macro_rules! section {
     ($(#[$doc:meta])* $name:ident { $($(#[$meta:meta])* $field:ident: $type:ty = $default:expr),* $(,)? } $(besides $($other:ident),*)?) => {
         $(#[$doc])*
@@ -174,12 +174,12 @@ section!(Component {
 
 section!(Etcd {
     #[serde(skip_serializing_if = "is_default")]
-    local: Member = Member::default(),
+    local: LocalEtcd = LocalEtcd::default(),
     #[serde(skip_serializing_if = "is_default")]
     external: Option<External> = None,
 });
 
-section!(Member {
+section!(LocalEtcd {
     extra_args: Vec<Arg> = Vec::new(),
     #[serde(skip_serializing_if = "is_default")]
     extra_envs: Vec<Arg> = Vec::new(),
@@ -248,8 +248,7 @@ section!(
 );
 
 section!(
-    /// A `JoinConfiguration`.
-    Joining {
+    JoinConfiguration {
         api_version: String = API_VERSION.into(),
         kind: String = "JoinConfiguration".into(),
         discovery: Discovery = Discovery::default(),
@@ -259,15 +258,15 @@ section!(
 );
 
 section!(Discovery {
-    bootstrap_token: ByToken = ByToken::default(),
+    bootstrap_token: BootstrapTokenDiscovery = BootstrapTokenDiscovery::default(),
     #[serde(skip_serializing_if = "is_default")]
-    file: Option<ByFile> = None,
+    file: Option<FileDiscovery> = None,
     tls_bootstrap_token: Option<String> = None,
 });
 
-section!(ByFile { kube_config_path: String = String::new() });
+section!(FileDiscovery { kube_config_path: String = String::new() });
 
-section!(ByToken {
+section!(BootstrapTokenDiscovery {
     api_server_endpoint: Option<String> = None,
     token: Option<String> = None,
     ca_cert_hashes: Vec<String> = Vec::new(),
@@ -282,8 +281,7 @@ section!(ControlPlane {
 });
 
 section!(
-    /// A `ResetConfiguration`.
-    Resetting {
+    ResetConfiguration {
         api_version: String = API_VERSION.into(),
         kind: String = "ResetConfiguration".into(),
         force: bool = false,
@@ -322,8 +320,7 @@ section!(Timeouts {
 } besides tls_bootstrap, upgrade_manifests);
 
 section!(
-    /// An `UpgradeConfiguration`.
-    Upgrading {
+    UpgradeConfiguration {
         apply: UpgradeOptions = UpgradeOptions::default(),
         diff: UpgradeOptions = UpgradeOptions::default(),
         node: UpgradeOptions = UpgradeOptions::default(),
@@ -359,11 +356,11 @@ pub struct Run {
     pub timeouts: Timeouts,
     pub node_registration: PreflightOptions,
     #[serde(skip)]
-    pub joining: Option<Joining>,
+    pub joining: Option<JoinConfiguration>,
     #[serde(skip)]
-    pub resetting: Resetting,
+    pub resetting: ResetConfiguration,
     #[serde(skip)]
-    pub upgrading: Upgrading,
+    pub upgrading: UpgradeConfiguration,
     /// Whether the `ClusterConfiguration` has a `podnet` section.
     #[serde(skip)]
     pub configures_podnet: bool,
@@ -379,7 +376,7 @@ pub struct PreflightOptions {
     pub ignore_preflight_errors: Vec<String>,
 }
 
-/// The kinds of document of which a command reads one. A file may contain all of them.
+/// Selects the document from which a command takes its [`Run`] settings. A file may contain all three.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Purpose {
     Init,

@@ -33,9 +33,8 @@ impl Host {
         let ip = ip.with_context(|| format!("virtualIP {text:?} must be a unicast IP address, or {NONE}"))?;
         ensure!(ip.is_ipv6() == self.is_ipv6(), "virtualIP {ip} must have the first IP family of serviceSubnet");
         ensure!(ip != self.address().ip(), "virtualIP {ip} is this node's address: choose an unused address");
-        let (networking, args) = (&self.cluster.networking, &self.cluster.controller_manager.extra_args);
-        let mut pool =
-            args.iter().filter(|arg| arg.name == "load-balancer-addresses").flat_map(|arg| arg.value.split(','));
+        let networking = &self.cluster.networking;
+        let mut pool = self.cluster.address_pool().flat_map(|arg| arg.value.split(','));
         let is_pooled = pool.any(|range| range.parse::<Range>().is_ok_and(|range| range.contains(&ip)));
         ensure!(
             !is_pooled && !networking.pod_subnet.contains(&ip) && !networking.service_subnet.contains(&ip),

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use bytes::Bytes;
-use daemon::servers::Servers;
+use daemon::server_verifier::ServerVerifier;
 use futures::FutureExt;
 use h2::client::SendRequest;
 use jiff::Timestamp;
@@ -39,7 +39,7 @@ pub struct Cluster {
     authority: http::uri::Authority,
     address: SocketAddr,
     name: ServerName<'static>,
-    verifier: Arc<Servers>,
+    verifier: Arc<ServerVerifier>,
     ca: Authority,
 }
 
@@ -65,7 +65,7 @@ impl Cluster {
             authority,
             address: address.with_context(|| format!("{host} has no address"))?,
             name: settings.server_name.unwrap_or(host).try_into().context("invalid TLS server name")?,
-            verifier: Arc::new(Servers::new(settings.ca).context("invalid CA in the kubeconfig")?),
+            verifier: Arc::new(ServerVerifier::new(settings.ca).context("invalid CA in the kubeconfig")?),
             ca: Authority::load(&Pair { cert_pem, key_pem }).context("invalid client CA")?,
         })
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use ::client::outbound::{self, Client, Dial, Options, Retry, Settings, User};
 use base64::Engine as _;
 use bytes::Bytes;
-use daemon::servers::Servers;
+use daemon::server_verifier::ServerVerifier;
 use http::{Method, Request, Response, StatusCode, Uri, header};
 use parking_lot::Mutex;
 use rustls_pki_types::CertificateDer;
@@ -129,8 +129,8 @@ fn decoded(ca: &str) -> Result<Vec<u8>, String> {
 }
 
 /// Returns a verifier for a `caBundle`, or for the system's CAs if it is empty.
-pub fn verifier(bundle: &[u8]) -> Result<Arc<Servers>, String> {
-    Servers::new(trusted(bundle)?).map(Arc::new).map_err(|e| format!("caBundle: {e}"))
+pub fn verifier(bundle: &[u8]) -> Result<Arc<ServerVerifier>, String> {
+    ServerVerifier::new(trusted(bundle)?).map(Arc::new).map_err(|e| format!("caBundle: {e}"))
 }
 
 /// Parses a PEM bundle. Returns the system's CAs if it is empty.

@@ -34,7 +34,7 @@ fn contend(
     let (killed, asked) = (CancellationToken::new(), CancellationToken::new());
     let (client, token, leads) =
         (Connection::new(world, &killed, 0).client("kube-scheduler"), asked.clone(), leads.clone());
-    tokio::spawn(leader::run(client, election(name), token, move |leading| async move {
+    tokio::spawn(leader::run(client, election(name), std::time::Duration::ZERO, token, move |leading| async move {
         leads.send(name).expect("somebody listens");
         leading.cancelled().await;
         sleep(lingers).await;

@@ -35,7 +35,7 @@ pub fn refuse(
     }
     let (parent, selected) = (parent_directory(class), selected_node(claim));
     let wanted = limited::image_bytes(local_volumes::request(claim)?);
-    let promised = Vec::from_iter(volumes.iter().filter_map(|volume| limited::promised(volume, parent)));
+    let promised = Vec::from_iter(volumes.iter().filter_map(|volume| limited::pending_image(volume, parent)));
     let refusal = |node: &Arc<Node>| {
         let taken = promised.iter().filter(|(name, _)| *name == node.name()).map(|(_, bytes)| *bytes);
         let verdict =

@@ -221,7 +221,7 @@ fn need<'a>(
 ) -> Result<(), String> {
     let check_hold = |volume: &PersistentVolume| {
         let name = claim.metadata.name.as_deref().unwrap_or_default();
-        moves::hold(volume).map_or(Ok(()), |why| Err(format!("persistentvolumeclaim {name:?} {why}")))
+        moves::blocking_reason(volume).map_or(Ok(()), |why| Err(format!("persistentvolumeclaim {name:?} {why}")))
     };
     if is_bound(claim) {
         let found = storage

@@ -166,7 +166,8 @@ pub async fn renew(
     };
     let (api, leaf) =
         (&Api::<CertificateSigningRequest>::all(client), pki::Leaf::server(&user(settings), Vec::from_iter(names)));
-    let (request, key) = pki::request::make(&pki::Leaf { organization: Some("system:nodes".to_owned()), ..leaf })?;
+    let (request, key) =
+        pki::request::make(&pki::Leaf { organization: Some("system:nodes".to_owned()), ..leaf }, Default::default())?;
     let request = k8s_openapi::ByteString(request.into_bytes());
     let spec = json!({"request": request, "signerName": signer, "usages": ["digital signature", usage]});
     let asked = serde_json::from_value(json!({"metadata": {"generateName": "csr-"}, "spec": spec}))?;

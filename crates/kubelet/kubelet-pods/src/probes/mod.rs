@@ -275,10 +275,7 @@ mod tests {
     fn commands() {
         let exit =
             |exit_code: i32| Ok(ExecSyncResponse { exit_code, stdout: b"out ".to_vec(), stderr: b"err".to_vec() });
-        let error = |code: &'static str| {
-            let message = "no such thing".to_owned();
-            Err(cri::Error::Rpc { call: "exec_sync", code, not_found: false, unimplemented: false, message })
-        };
+        let error = |code| Err(cri::rpc_error("exec_sync", tonic::Status::new(code, "no such thing")));
         let check = |answer: cri::Result<ExecSyncResponse>, outcome: Option<Outcome>, event: &str| {
             let command = ["sleep".to_owned(), "9".to_owned()];
             assert_eq!(told(judge_exec(answer, &command, Duration::from_secs(1))), (outcome, event.to_owned()));
@@ -286,10 +283,10 @@ mod tests {
         check(exit(0), Some(Outcome::Success), "");
         check(exit(1), Some(Outcome::Failure), "Unhealthy: Liveness probe failed: out err");
         let timeout = "Unhealthy: Liveness probe failed: command timed out: \"sleep 9\" timed out after 1s";
-        check(error("DeadlineExceeded"), Some(Outcome::Failure), timeout);
+        check(error(tonic::Code::DeadlineExceeded), Some(Outcome::Failure), timeout);
         let unknown = "Unhealthy: Liveness probe errored and resulted in unknown state: \
             rpc error: code = Unavailable desc = no such thing";
-        check(error("Unavailable"), None, unknown);
+        check(error(tonic::Code::Unavailable), None, unknown);
     }
 
     #[test]

@@ -61,7 +61,7 @@ impl Records {
     pub fn renewed(&self, mut record: Record, volume: &PersistentVolume) -> Result<Record> {
         // After a reset, a pod can start before the records are recovered from their copies.
         for old in self.get(record.name()).into_iter().chain(read(&Record::copy_path(&record.path))) {
-            old.objection(volume).map_or(Ok(()), Err)?;
+            old.stale_reason(volume).map_or(Ok(()), Err)?;
             if record.replaces.is_empty() {
                 record.replaces = old.replaces;
             }

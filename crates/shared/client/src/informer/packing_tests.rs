@@ -1,5 +1,7 @@
 //! Tests an informer that prunes and packs its objects.
 
+use std::time::Duration;
+
 use std::convert::Infallible;
 
 use k8s_openapi::api::core::v1::ConfigMap;

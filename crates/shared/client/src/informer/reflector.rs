@@ -40,7 +40,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// After this many consecutive errors, a watch that cannot reach its resourceVersion is replaced by a list.
 const MAX_RESUME_ERRORS: u32 = 5;
 /// The timeouts for catching up. Our API server sends such a short watch a bookmark as soon as it has caught up.
-const BRIEF: WatchTimeouts = WatchTimeouts { seconds: 2, idle: Duration::from_secs(1) };
+const CATCH_UP_TIMEOUTS: WatchTimeouts = WatchTimeouts { seconds: 2, idle: Duration::from_secs(1) };
 
 #[derive(serde::Deserialize)]
 struct ListHead {
@@ -78,8 +78,8 @@ impl Reflector {
     /// Lists and watches in a new task until the token is cancelled.
     pub fn spawn(mut self, synced: watch::Sender<bool>, catch_ups: mpsc::Receiver<CatchUp>, token: CancellationToken) {
         tokio::spawn(async move {
-            let following = AssertUnwindSafe(self.run(&synced, catch_ups)).catch_unwind();
-            if let Some(Err(_)) = token.run_until_cancelled(following).await {
+            let running = AssertUnwindSafe(self.run(&synced, catch_ups)).catch_unwind();
+            if let Some(Err(_)) = token.run_until_cancelled(running).await {
                 tracing::error!("informer panicked; exiting because its cache would no longer be updated");
                 std::process::exit(1);
             }
@@ -89,7 +89,7 @@ impl Reflector {
     }
 
     async fn run(&mut self, synced: &watch::Sender<bool>, mut catch_ups: mpsc::Receiver<CatchUp>) {
-        let mut asker = None;
+        let mut waiter = None;
         loop {
             while self.version.is_none() {
                 if let Err(error) = self.list().await {
@@ -97,19 +97,19 @@ impl Reflector {
                 }
             }
             synced.send_replace(true);
-            drop(asker.take());
+            drop(waiter.take());
             tokio::select! {
                 biased;
-                Some((revision, waits)) = catch_ups.recv() => {
-                    asker = Some(waits);
+                Some((revision, sender)) = catch_ups.recv() => {
+                    waiter = Some(sender);
                     self.catch_up(revision).await;
                 }
-                () = self.follow() => {}
+                () = self.watch_once() => {}
             }
         }
     }
 
-    async fn follow(&mut self) {
+    async fn watch_once(&mut self) {
         let (seconds, began) = (rand::random_range(LONG_SECONDS), Instant::now());
         match self.watch(WatchTimeouts { seconds, idle: LONG_IDLE }, None).await {
             Err(error) => self.back_off(error).await,
@@ -124,14 +124,14 @@ impl Reflector {
         if self.version.is_none() {
             return;
         }
-        let outcome = self.reach(revision).await;
+        let outcome = self.watch_until(revision).await;
         if !matches!(outcome, Ok(true)) {
             tracing::info!(error = ?outcome.err(), kind = self.kind, "informer cache may be stale; relisting");
             self.version = None;
         }
     }
 
-    async fn reach(&mut self, mut revision: u64) -> kube::Result<bool> {
+    async fn watch_until(&mut self, mut revision: u64) -> kube::Result<bool> {
         if revision == LATEST {
             // A lower one means that the resource was restored, or moved to another store.
             let latest = self.latest().await?.filter(|latest| Some(*latest) >= self.revision());
@@ -140,7 +140,7 @@ impl Reflector {
         }
         while self.version.is_some() && !self.has_reached(revision) {
             let before = self.revision();
-            match self.watch(BRIEF, Some(revision)).await {
+            match self.watch(CATCH_UP_TIMEOUTS, Some(revision)).await {
                 Ok(()) if self.revision() > before => {}
                 Err(error) if backoff::is_transient(&error) && self.errors < MAX_RESUME_ERRORS => {
                     self.back_off(error).await;
@@ -219,18 +219,18 @@ impl Reflector {
         while !is_done(self)
             && let Ok(Some(line)) = timeout(timeouts.idle, lines.next()).await
         {
-            match self.take(&line.map_err(ReadEvents)?) {
+            match self.handle_event(&line.map_err(ReadEvents)?) {
                 // An empty line, or the last line of a response that was cut off.
                 Err(SerdeError(error)) if error.is_eof() => {}
                 // The undecodable event is skipped. Requesting it again would block all later events.
                 Err(error @ SerdeError(_)) => self.back_off(error).await,
-                taken => taken?,
+                result => result?,
             }
         }
         Ok(())
     }
 
-    fn take(&mut self, line: &str) -> kube::Result<()> {
+    fn handle_event(&mut self, line: &str) -> kube::Result<()> {
         let version = match classify(line)? {
             WatchEvent::Added(_) | WatchEvent::Modified(_) => {
                 self.cache.apply_event(line, false).map_err(SerdeError)?

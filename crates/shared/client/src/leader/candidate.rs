@@ -29,7 +29,7 @@ pub struct Args {
 pub struct Candidate {
     /// The holder identity, which no other running process has.
     pub identity: String,
-    /// See [`run_with`](super::run_with).
+    /// See [`run`](super::run).
     pub solo_lease_duration: Duration,
     _lock: Option<File>,
 }
@@ -37,7 +37,7 @@ pub struct Candidate {
 impl Args {
     /// With a solo duration, shortens a default deadline and period that do not fit the other values.
     ///
-    /// kubeadm and local clusters used to set short values for all three, so existing overrides may name only one.
+    /// Stored `extraArgs` may override only one of the three, because earlier releases set short values for the others.
     pub fn fit_defaults(&self, lease_duration: Duration, renew_deadline: &mut Duration, retry_period: &mut Duration) {
         if self.leader_elect_solo_lease_duration.is_zero() {
             return;

@@ -14,7 +14,6 @@ const BACKOFF_JITTER: f64 = 0.2;
 
 /// The failures after which a request is repeated.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub enum Retry {
     /// The request is sent once.
     Never,

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{Context as _, ensure};
-use daemon::servers::Servers;
+use daemon::server_verifier::ServerVerifier;
 use daemon::skip_verify::SkipVerify;
 use rustls::ClientConfig;
 use rustls::client::danger::ServerCertVerifier;
@@ -29,7 +29,7 @@ pub fn system_roots() -> Vec<CertificateDer<'static>> {
     let listings = dirs.iter().flat_map(std::env::split_paths).filter_map(|dir| dir.read_dir().ok());
     let files = listings.flatten().flatten().map(|entry| entry.path()).chain(file.map(PathBuf::from));
     roots.extend(files.filter_map(|path| read(&path)).flatten());
-    roots.retain(|root| Servers::new(vec![root.clone()]).is_ok());
+    roots.retain(|root| ServerVerifier::new(vec![root.clone()]).is_ok());
     roots
 }
 
@@ -39,7 +39,9 @@ pub(super) fn config(ca: Vec<CertificateDer<'static>>, insecure: bool) -> anyhow
         ensure!(ca.is_empty(), "specifying a root certificates file with the insecure flag is not allowed");
         Arc::new(SkipVerify)
     } else {
-        Arc::new(Servers::new(if ca.is_empty() { system_roots() } else { ca }).context("invalid CA certificates")?)
+        Arc::new(
+            ServerVerifier::new(if ca.is_empty() { system_roots() } else { ca }).context("invalid CA certificates")?,
+        )
     };
     Ok(ClientConfig::builder_with_provider(daemon::tls::provider())
         .with_safe_default_protocol_versions()?

@@ -56,13 +56,13 @@ impl<T: Clone + Eq + Hash> Backlog<T> {
         self.resumes = (self.order.len() < self.len()).then(|| Instant::now() + HEAD_START);
     }
 
-    /// Adds up to `most` keys with a sequence number of at least `since` to the order, most recent first.
-    fn enqueue_since(&mut self, since: u64, most: usize) {
+    /// Adds up to `limit` keys with a sequence number of at least `since` to the order, most recent first.
+    fn enqueue_since(&mut self, since: u64, limit: usize) {
         let keys = self.keys.iter().filter(|(_, arrival)| **arrival >= since);
         let mut keys = Vec::from_iter(keys.map(|(key, arrival)| (Reverse(*arrival), key)));
-        if keys.len() > most {
-            keys.select_nth_unstable_by_key(most, |(arrival, _)| *arrival);
-            keys.truncate(most);
+        if keys.len() > limit {
+            keys.select_nth_unstable_by_key(limit, |(arrival, _)| *arrival);
+            keys.truncate(limit);
         }
         keys.sort_unstable_by_key(|(arrival, _)| *arrival);
         keys.into_iter().for_each(|(_, key)| self.order.push(key.clone()));

@@ -32,7 +32,7 @@ impl<T: Clone + Eq + Hash + Send + 'static> Queue<T> {
                 for _ in running..self.wanted_workers(permanent) {
                     let (queue, token, work) = (self.clone(), token.clone(), work.clone());
                     temporary.spawn(async move {
-                        while let Some(key) = queue.next_temporarily(permanent, &token).await {
+                        while let Some(key) = queue.next_if_needed(permanent, &token).await {
                             let outcome = work(key.clone());
                             queue.complete(key, outcome).await;
                         }
@@ -57,7 +57,7 @@ impl<T: Clone + Eq + Hash + Send + 'static> Queue<T> {
     }
 
     /// Returns the next key for a temporary worker, or `None` once that worker is not needed.
-    async fn next_temporarily(&self, permanent: usize, token: &CancellationToken) -> Option<T> {
+    async fn next_if_needed(&self, permanent: usize, token: &CancellationToken) -> Option<T> {
         if self.active() >= self.wanted_workers(permanent) {
             return None;
         }
@@ -70,7 +70,7 @@ impl<T: Clone + Eq + Hash + Send + 'static> Queue<T> {
 
     fn wanted_workers(&self, permanent: usize) -> usize {
         let inner = self.inner.lock();
-        let blocked = inner.active.values().filter(|turn| turn.begun.elapsed() >= BLOCKED_AFTER).count();
+        let blocked = inner.active.values().filter(|work| work.begun.elapsed() >= BLOCKED_AFTER).count();
         permanent + blocked.min(inner.max_temporary_workers)
     }
 }

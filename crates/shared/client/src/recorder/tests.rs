@@ -31,7 +31,7 @@ async fn one_with_an_action_has_a_time_and_then_a_series() {
     let (recorder, mut told) = recorder(&["eventTime", r#""series":{"count":2"#]);
     for method in [http::Method::POST, http::Method::PATCH] {
         let action = Action { action: "Binding", related: None };
-        recorder.act(&ObjectReference::default(), Type::Normal, "Made", String::new(), Some(action));
+        recorder.event_with_action(&ObjectReference::default(), Type::Normal, "Made", String::new(), Some(action));
         assert_eq!(told.recv().await, Some((method, true)));
     }
 }
@@ -144,7 +144,7 @@ fn storing(status: fn(usize, Duration) -> u16) -> (Recorder, Arc<Mutex<Server>>)
         }
     });
     let writer = Writer::new(Client::new(service, "default"), EventSource::default());
-    (Recorder::counting(writer, Pending::default()), server)
+    (Recorder::with_pending(writer, Pending::default()), server)
 }
 
 fn record(recorder: &Recorder, pod: usize) {

@@ -99,7 +99,7 @@ impl Writer {
                     errors += 1;
                     backoff::after(&error, errors)
                 }
-                Err(error) => return note_dropped(event, &error),
+                Err(error) => return record_dropped(event, &error),
             };
             let due = Instant::now() + delay;
             if retrying.is_none() {
@@ -107,7 +107,7 @@ impl Writer {
             }
             sleep_until(due).await;
         }
-        with_room(&mut self.series.lock()).insert(write.key, write.series);
+        cleared_if_full(&mut self.series.lock()).insert(write.key, write.series);
     }
 
     /// Counts an Event, and returns `None` if it need not be written. As in events.k8s.io, Events with an action are
@@ -115,11 +115,12 @@ impl Writer {
     fn correlate(&self, event: &Queued) -> Option<Write> {
         let (Details { about, reason, message, .. }, at) = (event.details(), event.at);
         let ObjectReference { kind, namespace, name, uid, field_path, .. } = about;
-        let alike = self.hasher.hash_one((kind, namespace, name, uid, field_path, event.kind, reason));
-        let (exact, mut known) = (self.hasher.hash_one((alike, message)), self.series.lock());
-        let is_combined =
-            event.action.is_none() && !known.contains_key(&exact) && self.count_similar(alike, at) >= COMBINE_FROM;
-        let key = if is_combined { alike } else { exact };
+        let similar_key = self.hasher.hash_one((kind, namespace, name, uid, field_path, event.kind, reason));
+        let (exact, mut known) = (self.hasher.hash_one((similar_key, message)), self.series.lock());
+        let is_combined = event.action.is_none()
+            && !known.contains_key(&exact)
+            && self.count_similar(similar_key, at) >= COMBINE_FROM;
+        let key = if is_combined { similar_key } else { exact };
         let Some(series) = known.get_mut(&key) else {
             return Some(Write { key, series: Series { first: at, written: at, count: 1 }, is_combined });
         };
@@ -133,7 +134,7 @@ impl Writer {
 
     fn count_similar(&self, key: u64, at: Timestamp) -> usize {
         let mut similar = self.similar.lock();
-        let (count, last) = with_room(&mut similar).entry(key).or_insert((0, at));
+        let (count, last) = cleared_if_full(&mut similar).entry(key).or_insert((0, at));
         (*count, *last) = (if at.duration_since(*last) > COMBINE_WINDOW { 1 } else { *count + 1 }, at);
         *count
     }
@@ -192,14 +193,14 @@ impl Writer {
     }
 }
 
-fn with_room<T>(table: &mut HashMap<u64, T>) -> &mut HashMap<u64, T> {
+fn cleared_if_full<T>(table: &mut HashMap<u64, T>) -> &mut HashMap<u64, T> {
     if table.len() >= MAX_SERIES {
         table.clear();
     }
     table
 }
 
-fn note_dropped(event: &Queued, error: &kube::Error) {
+fn record_dropped(event: &Queued, error: &kube::Error) {
     count_dropped_events(event.kind.name(), 1);
     let reason = event.details().reason;
     if backoff::is_transient(error) {

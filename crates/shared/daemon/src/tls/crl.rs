@@ -49,11 +49,11 @@ impl Revoked {
             return Err("delta CRLs are not supported: use a complete CRL".into());
         }
         let issuer = list.issuer().as_raw();
-        for gone in list.iter_revoked_certificates() {
-            if gone.extensions().iter().any(|extension| extension.oid.to_id_string() == CERTIFICATE_ISSUER) {
+        for entry in list.iter_revoked_certificates() {
+            if entry.extensions().iter().any(|extension| extension.oid.to_id_string() == CERTIFICATE_ISSUER) {
                 return Err("indirect CRLs are not supported: use one CRL per issuer".into());
             }
-            self.0.insert((issuer.to_vec(), gone.raw_serial().to_vec()));
+            self.0.insert((issuer.to_vec(), entry.raw_serial().to_vec()));
         }
         Ok(())
     }

@@ -2,10 +2,9 @@
 //! old and the new CA can be trusted during a rotation. If a changed file is unusable, the previous content stays in
 //! effect.
 
-use std::fmt::{self, Debug};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
@@ -18,62 +17,45 @@ use x509_parser::certificate::Validity;
 
 use super::ca_names::CaNames;
 use crate::cert_chain::{self, CaBundle, Purpose};
-use crate::servers::Servers;
+use crate::server_verifier::ServerVerifier;
 use crate::tls::crl::Revoked;
 use crate::tls::{Error, read_ca_bundle};
-use crate::watch_file::Watch;
+use crate::watch_file::reload_on_change;
 
 /// How long a connection's certificate counts as verified.
 const VERIFIED_FOR: Duration = Duration::from_secs(60);
 
 /// The paths of a CA bundle and its CRL.
-#[derive(Debug, Clone)]
+#[derive(Debug)]
 struct Files {
     ca: PathBuf,
     crl: Option<PathBuf>,
 }
 
-impl Files {
-    fn new(ca: &Path, crl: Option<&Path>) -> Files {
-        Files { ca: ca.to_owned(), crl: crl.map(Path::to_owned) }
-    }
-}
-
 /// A verifier that is rebuilt when its files change.
-pub struct Reloading<V: ?Sized> {
+#[derive(Debug)]
+struct Reloading<V> {
     files: Files,
-    current: ArcSwap<Arc<V>>,
+    current: ArcSwap<V>,
     /// Incremented on each reload.
     generation: AtomicU64,
-    make: fn(&Files) -> Result<Arc<V>, Error>,
+    build: fn(&Files) -> Result<V, Error>,
 }
 
-impl<V: ?Sized> Debug for Reloading<V> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Reloading").field("files", &self.files).finish_non_exhaustive()
-    }
-}
-
-impl<V: ?Sized + Send + Sync + 'static> Reloading<V> {
+impl<V: Send + Sync + 'static> Reloading<V> {
     /// Loads now, and again whenever a file changes (the task ends with the last reference). Needs a runtime.
-    fn load(files: Files, make: fn(&Files) -> Result<Arc<V>, Error>) -> Result<Arc<Self>, Error> {
-        let current = ArcSwap::from_pointee(make(&files)?);
-        let this = Arc::new(Self { files, current, generation: AtomicU64::new(1), make });
-        let Files { ca, crl } = &this.files;
-        match Watch::new([ca.as_path()].into_iter().chain(crl.as_deref())) {
-            Ok(watch) => drop(tokio::spawn(follow(Arc::downgrade(&this), watch))),
-            Err(error) => {
-                tracing::warn!(
-                    %error, authorities = %ca.display(),
-                    "failed to watch CA file; restart to apply any change"
-                );
-            }
+    fn load(ca: &Path, crl: Option<&Path>, build: fn(&Files) -> Result<V, Error>) -> Result<Arc<Self>, Error> {
+        let files = Files { ca: ca.to_owned(), crl: crl.map(Path::to_owned) };
+        let current = ArcSwap::from_pointee(build(&files)?);
+        let this = Arc::new(Self { files, current, generation: AtomicU64::new(1), build });
+        if let Err(error) = reload_on_change([ca].into_iter().chain(crl), &this, Self::reload) {
+            tracing::warn!(%error, authorities = %ca.display(), "failed to watch CA file; restart to apply any change");
         }
         Ok(this)
     }
 
     fn reload(&self) {
-        match (self.make)(&self.files) {
+        match (self.build)(&self.files) {
             Ok(new) => {
                 tracing::debug!(authorities = %self.files.ca.display(), "CA bundle reloaded");
                 self.current.store(Arc::new(new));
@@ -87,46 +69,37 @@ impl<V: ?Sized + Send + Sync + 'static> Reloading<V> {
     }
 }
 
-async fn follow<V: ?Sized + Send + Sync + 'static>(trust: Weak<Reloading<V>>, mut watch: Watch) {
-    while watch.changed().await.is_ok() {
-        match trust.upgrade() {
-            Some(trust) => trust.reload(),
-            None => return,
-        }
-    }
-}
-
 /// Returns a verifier for client certificates that `ca` issued and `crl` does not list.
-pub fn of_clients(ca: &Path, crl: Option<&Path>, required: bool) -> Result<Arc<dyn ClientCertVerifier>, Error> {
-    let trust = Reloading::load(Files::new(ca, crl), Verifier::make)?;
+pub fn client_verifier(ca: &Path, crl: Option<&Path>, required: bool) -> Result<Arc<dyn ClientCertVerifier>, Error> {
+    let trust = Reloading::load(ca, crl, ClientCas::build)?;
     Ok(Arc::new(ClientVerifier { trust, front_proxy: None, names: CaNames::new(), required, verifies_later: false }))
 }
 
 /// Verifies client certificates against a CA bundle and a CRL.
 #[derive(Debug)]
-struct Verifier {
+struct ClientCas {
     authorities: CaBundle,
     names: Vec<Vec<u8>>,
     revoked: Revoked,
 }
 
-impl Verifier {
-    fn make(files: &Files) -> Result<Arc<Verifier>, Error> {
+impl ClientCas {
+    fn build(files: &Files) -> Result<ClientCas, Error> {
         let revoked = files.crl.as_deref().map(Revoked::read).transpose()?.unwrap_or_default();
         let authorities = read_ca_bundle(&files.ca)?;
-        Ok(Arc::new(Verifier { names: authorities.names(), authorities, revoked }))
+        Ok(ClientCas { names: authorities.names(), authorities, revoked })
     }
 
     fn verify(
         &self,
-        own: &CertificateDer<'_>,
+        leaf: &CertificateDer<'_>,
         others: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, rustls::Error> {
-        if std::iter::once(own).chain(others).any(|certificate| self.revoked.contains(certificate)) {
+        if std::iter::once(leaf).chain(others).any(|certificate| self.revoked.contains(certificate)) {
             return Err(CertificateError::Revoked.into());
         }
-        self.authorities.verify(own, others, Purpose::Client, now)?;
+        self.authorities.verify(leaf, others, Purpose::Client, now)?;
         Ok(ClientCertVerified::assertion())
     }
 }
@@ -135,21 +108,21 @@ impl Verifier {
 /// error instead of a TLS alert, and removing a CA also affects open connections.
 #[derive(Debug)]
 pub struct ClientTrust {
-    clients: Arc<Reloading<Verifier>>,
-    front_proxy: Option<Arc<Reloading<Verifier>>>,
+    clients: Arc<Reloading<ClientCas>>,
+    front_proxy: Option<Arc<Reloading<ClientCas>>>,
 }
 
 impl ClientTrust {
     /// Needs a runtime.
     pub fn load(ca: &Path) -> Result<Arc<Self>, Error> {
-        let clients = Reloading::load(Files::new(ca, None), Verifier::make)?;
+        let clients = Reloading::load(ca, None, ClientCas::build)?;
         Ok(Arc::new(Self { clients, front_proxy: None }))
     }
 
     /// Returns a copy whose handshakes also name the CAs of a front proxy, so that the proxy sends its certificate.
     /// It trusts the same clients as before. Needs a runtime.
     pub fn with_front_proxy(&self, ca: &Path) -> Result<Arc<Self>, Error> {
-        let front_proxy = Some(Reloading::load(Files::new(ca, None), Verifier::make)?);
+        let front_proxy = Some(Reloading::load(ca, None, ClientCas::build)?);
         Ok(Arc::new(Self { clients: self.clients.clone(), front_proxy }))
     }
 
@@ -165,7 +138,7 @@ impl ClientTrust {
 
     fn trusts_at(&self, chain: &[CertificateDer<'_>], at: UnixTime) -> bool {
         let verifier = self.clients.current.load();
-        let verified = |(own, others)| verifier.verify(own, others, at).is_ok();
+        let verified = |(leaf, others)| verifier.verify(leaf, others, at).is_ok();
         chain.split_first().is_some_and(verified)
     }
 }
@@ -184,8 +157,8 @@ pub struct PeerCertificates {
 
 impl PeerCertificates {
     pub fn new(trust: Arc<ClientTrust>, chain: Option<&[CertificateDer<'_>]>) -> Self {
-        let own = chain.and_then(|chain| x509_parser::parse_x509_certificate(chain.first()?).ok());
-        let validity = own.map(|(_, parsed)| parsed.validity().clone());
+        let leaf = chain.and_then(|chain| x509_parser::parse_x509_certificate(chain.first()?).ok());
+        let validity = leaf.map(|(_, parsed)| parsed.validity().clone());
         let chain = chain.unwrap_or_default().iter().map(|c| c.clone().into_owned()).collect();
         Self { trust, chain, validity, known: Mutex::default() }
     }
@@ -220,7 +193,7 @@ impl PeerCertificates {
 }
 
 /// Returns a verifier that checks only that the client has the certificate's key. The chain is verified later.
-pub(crate) fn requested(trust: &ClientTrust) -> Arc<dyn ClientCertVerifier> {
+pub(crate) fn deferred_verifier(trust: &ClientTrust) -> Arc<dyn ClientCertVerifier> {
     Arc::new(ClientVerifier {
         trust: trust.clients.clone(),
         front_proxy: trust.front_proxy.clone(),
@@ -231,15 +204,14 @@ pub(crate) fn requested(trust: &ClientTrust) -> Arc<dyn ClientCertVerifier> {
 }
 
 /// Returns a verifier for server certificates that `ca` issued.
-pub fn of_servers(ca: &Path) -> Result<Arc<dyn ServerCertVerifier>, Error> {
-    let make = |files: &Files| Ok(Arc::new(Servers(read_ca_bundle(&files.ca)?)));
-    Ok(Arc::new(ReloadingServers(Reloading::load(Files::new(ca, None), make)?)))
+pub fn server_verifier(ca: &Path) -> Result<Arc<dyn ServerCertVerifier>, Error> {
+    Ok(Reloading::load(ca, None, |files| read_ca_bundle(&files.ca).map(ServerVerifier))?)
 }
 
 #[derive(Debug)]
 struct ClientVerifier {
-    trust: Arc<Reloading<Verifier>>,
-    front_proxy: Option<Arc<Reloading<Verifier>>>,
+    trust: Arc<Reloading<ClientCas>>,
+    front_proxy: Option<Arc<Reloading<ClientCas>>>,
     names: CaNames,
     required: bool,
     verifies_later: bool,
@@ -290,10 +262,7 @@ impl ClientCertVerifier for ClientVerifier {
     }
 }
 
-#[derive(Debug)]
-struct ReloadingServers(Arc<Reloading<Servers>>);
-
-impl ServerCertVerifier for ReloadingServers {
+impl ServerCertVerifier for Reloading<ServerVerifier> {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,
@@ -302,7 +271,7 @@ impl ServerCertVerifier for ReloadingServers {
         ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
-        self.0.current.load().verify_server_cert(end_entity, intermediates, name, ocsp_response, now)
+        self.current.load().verify_server_cert(end_entity, intermediates, name, ocsp_response, now)
     }
 
     fn verify_tls12_signature(
@@ -311,7 +280,7 @@ impl ServerCertVerifier for ReloadingServers {
         cert: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        self.0.current.load().verify_tls12_signature(message, cert, signed)
+        self.current.load().verify_tls12_signature(message, cert, signed)
     }
 
     fn verify_tls13_signature(
@@ -320,11 +289,11 @@ impl ServerCertVerifier for ReloadingServers {
         cert: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        self.0.current.load().verify_tls13_signature(message, cert, signed)
+        self.current.load().verify_tls13_signature(message, cert, signed)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.current.load().supported_verify_schemes()
+        self.current.load().supported_verify_schemes()
     }
 }
 

@@ -8,7 +8,6 @@ use crate::error::Error;
 
 /// A value of kubeadm's `encryptionAlgorithm`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Algorithm {
     #[default]
     EcdsaP256,

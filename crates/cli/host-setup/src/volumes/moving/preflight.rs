@@ -69,7 +69,7 @@ impl Member {
         ensure!(
             state.phase != Phase::Moved && !moves::is_incoming(&source),
             "PVC {key} {}",
-            moves::hold(&source).unwrap_or_default()
+            moves::blocking_reason(&source).unwrap_or_default()
         );
         if earlier.is_none() {
             state.target = format!("pvc-{}", uuid::Uuid::new_v4());
@@ -231,7 +231,7 @@ fn room_on(
             .filter(|(member, class)| !member.is_resumed && class.provisioner == limited::PROVISIONER)
     };
     for parent in new().map(|(_, class)| parent_directory(class)) {
-        let promised = volumes.iter().filter_map(|volume| limited::promised(volume, parent));
+        let promised = volumes.iter().filter_map(|volume| limited::pending_image(volume, parent));
         let promised = promised.filter(|(name, _)| Some(*name) == node.metadata.name.as_deref()).map(|it| it.1);
         let wanted =
             new().filter(|(_, class)| parent_directory(class) == parent).map(|it| limited::image_bytes(it.0.bytes()));

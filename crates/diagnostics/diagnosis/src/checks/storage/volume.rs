@@ -186,7 +186,7 @@ fn check_local(cx: &mut Investigation<'_>, claim: &Value) {
     let volume = cx.get(PV, "", claim.text("/spec/volumeName")).found().and_then(|volume| decode(&volume).ok());
     let Some(volume) = volume.filter(local_volumes::is_provisioned) else { return };
     let (name, command) = (claim.name(), format!("`kubeadm volumes move {}/{}", claim.namespace(), claim.name()));
-    if let Some(why) = local_volumes::moves::hold(&volume) {
+    if let Some(why) = local_volumes::moves::blocking_reason(&volume) {
         cx.report(Cause::VolumeFailed, &format!("PVC {name} {why}"))
             .fix(&format!("Wait for the move. If its command has ended, run {command}` to finish it."));
     }

@@ -40,7 +40,7 @@ impl<'a> LocalCapacity<'a> {
         let provisioned = storage.volumes.values().filter_map(|volume| {
             wanted
                 .iter()
-                .find_map(|(_, dir, _)| limited::promised(volume, dir).map(|(node, bytes)| (node, *dir, bytes)))
+                .find_map(|(_, dir, _)| limited::pending_image(volume, dir).map(|(node, bytes)| (node, *dir, bytes)))
         });
         let selected = storage.claims.values().filter(|claim| volume_name(claim).is_empty()).filter_map(|claim| {
             let (node, (dir, bytes)) = (selected_node(claim)?, image(claim, storage.classes.get(class_of(claim))?)?);

@@ -79,7 +79,7 @@ async fn a_new_authority_counts_from_the_next_handshake_on() {
     until(&acceptor, &connector, true).await;
     // An invalid file is rejected, and the previous CAs stay trusted.
     let count = |files: &Files| Ok(Arc::new(certificates(&files.ca)?.len()));
-    let trust = Reloading::load(Files::new(&servers_ca, None), count).expect("authorities");
+    let trust = Reloading::load(&servers_ca, None, count).expect("authorities");
     fs::write(&servers_ca, "nonsense").expect("writable");
     trust.reload();
     assert_eq!(**trust.current.load().as_ref(), 2);
@@ -294,7 +294,7 @@ async fn handshakes_name_the_current_client_and_front_proxy_cas() {
         dir.path().join(name)
     });
     let trust = ClientTrust::load(&clients).and_then(|trust| trust.with_front_proxy(&proxy)).expect("CAs");
-    let verifier = requested(&trust);
+    let verifier = deferred_verifier(&trust);
     let names = || {
         use x509_parser::prelude::{FromDer as _, X509Name};
         let text = |name: &DistinguishedName| X509Name::from_der(name.as_ref()).expect("DER").1.to_string();

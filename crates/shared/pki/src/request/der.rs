@@ -11,7 +11,7 @@ const X520: &[u8] = b"\x06\x03\x55\x04";
 const COMMON_NAME: u8 = 3;
 const ORGANIZATION: u8 = 10;
 /// The other attributes that kubectl shows: serial number, country, locality, province, street, unit and postal code.
-const SHOWN: [u8; 7] = [5, 6, 7, 8, 9, 11, 17];
+const SHOWN_BY_KUBECTL: [u8; 7] = [5, 6, 7, 8, 9, 11, 17];
 const ALTERNATIVE_NAMES: &[u8] = b"\x06\x03\x55\x1d\x11";
 const EXTENSION_REQUEST: &[u8] = b"\x06\x09\x2a\x86\x48\x86\xf7\x0d\x01\x09\x0e";
 
@@ -47,7 +47,7 @@ pub fn name(der: &[u8]) -> ASN1Result<Name> {
             }
             (Some([ORGANIZATION]), Some(text)) => name.organizations.push(text),
             (Some([COMMON_NAME | ORGANIZATION]), None) => return Err(ASN1Error::new(ASN1ErrorKind::Invalid)),
-            (Some([other]), Some(_)) if SHOWN.contains(other) => {}
+            (Some([other]), Some(_)) if SHOWN_BY_KUBECTL.contains(other) => {}
             _ => continue,
         }
         kept.push((kind, value));
@@ -93,7 +93,7 @@ pub fn alternative_names(attributes: &[u8]) -> ASN1Result<Vec<Vec<u8>>> {
     let all = parse_der(attributes, |reader| {
         reader.read_tagged_implicit(Tag::context(0), |set| set.collect_set_of(attribute))
     })?;
-    let Some(values) = sole(all, EXTENSION_REQUEST)? else { return Ok(Vec::new()) };
+    let Some(values) = find_unique(all, EXTENSION_REQUEST)? else { return Ok(Vec::new()) };
     ensure(values.len() == 1)?;
     let extension = |reader: BERReader| {
         reader.read_sequence(|fields| {
@@ -103,14 +103,14 @@ pub fn alternative_names(attributes: &[u8]) -> ASN1Result<Vec<Vec<u8>>> {
         })
     };
     let extensions = parse_der(&values[0], |reader| reader.collect_sequence_of(extension))?;
-    let Some(names) = sole(extensions, ALTERNATIVE_NAMES)? else { return Ok(Vec::new()) };
+    let Some(names) = find_unique(extensions, ALTERNATIVE_NAMES)? else { return Ok(Vec::new()) };
     let names = parse_der(&names, |reader| reader.collect_sequence_of(|name| name.read_der()))?;
     ensure(names.iter().all(|name| NAMES.contains(&name[0])))?;
     Ok(names)
 }
 
 /// Returns the value with this OID, if there is one. A repeated OID is an error.
-fn sole<T>(mut all: Vec<(Vec<u8>, T)>, kind: &[u8]) -> ASN1Result<Option<T>> {
+fn find_unique<T>(mut all: Vec<(Vec<u8>, T)>, kind: &[u8]) -> ASN1Result<Option<T>> {
     all.retain(|(known, _)| known == kind);
     ensure(all.len() < 2)?;
     Ok(all.pop().map(|(_, value)| value))

@@ -9,16 +9,17 @@ use rustls::{CertificateError, DigitallySignedStruct, Error, SignatureScheme};
 
 use crate::cert_chain::{self, CaBundle, Purpose};
 
+/// Verifies servers against a fixed CA bundle.
 #[derive(Debug)]
-pub struct Servers(pub(crate) CaBundle);
+pub struct ServerVerifier(pub(crate) CaBundle);
 
-impl Servers {
+impl ServerVerifier {
     pub fn new(authorities: Vec<CertificateDer<'static>>) -> Result<Self, Error> {
-        CaBundle::new(authorities).map(Servers)
+        CaBundle::new(authorities).map(ServerVerifier)
     }
 }
 
-impl ServerCertVerifier for Servers {
+impl ServerCertVerifier for ServerVerifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,
@@ -81,7 +82,7 @@ mod tests {
         let (own, other) = (signed_by_itself(), signed_by_itself());
         let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).expect("after 1970");
         let check = |trusted: &Certificate, name: &str, now: Duration, expected: bool| {
-            let servers = Servers::new(vec![trusted.der().clone()]).expect("authorities");
+            let servers = ServerVerifier::new(vec![trusted.der().clone()]).expect("authorities");
             let shown = ServerName::try_from(name.to_owned()).expect("a name");
             let verified = servers.verify_server_cert(own.der(), &[], &shown, &[], UnixTime::since_unix_epoch(now));
             assert_eq!(verified.is_ok(), expected, "{name} at {now:?}: {verified:?}");
