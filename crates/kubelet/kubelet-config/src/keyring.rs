@@ -10,7 +10,7 @@ use k8s_openapi::api::core::v1::Secret;
 use serde::Deserialize;
 
 /// Credentials by image pattern.
-pub type Keyring = BTreeMap<String, Login>;
+pub(crate) type Keyring = BTreeMap<String, Login>;
 
 type Fields = Option<BTreeMap<String, serde_json::Value>>;
 
@@ -113,7 +113,7 @@ pub fn repository(image: &str) -> String {
 }
 
 /// Matches an image against a pattern. Host labels can contain `*`, the ports must be equal, and the path is a prefix.
-pub fn pattern_matches(pattern: &str, image: &str) -> bool {
+pub(crate) fn pattern_matches(pattern: &str, image: &str) -> bool {
     let ((allowed, path_prefix), host) = (split(pattern), registry(image));
     let [(allowed, wanted_port), (name, port)] = [allowed, host].map(|of| of.rsplit_once(':').unwrap_or((of, "")));
     wanted_port == port

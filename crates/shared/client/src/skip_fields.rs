@@ -10,7 +10,7 @@ use serde::de::{DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, Seq
 
 /// Returns the fields to skip in the struct with the given name. They must be optional. It is not called for structs
 /// inside maps and enums.
-pub type SkippedFields = fn(&str) -> &'static [&'static str];
+pub(crate) type SkippedFields = fn(&str) -> &'static [&'static str];
 
 /// Decodes without the `skipped` fields. The format must be self-describing, as JSON is.
 pub fn decode<'de, T: Deserialize<'de>, D: Deserializer<'de>>(inner: D, skipped: SkippedFields) -> Result<T, D::Error> {

@@ -80,7 +80,7 @@ pub struct NamedCluster {
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-pub struct NamedUser {
+pub(crate) struct NamedUser {
     pub name: Text,
     pub user: Option<AuthInfo>,
 }
@@ -142,14 +142,14 @@ pub struct AuthInfo {
 
 #[derive(Clone, Default, PartialEq, Deserialize)]
 #[serde(default)]
-pub struct AuthProvider {
+pub(crate) struct AuthProvider {
     pub name: Text,
     pub config: Option<OidcConfig>,
 }
 
 #[derive(Clone, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
-pub struct OidcConfig {
+pub(crate) struct OidcConfig {
     pub idp_issuer_url: Text,
     pub idp_certificate_authority: Text,
     pub idp_certificate_authority_data: Text,

@@ -24,7 +24,7 @@ pub struct Proxy {
 
 impl Proxy {
     /// Uses `HTTPS_PROXY`, `HTTP_PROXY` and `NO_PROXY`, in upper or lower case. Loopback is never proxied.
-    pub fn from_env() -> Self {
+    pub(crate) fn from_env() -> Self {
         static PROXY: LazyLock<Proxy> = LazyLock::new(|| Proxy::from_variables(|name| std::env::var(name).ok()));
         PROXY.clone()
     }

@@ -70,7 +70,11 @@ impl<V: Send + Sync + 'static> Reloading<V> {
 }
 
 /// Returns a verifier for client certificates that `ca` issued and `crl` does not list.
-pub fn client_verifier(ca: &Path, crl: Option<&Path>, required: bool) -> Result<Arc<dyn ClientCertVerifier>, Error> {
+pub(crate) fn client_verifier(
+    ca: &Path,
+    crl: Option<&Path>,
+    required: bool,
+) -> Result<Arc<dyn ClientCertVerifier>, Error> {
     let trust = Reloading::load(ca, crl, ClientCas::build)?;
     Ok(Arc::new(ClientVerifier { trust, front_proxy: None, names: CaNames::new(), required, verifies_later: false }))
 }

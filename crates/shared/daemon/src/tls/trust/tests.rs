@@ -78,11 +78,11 @@ async fn a_new_authority_counts_from_the_next_handshake_on() {
     fs::write(&clients_ca, old.pem()).expect("writable");
     until(&acceptor, &connector, true).await;
     // An invalid file is rejected, and the previous CAs stay trusted.
-    let count = |files: &Files| Ok(Arc::new(certificates(&files.ca)?.len()));
+    let count = |files: &Files| Ok(certificates(&files.ca)?.len());
     let trust = Reloading::load(&servers_ca, None, count).expect("authorities");
     fs::write(&servers_ca, "nonsense").expect("writable");
     trust.reload();
-    assert_eq!(**trust.current.load().as_ref(), 2);
+    assert_eq!(**trust.current.load(), 2);
     fs::remove_dir_all(&dir).expect("there");
 }
 
