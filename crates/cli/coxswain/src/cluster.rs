@@ -141,6 +141,9 @@ impl Cluster {
         ensure!(is_known, "the cluster in {shown} was written by a newer release; upgrade Coxswain");
         let mut cluster: Self = serde_json::from_value(record).with_context(corrupt)?;
         ensure!(cluster.index < MAX_CLUSTERS && cluster.nodes <= MAX_NODES, corrupt());
+        for (daemon, arguments) in &mut cluster.settings.extra_args {
+            host_setup::migrate_settings::arguments(daemon, arguments);
+        }
         cluster.dir = dir.canonicalize().with_context(|| format!("failed to resolve {shown}"))?;
         if cluster.name.is_empty() {
             cluster.name = names::name_for(&cluster.dir);
@@ -395,6 +398,17 @@ mod tests {
         let last = cluster.nodes().pop().expect("there are nodes");
         assert!(last.link.len() < 16, "{}", last.link);
         assert!(cluster.subnet().contains(&last.address));
+    }
+
+    #[test]
+    fn extra_args_that_only_earlier_releases_accepted_are_migrated() -> anyhow::Result<()> {
+        let dir = tempfile::tempdir()?;
+        let mut cluster = Cluster { dir: dir.path().into(), ..Cluster::default() };
+        cluster.settings.extra_args.insert("kube-proxy".into(), vec!["--iptables-sync-period=PT90S".into()]);
+        cluster.save()?;
+        let loaded = Cluster::load(&cluster.dir)?.expect("saved above");
+        assert_eq!(loaded.settings.extra_args["kube-proxy"], ["--iptables-sync-period=1m30s"]);
+        Ok(())
     }
 
     #[test]

@@ -6,11 +6,11 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, bail};
 use serde_json::{Map, Value, json};
 
+use crate::feature_gates;
 use crate::fields::{API_VERSION, KIND, KubeletConfiguration};
 use crate::flags::Flags;
 use crate::overrides::{FLAGS, ValueSyntax};
 use crate::unsupported::{self, Field};
-use crate::{lenient, memory_qos};
 
 /// The fields whose paths are relative to the file that contains them.
 const PATHS: [&str; 6] = [
@@ -28,7 +28,6 @@ const DEFAULTED_NUMBERS: [&str; 3] = ["maxPods", "nodeLeaseDurationSeconds", "po
 #[derive(Default)]
 struct Layers {
     fields: Map<String, Value>,
-    memory_qos: Map<String, Value>,
     ignored: Vec<String>,
     /// Unsupported values in files, by field. A later layer can still override them.
     refused: BTreeMap<String, anyhow::Error>,
@@ -37,8 +36,6 @@ struct Layers {
 /// The result of all layers.
 pub struct Merged {
     pub config: KubeletConfiguration,
-    /// The values of [`memory_qos::FIELDS`].
-    pub memory_qos: Map<String, Value>,
     /// The fields that were given but are ignored.
     pub ignored: Vec<String>,
 }
@@ -78,14 +75,13 @@ fn finish(mut all: Layers, flags: &Flags) -> anyhow::Result<Merged> {
     if let Some((_, error)) = all.refused.pop_first() {
         return Err(error);
     }
-    lenient::remove_invalid(&mut all.fields, &mut all.ignored)?;
     let mut config: KubeletConfiguration = serde_json::from_value(all.fields.into())?;
-    lenient::remove_unsupported_gates(&mut config, &mut all.ignored)?;
+    feature_gates::remove_unsupported(&mut config, &mut all.ignored)?;
     if config.node_status_update_frequency.is_zero() {
         config.node_status_update_frequency = KubeletConfiguration::default().node_status_update_frequency;
         all.ignored.push("nodeStatusUpdateFrequency (must be positive)".to_owned());
     }
-    Ok(Merged { config, memory_qos: all.memory_qos, ignored: all.ignored })
+    Ok(Merged { config, ignored: all.ignored })
 }
 
 /// Lists the `*.conf` files in `dir` and its subdirectories, sorted by path.
@@ -110,8 +106,9 @@ impl Layers {
             }
         }
         self.add_document(&file, &|field| {
-            let names_it = |line: &str| line.split(':').next().is_some_and(|key| key.trim().trim_matches('"') == field);
-            format!("{}:{}: {field}", path.display(), daemon::config::lines(&text).position(names_it).unwrap_or(0) + 1)
+            let has_field =
+                |line: &str| line.split(':').next().is_some_and(|key| key.trim().trim_matches('"') == field);
+            format!("{}:{}: {field}", path.display(), daemon::config::lines(&text).position(has_field).unwrap_or(0) + 1)
         })
     }
 
@@ -133,15 +130,10 @@ impl Layers {
             Field::NoOp => {}
             Field::Ignored if self.ignored.iter().any(|known| known == field) => {}
             Field::Ignored => self.ignored.push(field.to_owned()),
-            Field::Supported if memory_qos::FIELDS.contains(&field) => merge(&mut self.memory_qos, field, value),
             Field::Supported => {
-                if value.is_object() || !lenient::covers(field, &value) {
-                    quote_amounts(field, &mut value);
-                }
+                quote_amounts(field, &mut value);
                 merge(&mut self.fields, field, value);
-                let mut strict = self.fields.clone();
-                strict.retain(|field, value| !lenient::covers(field, value));
-                if let Err(error) = serde_json::from_value::<KubeletConfiguration>(strict.into()) {
+                if let Err(error) = serde_json::from_value::<KubeletConfiguration>(self.fields.clone().into()) {
                     // Drops serde's list of all known fields, which is too long to be useful.
                     bail!("{}", error.to_string().split(", expected one of").next().unwrap_or_default());
                 }
@@ -186,17 +178,14 @@ fn quote_amounts(field: &str, value: &mut Value) {
 
 /// Applies a merge patch. An empty string also selects the default.
 fn merge(fields: &mut Map<String, Value>, field: &str, value: Value) {
-    let may_be_nothing = field == "resolvConf" || field.contains('.');
+    let keeps_empty_string = field == "resolvConf" || field.contains('.');
     match value {
         Value::Object(members) => {
-            if fields.get(field).is_some_and(|old| !old.is_object() && lenient::covers(field, old)) {
-                fields.remove(field);
-            }
             if let Value::Object(within) = fields.entry(field).or_insert_with(|| json!({})) {
                 members.into_iter().for_each(|(name, member)| merge(within, &name, member));
             }
         }
-        _ if value.is_null() || (value == "" && !may_be_nothing) => drop(fields.remove(field)),
+        _ if value.is_null() || (value == "" && !keeps_empty_string) => drop(fields.remove(field)),
         _ => drop(fields.insert(field.to_owned(), value)),
     }
 }

@@ -10,7 +10,7 @@ use host_setup::rest::{Api, SECRETS, has_condition};
 use host_setup::{files, system};
 
 use super::{Local, Steps, carry_out, phase};
-use crate::config::{self, Host, Joining, Purpose};
+use crate::config::{self, Host, JoinConfiguration, Purpose};
 use crate::release::Release;
 use crate::shared::{self, Shared};
 use crate::token::{CERTS, Token};
@@ -100,7 +100,7 @@ impl Join {
             None => self.by_token(timeout)?,
         };
         if let Some(token) = self.tls_bootstrap_token.as_ref().or(self.token.as_ref()) {
-            found.token = Some(token.text());
+            found = found.with_token(token.text())?;
         }
         ensure!(
             found.token.is_some() || found.identity.is_some(),
@@ -128,7 +128,7 @@ impl Join {
     }
 
     /// Fills in the settings that no flag gives from the configuration file.
-    fn complete(&mut self, joining: Joining, host: &mut Host) -> anyhow::Result<()> {
+    fn complete(&mut self, joining: JoinConfiguration, host: &mut Host) -> anyhow::Result<()> {
         let by = joining.discovery.bootstrap_token;
         for (flag, field) in [
             (&mut self.discovery_token, by.token),
@@ -190,7 +190,7 @@ fn by_file(path: &Path) -> anyhow::Result<Kubeconfig> {
         .map_err(|error| anyhow::anyhow!("{}: {}", path.display(), daemon::config::yaml_error_message(&error)))?;
     if file["current-context"].as_str().is_some_and(|name| !name.is_empty()) {
         let config = client::kubeconfig::read(path)?;
-        ensure!(!config.ca.is_empty(), "discovery file {} has no certificate-authority", path.display());
+        ensure!(!config.settings.ca.is_empty(), "discovery file {} has no certificate-authority", path.display());
         return Ok(config);
     }
     let field = |name| {

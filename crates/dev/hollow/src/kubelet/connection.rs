@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use bytes::Bytes;
-use daemon::servers::Servers;
+use daemon::server_verifier::ServerVerifier;
 use futures::FutureExt;
 use h2::client::SendRequest;
 use jiff::Timestamp;
@@ -39,17 +39,17 @@ pub struct Cluster {
     authority: http::uri::Authority,
     address: SocketAddr,
     name: ServerName<'static>,
-    verifier: Arc<Servers>,
+    verifier: Arc<ServerVerifier>,
     ca: Authority,
 }
 
 impl Cluster {
     pub async fn load(flags: &Flags) -> anyhow::Result<Self> {
-        let client::kubeconfig::Context { config, settings, .. } =
-            client::kubeconfig::Context::read(&flags.kubeconfig)?;
+        let config = client::kubeconfig::read(&flags.kubeconfig)?;
+        let settings = config.settings;
         let is_direct = settings.proxy.is_none() && config.others.is_empty() && config.server.path() == "/";
         ensure!(
-            is_direct && config.server.scheme_str() == Some("https") && !config.ca.is_empty(),
+            is_direct && config.server.scheme_str() == Some("https") && !settings.ca.is_empty(),
             "separately connected nodes need a kubeconfig with one https server and its CA, without a path or proxy"
         );
         let authority = config.server.authority().context("the server URL has no host")?.clone();
@@ -65,7 +65,7 @@ impl Cluster {
             authority,
             address: address.with_context(|| format!("{host} has no address"))?,
             name: settings.server_name.unwrap_or(host).try_into().context("invalid TLS server name")?,
-            verifier: Arc::new(Servers::new(config.ca).context("invalid CA in the kubeconfig")?),
+            verifier: Arc::new(ServerVerifier::new(settings.ca).context("invalid CA in the kubeconfig")?),
             ca: Authority::load(&Pair { cert_pem, key_pem }).context("invalid client CA")?,
         })
     }
