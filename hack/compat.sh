@@ -17,7 +17,7 @@ compat_metrics() {
 # compat [--release COMMIT] [names | metrics]
 compat() {
     local commit source
-    commit="$(git describe --tags --abbrev=0 HEAD^ 2>/dev/null || echo 5fa2c5be)"
+    commit="$(git describe --tags --abbrev=0 HEAD^ 2>/dev/null || echo edc004fe)"
     [ "${1:-}" != --release ] || { commit="${2:-}" && shift 2; } || usage
     [[ $* =~ ^(names|metrics)?$ ]] || usage
     export PROFILE="${PROFILE:-dev}"
