@@ -73,12 +73,8 @@ pub fn read<R: Checkpoint>(pod_dir: &Path, name: &str) -> Option<R> {
 
 pub fn remove<R: Checkpoint>(pod_dir: &Path, name: &str) -> Result<(), String> {
     let file = file::<R>(pod_dir, name);
-    match std::fs::remove_file(&file) {
-        Err(error) if error.kind() != ErrorKind::NotFound => {
-            Err(format!("failed to remove checkpoint {}: {error}", file.display()))
-        }
-        _ => Ok(()),
-    }
+    crate::fs::ignore_not_found(std::fs::remove_file(&file))
+        .map_err(|error| format!("failed to remove checkpoint {}: {error}", file.display()))
 }
 
 /// Removes all checkpoints of this type, and then the pod's directory if it is empty.

@@ -24,8 +24,17 @@ impl Events {
         Events { recorder, limiter: Arc::default() }
     }
 
-    pub fn node(&self, about: &ObjectReference, kind: Type, reason: &str, message: &str) {
+    /// Records an Event about any object, such as the Node, a PV or a PVC.
+    pub fn object(&self, about: &ObjectReference, kind: Type, reason: &str, message: &str) {
         self.send(about, None, kind, reason, message);
+    }
+
+    /// Records an Event about the node. As upstream, the node's name is used as its UID.
+    pub fn node(&self, name: &str, kind: Type, reason: &str, message: &str) {
+        let mut node = Node::default();
+        node.metadata.name = Some(name.to_owned());
+        node.metadata.uid = Some(name.to_owned());
+        self.object(&reference(&node), kind, reason, message);
     }
 
     pub fn pod(&self, pod: &Pod, kind: Type, reason: &str, message: &str) {
@@ -85,12 +94,4 @@ fn field_path(pod: &Pod, name: &str) -> String {
         "ephemeralContainers"
     };
     format!("spec.{list}{{{name}}}")
-}
-
-/// Returns the subject of Events about the node. As upstream, the node's name is used as its UID.
-pub fn node_reference(name: &str) -> ObjectReference {
-    let mut node = Node::default();
-    node.metadata.name = Some(name.to_owned());
-    node.metadata.uid = Some(name.to_owned());
-    reference(&node)
 }

@@ -1,4 +1,4 @@
-//! Non-blocking opens of files on which a container may hold a lease.
+//! File system helpers.
 
 use std::fs::File;
 use std::io;
@@ -17,4 +17,9 @@ pub fn nonblocking_options() -> std::fs::OpenOptions {
     let mut options = File::options();
     options.custom_flags(OFlag::O_NONBLOCK.bits());
     options
+}
+
+/// Treats a missing file as success.
+pub fn ignore_not_found(result: io::Result<()>) -> io::Result<()> {
+    result.or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
 }

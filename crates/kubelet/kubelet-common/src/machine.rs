@@ -25,3 +25,15 @@ pub fn meminfo<const N: usize>(names: [&str; N]) -> [i64; N] {
         value.and_then(|kibibytes| kibibytes.trim().parse::<i64>().ok()).unwrap_or(0) * 1024
     })
 }
+
+/// Reads a numeric sysctl by its path, such as `kernel/pid_max`.
+pub fn sysctl(path: &str) -> Option<i64> {
+    std::fs::read_to_string(format!("/proc/sys/{path}")).ok()?.trim().parse().ok()
+}
+
+/// Returns how many processes and threads the kernel allows. `read` is [`sysctl`], except in tests.
+///
+/// systemd sets `pid_max` to millions, and the kernel runs out of threads long before that.
+pub fn max_tasks(read: impl Fn(&str) -> Option<i64>) -> Option<i64> {
+    ["kernel/pid_max", "kernel/threads-max"].into_iter().filter_map(read).min()
+}

@@ -53,12 +53,10 @@ impl EncodeMetric for BareCounter {
 }
 
 /// Metrics of the parts that are not given a [`Metrics`].
-#[derive(Clone)]
+#[derive(Clone, Default)]
 struct Global {
     client_renewals_failed: BareCounter,
     server_renewals_failed: BareCounter,
-    cgroup_operations: By<Histogram>,
-    storage_operations: Family<[(&'static str, &'static str); 4], Histogram>,
     selinux: [Family<Labels, Counter>; SELINUX.len()],
     image_volumes_requested: Counter,
     image_volumes_mounted: Counter,
@@ -70,28 +68,18 @@ struct Global {
     local_volume_requested: Family<Labels, Gauge>,
 }
 
-static GLOBAL: LazyLock<Global> = LazyLock::new(|| Global {
-    client_renewals_failed: BareCounter::default(),
-    server_renewals_failed: BareCounter::default(),
-    cgroup_operations: By::new_with_constructor(|| Histogram::new(DEFAULT_BUCKETS)),
-    storage_operations: Family::new_with_constructor(|| Histogram::new(STORAGE)),
-    selinux: Default::default(),
-    image_volumes_requested: Counter::default(),
-    image_volumes_mounted: Counter::default(),
-    image_volumes_failed: Counter::default(),
-    user_namespaced_pods: Counter::default(),
-    user_namespaced_pod_errors: Counter::default(),
-    orphaned_local_volumes: Gauge::default(),
-    local_volume_used: Family::default(),
-    local_volume_requested: Family::default(),
-});
+static GLOBAL: LazyLock<Global> = LazyLock::new(Global::default);
+static CGROUP_OPERATIONS: LazyLock<By<Histogram>> =
+    LazyLock::new(|| By::new_with_constructor(|| Histogram::new(DEFAULT_BUCKETS)));
+static STORAGE_OPERATIONS: LazyLock<Family<[(&str, &str); 4], Histogram>> =
+    LazyLock::new(|| Family::new_with_constructor(|| Histogram::new(STORAGE)));
 
 impl Global {
     fn register(self, registry: &mut Registry) {
         registry.register(
             "storage_operation_duration_seconds",
             "Duration in seconds of volume operations",
-            self.storage_operations,
+            STORAGE_OPERATIONS.clone(),
         );
         for ((name, help), family) in SELINUX.into_iter().zip(self.selinux) {
             registry.register(format!("volume_manager_selinux_{name}"), help, family);
@@ -110,7 +98,7 @@ impl Global {
         registry.register(
             "cgroup_manager_duration_seconds",
             "Duration in seconds of cgroup operations by type",
-            self.cgroup_operations,
+            CGROUP_OPERATIONS.clone(),
         );
         registry.register(
             "orphaned_local_volumes",
@@ -178,7 +166,7 @@ pub fn user_namespaced_pod_started(has_succeeded: bool) {
 
 /// Records the duration of a cgroup operation: `create`, `update` or `destroy`.
 pub fn cgroup_operation(operation: &'static str, took: Duration) {
-    GLOBAL.cgroup_operations.get_or_create(&[("operation_type", operation)]).observe(took.as_secs_f64());
+    CGROUP_OPERATIONS.get_or_create(&[("operation_type", operation)]).observe(took.as_secs_f64());
 }
 
 /// Increments `volume_manager_selinux_NAME_total`.
@@ -195,7 +183,7 @@ pub fn volume_mount(plugin: &'static str, has_succeeded: bool, took: Duration) {
     let status = if has_succeeded { "success" } else { "fail-unknown" };
     let labels =
         [("migrated", "false"), ("operation_name", "volume_mount"), ("status", status), ("volume_plugin", plugin)];
-    GLOBAL.storage_operations.get_or_create(&labels).observe(took.as_secs_f64());
+    STORAGE_OPERATIONS.get_or_create(&labels).observe(took.as_secs_f64());
     if plugin == "kubernetes.io/image" {
         GLOBAL.image_volumes_requested.inc();
         GLOBAL.image_volumes_mounted.inc_by(has_succeeded.into());

@@ -28,9 +28,22 @@ pub enum Kind {
 /// The kind, namespace and name of a referenced object.
 pub type Reference = (Kind, Key);
 
+trait Cached:
+    Resource<DynamicType = (), Scope = NamespaceResourceScope> + Clone + DeserializeOwned + Debug + Send + Sync + 'static
+{
+}
+impl Cached for ConfigMap {}
+impl Cached for Secret {}
+
 struct Watched<K> {
     informer: Informer<K>,
     token: CancellationToken,
+}
+
+impl<K> Drop for Watched<K> {
+    fn drop(&mut self) {
+        self.token.cancel();
+    }
 }
 
 type Table<K> = Arc<Mutex<HashMap<Key, Watched<K>>>>;
@@ -63,16 +76,7 @@ impl ObjectCache {
         self.read(&self.secrets, Kind::Secret, Key::new(namespace, name)).await
     }
 
-    async fn read<K>(&self, table: &Table<K>, kind: Kind, key: Key) -> kube::Result<Option<Arc<K>>>
-    where
-        K: Resource<DynamicType = (), Scope = NamespaceResourceScope>
-            + Clone
-            + DeserializeOwned
-            + Debug
-            + Send
-            + Sync
-            + 'static,
-    {
+    async fn read<K: Cached>(&self, table: &Table<K>, kind: Kind, key: Key) -> kube::Result<Option<Arc<K>>> {
         let Some(client) = self.api.as_ref().filter(|_| is_name(&key.name)) else { return Ok(None) };
         let known = table.lock().get(&key).map(|watched| watched.informer.clone());
         // A synced informer is also trusted if it has no object, because its watch will report the creation.
@@ -85,10 +89,7 @@ impl ObjectCache {
         Ok(object.map(Arc::new))
     }
 
-    fn watch<K>(&self, table: &Table<K>, kind: Kind, key: Key, api: Api<K>)
-    where
-        K: Resource<DynamicType = ()> + Clone + DeserializeOwned + Debug + Send + Sync + 'static,
-    {
+    fn watch<K: Cached>(&self, table: &Table<K>, kind: Kind, key: Key, api: Api<K>) {
         let mut table = table.lock();
         if table.contains_key(&key) {
             return;
@@ -108,24 +109,14 @@ impl ObjectCache {
 
     /// Stops watching what no pod refers to any more.
     pub fn retain(&self, used: impl Fn(&Reference) -> bool) {
-        sweep(&self.config_maps, |key| used(&(Kind::ConfigMap, key.clone())));
-        sweep(&self.secrets, |key| used(&(Kind::Secret, key.clone())));
+        self.config_maps.lock().retain(|key, _| used(&(Kind::ConfigMap, key.clone())));
+        self.secrets.lock().retain(|key, _| used(&(Kind::Secret, key.clone())));
     }
 }
 
 /// Validates an object name from a pod's spec, which would otherwise go into a URL unchecked.
 pub fn is_name(text: &str) -> bool {
     api::names::dns_1123_subdomain(text).is_empty()
-}
-
-fn sweep<K>(table: &Table<K>, used: impl Fn(&Key) -> bool) {
-    table.lock().retain(|key, watched| {
-        let keep = used(key);
-        if !keep {
-            watched.token.cancel();
-        }
-        keep
-    });
 }
 
 #[cfg(test)]

@@ -94,12 +94,8 @@ impl CpuManager {
     }
 
     fn shared(&self, settings: &Settings) -> Set {
-        shared_pool(
-            &self.allocatable(),
-            &self.reserved,
-            &assigned_cpus(settings),
-            self.layout.options.strict_reservation,
-        )
+        let strict = self.layout.options.strict_reservation;
+        shared_pool(&self.allocatable(), &self.reserved, &assigned_cpus(settings), strict)
     }
 
     fn free(&self, settings: &Settings) -> Set {

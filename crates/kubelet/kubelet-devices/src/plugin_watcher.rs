@@ -9,7 +9,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use kubelet_common::dependencies;
 use nix::sys::inotify::{AddWatchFlags, InitFlags, Inotify};
 use tokio::io::AsyncReadExt;
 use tokio::net::unix::pipe;
@@ -25,11 +24,6 @@ use crate::plugins::{
     BetaDraDriver, CsiDriver, DraDriver, NODE_INFO_TIMEOUT, Plugins, call, device_plugin, dra_health, liveness,
 };
 
-dependencies! {
-    /// Dependencies of the plugin watcher.
-    pub trait WatcherDeps: DraDeps {}
-}
-
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// The first retry delay of a registration. A socket file exists shortly before its plugin listens.
 const RETRY_FIRST: Duration = Duration::from_millis(50);
@@ -41,7 +35,7 @@ const SETTLE: Duration = Duration::from_secs(2);
 type Identity = (u64, i64, i64);
 
 pub struct Watcher {
-    deps: Arc<dyn WatcherDeps>,
+    deps: Arc<dyn DraDeps>,
     dir: PathBuf,
     inotify: Inotify,
     /// The same inotify descriptor, for async waits. The contents of the events are ignored.
@@ -50,7 +44,7 @@ pub struct Watcher {
 }
 
 impl Watcher {
-    pub fn new(deps: Arc<dyn WatcherDeps>) -> anyhow::Result<Self> {
+    pub fn new(deps: Arc<dyn DraDeps>) -> anyhow::Result<Self> {
         let dir = deps.settings().root_dir.join("plugins_registry");
         let inotify = Inotify::init(InitFlags::IN_NONBLOCK | InitFlags::IN_CLOEXEC);
         let inotify =
@@ -109,7 +103,7 @@ impl Watcher {
 }
 
 /// Registers the plugin at `socket`, with retries. `asking` is dropped after the first attempt.
-async fn register_with_retries(deps: Arc<dyn WatcherDeps>, socket: PathBuf, asking: mpsc::Sender<()>) {
+async fn register_with_retries(deps: Arc<dyn DraDeps>, socket: PathBuf, asking: mpsc::Sender<()>) {
     let (mut asking, mut pause) = (Some(asking), RETRY_FIRST);
     let mut client = RegistrationClient::new(cri::lazy_channel(&socket));
     let info = loop {
@@ -135,7 +129,7 @@ async fn register_with_retries(deps: Arc<dyn WatcherDeps>, socket: PathBuf, aski
 }
 
 /// Follows a registered DRA driver's device health, and unregisters the driver while its endpoint is unreachable.
-async fn follow_dra_driver(deps: &Arc<dyn WatcherDeps>, socket: &Path, info: &PluginInfo) {
+async fn follow_dra_driver(deps: &Arc<dyn DraDeps>, socket: &Path, info: &PluginInfo) {
     let endpoint = endpoint(info, socket);
     loop {
         let health = async {
@@ -218,7 +212,7 @@ async fn query_csi_driver(mut client: NodeClient<tonic::transport::Channel>) -> 
     Ok(CsiDriver { client, info, capabilities })
 }
 
-fn forget(deps: &Arc<dyn WatcherDeps>, socket: &Path) {
+fn forget(deps: &Arc<dyn DraDeps>, socket: &Path) {
     deps.plugins().csi.remove(socket);
     if let Some(name) = deps.plugins().dra.remove(socket).or_else(|| deps.plugins().dra_v1beta1.remove(socket)) {
         deps.plugins().dra_health.remove(socket);
@@ -263,7 +257,7 @@ mod tests {
         let dir = tempfile::tempdir()?;
         let socket = dir.path().join("dra.sock");
         let settings = Settings::load(&clap::Parser::parse_from(["kubelet", "--fail-swap-on=false"]))?;
-        let deps: Arc<dyn WatcherDeps> = Arc::new(Fixture(settings, KeyedMutex::default(), Plugins::default()));
+        let deps: Arc<dyn DraDeps> = Arc::new(Fixture(settings, KeyedMutex::default(), Plugins::default()));
         let info = PluginInfo {
             r#type: "DRAPlugin".into(),
             name: "gpu".into(),

@@ -21,7 +21,7 @@ use crate::{cpu_manager, device_manager, dra, memory_manager};
 /// Fails on an unknown method, an undecodable request or an unknown pod.
 pub fn answer(deps: &dyn TopologyDeps, pods: &[Arc<Pod>], path: &str, request: &[u8]) -> tonic::Result<Vec<u8>> {
     let version = if path.starts_with("/v1alpha1.") { "v1alpha1" } else { "v1" };
-    deps.plugins().metrics().pod_resources.get_or_create(&[("server_api_version", version)]).inc();
+    deps.plugins().metrics.pod_resources.get_or_create(&[("server_api_version", version)]).inc();
     match path {
         // The v1alpha1 messages are a subset of v1.
         "/v1.PodResourcesLister/List" | "/v1alpha1.PodResourcesLister/List" => {

@@ -47,7 +47,7 @@ pub fn discover(settings: &Settings) -> anyhow::Result<Plugins> {
         "topologyManagerPolicy: this machine has {} NUMA nodes; raise the option max-allowable-numa-nodes",
         nodes.len()
     );
-    Ok(Plugins::on(Machine {
+    let numa = Machine {
         nodes: numa::union(nodes.keys().copied().map(numa::bit)),
         memory: memory_manager::capacity(settings, &nodes).context("reservedMemory")?,
         distances: nodes
@@ -55,7 +55,8 @@ pub fn discover(settings: &Settings) -> anyhow::Result<Plugins> {
             .filter(|_| options.prefer_closest)
             .map(|(id, node)| (id, node.distances))
             .collect(),
-    }))
+    };
+    Ok(Plugins { numa, ..Plugins::default() })
 }
 
 fn retry(why: String) -> Failure {
@@ -114,7 +115,7 @@ fn pinned(deps: &dyn TopologyDeps, pod: &Pod, steps: &[Step<'_>]) -> Mask {
 
 /// Allocates everything that the pod lacks, or nothing. A pod with a running sandbox is never rejected.
 pub(crate) async fn allocate(deps: &dyn TopologyDeps, pod: &Pod, for_new_sandbox: bool) -> Result<(), Failure> {
-    let (settings, machine, metrics) = (deps.settings(), &deps.plugins().numa, deps.plugins().metrics());
+    let (settings, machine, metrics) = (deps.settings(), &deps.plugins().numa, &deps.plugins().metrics);
     let mut pending = Pending {
         devices: device_manager::Transaction::begin(deps, pod).await,
         cpus: cpu_manager::Transaction::begin(deps, pod).await,

@@ -6,21 +6,13 @@ use std::net::IpAddr;
 use anyhow::{Context, ensure};
 use k8s_openapi::api::core::v1::{NodeSwapStatus, NodeSystemInfo};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
-use kubelet_common::machine::Machine;
+use kubelet_common::machine::{Machine, meminfo};
 use kubelet_config::settings::Settings;
 use podsync::eviction::Signal;
 use podsync::quantity;
 use podsync::resources::HUGE_PAGES;
 
 type List = BTreeMap<String, Quantity>;
-
-/// Reads a size from `/proc/meminfo`, in bytes.
-fn meminfo(field: &str) -> anyhow::Result<i64> {
-    let text = std::fs::read_to_string("/proc/meminfo").context("failed to read /proc/meminfo")?;
-    let line = text.lines().find_map(|line| line.strip_prefix(field)?.strip_prefix(':'));
-    let kib = line.and_then(|line| line.trim().trim_end_matches(" kB").parse::<i64>().ok());
-    Ok(kib.with_context(|| format!("no valid {field} in /proc/meminfo"))? * 1024)
-}
 
 fn disk_bytes(settings: &Settings) -> anyhow::Result<i64> {
     let stat = nix::sys::statvfs::statvfs(&settings.root_dir)
@@ -33,7 +25,8 @@ pub fn machine(settings: &Settings) -> anyhow::Result<Machine> {
     let cpus = podsync::cpus::parse(&first_line("/sys/devices/system/cpu/online")).map_or(0, |online| online.len());
     ensure!(cpus > 0, "failed to read the CPU count from /sys/devices/system/cpu/online");
     let by_cores = Some(settings.config.pods_per_core as usize * cpus).filter(|most| *most > 0).unwrap_or(usize::MAX);
-    let memory_bytes = meminfo("MemTotal")?;
+    let [memory_bytes] = meminfo(["MemTotal"]);
+    ensure!(memory_bytes > 0, "no valid MemTotal in /proc/meminfo");
     let mut capacity: List = [
         ("cpu", quantity::from_milli(i64::try_from(cpus).unwrap_or(i64::MAX) * 1000)),
         ("memory", quantity::from_bytes(memory_bytes)),
@@ -116,10 +109,6 @@ fn first_line(path: &str) -> String {
     std::fs::read_to_string(path).unwrap_or_default().trim().to_owned()
 }
 
-pub fn architecture() -> &'static str {
-    daemon::architecture()
-}
-
 /// Returns the text of `--version`, with the emulated version before the release and commit.
 fn kubelet_version(emulated: features::Version) -> String {
     daemon::build_info::version().replacen(daemon::VERSION, &emulated.git_version(), 1)
@@ -130,9 +119,10 @@ pub fn system_info(runtime_version: String) -> NodeSystemInfo {
     let pretty = os.lines().find_map(|line| line.strip_prefix("PRETTY_NAME=")).unwrap_or("Linux").trim_matches('"');
     let uuid = first_line("/sys/class/dmi/id/product_uuid");
     let machine_id = first_line("/etc/machine-id");
+    let [swap_bytes] = meminfo(["SwapTotal"]);
     NodeSystemInfo {
         running_in_user_namespace: None,
-        architecture: architecture().into(),
+        architecture: daemon::architecture().into(),
         boot_id: first_line("/proc/sys/kernel/random/boot_id"),
         container_runtime_version: runtime_version,
         kernel_version: first_line("/proc/sys/kernel/osrelease"),
@@ -142,10 +132,7 @@ pub fn system_info(runtime_version: String) -> NodeSystemInfo {
         os_image: pretty.to_owned(),
         system_uuid: if uuid.is_empty() { machine_id.clone() } else { uuid },
         machine_id,
-        swap: meminfo("SwapTotal")
-            .ok()
-            .filter(|bytes| *bytes > 0)
-            .map(|bytes| NodeSwapStatus { capacity: Some(bytes) }),
+        swap: (swap_bytes > 0).then_some(NodeSwapStatus { capacity: Some(swap_bytes) }),
     }
 }
 

@@ -8,12 +8,10 @@ use std::time::{Duration, SystemTime};
 
 use client::recorder::Type;
 use cri::v1::{ContainerStats, ListContainerStatsRequest};
-use daemon::CancellationToken;
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::Pod;
 use kubelet_common::dependencies;
 use kubelet_common::deps::{HasApi, HasMetrics};
-use kubelet_common::events::node_reference;
 use kubelet_pods::housekeeping;
 use kubelet_pods::manager::Pods;
 use kubelet_runtime::{disk_reserve, sandbox};
@@ -42,7 +40,7 @@ const MEASURING: Duration = Duration::from_secs(15);
 /// What pods get whose node is below a hard threshold.
 const HARD_GRACE_SECONDS: i64 = 1;
 
-pub async fn run(deps: Arc<dyn EvictionDeps>, pods: Arc<Pods>, token: CancellationToken) {
+pub async fn run(deps: Arc<dyn EvictionDeps>, pods: Arc<Pods>) {
     let work = async {
         let mut short = BTreeMap::<Signal, SystemTime>::new();
         loop {
@@ -76,7 +74,7 @@ pub async fn run(deps: Arc<dyn EvictionDeps>, pods: Arc<Pods>, token: Cancellati
         let Some(client) = deps.api() else { return std::future::pending().await };
         Box::pin(Monitor::new(deps.settings(), client, deps.events()).run(&VolumeEvictor(&*deps, &pods))).await;
     };
-    tokio::select! { () = token.cancelled() => {}, () = work => {}, () = limits => {}, () = volumes => {} }
+    tokio::select! { () = work => {}, () = limits => {}, () = volumes => {} }
 }
 
 struct VolumeEvictor<'a>(&'a dyn EvictionDeps, &'a Pods);
@@ -94,11 +92,8 @@ impl Evictor for VolumeEvictor<'_> {
 
 /// Pods that wrote more to the node's disk than they may, whether it is full or not.
 async fn hold_to_limits(deps: &dyn EvictionDeps, pods: &Pods) {
-    let limited: Vec<_> = pods
-        .active_except("")
-        .into_iter()
-        .filter(|pod| disk_limits::has_any(pod) && podsync::victim::may_end(pod))
-        .collect();
+    let mut limited = pods.active_except("");
+    limited.retain(|pod| disk_limits::has_any(pod) && podsync::victim::may_end(pod));
     if limited.is_empty() {
         return;
     }
@@ -137,8 +132,7 @@ async fn relieve(deps: &dyn EvictionDeps, pods: &Pods, mut crossed: Crossed, sin
     let resource = crossed.signal.resource();
     let text = format!("Attempting to reclaim {resource}");
     tracing::warn!(resource, crossed.available, crossed.threshold, "eviction threshold met");
-    let node = node_reference(&deps.settings().node_name);
-    deps.events().node(&node, Type::Warning, "EvictionThresholdMet", &text);
+    deps.events().node(&deps.settings().node_name, Type::Warning, "EvictionThresholdMet", &text);
     let consumers = Consumers::find(deps.settings(), deps.cri(), crossed.signal).await;
     if !matches!(crossed.signal, Signal::MemoryAvailable | Signal::AllocatableMemoryAvailable | Signal::PidAvailable) {
         let has_cleared = clear_ended(deps, pods).await;
@@ -180,8 +174,7 @@ async fn clear_ended(deps: &dyn EvictionDeps, pods: &Pods) -> bool {
     let mut has_cleared = false;
     for entry in pods.all() {
         let (pod, runtime) = (entry.desired().pod, entry.view().runtime);
-        let phase = pod.status.as_ref().and_then(|status| status.phase.as_deref());
-        if matches!(phase, Some("Succeeded" | "Failed")) && !runtime.any_running() && !runtime.containers.is_empty() {
+        if spec::is_terminal(&pod) && !runtime.any_running() && !runtime.containers.is_empty() {
             housekeeping::remove_remains(deps.settings(), deps.cri(), deps.cgroups(), &pod, &runtime).await;
             entry.wake();
             has_cleared = true;

@@ -6,10 +6,8 @@ use std::time::Duration;
 
 use client::recorder::Type;
 use cri::v1::{ImageSpec, ListContainersRequest, ListImagesRequest, RemoveImageRequest};
-use daemon::CancellationToken;
 use jiff::Timestamp;
 use kubelet_common::deps::{HasCri, HasEvents, HasSettings};
-use kubelet_common::events::node_reference;
 use kubelet_common::{accessors, dependencies};
 use kubelet_pods::manager::Pods;
 use kubelet_runtime::containerd;
@@ -27,28 +25,24 @@ dependencies! {
 /// The same interval as upstream's.
 const INTERVAL: Duration = Duration::from_secs(300);
 
-pub async fn run(deps: Arc<dyn ImageGcDeps>, pods: Arc<Pods>, token: CancellationToken) {
+pub async fn run(deps: Arc<dyn ImageGcDeps>, pods: Arc<Pods>) {
     let config = &deps.settings().config;
     let (high, low) = (config.image_gc_high_threshold_percent, config.image_gc_low_threshold_percent);
-    let work = async {
-        // Before the pods are known, the images of those that have not started yet would look unused.
-        pods.sources_become_ready().await;
-        loop {
-            // This runs even if nothing has to be freed, to record which images are in use.
-            let level = pressure::image_disk(deps.cri()).await;
-            let wanted = level.map_or(0, |l| image_gc::bytes_to_free(l.capacity, l.available, high, low));
-            let freed = traces::Span::root("Images/GarbageCollect").run(Box::pin(collect(&*deps, &pods, wanted))).await;
-            if freed < wanted {
-                let text = format!(
-                    "Failed to garbage collect required amount of images. Attempted to free {wanted} bytes, but only found {freed} bytes eligible to free."
-                );
-                let node = node_reference(&deps.settings().node_name);
-                deps.events().node(&node, Type::Warning, "FreeDiskSpaceFailed", &text);
-            }
-            tokio::time::sleep(INTERVAL).await;
+    // Before the pods are known, the images of those that have not started yet would look unused.
+    pods.sources_become_ready().await;
+    loop {
+        // This runs even if nothing has to be freed, to record which images are in use.
+        let level = pressure::image_disk(deps.cri()).await;
+        let wanted = level.map_or(0, |l| image_gc::bytes_to_free(l.capacity, l.available, high, low));
+        let freed = traces::Span::root("Images/GarbageCollect").run(Box::pin(collect(&*deps, &pods, wanted))).await;
+        if freed < wanted {
+            let text = format!(
+                "Failed to garbage collect required amount of images. Attempted to free {wanted} bytes, but only found {freed} bytes eligible to free."
+            );
+            deps.events().node(&deps.settings().node_name, Type::Warning, "FreeDiskSpaceFailed", &text);
         }
-    };
-    tokio::select! { () = token.cancelled() => {}, () = work => {} }
+        tokio::time::sleep(INTERVAL).await;
+    }
 }
 
 /// Tries to free `wanted` bytes, and returns how many were freed.
@@ -92,7 +86,7 @@ async fn list_images(cri: &cri::Client, images: &Images, pods: &Pods) -> cri::Re
         let volumes = pod.spec.as_ref().and_then(|s| s.volumes.as_deref()).unwrap_or_default();
         names.extend(volumes.iter().filter_map(|volume| volume.image.as_ref()?.reference.clone()));
         // The images of containers that have not been created yet are in use too.
-        let made_of = podsync::pod::containers(&pod).iter().chain(podsync::pod::init_containers(&pod));
+        let made_of = podsync::pod::init_and_regular_containers(&pod);
         names.extend(made_of.filter_map(|container| container.image.clone()));
     }
     names.extend(containerd::runtime_info(cri).await?.sandbox_image);

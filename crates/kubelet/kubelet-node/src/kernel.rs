@@ -14,7 +14,7 @@ const EXPECTED: [(&str, i64, i64); 6] = [
 ];
 
 pub fn check() -> anyhow::Result<()> {
-    let mismatches = mismatches(|key| std::fs::read_to_string(format!("/proc/sys/{key}")).ok()?.trim().parse().ok());
+    let mismatches = mismatches(kubelet_common::machine::sysctl);
     ensure!(
         mismatches.is_empty(),
         "protectKernelDefaults: invalid kernel flags; to fix them, run: sysctl -w {}",

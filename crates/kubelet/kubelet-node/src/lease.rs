@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use daemon::CancellationToken;
 use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, OwnerReference};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::MicroTime;
+use kube::Resource;
 use kube::api::{Api, PostParams};
 use kubelet_common::dependencies;
 use kubelet_common::deps::{HasNode, HasSettings};
@@ -24,32 +24,29 @@ const RETRY_MAX: Duration = Duration::from_secs(7);
 /// The timeout of a renewal. The API server's own is one minute, by which time the node would be marked unreachable.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-pub async fn run(deps: Arc<dyn LeaseDeps>, client: kube::Client, token: CancellationToken) {
+pub async fn run(deps: Arc<dyn LeaseDeps>, client: kube::Client) {
     let api: Api<Lease> = Api::namespaced(client, NAMESPACE);
     let seconds = deps.settings().config.node_lease_duration_seconds;
     let period = Duration::from_secs(u64::from(seconds.unsigned_abs())) / 4;
-    let beat = async {
-        let mut held: Option<Lease> = None;
-        let mut retry = RETRY_FIRST;
-        loop {
-            let renewed =
-                tokio::time::timeout(REQUEST_TIMEOUT, renew(deps.settings(), deps.node(), &api, held.take(), seconds))
-                    .await;
-            match renewed.unwrap_or_else(|late| Err(kube::Error::Service(late.into()))) {
-                Ok(lease) => {
-                    held = Some(lease);
-                    retry = RETRY_FIRST;
-                    tokio::time::sleep(period).await;
-                }
-                Err(error) => {
-                    tracing::debug!(%error, "failed to renew node lease");
-                    tokio::time::sleep(client::backoff::jitter(retry)).await;
-                    retry = (retry * 2).min(RETRY_MAX);
-                }
+    let mut held: Option<Lease> = None;
+    let mut retry = RETRY_FIRST;
+    loop {
+        let renewed =
+            tokio::time::timeout(REQUEST_TIMEOUT, renew(deps.settings(), deps.node(), &api, held.take(), seconds))
+                .await;
+        match renewed.unwrap_or_else(|late| Err(kube::Error::Service(late.into()))) {
+            Ok(lease) => {
+                held = Some(lease);
+                retry = RETRY_FIRST;
+                tokio::time::sleep(period).await;
+            }
+            Err(error) => {
+                tracing::debug!(%error, "failed to renew node lease");
+                tokio::time::sleep(client::backoff::jitter(retry)).await;
+                retry = (retry * 2).min(RETRY_MAX);
             }
         }
-    };
-    tokio::select! { () = token.cancelled() => {}, () = beat => {} }
+    }
 }
 
 async fn renew(
@@ -69,7 +66,8 @@ async fn renew(
     lease.metadata.name = Some(name.clone());
     lease.metadata.namespace = Some(NAMESPACE.into());
     if lease.metadata.owner_references.is_none() {
-        lease.metadata.owner_references = owner(node);
+        // The Lease is deleted with its Node.
+        lease.metadata.owner_references = node.get().and_then(|node| Some(vec![node.owner_ref(&())?]));
     }
     let spec = lease.spec.get_or_insert_with(LeaseSpec::default);
     spec.holder_identity = Some(name.clone());
@@ -80,16 +78,4 @@ async fn renew(
     } else {
         api.replace(name, &PostParams::default(), &lease).await
     }
-}
-
-/// Returns an owner reference to the Node, so that the Lease is deleted with it.
-fn owner(node: &NodeCache) -> Option<Vec<OwnerReference>> {
-    let node = node.get()?;
-    Some(vec![OwnerReference {
-        api_version: "v1".into(),
-        kind: "Node".into(),
-        name: node.metadata.name.clone()?,
-        uid: node.metadata.uid.clone()?,
-        ..OwnerReference::default()
-    }])
 }

@@ -8,6 +8,7 @@ use cri::v1::ImageFsInfoRequest;
 use jiff::Timestamp;
 use kubelet_common::dependencies;
 use kubelet_common::deps::{HasCri, HasPressure, HasSettings};
+use kubelet_common::machine;
 use kubelet_config::settings::Settings;
 use kubelet_runtime::cgroups::HasCgroups;
 use podsync::eviction::{Crossed, Level, Pressure, Signal};
@@ -53,11 +54,9 @@ impl Consumers {
 }
 
 async fn levels(deps: &dyn PressureDeps) -> BTreeMap<Signal, Level> {
-    let mut levels = BTreeMap::from_iter(
-        [(Signal::MemoryAvailable, memory()), (Signal::PidAvailable, pids())]
-            .into_iter()
-            .filter_map(|(signal, level)| Some((signal, level?))),
-    );
+    let mut levels = BTreeMap::new();
+    levels.extend(memory().map(|level| (Signal::MemoryAvailable, level)));
+    levels.extend(pids().map(|level| (Signal::PidAvailable, level)));
     if deps.settings().config.enforces_allocatable() {
         levels.insert(Signal::AllocatableMemoryAvailable, deps.cgroups().memory());
     }
@@ -90,15 +89,10 @@ pub fn memory() -> Option<Level> {
 }
 
 pub fn pids() -> Option<Level> {
-    let max = most_tasks(|key| std::fs::read_to_string(format!("/proc/sys/kernel/{key}")).ok()?.trim().parse().ok())?;
+    let max = machine::max_tasks(machine::sysctl)?.unsigned_abs();
     let load = std::fs::read_to_string("/proc/loadavg").ok()?;
     let threads: u64 = load.split(' ').nth(3)?.split_once('/')?.1.parse().ok()?;
     Some(Level { available: max.saturating_sub(threads), capacity: max })
-}
-
-/// systemd sets `pid_max` to millions, and the kernel runs out of threads long before.
-fn most_tasks(read: impl Fn(&str) -> Option<u64>) -> Option<u64> {
-    ["pid_max", "threads-max"].into_iter().filter_map(read).min()
 }
 
 /// Measures a file system. Omits inodes if it has no fixed number of them, and both signals if it cannot be read.
@@ -127,7 +121,10 @@ mod tests {
 
     #[test]
     fn the_lower_bound_of_tasks_counts() {
-        assert_eq!(most_tasks(|key| Some(if key == "pid_max" { 1 << 22 } else { 60_000 })), Some(60_000));
+        assert_eq!(
+            machine::max_tasks(|key| Some(if key == "kernel/pid_max" { 1 << 22 } else { 60_000 })),
+            Some(60_000)
+        );
     }
 
     #[test]

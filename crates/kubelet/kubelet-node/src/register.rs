@@ -8,14 +8,12 @@ use client::recorder::Type;
 use cri::v1::{
     ListImagesRequest, NetworkConfig, RuntimeConfig, StatusRequest, UpdateRuntimeConfigRequest, VersionRequest,
 };
-use daemon::CancellationToken;
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{Node, NodeSpec, Taint};
+use k8s_openapi::api::core::v1::{Node, NodeSpec, NodeStatus, Taint};
 use kube::api::{Api, Patch, PatchParams, PostParams};
 use kubelet_common::checkpoint::BOOT_ID;
 use kubelet_common::dependencies;
 use kubelet_common::deps::{HasEvents, HasMachine, HasNode, HasShutdown};
-use kubelet_common::events::node_reference;
 use kubelet_devices::plugins::HasPlugins;
 use kubelet_runtime::conditions::not_ready;
 use kubelet_volumes::csi;
@@ -24,7 +22,7 @@ use serde_json::json;
 use crate::csi_node::{self, Drivers};
 use crate::pressure::{self, PressureDeps};
 use crate::status::{self, Observed};
-use crate::{capacity, cni_plugins, host_addresses};
+use crate::{cni_plugins, host_addresses};
 
 dependencies! {
     /// Dependencies of node registration and status updates.
@@ -91,21 +89,18 @@ impl Registrar {
         }
     }
 
-    pub async fn run(mut self, token: CancellationToken) {
-        let work = async {
-            loop {
-                let pause = match self.sync().await {
-                    Ok(()) if self.was_ready => self.deps.settings().config.node_status_update_frequency,
-                    Ok(()) => NOT_READY_INTERVAL,
-                    Err(error) => {
-                        tracing::warn!(%error, "failed to register node or update node status");
-                        client::backoff::jitter(RETRY)
-                    }
-                };
-                tokio::select! { () = tokio::time::sleep(pause) => {}, () = self.deps.node().report_is_due() => {} }
-            }
-        };
-        tokio::select! { () = token.cancelled() => {}, () = work => {} }
+    pub async fn run(mut self) {
+        loop {
+            let pause = match self.sync().await {
+                Ok(()) if self.was_ready => self.deps.settings().config.node_status_update_frequency,
+                Ok(()) => NOT_READY_INTERVAL,
+                Err(error) => {
+                    tracing::warn!(%error, "failed to register node or update node status");
+                    client::backoff::jitter(RETRY)
+                }
+            };
+            tokio::select! { () = tokio::time::sleep(pause) => {}, () = self.deps.node().report_is_due() => {} }
+        }
     }
 
     async fn sync(&mut self) -> kube::Result<()> {
@@ -180,18 +175,14 @@ impl Registrar {
 
     fn record_event(&self, name: &str, reason: &str) {
         let text = format!("Node {name} status is now: {reason}");
-        self.deps.events().node(&node_reference(name), Type::Normal, reason, &text);
+        self.deps.events().node(name, Type::Normal, reason, &text);
     }
 
-    fn report_reboot(&self, name: &str, old: &k8s_openapi::api::core::v1::NodeStatus) {
+    fn report_reboot(&self, name: &str, old: &NodeStatus) {
         let boot = BOOT_ID.trim();
         if old.node_info.as_ref().is_some_and(|info| !info.boot_id.is_empty() && info.boot_id != boot) {
-            self.deps.events().node(
-                &node_reference(name),
-                Type::Warning,
-                "Rebooted",
-                &format!("Node {name} has been rebooted, boot id: {boot}"),
-            );
+            let message = format!("Node {name} has been rebooted, boot id: {boot}");
+            self.deps.events().node(name, Type::Warning, "Rebooted", &message);
         }
     }
 
@@ -202,12 +193,7 @@ impl Registrar {
         }
     }
 
-    async fn write(
-        &self,
-        name: &str,
-        status: &k8s_openapi::api::core::v1::NodeStatus,
-        removed: &[&str],
-    ) -> kube::Result<Node> {
+    async fn write(&self, name: &str, status: &NodeStatus, removed: &[&str]) -> kube::Result<Node> {
         let mut patch = status::patch(status);
         for resource in removed {
             patch["status"]["allocatable"][resource] = serde_json::Value::Null;
@@ -226,7 +212,7 @@ impl Registrar {
         let mut labels = BTreeMap::new();
         for prefix in ["kubernetes.io", "beta.kubernetes.io"] {
             labels.insert(format!("{prefix}/os"), "linux".into());
-            labels.insert(format!("{prefix}/arch"), capacity::architecture().into());
+            labels.insert(format!("{prefix}/arch"), daemon::architecture().into());
         }
         labels.insert("kubernetes.io/hostname".into(), self.deps.settings().node_name.clone());
         labels
@@ -356,7 +342,7 @@ impl Registrar {
 }
 
 /// Compares only the fields that the kubelet reports. The stored status also has those of other controllers.
-fn differs_from(old: &k8s_openapi::api::core::v1::NodeStatus, new: &k8s_openapi::api::core::v1::NodeStatus) -> bool {
+fn differs_from(old: &NodeStatus, new: &NodeStatus) -> bool {
     let mut base = new.clone();
     let own = new.conditions.iter().flatten();
     let told = own.filter_map(|own| old.conditions.iter().flatten().find(|told| told.type_ == own.type_));
@@ -383,7 +369,7 @@ mod tests {
 
     #[test]
     fn foreign_conditions_and_their_order_are_ignored() {
-        let with = |types: &[&str]| -> k8s_openapi::api::core::v1::NodeStatus {
+        let with = |types: &[&str]| -> NodeStatus {
             let all = Vec::from_iter(types.iter().map(|kind| json!({"type": kind, "status": "True"})));
             serde_json::from_value(json!({"conditions": all, "images": [], "volumesInUse": []})).expect("a status")
         };

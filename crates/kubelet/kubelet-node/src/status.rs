@@ -142,10 +142,10 @@ fn images(all: &[cri::v1::Image]) -> Vec<ContainerImage> {
 /// Returns only the kubelet's conditions. Copying those of other controllers could undo their concurrent updates.
 fn conditions(before: Option<&NodeStatus>, seen: &Observed, now: Timestamp) -> Vec<NodeCondition> {
     let old = before.and_then(|s| s.conditions.as_deref()).unwrap_or_default();
-    let pressure = |type_: &str, of: Pressure, yes: (&str, &str), no: (&str, &str)| {
+    let pressure = |of: Pressure, yes: (&str, &str), no: (&str, &str)| {
         let bad = seen.pressures.contains(&of);
         let (reason, message) = if bad { yes } else { no };
-        condition(old, type_, bad, reason, message, now)
+        condition(old, of.condition_type(), bad, reason, message, now)
     };
     let (ready, reason, message) = match (&seen.runtime_version, seen.not_ready.is_empty()) {
         (None, _) => (false, "KubeletNotReady", "container runtime is down".to_owned()),
@@ -154,19 +154,16 @@ fn conditions(before: Option<&NodeStatus>, seen: &Observed, now: Timestamp) -> V
     };
     vec![
         pressure(
-            "MemoryPressure",
             Pressure::Memory,
             ("KubeletHasInsufficientMemory", "kubelet has insufficient memory available"),
             ("KubeletHasSufficientMemory", "kubelet has sufficient memory available"),
         ),
         pressure(
-            "DiskPressure",
             Pressure::Disk,
             ("KubeletHasDiskPressure", "kubelet has disk pressure"),
             ("KubeletHasNoDiskPressure", "kubelet has no disk pressure"),
         ),
         pressure(
-            "PIDPressure",
             Pressure::Pid,
             ("KubeletHasInsufficientPID", "kubelet has insufficient PID available"),
             ("KubeletHasSufficientPID", "kubelet has sufficient PID available"),

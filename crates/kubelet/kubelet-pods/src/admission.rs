@@ -39,9 +39,8 @@ pub async fn admit_pod(
     pod: &Pod,
     runtime: &PodRuntime,
 ) -> Result<Vec<Arc<Entry>>, Reason> {
-    let phase = pod.status.as_ref().and_then(|s| s.phase.as_deref());
     let is_removed = pods.get(spec::uid(pod)).is_some_and(|entry| entry.desired().removed);
-    let over = is_removed || pod.metadata.deletion_timestamp.is_some() || matches!(phase, Some("Failed" | "Succeeded"));
+    let over = is_removed || pod.metadata.deletion_timestamp.is_some() || spec::is_terminal(pod);
     let is_new = !over && runtime.sandboxes.is_empty();
     if is_new
         && spec::is_static(pod)
@@ -158,7 +157,7 @@ pub fn apply_resize(
         return pod;
     }
     let resize_request = ResizeRequest { desired: Pod::clone(&pod), allocated: promised.put_into(Pod::clone(&pod)) };
-    if entry.view().status.is_some_and(|status| matches!(status.phase.as_deref(), Some("Failed" | "Succeeded"))) {
+    if entry.view().status.as_ref().is_some_and(spec::has_terminal_phase) {
         return Arc::new(resize_request.allocated);
     }
     let Err(why) = admit_resize(deps, pods, entry, &resize_request) else { return pod };

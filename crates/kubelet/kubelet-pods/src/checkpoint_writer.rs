@@ -10,12 +10,6 @@ type Write = Box<dyn Fn() -> Result<(), String> + Send>;
 #[derive(Default)]
 pub(crate) struct CheckpointWriter(Mutex<BTreeMap<String, Write>>);
 
-impl std::fmt::Debug for CheckpointWriter {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_list().entries(self.0.lock().keys()).finish()
-    }
-}
-
 impl CheckpointWriter {
     /// Runs `write`, which supersedes any pending write with the same key.
     pub fn write(&self, key: &str, write: impl Fn() -> Result<(), String> + Send + 'static) {

@@ -8,6 +8,7 @@ use k8s_openapi::api::core::v1::{Pod, PodStatus};
 use kubelet_volumes::usage_cache::UsageCache;
 use kubelet_volumes::volume::Volumes;
 use parking_lot::Mutex;
+use podsync::pod::has_terminal_phase;
 use podsync::resize::Allocation;
 use podsync::{PodRuntime, ProbeResults, Reason};
 use tokio::sync::{Notify, Semaphore, watch};
@@ -57,14 +58,13 @@ pub struct View {
     pub status: Option<PodStatus>,
 }
 
-#[derive(Debug)]
 pub struct Entry {
     pub uid: String,
     desired: Mutex<Desired>,
     /// The probe results by container ID.
     pub probes: Mutex<BTreeMap<String, ProbeResults>>,
     /// The number of probes by container, probe type and result.
-    pub probed: Mutex<BTreeMap<(String, String, &'static str), u64>>,
+    pub probed: Mutex<BTreeMap<(String, &'static str, &'static str), u64>>,
     view: Mutex<View>,
     /// Cancelled when the worker sets the first view. Until then only the pod's initial status is known.
     first_sync: CancellationToken,
@@ -141,7 +141,7 @@ impl Entry {
     pub fn restore_status(&self, status: PodStatus) {
         self.probes.lock().extend(seed(Some(&status)));
         let said = &mut self.view.lock().status;
-        if said.as_ref().is_none_or(|said| is_final(&status) && !is_final(said)) {
+        if said.as_ref().is_none_or(|said| has_terminal_phase(&status) && !has_terminal_phase(said)) {
             *said = Some(status);
         }
     }
@@ -179,10 +179,8 @@ impl Entry {
         self.first_sync.cancel();
         notify_change();
         if !runs {
-            std::mem::take(&mut *self.preemptors.lock())
-                .values()
-                .filter_map(Weak::upgrade)
-                .for_each(|preemptor| preemptor.wake());
+            let preemptors = std::mem::take(&mut *self.preemptors.lock());
+            preemptors.values().filter_map(Weak::upgrade).for_each(|preemptor| preemptor.wake());
         }
     }
 
@@ -205,7 +203,7 @@ impl Entry {
         podsync::resources::inherit(&mut pod);
         let Some(mut own) = self.view.lock().status.clone() else { return pod };
         let shown = pod.status.take().unwrap_or_default();
-        if is_final(&shown) && !is_final(&own) {
+        if has_terminal_phase(&shown) && !has_terminal_phase(&own) {
             // A terminal phase is final, even if another client set it.
             own = PodStatus { phase: shown.phase, reason: shown.reason, message: shown.message, ..own };
         }
@@ -219,10 +217,6 @@ impl Entry {
         pod.status = Some(own);
         pod
     }
-}
-
-pub fn is_final(status: &PodStatus) -> bool {
-    matches!(status.phase.as_deref(), Some("Succeeded" | "Failed"))
 }
 
 /// A container reported as started before this kubelet began needs no second startup probe.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use client::recorder::Type;
-use cri::v1::{ContainerState, ContainerStatusRequest};
+use cri::v1::ContainerState;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container, HTTPGetAction, LifecycleHandler, Pod};
 use kubelet_common::dependencies;
@@ -11,6 +11,7 @@ use kubelet_common::deps::{HasCri, HasEvents};
 
 use crate::clock;
 use crate::probes::{http, tls};
+use crate::runtime_status::container_state;
 
 dependencies! {
     /// Dependencies of lifecycle hooks.
@@ -34,8 +35,43 @@ pub async fn run(
     handler: &LifecycleHandler,
     limit: Duration,
 ) -> Result<(), String> {
+    let run_handler = async {
+        if let Some(exec) = &handler.exec {
+            let command = exec.command.clone().unwrap_or_default();
+            let result = deps.cri().exec_sync(id, command.clone(), limit).await.map_err(|e| e.to_string())?;
+            return match result.exit_code {
+                0 => Ok(()),
+                code => {
+                    let stderr = String::from_utf8_lossy(&result.stderr);
+                    Err(format!("command '{}' exited with {code}: {stderr}", command.join(" ")))
+                }
+            };
+        }
+        let timeout = if limit.is_zero() { LONGEST_REQUEST } else { limit };
+        // Upstream accepts `tcpSocket` in a hook, but always fails it.
+        if let Some(tcp) = &handler.tcp_socket {
+            let host = tcp.host.as_deref().filter(|host| !host.is_empty()).or(pod_ip).unwrap_or_default();
+            return http::connect(host, http::port(container, &tcp.port)?, timeout).await.map(drop);
+        }
+        if let Some(action) = &handler.http_get {
+            let target = http::Target::of(container, action, pod_ip.unwrap_or_default())?;
+            let asking = http::RequestOptions { action, user_agent: &http::hook_agent(), timeout };
+            if http_get(&target, &asking).await? == Transport::WithoutTls {
+                let host = target.authority();
+                let text =
+                    format!("request to HTTPS lifecycle hook {host} got HTTP response, retry with HTTP succeeded");
+                deps.events().pod(pod, Type::Warning, "LifecycleHTTPFallback", &text);
+            }
+            return Ok(());
+        }
+        if let Some(sleep) = &handler.sleep {
+            tokio::time::sleep(Duration::from_secs(sleep.seconds.max(0).unsigned_abs())).await;
+            return Ok(());
+        }
+        Err("invalid handler".into())
+    };
     clock::select! {
-        outcome = Box::pin(run_handler(deps, pod, container, id, pod_ip, handler, limit)) => outcome,
+        outcome = Box::pin(run_handler) => outcome,
         () = exited(deps.cri(), id) => Ok(()),
     }
 }
@@ -52,59 +88,12 @@ pub(crate) fn remainder(handler: &LifecycleHandler, began_at: Timestamp) -> Life
 async fn exited(cri: &cri::Client, id: &str) {
     loop {
         tokio::time::sleep(EXIT_CHECK).await;
-        let has_exited =
-            match cri.container_status(ContainerStatusRequest { container_id: id.into(), verbose: false }).await {
-                Ok(reply) => reply.status.is_some_and(|status| status.state() == ContainerState::ContainerExited),
-                Err(error) => error.is_not_found(),
-            };
-        if has_exited {
-            return;
+        match container_state(cri, id).await {
+            Ok(Some(ContainerState::ContainerExited)) => return,
+            Err(error) if error.is_not_found() => return,
+            _ => {}
         }
     }
-}
-
-async fn run_handler(
-    deps: &dyn HookDeps,
-    pod: &Pod,
-    container: &Container,
-    id: &str,
-    pod_ip: Option<&str>,
-    handler: &LifecycleHandler,
-    limit: Duration,
-) -> Result<(), String> {
-    if let Some(exec) = &handler.exec {
-        let command = exec.command.clone().unwrap_or_default();
-        let result = deps.cri().exec_sync(id, command.clone(), limit).await.map_err(|e| e.to_string())?;
-        return match result.exit_code {
-            0 => Ok(()),
-            code => Err(format!(
-                "command '{}' exited with {code}: {}",
-                command.join(" "),
-                String::from_utf8_lossy(&result.stderr)
-            )),
-        };
-    }
-    let timeout = if limit.is_zero() { LONGEST_REQUEST } else { limit };
-    // Upstream accepts `tcpSocket` in a hook, but always fails it.
-    if let Some(tcp) = &handler.tcp_socket {
-        let host = tcp.host.as_deref().filter(|host| !host.is_empty()).or(pod_ip).unwrap_or_default();
-        return http::connect(host, http::port(container, &tcp.port)?, timeout).await.map(drop);
-    }
-    if let Some(action) = &handler.http_get {
-        let target = http::Target::of(container, action, pod_ip.unwrap_or_default())?;
-        let asking = http::RequestOptions { action, user_agent: &http::hook_agent(), timeout };
-        if http_get(&target, &asking).await? == Transport::WithoutTls {
-            let host = target.authority();
-            let text = format!("request to HTTPS lifecycle hook {host} got HTTP response, retry with HTTP succeeded");
-            deps.events().pod(pod, Type::Warning, "LifecycleHTTPFallback", &text);
-        }
-        return Ok(());
-    }
-    if let Some(sleep) = &handler.sleep {
-        tokio::time::sleep(Duration::from_secs(sleep.seconds.max(0).unsigned_abs())).await;
-        return Ok(());
-    }
-    Err("invalid handler".into())
 }
 
 #[derive(Debug, PartialEq, Eq)]

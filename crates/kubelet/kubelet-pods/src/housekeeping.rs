@@ -4,13 +4,11 @@
 
 use std::collections::{BTreeSet, HashSet};
 
-use cri::v1::{
-    ContainerFilter, ListContainersRequest, ListPodSandboxRequest, PodSandbox, PodSandboxFilter,
-    RemoveContainerRequest, RemovePodSandboxRequest, StopPodSandboxRequest,
-};
+use cri::v1::{PodSandbox, RemoveContainerRequest, RemovePodSandboxRequest, StopPodSandboxRequest};
 use k8s_openapi::api::core::v1::Pod;
 use kubelet_common::dependencies;
 use kubelet_common::deps::HasObjects;
+use kubelet_common::fs::ignore_not_found;
 use kubelet_common::keyed_mutex::KeyedMutex;
 use kubelet_config::settings::Settings;
 use kubelet_devices::cpu_manager::{self, CpuManagerDeps};
@@ -23,6 +21,7 @@ use crate::container::config::termination_file;
 use crate::manager::Pods;
 use crate::pod_state;
 use crate::references::references;
+use crate::runtime_status::{list_containers, list_sandboxes};
 
 dependencies! {
     /// Dependencies of orphaned pod cleanup.
@@ -118,9 +117,7 @@ pub async fn end_predecessors(
 async fn remove_runtime(cri: &cri::Client, locks: &KeyedMutex, uid: &str, grace_seconds: i64) -> cri::Result<()> {
     // The lock keeps a second caller from shortening the grace period that the first has given.
     let _guard = locks.take(uid).await;
-    let selector = std::collections::HashMap::from([(labels::POD_UID.to_owned(), uid.to_owned())]);
-    let filter = ContainerFilter { label_selector: selector.clone(), ..ContainerFilter::default() };
-    let containers = cri.list_containers(ListContainersRequest { filter: Some(filter) }).await?.containers;
+    let containers = list_containers(cri, uid).await?;
     let unless_gone = |error: cri::Error| if error.is_not_found() { Ok(()) } else { Err(error) };
     let stops = containers.iter().map(|container| {
         let own = container.annotations.get(labels::POD_TERMINATION_GRACE_PERIOD).and_then(|text| text.parse().ok());
@@ -130,8 +127,7 @@ async fn remove_runtime(cri: &cri::Client, locks: &KeyedMutex, uid: &str, grace_
         stopped.or_else(unless_gone)?;
         remove_container(cri, &container.id).await;
     }
-    let filter = PodSandboxFilter { label_selector: selector, ..PodSandboxFilter::default() };
-    for sandbox in cri.list_pod_sandbox(ListPodSandboxRequest { filter: Some(filter) }).await?.items {
+    for sandbox in list_sandboxes(cri, uid).await? {
         let request = StopPodSandboxRequest { pod_sandbox_id: sandbox.id.clone() };
         cri.stop_pod_sandbox(request).await.map(drop).or_else(unless_gone)?;
         remove_sandbox(cri, &sandbox.id).await;
@@ -160,11 +156,8 @@ pub async fn remove_remains(
 }
 
 fn remove_logs(dir: &std::path::Path) {
-    match std::fs::remove_dir_all(dir) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-            tracing::warn!(%error, dir = %dir.display(), "failed to remove pod log directory");
-        }
-        _ => {}
+    if let Err(error) = ignore_not_found(std::fs::remove_dir_all(dir)) {
+        tracing::warn!(%error, dir = %dir.display(), "failed to remove pod log directory");
     }
 }
 

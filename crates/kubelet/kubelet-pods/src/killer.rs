@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use client::recorder::Type;
-use cri::v1::{ContainerState, ContainerStatusRequest};
+use cri::v1::ContainerState;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use kubelet_common::dependencies;
@@ -19,6 +19,7 @@ use tokio::time::Instant;
 use crate::clock;
 use crate::hooks::{self, HookDeps};
 use crate::lifecycle_checkpoint::{LifecycleStore, Step, Stop};
+use crate::runtime_status::container_state;
 
 dependencies! {
     /// Dependencies of container termination.
@@ -134,7 +135,7 @@ async fn track(lifecycle: &LifecycleStore, id: &str, grace: &GracePeriod, step: 
 async fn signal(deps: &dyn KillerDeps, kill: &Kill, grace: &GracePeriod) -> cri::Result<()> {
     match grace.bound(|left| stop(deps.settings(), deps.cri(), &kill.id, left.max(MINIMUM_GRACE_SECONDS))).await {
         Err(error) if error.is_not_found() => Ok(()),
-        Ok(()) if seems_to_run(deps.cri(), &kill.id).await => {
+        Ok(()) if matches!(container_state(deps.cri(), &kill.id).await, Ok(Some(ContainerState::ContainerRunning))) => {
             tracing::warn!(
                 container = kill.id,
                 "container runtime reports a stopped container as running; its disk may be full"
@@ -160,11 +161,6 @@ async fn stop(settings: &Settings, cri: &cri::Client, id: &str, grace_seconds: i
         Ok(answer) => answer,
         Err(_) => stopping.await,
     }
-}
-
-async fn seems_to_run(cri: &cri::Client, id: &str) -> bool {
-    let asked = cri.container_status(ContainerStatusRequest { container_id: id.to_owned(), verbose: false }).await;
-    asked.ok().and_then(|answer| answer.status).is_some_and(|status| status.state() == ContainerState::ContainerRunning)
 }
 
 /// Runs the container's preStop hook. Returns false if it fails.

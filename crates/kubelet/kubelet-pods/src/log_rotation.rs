@@ -3,7 +3,7 @@
 //! Sizes are read much more often than `containerLogMonitorInterval`, because a container can fill a log in a second.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{ErrorKind, Write};
+use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,6 +13,7 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use k8s_openapi::api::core::v1::Pod;
 use kubelet_common::blocking;
+use kubelet_common::fs::ignore_not_found;
 use kubelet_config::settings::Settings;
 use kubelet_runtime::{log_links, sandbox};
 use tokio::sync::mpsc;
@@ -145,15 +146,11 @@ fn rotated(path: &Path) -> std::io::Result<BTreeSet<PathBuf>> {
     Ok(std::fs::read_dir(path.with_file_name(""))?.flatten().filter_map(uncompressed).collect())
 }
 
-/// Ignores a missing file, because removal and compression run concurrently.
-fn ignore_missing(result: std::io::Result<()>) -> std::io::Result<()> {
-    result.or_else(|error| if error.kind() == ErrorKind::NotFound { Ok(()) } else { Err(error) })
-}
-
+/// A file can be missing here and in [`compress_older`], because removal and compression run concurrently.
 fn remove_oldest(path: &Path, keep: usize) -> std::io::Result<()> {
     for old in rotated(path)?.into_iter().rev().skip(keep) {
         for file in ["", "gz.tmp", "gz"].map(|extension| old.with_added_extension(extension)) {
-            ignore_missing(std::fs::remove_file(file))?;
+            ignore_not_found(std::fs::remove_file(file))?;
         }
     }
     Ok(())
@@ -162,8 +159,8 @@ fn remove_oldest(path: &Path, keep: usize) -> std::io::Result<()> {
 /// Leaves the newest rotated file as it is, because followers are still at its end.
 fn compress_older(path: &Path) -> std::io::Result<()> {
     let compress_all =
-        |old: BTreeSet<PathBuf>| old.iter().rev().skip(1).try_for_each(|old| ignore_missing(compress(old)));
-    ignore_missing(rotated(path).and_then(compress_all))
+        |old: BTreeSet<PathBuf>| old.iter().rev().skip(1).try_for_each(|old| ignore_not_found(compress(old)));
+    ignore_not_found(rotated(path).and_then(compress_all))
 }
 
 fn compress(path: &Path) -> std::io::Result<()> {

@@ -115,8 +115,7 @@ impl Pods {
                 |wanted: &str| entry.uid == wanted || desired.mirror.as_ref().is_some_and(|m| spec::uid(m) == wanted);
             key(&desired.pod) == (namespace.to_owned(), name.to_owned()) && uid.is_none_or(known)
         });
-        found.sort_by_key(|entry| entry.desired().removed);
-        found.into_iter().next()
+        found.into_iter().min_by_key(|entry| entry.desired().removed)
     }
 
     pub fn all(&self) -> Vec<Arc<Entry>> {
@@ -154,11 +153,7 @@ impl Pods {
 
     fn active(&self, counts: impl Fn(&Arc<Entry>) -> bool) -> Vec<Arc<Pod>> {
         let others = self.all().into_iter().filter(counts);
-        let ended = |pod: &Pod| {
-            let phase = pod.status.as_ref().and_then(|s| s.phase.as_deref());
-            matches!(phase, Some("Succeeded" | "Failed"))
-        };
-        others.map(|entry| Arc::new(entry.allocated_pod())).filter(|pod| !ended(pod)).collect()
+        others.map(|entry| Arc::new(entry.allocated_pod())).filter(|pod| !spec::is_terminal(pod)).collect()
     }
 
     pub fn wake(&self, uid: &str) {
@@ -201,9 +196,7 @@ impl Pods {
 
     /// Makes every pod refresh its volumes. Used when object changes were missed.
     pub fn mark_all_stale(&self) {
-        let all = self.all();
-        self.table.lock().stale.extend(all.iter().map(|entry| entry.uid.clone()));
-        all.iter().for_each(|entry| entry.wake());
+        self.all().iter().for_each(|entry| self.mark(entry));
     }
 
     pub fn take_stale(&self, uid: &str) -> bool {

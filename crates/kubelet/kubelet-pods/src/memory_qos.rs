@@ -27,7 +27,6 @@ fn marker(settings: &Settings) -> PathBuf {
 
 /// Makes `cgroups` enforce the policy, or reset what an earlier kubelet has enforced.
 ///
-/// # Errors
 /// Fails if the marker cannot be created.
 pub fn configure(cgroups: Cgroups, settings: &Settings, allocatable: i64) -> anyhow::Result<Cgroups> {
     let (marker, policy) = (marker(settings), settings.memory_qos);

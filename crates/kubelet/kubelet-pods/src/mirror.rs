@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
+use kube::Resource as _;
 use kube::api::{Api, PostParams};
 use kubelet_common::dependencies;
 use kubelet_common::deps::{HasApi, HasNode};
@@ -35,16 +36,8 @@ fn mirror_of(pod: &Pod, node: Option<&k8s_openapi::api::core::v1::Node>) -> Pod 
     mirror.status = None;
     let hash = hash(pod).cloned().unwrap_or_default();
     mirror.metadata.annotations.get_or_insert_default().insert(labels::CONFIG_MIRROR.into(), hash);
-    mirror.metadata.owner_references = node.map(|node| {
-        vec![OwnerReference {
-            api_version: "v1".into(),
-            kind: "Node".into(),
-            name: node.metadata.name.clone().unwrap_or_default(),
-            uid: node.metadata.uid.clone().unwrap_or_default(),
-            controller: Some(true),
-            ..OwnerReference::default()
-        }]
-    });
+    let owner = node.and_then(|node| node.owner_ref(&()));
+    mirror.metadata.owner_references = owner.map(|owner| vec![OwnerReference { controller: Some(true), ..owner }]);
     mirror
 }
 
@@ -60,44 +53,29 @@ pub fn ensure(deps: Arc<dyn MirrorDeps>, entry: &Arc<Entry>) {
                 return;
             }
             let knows_node = deps.node().get().is_some();
-            let outcome: kube::Result<()> = match &desired.mirror {
+            let outcome = match &desired.mirror {
                 Some(mirror)
                     if mirrored_hash(mirror) == hash(&desired.pod) && mirror.metadata.deletion_timestamp.is_none() =>
                 {
                     return;
                 }
                 // The new one is created when the watch reports this deletion.
-                Some(old) => match status_manager::delete(deps.api(), old).await {
-                    Ok(()) => return,
-                    Err(error) => Err(error),
-                },
+                Some(old) => status_manager::delete(deps.api(), old).await,
+                // This fails if the watch has not delivered the existing mirror pod yet, or the namespace is missing.
                 None => {
                     let mirror = mirror_of(&desired.pod, deps.node().get().as_deref());
-                    match Api::namespaced(client.clone(), spec::namespace(&mirror))
-                        .create(&PostParams::default(), &mirror)
-                        .await
-                    {
-                        Ok(made) => {
-                            entry.update(|desired| desired.mirror = Some(Arc::new(made)));
-                            return;
-                        }
-                        // The watch has not delivered the existing mirror pod yet, or the namespace is still missing.
-                        Err(error) => Err(error),
-                    }
+                    let api = Api::namespaced(client.clone(), spec::namespace(&mirror));
+                    let created = api.create(&PostParams::default(), &mirror).await;
+                    created.map(|mirror| entry.update(|desired| desired.mirror = Some(Arc::new(mirror))))
                 }
             };
-            let is_refused =
-                matches!(&outcome, Err(kube::Error::Api(status)) if matches!(status.code, 400 | 403 | 404 | 422));
+            let Err(error) = outcome else { return };
+            let is_refused = matches!(&error, kube::Error::Api(status) if matches!(status.code, 400 | 403 | 404 | 422));
             // Until the Node is known, the mirror pod has no owner reference, so a refusal is expected.
-            let is_refused = is_refused && knows_node;
-            match outcome {
-                Err(error) if is_refused && !std::mem::replace(&mut has_warned, true) => {
-                    tracing::warn!(
-                        %error, pod = spec::name(&desired.pod),
-                        "failed to create mirror pod for static pod"
-                    );
-                }
-                outcome => tracing::debug!(?outcome, pod = entry.uid, "mirror pod not created yet"),
+            if is_refused && knows_node && !std::mem::replace(&mut has_warned, true) {
+                tracing::warn!(%error, pod = spec::name(&desired.pod), "failed to create mirror pod for static pod");
+            } else {
+                tracing::debug!(%error, pod = entry.uid, "mirror pod not created yet");
             }
             tokio::time::sleep(RETRY).await;
         }

@@ -10,7 +10,6 @@ use cri::v1::{
     ContainerState, ContainerStatusRequest, ListContainersRequest, ListPodSandboxRequest, PodSandboxState,
     PodSandboxStatusRequest,
 };
-use daemon::CancellationToken;
 use daemon::health::Health;
 use futures::StreamExt;
 use kubelet_common::dependencies;
@@ -40,12 +39,11 @@ const RECONNECT: Duration = Duration::from_secs(1);
 const SETTLE_FIRST: Duration = Duration::from_millis(2);
 const SETTLE_TRIES: u32 = 10;
 
-pub async fn run(deps: Arc<dyn PlegDeps>, pods: Arc<Pods>, health: Health, token: CancellationToken) {
+pub async fn run(deps: Arc<dyn PlegDeps>, pods: Arc<Pods>, health: Health) {
     let (turned, last_turn) = watch::channel(Instant::now());
     register_health_check(&health, last_turn);
     let streams = watch::Sender::new(0);
     clock::select! {
-        () = token.cancelled() => {}
         () = follow_events(&deps, &pods, Source::Cri, &streams) => {}
         () = follow_events(&deps, &pods, Source::Containerd, &streams) => {}
         () = relist_without_events(deps.cri(), deps.metrics(), &pods, streams.subscribe()) => {}
@@ -151,12 +149,8 @@ async fn wake_after_exit(deps: Arc<dyn PlegDeps>, pods: Arc<Pods>, event: Event)
 fn log_oom_kill(deps: &dyn PlegDeps, pods: &Pods, id: &str) {
     for entry in pods.all() {
         if let Some(container) = entry.view().runtime.containers.iter().find(|container| container.id == id) {
-            deps.events().log_failure(
-                &entry.desired().pod,
-                &container.name,
-                "OOMKilled",
-                "Container ran out of memory",
-            );
+            let pod = entry.desired().pod;
+            deps.events().log_failure(&pod, &container.name, "OOMKilled", "Container ran out of memory");
         }
     }
 }

@@ -13,7 +13,7 @@ use podsync::pod::RestartPolicy;
 use podsync::{Container, Reason, pod as spec, restart};
 use serde::{Deserialize, Serialize};
 
-use crate::entry::{Entry, is_final};
+use crate::entry::Entry;
 
 /// The newest instance of a container, by its name.
 #[derive(Deserialize, Serialize)]
@@ -112,7 +112,7 @@ pub fn unfinished_removals(settings: &Settings) -> Vec<Pod> {
 
 /// Records the status of a running static pod, which has no API status to fall back on.
 pub fn save_progress(settings: &Settings, entry: &Entry, status: &PodStatus) {
-    if spec::is_static(&entry.desired().pod) && !is_final(status) {
+    if spec::is_static(&entry.desired().pod) && !spec::has_terminal_phase(status) {
         save(settings, entry, PROGRESS, PodState::Reached(Box::new(status.clone())));
     }
 }

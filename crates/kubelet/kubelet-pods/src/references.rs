@@ -11,7 +11,7 @@ pub fn references(pod: &Pod) -> Vec<Reference> {
     let namespace = podsync::pod::namespace(pod);
     let mut all = volume_manager::references(pod);
     let mut add = |kind, name: &str| all.push((kind, Key::new(namespace, name)));
-    for container in podsync::pod::containers(pod).iter().chain(podsync::pod::init_containers(pod)) {
+    for container in podsync::pod::init_and_regular_containers(pod) {
         for source in container.env_from.iter().flatten() {
             source.config_map_ref.iter().for_each(|s| add(ConfigMap, &s.name));
             source.secret_ref.iter().for_each(|s| add(Secret, &s.name));

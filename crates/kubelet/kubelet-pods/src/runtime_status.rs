@@ -47,8 +47,23 @@ pub fn timestamp(nanos: i64) -> Option<Timestamp> {
     (nanos > 0).then(|| Timestamp::from_nanosecond(i128::from(nanos)).ok()).flatten()
 }
 
+pub(crate) async fn list_sandboxes(cri: &cri::Client, uid: &str) -> cri::Result<Vec<PodSandbox>> {
+    let filter = PodSandboxFilter { label_selector: selector(uid), ..PodSandboxFilter::default() };
+    Ok(cri.list_pod_sandbox(ListPodSandboxRequest { filter: Some(filter) }).await?.items)
+}
+
+pub(crate) async fn list_containers(cri: &cri::Client, uid: &str) -> cri::Result<Vec<cri::v1::Container>> {
+    let filter = ContainerFilter { label_selector: selector(uid), ..ContainerFilter::default() };
+    Ok(cri.list_containers(ListContainersRequest { filter: Some(filter) }).await?.containers)
+}
+
 fn selector(uid: &str) -> HashMap<String, String> {
     HashMap::from([(labels::POD_UID.to_owned(), uid.to_owned())])
+}
+
+pub(crate) async fn container_state(cri: &cri::Client, id: &str) -> cri::Result<Option<ContainerState>> {
+    let request = ContainerStatusRequest { container_id: id.to_owned(), verbose: false };
+    Ok(cri.container_status(request).await?.status.map(|status| status.state()))
 }
 
 impl Observer {
@@ -68,19 +83,16 @@ impl Observer {
         if self.runtime_name.is_empty() {
             self.runtime_name = deps.cri().version(VersionRequest::default()).await?.runtime_name;
         }
-        let filter = PodSandboxFilter { label_selector: selector(uid), ..PodSandboxFilter::default() };
-        let sandboxes = deps.cri().list_pod_sandbox(ListPodSandboxRequest { filter: Some(filter) });
-        let filter = ContainerFilter { label_selector: selector(uid), ..ContainerFilter::default() };
-        let containers = deps.cri().list_containers(ListContainersRequest { filter: Some(filter) });
-        let (sandboxes, containers) = tokio::try_join!(sandboxes, containers)?;
+        let (sandboxes, containers) =
+            tokio::try_join!(list_sandboxes(deps.cri(), uid), list_containers(deps.cri(), uid))?;
         let mut runtime = PodRuntime::default();
-        for sandbox in sandboxes.items {
+        for sandbox in sandboxes {
             runtime.sandboxes.extend(self.sandbox(deps, sandbox).await?);
         }
-        for container in &containers.containers {
+        for container in &containers {
             runtime.containers.extend(self.container(deps, uid, &container.id, &container.pod_sandbox_id).await?);
         }
-        let alive: Vec<&String> = containers.containers.iter().map(|c| &c.id).collect();
+        let alive: Vec<&String> = containers.iter().map(|c| &c.id).collect();
         self.exited.retain(|id, _| alive.contains(&id));
         self.recursive_mounts.retain(|id, _| alive.contains(&id));
         runtime.sandboxes.sort_by_key(|s| std::cmp::Reverse(s.created_at));
@@ -159,15 +171,14 @@ impl Observer {
 
 /// Returns a sandbox's IP addresses, or `None` if it has just been removed.
 pub(crate) async fn addresses(cri: &cri::Client, id: &str) -> cri::Result<Option<Vec<String>>> {
+    sandbox_ips(cri, id).await.map(Some).or_else(|error| if error.is_not_found() { Ok(None) } else { Err(error) })
+}
+
+pub(crate) async fn sandbox_ips(cri: &cri::Client, id: &str) -> cri::Result<Vec<String>> {
     let request = PodSandboxStatusRequest { pod_sandbox_id: id.to_owned(), verbose: false };
-    let network = match cri.pod_sandbox_status(request).await {
-        Ok(answer) => answer.status.and_then(|s| s.network),
-        Err(error) if error.is_not_found() => return Ok(None),
-        Err(error) => return Err(error),
-    };
-    let network = network.unwrap_or_default();
+    let network = cri.pod_sandbox_status(request).await?.status.and_then(|s| s.network).unwrap_or_default();
     let all = std::iter::once(network.ip).chain(network.additional_ips.into_iter().map(|a| a.ip));
-    Ok(Some(all.filter(|ip| !ip.is_empty()).collect()))
+    Ok(all.filter(|ip| !ip.is_empty()).collect())
 }
 
 fn convert(settings: &Settings, uid: &str, sandbox: &str, status: ContainerStatus) -> Container {

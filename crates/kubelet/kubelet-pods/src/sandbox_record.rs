@@ -65,7 +65,6 @@ impl Tracked {
 }
 
 /// The tracked sandbox of one pod, if it has one.
-#[derive(Debug)]
 pub(crate) struct SandboxRecord {
     current: Mutex<Option<Tracked>>,
     writer: Arc<CheckpointWriter>,

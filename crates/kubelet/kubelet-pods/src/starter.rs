@@ -6,7 +6,7 @@ use std::sync::Arc;
 use client::recorder::Type;
 use cri::v1::{
     ContainerFilter, ContainerState, CreateContainerRequest, ListContainersRequest, PodSandboxConfig,
-    PodSandboxStatusRequest, RunPodSandboxRequest, StartContainerRequest, StatusRequest,
+    RunPodSandboxRequest, StartContainerRequest, StatusRequest,
 };
 use daemon::CancellationToken;
 use futures::FutureExt as _;
@@ -14,7 +14,6 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container, Pod};
 use k8s_openapi::api::node::v1::RuntimeClass;
 use kubelet_common::checkpoint::{self, Checkpoint};
-use kubelet_common::events::node_reference;
 use kubelet_common::interrupt::{self, interruptible};
 use kubelet_common::{dependencies, metrics};
 use kubelet_devices::{allocation, cpu_manager};
@@ -31,6 +30,7 @@ use crate::container::config::{self, ContainerDeps};
 use crate::killer::{self, GracePeriod, KillerDeps};
 use crate::lifecycle_checkpoint::LifecycleStore;
 use crate::manager::Pods;
+use crate::runtime_status::sandbox_ips;
 use crate::{clock, hooks, sandbox_gate};
 
 dependencies! {
@@ -348,8 +348,7 @@ impl Starter {
             self.deps.events().pod(&self.pod, Type::Warning, "DNSConfigForming", &warning);
         }
         if let Some(text) = dns::missing(&self.pod, &self.deps.settings().config) {
-            let node = node_reference(&self.deps.settings().node_name);
-            self.deps.events().node(&node, Type::Warning, "MissingClusterDNS", text);
+            self.deps.events().node(&self.deps.settings().node_name, Type::Warning, "MissingClusterDNS", text);
             let text = format!("pod: {:?}. {text}", spec::full_name(&self.pod));
             self.deps.events().pod(&self.pod, Type::Warning, "MissingClusterDNS", &text);
         }
@@ -370,11 +369,7 @@ impl Starter {
         isolation.confine_sandbox(&mut config);
         let request = RunPodSandboxRequest { config: Some(config), runtime_handler: handler };
         let id = self.deps.cri().run_pod_sandbox(request).await?.pod_sandbox_id;
-        let status =
-            self.deps.cri().pod_sandbox_status(PodSandboxStatusRequest { pod_sandbox_id: id.clone(), verbose: false });
-        let network = status.await?.status.and_then(|s| s.network).unwrap_or_default();
-        let all = std::iter::once(network.ip).chain(network.additional_ips.into_iter().map(|a| a.ip));
-        let mut ips: Vec<String> = all.filter(|ip| !ip.is_empty()).collect();
+        let mut ips = sandbox_ips(self.deps.cri(), &id).await?;
         if spec::host_network(&self.pod) {
             ips = self.deps.host_ips();
         }
@@ -389,8 +384,7 @@ pub(crate) fn is_rejection(reason: &str) -> bool {
 
 /// Whether the pod has a PVC or belongs to a StatefulSet.
 fn is_stateful(pod: &Pod) -> bool {
-    let mut volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
-    volumes.any(|volume| volume.persistent_volume_claim.is_some())
+    kubelet_volumes::volume::list(pod).iter().any(|volume| volume.persistent_volume_claim.is_some())
         || pod.metadata.owner_references.iter().flatten().any(|owner| owner.kind == "StatefulSet")
 }
 

@@ -191,12 +191,7 @@ fn normalized(value: Value) -> Value {
         _ => false,
     };
     match value {
-        Value::Object(map) => map
-            .into_iter()
-            .map(|(k, v)| (k, normalized(v)))
-            .filter(|(_, v)| !empty(v))
-            .collect::<serde_json::Map<_, _>>()
-            .into(),
+        Value::Object(map) => map.into_iter().map(|(k, v)| (k, normalized(v))).filter(|(_, v)| !empty(v)).collect(),
         Value::Array(list) => list.into_iter().map(normalized).collect(),
         Value::String(text) => match text.parse::<jiff::Timestamp>() {
             Ok(time) => jiff::Timestamp::from_second(time.as_second()).unwrap_or(time).to_string().into(),

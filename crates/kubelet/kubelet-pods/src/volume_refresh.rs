@@ -64,12 +64,8 @@ async fn run(deps: Arc<dyn CsiDeps>, entry: Arc<Entry>, asked: Arc<Notify>, canc
                 && !cancel.is_cancelled()
                 && let Err(why) = Box::pin(volume_manager::setup_storage(&*deps, &desired.pod, volume, &dir)).await
             {
-                deps.events().pod(
-                    &desired.pod,
-                    Type::Warning,
-                    "FailedMount",
-                    &volume_manager::failure_message(volume, &why),
-                );
+                let message = volume_manager::failure_message(volume, &why);
+                deps.events().pod(&desired.pod, Type::Warning, "FailedMount", &message);
             }
         }
     }

@@ -18,8 +18,12 @@ pub struct RuntimeInfo {
 /// Queries the runtime's configuration. Errors are not replaced by defaults, because image garbage collection must know
 /// the pause image.
 pub async fn runtime_info(cri: &cri::Client) -> cri::Result<RuntimeInfo> {
-    let info = cri.status(StatusRequest { verbose: true }).await?.info;
-    Ok(read(&parsed(info.get("config"))))
+    Ok(read(&config(cri).await?))
+}
+
+/// Returns containerd's configuration of its CRI plugin, or null for another runtime.
+pub async fn config(cri: &cri::Client) -> cri::Result<Value> {
+    Ok(parsed(cri.status(StatusRequest { verbose: true }).await?.info.get("config")))
 }
 
 fn read(config: &Value) -> RuntimeInfo {
@@ -35,9 +39,7 @@ fn read(config: &Value) -> RuntimeInfo {
 pub async fn cgroup_driver(cri: &cri::Client) -> cri::Result<Option<Driver>> {
     let is_systemd = match cri.runtime_config(RuntimeConfigRequest {}).await {
         Ok(answer) => answer.linux.map(|linux| linux.cgroup_driver() == CgroupDriver::Systemd),
-        Err(error) if error.is_unimplemented() => {
-            uses_systemd(&parsed(cri.status(StatusRequest { verbose: true }).await?.info.get("config")))
-        }
+        Err(error) if error.is_unimplemented() => uses_systemd(&config(cri).await?),
         Err(error) => return Err(error),
     };
     Ok(is_systemd.map(|is_systemd| if is_systemd { Driver::Systemd } else { Driver::Cgroupfs }))

@@ -2,7 +2,6 @@
 
 use std::path::{Path, PathBuf};
 
-use cri::v1::StatusRequest;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -26,8 +25,7 @@ pub enum Ipam {
 
 /// Returns the directory from which the runtime reads its CNI configuration.
 pub async fn conf_dir(cri: &cri::Client) -> cri::Result<PathBuf> {
-    let info = cri.status(StatusRequest { verbose: true }).await?.info;
-    let config: Value = info.get("config").and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
+    let config = crate::containerd::config(cri).await?;
     Ok(config["cni"]["confDir"].as_str().filter(|dir| !dir.is_empty()).unwrap_or(DEFAULT_CONF_DIR).into())
 }
 

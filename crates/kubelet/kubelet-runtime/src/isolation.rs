@@ -57,7 +57,7 @@ impl Isolation {
     /// Returns whether the pod uses any of these features.
     pub fn is_requested(pod: &Pod) -> bool {
         let debuggers = spec::ephemeral_containers(pod);
-        let mut all = spec::init_containers(pod).iter().chain(spec::containers(pod)).chain(&debuggers);
+        let mut all = spec::init_and_regular_containers(pod).chain(&debuggers);
         has_own_users(pod)
             || has_strict_groups(pod)
             || all.any(|container| mounts(container).any(wants_read_only_below))

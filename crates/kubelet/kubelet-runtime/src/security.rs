@@ -131,7 +131,7 @@ pub fn sandbox(pod: &Pod, root: &Path) -> LinuxSandboxSecurityContext {
     // Ephemeral containers count too, because the runtime checks the sandbox configuration that is sent with each
     // container, not the original one.
     let debuggers = podsync::pod::ephemeral_containers(pod);
-    let mut all = podsync::pod::containers(pod).iter().chain(podsync::pod::init_containers(pod)).chain(&debuggers);
+    let mut all = podsync::pod::init_and_regular_containers(pod).chain(&debuggers);
     // The pause process needs no more than the runtime's default profile, and the pod's profile may be too strict for
     // it.
     let profile = runtime_default();

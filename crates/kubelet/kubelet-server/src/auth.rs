@@ -20,7 +20,7 @@ use crate::body::{Body, text};
 /// The maximum number of cached review results. A full cache is cleared.
 const MAX_CACHED: usize = 1024;
 
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct Identity {
     pub user: String,
     pub uid: String,
@@ -37,16 +37,11 @@ impl Identity {
         let user = subject.iter_common_name().last().and_then(text).filter(|user| !user.is_empty())?;
         let mut groups: Vec<String> = subject.iter_organization().filter_map(text).collect();
         groups.push("system:authenticated".into());
-        Some(Identity { user, uid: String::new(), groups, extra: BTreeMap::new() })
+        Some(Identity { user, groups, ..Self::default() })
     }
 
     fn anonymous() -> Identity {
-        Identity {
-            user: "system:anonymous".into(),
-            uid: String::new(),
-            groups: vec!["system:unauthenticated".into()],
-            extra: BTreeMap::new(),
-        }
+        Identity { user: "system:anonymous".into(), groups: vec!["system:unauthenticated".into()], ..Self::default() }
     }
 }
 
@@ -202,15 +197,9 @@ impl Authenticator {
                 }
             }
         }
-        Err(text(
-            StatusCode::FORBIDDEN,
-            format!(
-                "Forbidden (user={}, verb={}, resource=nodes, subresource(s)=[{}])",
-                identity.user,
-                attributes.verb,
-                attributes.subresources.join(" ")
-            ),
-        ))
+        let (user, verb, subresources) = (&identity.user, attributes.verb, attributes.subresources.join(" "));
+        let message = format!("Forbidden (user={user}, verb={verb}, resource=nodes, subresource(s)=[{subresources}])");
+        Err(text(StatusCode::FORBIDDEN, message))
     }
 
     async fn allowed(&self, question: AuthorizationKey) -> kube::Result<bool> {

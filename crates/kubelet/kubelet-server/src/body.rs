@@ -1,4 +1,4 @@
-//! Response bodies: whole or streamed.
+//! Builds HTTP responses.
 
 use bytes::Bytes;
 use http::{Response, StatusCode, header};
@@ -9,56 +9,29 @@ use tokio::sync::mpsc;
 use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
 
-#[derive(Debug)]
-pub struct Body(UnsyncBoxBody<Bytes, std::convert::Infallible>);
+pub const TEXT: &str = "text/plain; charset=utf-8";
 
-impl Default for Body {
-    fn default() -> Body {
-        Body::from(Bytes::new())
-    }
+pub type Body = UnsyncBoxBody<Bytes, std::convert::Infallible>;
+
+/// An error response, with which a handler can return early.
+pub type ErrorResponse = Box<Response<Body>>;
+
+pub fn full(bytes: Bytes) -> Body {
+    Full::new(bytes).boxed_unsync()
 }
 
-impl From<Bytes> for Body {
-    fn from(bytes: Bytes) -> Body {
-        Body(Full::new(bytes).boxed_unsync())
-    }
+/// Returns a body of data and trailer frames.
+pub fn from_frames(frames: impl futures::Stream<Item = Frame<Bytes>> + Send + 'static) -> Body {
+    StreamBody::new(frames.map(Ok)).boxed_unsync()
 }
 
-impl Body {
-    /// A body of data and trailer frames.
-    pub(crate) fn with_frames(frames: impl futures::Stream<Item = Frame<Bytes>> + Send + 'static) -> Body {
-        Body(StreamBody::new(frames.map(Ok)).boxed_unsync())
-    }
-
-    /// A body that streams the chunks of a channel until its sender is dropped.
-    pub fn stream(chunks: mpsc::Receiver<Bytes>) -> Body {
-        let frames = ReceiverStream::new(chunks).map(|chunk| Ok(Frame::data(chunk)));
-        Body(StreamBody::new(frames).boxed_unsync())
-    }
-}
-
-impl hyper::body::Body for Body {
-    type Data = Bytes;
-    type Error = std::convert::Infallible;
-
-    fn poll_frame(
-        mut self: std::pin::Pin<&mut Self>,
-        cx: &mut std::task::Context<'_>,
-    ) -> std::task::Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
-        std::pin::Pin::new(&mut self.0).poll_frame(cx)
-    }
-
-    fn is_end_stream(&self) -> bool {
-        self.0.is_end_stream()
-    }
-
-    fn size_hint(&self) -> hyper::body::SizeHint {
-        self.0.size_hint()
-    }
+/// Returns a response that streams the chunks of a channel until its sender is dropped.
+pub fn stream(content_type: &str, chunks: mpsc::Receiver<Bytes>) -> Response<Body> {
+    page(StatusCode::OK, content_type, "").map(|_| from_frames(ReceiverStream::new(chunks).map(Frame::data)))
 }
 
 pub fn page(status: StatusCode, kind: &str, content: impl Into<Bytes>) -> Response<Body> {
-    let mut response = Response::new(Body::from(content.into()));
+    let mut response = Response::new(full(content.into()));
     *response.status_mut() = status;
     if let Ok(kind) = kind.parse() {
         response.headers_mut().insert(header::CONTENT_TYPE, kind);
@@ -67,7 +40,7 @@ pub fn page(status: StatusCode, kind: &str, content: impl Into<Bytes>) -> Respon
 }
 
 pub fn text(status: StatusCode, content: impl Into<String>) -> Response<Body> {
-    page(status, "text/plain; charset=utf-8", content.into())
+    page(status, TEXT, content.into())
 }
 
 pub fn json(value: &impl serde::Serialize) -> Response<Body> {
@@ -75,4 +48,17 @@ pub fn json(value: &impl serde::Serialize) -> Response<Body> {
         Ok(bytes) => page(StatusCode::OK, "application/json", bytes),
         Err(error) => text(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
     }
+}
+
+pub fn not_found() -> Response<Body> {
+    text(StatusCode::NOT_FOUND, "404 page not found\n")
+}
+
+pub fn error(status: StatusCode, message: impl Into<String>) -> ErrorResponse {
+    Box::new(text(status, message))
+}
+
+/// Returns a handler's response, whether it is a success or an error.
+pub fn flatten(result: Result<Response<Body>, ErrorResponse>) -> Response<Body> {
+    result.unwrap_or_else(|error| *error)
 }

@@ -12,7 +12,7 @@ use tokio::io::AsyncReadExt as _;
 use tokio::process::Command;
 use tokio::sync::mpsc;
 
-use crate::body::{Body, text};
+use crate::body::{self, Body, text};
 use crate::node_logs;
 use crate::request::Query;
 
@@ -98,7 +98,7 @@ pub async fn serve(root: &Path, path: &str, query: &Query) -> Response<Body> {
                     let _ = out.send(format!("\nerror: log output is incomplete: {error}\n").into()).await;
                 }
             });
-            text(StatusCode::OK, "").map(|_| Body::stream(chunks))
+            body::stream(body::TEXT, chunks)
         }
     }
 }

@@ -16,7 +16,7 @@ use kubelet_runtime::sandbox;
 use podsync::{Container, pod as spec};
 use tokio::sync::mpsc;
 
-use crate::body::{Body, text};
+use crate::body::{self, Body, ErrorResponse};
 use crate::request::{self, Query};
 
 /// The number of chunks that are buffered for a slow client.
@@ -24,8 +24,8 @@ const CHUNKS: usize = 8;
 /// How often a followed log is polled. inotify is not used, because all of root's processes share only 128 instances.
 const FOLLOW_CHECK: Duration = Duration::from_millis(200);
 
-fn parse_options(query: &Query, now: Timestamp) -> Result<Options, Box<Response<Body>>> {
-    let bad = |message: &str| Box::new(text(StatusCode::UNPROCESSABLE_ENTITY, message));
+fn parse_options(query: &Query, now: Timestamp) -> Result<Options, ErrorResponse> {
+    let bad = |message: &str| body::error(StatusCode::UNPROCESSABLE_ENTITY, message);
     let seconds: Option<i64> = query.number("sinceSeconds")?;
     let since = match (query.get("sinceTime"), seconds) {
         (Some(_), Some(_)) => return Err(bad("at most one of `sinceTime` or `sinceSeconds` may be specified")),
@@ -54,36 +54,20 @@ pub async fn serve(
     settings: &Settings,
     pods: &Pods,
     request: &Request<Incoming>,
-    namespace: &str,
-    pod: &str,
-    container: &str,
-) -> Response<Body> {
-    match try_serve(settings, pods, request, namespace, pod, container).await {
-        Ok(response) => response,
-        Err(refusal) => *refusal,
-    }
-}
-
-async fn try_serve(
-    settings: &Settings,
-    pods: &Pods,
-    request: &Request<Incoming>,
-    namespace: &str,
-    pod: &str,
-    container: &str,
-) -> Result<Response<Body>, Box<Response<Body>>> {
+    [namespace, pod, container]: [&str; 3],
+) -> Result<Response<Body>, ErrorResponse> {
     let query = Query::of(request.uri());
     let options = parse_options(&query, Timestamp::now())?;
     let entry = request::pod(pods, namespace, pod, None).await?;
     let desired = entry.desired();
     if spec::container(&desired.pod, container).is_none() {
         let message = format!("container {container:?} not found in pod {pod:?}");
-        return Err(Box::new(text(StatusCode::NOT_FOUND, message)));
+        return Err(body::error(StatusCode::NOT_FOUND, message));
     }
-    let bad = |message: String| Box::new(text(StatusCode::BAD_REQUEST, message));
+    let bad = |message: String| body::error(StatusCode::BAD_REQUEST, message);
     let instance = instance(&entry, container, query.flag("previous")).map_err(bad)?;
     let crowded =
-        |_| Box::new(text(StatusCode::TOO_MANY_REQUESTS, format!("too many concurrent log requests for pod {pod:?}")));
+        |_| body::error(StatusCode::TOO_MANY_REQUESTS, format!("too many concurrent log requests for pod {pod:?}"));
     let turn = entry.log_readers.clone().try_acquire_owned().map_err(crowded)?;
     let dir = sandbox::log_dir(settings, &desired.pod).join(container);
     let path = dir.join(format!("{}.log", instance.restart_count));
@@ -91,12 +75,10 @@ async fn try_serve(
     let reader = opened
         .map_err(std::io::Error::other)
         .flatten()
-        .map_err(|e| Box::new(text(StatusCode::INTERNAL_SERVER_ERROR, format!("failed to open log file: {e}"))))?;
+        .map_err(|e| body::error(StatusCode::INTERNAL_SERVER_ERROR, format!("failed to open log file: {e}")))?;
     let (chunks, receiver) = mpsc::channel(CHUNKS);
     tokio::spawn(pump(reader, chunks, entry, instance.id).map(|()| drop(turn)));
-    let mut response = Response::new(Body::stream(receiver));
-    response.headers_mut().insert(http::header::CONTENT_TYPE, http::HeaderValue::from_static("text/plain"));
-    Ok(response)
+    Ok(body::stream("text/plain", receiver))
 }
 
 /// Finds the container instance whose log is requested. The errors have upstream's messages.

@@ -11,7 +11,7 @@ use futures::{StreamExt as _, stream};
 use http::{HeaderMap, Response, StatusCode};
 use kubelet_node::certificates::Role;
 use kubelet_node::pressure;
-use kubelet_pods::entry::{Entry, is_final};
+use kubelet_pods::entry::Entry;
 use kubelet_pods::manager::Pods;
 use kubelet_volumes::disk::Disk;
 use kubelet_volumes::{pvc, volume_manager};
@@ -323,7 +323,7 @@ fn volume_counts(deps: &dyn StatsDeps, entries: &[Arc<Entry>]) -> BTreeMap<Strin
     let mut counts = BTreeMap::new();
     for entry in entries {
         let pod = entry.desired().pod;
-        let is_needed = !pod.status.as_ref().is_some_and(is_final);
+        let is_needed = !spec::is_terminal(&pod);
         for (name, plugin) in volume_manager::plugins(&pod, &deps.settings().pod_dir(&entry.uid)) {
             let is_mounted = entry.volumes.lock().as_ref().is_some_and(|all| all.path(name).is_some());
             for (state, is_counted) in [("desired_state_of_world", is_needed), ("actual_state_of_world", is_mounted)] {

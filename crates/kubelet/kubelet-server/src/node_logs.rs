@@ -13,7 +13,7 @@ use nix::fcntl::{OFlag, OpenHow, ResolveFlag, openat2};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use tokio::sync::mpsc;
 
-use crate::body::{Body, page, text};
+use crate::body::{self, Body, page, text};
 
 pub const ROOT: &str = "/var/log";
 /// The characters to escape in links, because they are special in URLs or HTML.
@@ -30,7 +30,7 @@ pub fn serve(root: &Path, path: &str) -> Response<Body> {
     match open(root, below) {
         Ok(file) => answer(file, below),
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied => text(StatusCode::FORBIDDEN, "403 Forbidden\n"),
-        Err(_) => text(StatusCode::NOT_FOUND, "404 page not found\n"),
+        Err(_) => body::not_found(),
     }
 }
 
@@ -103,10 +103,7 @@ fn content(file: File, length: u64) -> Response<Body> {
             }
         }
     });
-    let mut response = Response::new(Body::stream(chunks));
-    let kind = header::HeaderValue::from_static("text/plain; charset=utf-8");
-    response.headers_mut().insert(header::CONTENT_TYPE, kind);
-    response
+    body::stream(body::TEXT, chunks)
 }
 
 #[cfg(test)]

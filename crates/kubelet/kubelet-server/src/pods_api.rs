@@ -50,9 +50,6 @@ struct GetPodRequest {
 type Snapshot = BTreeMap<String, Pod>;
 
 /// Creates the socket, replacing that of an earlier kubelet.
-///
-/// # Errors
-/// Fails if the directory or the socket cannot be created.
 pub fn bind(settings: &Settings) -> anyhow::Result<UnixListener> {
     grpc::bind(&settings.root_dir.join("pods-api"), 0o700, "pods-api.sock")
 }

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use http::{Response, StatusCode};
+use http::StatusCode;
 use kubelet_pods::entry::Entry;
 use kubelet_pods::manager::Pods;
 use podsync::Container;
 
-use crate::body::{Body, text};
+use crate::body::{self, ErrorResponse};
 
 /// How long a request waits until the pod's state has been read from the runtime for the first time.
 const FIRST_SYNC_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);
@@ -39,29 +39,24 @@ impl Query {
         self.get(name).and_then(gosyntax::boolean) == Some(true)
     }
 
-    pub fn number<T: std::str::FromStr>(&self, name: &str) -> Result<Option<T>, Box<Response<Body>>> {
-        let bad = |value: &str| Box::new(text(StatusCode::BAD_REQUEST, format!("invalid {name}: {value:?}")));
+    pub fn number<T: std::str::FromStr>(&self, name: &str) -> Result<Option<T>, ErrorResponse> {
+        let bad = |value: &str| body::error(StatusCode::BAD_REQUEST, format!("invalid {name}: {value:?}"));
         self.get(name).map(|value| value.parse().map_err(|_| bad(value))).transpose()
     }
 }
 
 /// Finds a pod, and waits for its first sync. A kubelet that has just started would otherwise report its containers as
 /// not running.
-pub async fn pod(
-    pods: &Pods,
-    namespace: &str,
-    name: &str,
-    uid: Option<&str>,
-) -> Result<Arc<Entry>, Box<Response<Body>>> {
+pub async fn pod(pods: &Pods, namespace: &str, name: &str, uid: Option<&str>) -> Result<Arc<Entry>, ErrorResponse> {
     let found = pods.find(namespace, name, uid);
-    let entry = found.ok_or_else(|| Box::new(text(StatusCode::NOT_FOUND, format!("pod \"{name}\" not found"))))?;
+    let entry = found.ok_or_else(|| body::error(StatusCode::NOT_FOUND, format!("pod \"{name}\" not found")))?;
     let _ = tokio::time::timeout(FIRST_SYNC_TIMEOUT, entry.seen()).await;
     Ok(entry)
 }
 
 /// The running instance of a container.
-pub fn running(entry: &Entry, name: &str) -> Result<Container, Box<Response<Body>>> {
+pub fn running(entry: &Entry, name: &str) -> Result<Container, ErrorResponse> {
     let view = entry.view();
     let instance = view.runtime.latest(name).filter(|c| c.is_running()).cloned();
-    instance.ok_or_else(|| Box::new(text(StatusCode::NOT_FOUND, format!("container not found (\"{name}\")"))))
+    instance.ok_or_else(|| body::error(StatusCode::NOT_FOUND, format!("container not found (\"{name}\")")))
 }

@@ -24,7 +24,7 @@ use tokio_rustls::TlsAcceptor;
 use traces::{Caller, Provider, Span};
 
 use crate::auth::{Attributes, Authenticator, ClientCertificate};
-use crate::body::{self, Body, text};
+use crate::body::{self, Body, flatten, not_found, text};
 use crate::preauth::Budget;
 use crate::request::Query;
 use crate::stats::StatsDeps;
@@ -63,14 +63,12 @@ impl Server {
         Server { deps, pods, health, z_pages, authenticator, tracing, preauth: Budget::new() }
     }
 
-    pub async fn run(self, listener: TcpListener, tls: tls::Tls, token: CancellationToken) {
+    pub async fn run(self, listener: TcpListener, tls: tls::Tls) {
         let server = Arc::new(self);
         let acceptor = TlsAcceptor::from(tls.config);
         let mut preauth_connections = ConnectionLimiter::new(MAX_PREAUTH_CONNECTIONS);
         loop {
-            let accepted =
-                tokio::select! { () = token.cancelled() => return, accepted = listener.accept() => accepted };
-            let Ok((stream, peer)) = accepted else {
+            let Ok((stream, peer)) = listener.accept().await else {
                 // The likely cause is a lack of file descriptors, so other connections get time to close.
                 tokio::time::sleep(Duration::from_millis(50)).await;
                 continue;
@@ -96,7 +94,8 @@ impl Server {
         let _ = stream.set_nodelay(true);
         let _ = keep_alive(&stream);
         let trusted = known.child_token();
-        let stream = self.preauth.limit(stream, trusted.clone());
+        let (reader, writer) = stream.into_split();
+        let stream = tokio::io::join(self.preauth.limit(reader, trusted.clone()), writer);
         let Ok(Ok(stream)) = tokio::time::timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream)).await else { return };
         let shown = clients.map(|trust| Arc::new(PeerCertificates::new(trust, stream.get_ref().1.peer_certificates())));
         if shown.as_ref().is_some_and(|shown| shown.certificate().is_some() && shown.is_trusted()) {
@@ -125,7 +124,7 @@ impl Server {
         known: &CancellationToken,
     ) -> Response<Body> {
         if let Some(refusal) = daemon::framing::refusal(&request) {
-            return refusal.map(Body::from);
+            return refusal.map(body::full);
         }
         let identity = match self.authenticator.authenticate(ClientCertificate::of(shown), request.headers()).await {
             Ok(identity) => identity,
@@ -176,16 +175,18 @@ impl Server {
             }
             ["logs", ..] if read => node_logs::serve(Path::new(node_logs::ROOT), &path),
             ["containerLogs", namespace, pod, container] if read => {
-                logs::serve(self.deps.settings(), &self.pods, &request, namespace, pod, container).await
+                flatten(logs::serve(self.deps.settings(), &self.pods, &request, [namespace, pod, container]).await)
             }
             [moves::ROUTE, name, operation] => {
                 let client = self.authenticator.client();
                 Box::pin(volume_moves::serve(self.deps.settings(), client, request, name, operation)).await
             }
-            ["exec" | "attach", ..] => streams::exec_or_attach(self.deps.cri(), &self.pods, request, &parts).await,
-            ["portForward", ..] => streams::port_forward(self.deps.cri(), &self.pods, request, &parts).await,
+            ["exec" | "attach", ..] => {
+                flatten(streams::exec_or_attach(self.deps.cri(), &self.pods, request, &parts).await)
+            }
+            ["portForward", ..] => flatten(streams::port_forward(self.deps.cri(), &self.pods, request, &parts).await),
             ["run", ..] if *request.method() == Method::POST => {
-                streams::run(self.deps.cri(), &self.pods, &request, &parts).await
+                flatten(streams::run(self.deps.cri(), &self.pods, &request, &parts).await)
             }
             ["stats", name @ "summary"] | ["metrics", name @ ("resource" | "cadvisor")] if read => {
                 let query = request.uri().query().unwrap_or_default();
@@ -200,10 +201,10 @@ impl Server {
                 let answer = pages.respond(&path, request.uri().query().unwrap_or_default());
                 match answer.map(|answer| daemon::exposition::negotiate(request.headers(), answer)) {
                     Some((status, kind, page)) => body::page(status, kind, page),
-                    None => text(StatusCode::NOT_FOUND, "404 page not found\n"),
+                    None => not_found(),
                 }
             }
-            _ => text(StatusCode::NOT_FOUND, "404 page not found\n"),
+            _ => not_found(),
         }
     }
 }

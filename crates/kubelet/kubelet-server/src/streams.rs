@@ -9,7 +9,7 @@ use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
 use kubelet_pods::manager::Pods;
 
-use crate::body::{self, Body, text};
+use crate::body::{self, Body, ErrorResponse, text};
 use crate::request::{self, Query};
 use crate::streaming::bridge::{self, Streams, Subprotocol, V4};
 use crate::streaming::stdin_guard::StdinGuard;
@@ -18,12 +18,6 @@ use crate::streaming::upgrade::{self, STREAM_PROTOCOL, UpgradeProtocol};
 
 const TUNNEL: &str = "SPDY/3.1+portforward.k8s.io";
 const PORT_FORWARD: &str = "portforward.k8s.io";
-
-type ErrorResponse = Box<Response<Body>>;
-
-fn refuse(status: StatusCode, message: impl Into<String>) -> ErrorResponse {
-    Box::new(text(status, message))
-}
 
 /// `{verb}/{namespace}/{pod}/{container}`, or with the pod's uid before the container.
 fn target<'a>(parts: &[&'a str]) -> Option<(&'a str, &'a str, Option<&'a str>, &'a str)> {
@@ -46,7 +40,7 @@ fn streams(query: &Query) -> Result<Streams, ErrorResponse> {
         tty,
     };
     if !(streams.stdin || streams.stdout || streams.stderr) {
-        return Err(refuse(StatusCode::BAD_REQUEST, "you must specify at least 1 of stdin, stdout, stderr"));
+        return Err(body::error(StatusCode::BAD_REQUEST, "you must specify at least 1 of stdin, stdout, stderr"));
     }
     Ok(streams)
 }
@@ -56,26 +50,12 @@ pub async fn exec_or_attach(
     pods: &Pods,
     request: Request<Incoming>,
     parts: &[&str],
-) -> Response<Body> {
-    match try_exec_or_attach(cri, pods, request, parts).await {
-        Ok(response) => response,
-        Err(refusal) => *refusal,
-    }
-}
-
-async fn try_exec_or_attach(
-    cri: &cri::Client,
-    pods: &Pods,
-    request: Request<Incoming>,
-    parts: &[&str],
 ) -> Result<Response<Body>, ErrorResponse> {
-    let not_found = || refuse(StatusCode::NOT_FOUND, "404 page not found\n");
-    let (namespace, pod, uid, container) = target(parts).ok_or_else(not_found)?;
+    let (namespace, pod, uid, container) = target(parts).ok_or_else(body::not_found)?;
     let query = Query::of(request.uri());
     let streams = streams(&query)?;
     let entry = request::pod(pods, namespace, pod, uid).await?;
     let instance = request::running(&entry, container)?;
-    let failed = |error: cri::Error| refuse(StatusCode::INTERNAL_SERVER_ERROR, error.to_string());
     let Streams { stdin, stdout, stderr, tty } = streams;
     let url = if parts[0] == "exec" {
         if stdin && let Some(guard) = StdinGuard::prepare(cri, &instance.id).await {
@@ -88,20 +68,20 @@ async fn try_exec_or_attach(
         }
         let cmd = query.all("command");
         let ask = ExecRequest { container_id: instance.id, cmd, tty, stdin, stdout, stderr };
-        cri.exec(ask).await.map_err(failed)?.url
+        cri.exec(ask).await.map_err(internal_error)?.url
     } else {
         let ask = AttachRequest { container_id: instance.id, tty, stdin, stdout, stderr };
-        cri.attach(ask).await.map_err(failed)?.url
+        cri.attach(ask).await.map_err(internal_error)?.url
     };
     match upgrade::wanted(request.headers()) {
         Some(UpgradeProtocol::WebSocket) => websocket(request, &url, streams).await,
         Some(UpgradeProtocol::Spdy) => spdy(request, &url).await,
-        None => Err(refuse(StatusCode::BAD_REQUEST, "unable to upgrade: missing upgrade headers in request")),
+        None => Err(body::error(StatusCode::BAD_REQUEST, "unable to upgrade: missing upgrade headers in request")),
     }
 }
 
-fn bad_gateway(error: anyhow::Error) -> ErrorResponse {
-    refuse(StatusCode::INTERNAL_SERVER_ERROR, format!("{error:#}"))
+fn internal_error(error: impl std::fmt::Display) -> ErrorResponse {
+    body::error(StatusCode::INTERNAL_SERVER_ERROR, format!("{error:#}"))
 }
 
 async fn websocket(
@@ -111,12 +91,12 @@ async fn websocket(
 ) -> Result<Response<Body>, ErrorResponse> {
     let protocol = upgrade::negotiate(request.headers(), &bridge::PROTOCOLS);
     if protocol.is_none() && request.headers().contains_key(header::SEC_WEBSOCKET_PROTOCOL) {
-        return Err(refuse(StatusCode::BAD_REQUEST, "no supported WebSocket subprotocol was offered"));
+        return Err(body::error(StatusCode::BAD_REQUEST, "no supported WebSocket subprotocol was offered"));
     }
     let response = upgrade::accept_websocket(request.headers(), protocol)
-        .ok_or_else(|| refuse(StatusCode::BAD_REQUEST, "invalid WebSocket handshake"))?;
+        .ok_or_else(|| body::error(StatusCode::BAD_REQUEST, "invalid WebSocket handshake"))?;
     // The runtime gets v4 even for a v5 client, since the two differ only in how the client closes stdin.
-    let runtime = upgrade::connect(url, &[V4]).await.map_err(bad_gateway)?;
+    let runtime = upgrade::connect(url, &[V4]).await.map_err(internal_error)?;
     let upgraded = hyper::upgrade::on(&mut request);
     tokio::spawn(async move {
         let Ok(upgraded) = upgraded.await else { return };
@@ -130,15 +110,9 @@ async fn websocket(
 
 /// Relays a SPDY client to the runtime without parsing its frames.
 async fn spdy(request: Request<Incoming>, url: &str) -> Result<Response<Body>, ErrorResponse> {
-    let offered: Vec<String> = request
-        .headers()
-        .get_all(STREAM_PROTOCOL)
-        .iter()
-        .filter_map(|value| value.to_str().ok())
-        .flat_map(|value| value.split(',').map(|p| p.trim().to_owned()))
-        .collect();
-    let offered: Vec<&str> = offered.iter().map(String::as_str).collect();
-    upgrade::connect(url, &offered).await.map(|runtime| pass(request, runtime)).map_err(bad_gateway)
+    let offered = upgrade::header_list(request.headers(), STREAM_PROTOCOL);
+    let runtime = upgrade::connect(url, &offered).await.map_err(internal_error)?;
+    Ok(pass(request, runtime))
 }
 
 /// Returns the runtime's handshake to the client, and relays the bytes that follow.
@@ -160,54 +134,41 @@ fn pass(mut request: Request<Incoming>, runtime: upgrade::RuntimeStream) -> Resp
 pub async fn port_forward(
     cri: &cri::Client,
     pods: &Pods,
-    request: Request<Incoming>,
-    parts: &[&str],
-) -> Response<Body> {
-    match try_port_forward(cri, pods, request, parts).await {
-        Ok(response) => response,
-        Err(refusal) => *refusal,
-    }
-}
-
-async fn try_port_forward(
-    cri: &cri::Client,
-    pods: &Pods,
     mut request: Request<Incoming>,
     parts: &[&str],
 ) -> Result<Response<Body>, ErrorResponse> {
     let (namespace, pod, uid) = match parts {
         [_, namespace, pod] => (*namespace, *pod, None),
         [_, namespace, pod, uid] => (*namespace, *pod, Some(*uid)),
-        _ => return Err(refuse(StatusCode::NOT_FOUND, "404 page not found\n")),
+        _ => return Err(body::not_found().into()),
     };
     let entry = request::pod(pods, namespace, pod, uid).await?;
     let view = entry.view();
     let host = podsync::pod::host_network(&entry.desired().pod);
     let sandbox = view.runtime.current_sandbox(host).map(|s| s.id.clone());
-    let sandbox = sandbox
-        .ok_or_else(|| refuse(StatusCode::INTERNAL_SERVER_ERROR, format!("failed to find sandbox for pod {pod:?}")))?;
+    let sandbox = sandbox.ok_or_else(|| internal_error(format!("failed to find sandbox for pod {pod:?}")))?;
     let lists = Query::of(request.uri()).all("port");
-    let port = lists
-        .iter()
-        .flat_map(|list| list.split(','))
-        .map(|port| port.parse::<u16>().map(i32::from))
-        .collect::<Result<_, _>>();
-    let port = port.map_err(|error| refuse(StatusCode::BAD_REQUEST, format!("unable to parse a port: {error}")))?;
+    let port = lists.iter().flat_map(|list| list.split(',')).map(|port| port.parse::<u16>().map(i32::from));
+    let port = port
+        .collect::<Result<_, _>>()
+        .map_err(|error| body::error(StatusCode::BAD_REQUEST, format!("unable to parse a port: {error}")))?;
     let url = cri.port_forward(PortForwardRequest { pod_sandbox_id: sandbox, port }).await;
-    let url = url.map_err(|e| refuse(StatusCode::INTERNAL_SERVER_ERROR, e.to_string()))?.url;
+    let url = url.map_err(internal_error)?.url;
     match upgrade::wanted(request.headers()) {
         Some(UpgradeProtocol::Spdy) => return spdy(request, &url).await,
         Some(UpgradeProtocol::WebSocket) => {}
-        None => return Err(refuse(StatusCode::BAD_REQUEST, "unable to upgrade: missing upgrade headers in request")),
+        None => {
+            return Err(body::error(StatusCode::BAD_REQUEST, "unable to upgrade: missing upgrade headers in request"));
+        }
     }
     // The older WebSocket protocol, with two channels per port, is passed through because the runtime implements it.
     if upgrade::negotiate(request.headers(), &[TUNNEL]).is_none() {
-        let runtime = upgrade::connect_as(&url, request.headers()).await.map_err(bad_gateway)?;
+        let runtime = upgrade::connect_as(&url, request.headers()).await.map_err(internal_error)?;
         return Ok(pass(request, runtime));
     }
     let response = upgrade::accept_websocket(request.headers(), Some(TUNNEL))
-        .ok_or_else(|| refuse(StatusCode::BAD_REQUEST, "invalid WebSocket handshake"))?;
-    let runtime = upgrade::connect(&url, &[PORT_FORWARD]).await.map_err(bad_gateway)?;
+        .ok_or_else(|| body::error(StatusCode::BAD_REQUEST, "invalid WebSocket handshake"))?;
+    let runtime = upgrade::connect(&url, &[PORT_FORWARD]).await.map_err(internal_error)?;
     let upgraded = hyper::upgrade::on(&mut request);
     tokio::spawn(async move {
         let Ok(upgraded) = upgraded.await else { return };
@@ -218,21 +179,19 @@ async fn try_port_forward(
 }
 
 /// Serves `/run`: runs a command to completion, and responds with its output.
-pub async fn run(cri: &cri::Client, pods: &Pods, request: &Request<Incoming>, parts: &[&str]) -> Response<Body> {
+pub async fn run(
+    cri: &cri::Client,
+    pods: &Pods,
+    request: &Request<Incoming>,
+    parts: &[&str],
+) -> Result<Response<Body>, ErrorResponse> {
+    let (namespace, pod, uid, container) = target(parts).ok_or_else(body::not_found)?;
+    let entry = request::pod(pods, namespace, pod, uid).await?;
+    let instance = request::running(&entry, container)?;
     let query = Query::of(request.uri());
-    let outcome = async {
-        let not_found = || refuse(StatusCode::NOT_FOUND, "404 page not found\n");
-        let (namespace, pod, uid, container) = target(parts).ok_or_else(not_found)?;
-        let entry = request::pod(pods, namespace, pod, uid).await?;
-        let instance = request::running(&entry, container)?;
-        let words = query.get("cmd").unwrap_or_default().split(' ').map(ToOwned::to_owned).collect();
-        let ran = cri.exec_sync(&instance.id, words, Duration::ZERO).await;
-        ran.map_err(|e| refuse(StatusCode::INTERNAL_SERVER_ERROR, e.to_string()))
-    };
-    match outcome.await {
-        Ok(done) => answer(query.get("cmd").unwrap_or_default(), done),
-        Err(refusal) => *refusal,
-    }
+    let command = query.get("cmd").unwrap_or_default();
+    let words = command.split(' ').map(ToOwned::to_owned).collect();
+    Ok(answer(command, cri.exec_sync(&instance.id, words, Duration::ZERO).await.map_err(internal_error)?))
 }
 
 fn answer(command: &str, done: ExecSyncResponse) -> Response<Body> {
@@ -240,7 +199,7 @@ fn answer(command: &str, done: ExecSyncResponse) -> Response<Body> {
         let (code, said) = (done.exit_code, String::from_utf8_lossy(&done.stderr));
         return text(StatusCode::INTERNAL_SERVER_ERROR, format!("command '{command}' exited with {code}: {said}"));
     }
-    body::page(StatusCode::OK, "text/plain; charset=utf-8", [done.stdout, done.stderr].concat())
+    body::page(StatusCode::OK, body::TEXT, [done.stdout, done.stderr].concat())
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ use kubelet_config::settings::Settings;
 use kubelet_volumes::transfer::{Copy, Pass, Volume};
 use local_volumes::moves::PROTOCOL;
 
-use crate::body::{self, Body, text};
+use crate::body::{self, Body, not_found, text};
 use crate::request::Query;
 
 pub async fn serve(
@@ -46,10 +46,6 @@ pub async fn serve(
         })
     };
     Box::pin(respond).await.unwrap_or_else(|error| text(StatusCode::CONFLICT, error))
-}
-
-fn not_found() -> Response<Body> {
-    text(StatusCode::NOT_FOUND, "404 page not found\n")
 }
 
 fn upgrade(request: Request<Incoming>, copy: Copy) -> Response<Body> {

@@ -94,7 +94,7 @@ impl Fixture {
         let pod: Pod = serde_json::from_value(pod).expect("a pod");
         let volume = projection::of(&crate::volume::list(&pod)[0]).expect("a projection");
         let setup = Setup {
-            certificates: self.tokens.certificates(),
+            certificates: &self.tokens.certificates,
             settings: &self.settings,
             events: &Events::new(None),
             pod: &pod,
@@ -102,14 +102,14 @@ impl Fixture {
             published: &atomic_writer::current_set(self.dir.path()),
         };
         let (objects, downward) = (ObjectCache::new(None), DownwardValues::default());
-        let payload = projection::payload(&objects, &self.tokens, &pod, "v", &volume, &downward, Some(&setup)).await?;
+        let payload = projection::payload(&objects, &self.tokens, &volume, &downward, &setup).await?;
         atomic_writer::write(self.dir.path(), &payload.files, None, &[]).expect("writable");
         Ok(payload.files.into_iter().map(|(path, file)| (path, String::from_utf8(file.data).expect("text"))).collect())
     }
 
     /// Sends a watch event, and waits until the pod is told to refresh its volumes.
     async fn send(&self, kind: &str, object: Value) {
-        let mut changes = self.tokens.certificates().changes();
+        let mut changes = self.tokens.certificates.changes();
         self.push(kind, object);
         let told = tokio::time::timeout(Duration::from_secs(120), changes.recv()).await;
         assert_eq!(told.expect("the pod is told").expect("a sender"), "u");
@@ -240,7 +240,7 @@ async fn a_certificate_is_issued_renewed_and_kept_across_a_restart() {
 #[tokio::test(start_paused = true)]
 async fn a_denial_is_final() {
     let (node, mut registry, mut page) = (Fixture::new("1.37"), Registry::default(), String::new());
-    node.tokens.certificates().register(&mut registry);
+    node.tokens.certificates.register(&mut registry);
     node.mount(certificate()).await.expect_err("pending");
     node.answer(0, "Denied", b"").await;
     tokio::time::sleep(Duration::from_secs(3600)).await;

@@ -53,16 +53,17 @@ pub struct EmptyDirOptions {
     pub fs_group: Option<i64>,
     /// The size of a memory-backed volume, or the page size of a huge page volume.
     pub memory_bytes: Option<i64>,
+    /// Replaces 0777. `fsGroup` adds its permissions to it.
+    pub mode: Option<u32>,
 }
 
 /// Creates an emptyDir once per pod, because containers may change its mode and owner afterwards. A marker in `meta`
-/// records the creation. `mode` replaces 0777, and `fsGroup` adds its permissions to it.
+/// records the creation.
 pub(crate) fn empty_dir(
     source: &EmptyDirVolumeSource,
     path: &Path,
     meta: &Path,
     fresh: &EmptyDirOptions,
-    mode: Option<u32>,
 ) -> Result<()> {
     let ready = meta.join("ready");
     let medium = source.medium.as_deref().unwrap_or_default();
@@ -79,7 +80,7 @@ pub(crate) fn empty_dir(
         }
         other => return Err(format!("unknown storage medium {other:?}")),
     }
-    match mode {
+    match fresh.mode {
         Some(mode) => set_access(path, fresh.fs_group, mode)?,
         None => make_writable(path, fresh.fs_group)?,
     }
@@ -153,8 +154,8 @@ mod tests {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let (path, meta) = (dir.path().join("volume"), dir.path().join("meta"));
         let setup = || {
-            let fresh = EmptyDirOptions { fs_group: None, memory_bytes: None };
-            empty_dir(&EmptyDirVolumeSource::default(), &path, &meta, &fresh, None).expect("set up");
+            let fresh = EmptyDirOptions { fs_group: None, memory_bytes: None, mode: None };
+            empty_dir(&EmptyDirVolumeSource::default(), &path, &meta, &fresh).expect("set up");
             std::fs::metadata(&path).expect("there").permissions().mode() & 0o7777
         };
         assert_eq!(setup(), 0o777);
@@ -202,8 +203,8 @@ mod tests {
             let [path, meta] = ["volume", "meta"].map(|name| dir.path().join(format!("{name}{mode}")));
             // A kubelet that restarts with the gate off changes nothing.
             for mode in [Some(mode), None] {
-                let fresh = EmptyDirOptions { fs_group, memory_bytes: None };
-                empty_dir(&EmptyDirVolumeSource::default(), &path, &meta, &fresh, mode).expect("set up");
+                let fresh = EmptyDirOptions { fs_group, memory_bytes: None, mode };
+                empty_dir(&EmptyDirVolumeSource::default(), &path, &meta, &fresh).expect("set up");
                 assert_eq!(path.metadata().expect("there").permissions().mode() & 0o7777, expected);
             }
         }

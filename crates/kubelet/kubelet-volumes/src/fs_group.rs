@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 
 use k8s_openapi::api::core::v1::Pod;
 use kubelet_common::blocking;
+use kubelet_common::fs::ignore_not_found;
 use kubelet_common::interrupt;
 use nix::fcntl::OFlag;
 
@@ -59,10 +60,7 @@ fn apply_recursively(path: &Path, group: Group, depth: usize, is_cancelled: &dyn
     }
     if found.is_dir() && depth < MAX_DEPTH {
         for entry in std::fs::read_dir(&open)? {
-            match apply_recursively(&entry?.path(), group, depth + 1, is_cancelled) {
-                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                other => other?,
-            }
+            ignore_not_found(apply_recursively(&entry?.path(), group, depth + 1, is_cancelled))?;
         }
     }
     // Errors are ignored, because snapshots are read-only and file servers may squash root, and the pod can often run

@@ -154,9 +154,6 @@ pub fn names(dir: &Path) -> Vec<String> {
 
 /// Releases the volumes' snapshots, so that the runtime can remove layers that nothing else uses.
 pub async fn forget(cri: &cri::Client, uid: &str, names: &[String]) {
-    if names.is_empty() {
-        return;
-    }
     for name in names {
         let removed = async {
             let snapshotter = containerd::runtime_info(cri).await?.snapshotter;

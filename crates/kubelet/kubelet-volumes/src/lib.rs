@@ -28,6 +28,7 @@ pub mod volume;
 pub mod volume_manager;
 mod wiped;
 
+pub use local_device::is_block_device;
 pub use provisioned::usage::{Evictor, Monitor};
 
 #[cfg(test)]

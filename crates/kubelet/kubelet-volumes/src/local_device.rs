@@ -30,7 +30,7 @@ pub struct Device {
     pub may_format: bool,
 }
 
-pub fn is_device(path: &Path) -> bool {
+pub fn is_block_device(path: &Path) -> bool {
     path.metadata().is_ok_and(|found| found.file_type().is_block_device())
 }
 

@@ -13,6 +13,7 @@ use tokio::io::AsyncReadExt as _;
 use tokio::process::Command;
 
 use crate::mounts::{describe, is_mount};
+use crate::volume::is_read_only_pvc;
 use crate::volume::{Result, VolumePath, place};
 
 /// The timeout of `mount.nfs`. The pod retries afterwards.
@@ -51,8 +52,7 @@ pub async fn setup(
     options: &[String],
     pod_dir: &Path,
 ) -> Result<VolumePath> {
-    let claimed = volume.persistent_volume_claim.as_ref().and_then(|claim| claim.read_only);
-    let read_only = source.read_only == Some(true) || claimed == Some(true);
+    let read_only = source.read_only == Some(true) || is_read_only_pvc(volume);
     let path = reserve(pod_dir, volume, read_only)?;
     if is_mount(&path)? {
         return Ok((path, read_only));

@@ -60,17 +60,15 @@ pub fn of(volume: &Volume) -> Option<Projection> {
     Some(Projection { plugin: "projected", sources, default_mode: mode(s.default_mode), in_memory: true })
 }
 
-/// Computes the files of a volume. Without `certificates`, `clusterTrustBundle` and `podCertificate` sources fail.
+/// Computes the files of the volume that `certificates` was created for.
 pub(crate) async fn payload(
     objects: &ObjectCache,
     tokens: &Tokens,
-    pod: &Pod,
-    volume: &str,
     projection: &Projection,
     downward: &DownwardValues,
-    certificates: Option<&certificates::Setup<'_>>,
+    certificates: &certificates::Setup<'_>,
 ) -> Result<Payload> {
-    let certificates = certificates.map(|setup| (setup, setup.start(&projection.sources)));
+    let (pod, deadline) = (certificates.pod, certificates.start(&projection.sources));
     let mut payload = Payload { files: Files::new(), refresh_at: None };
     let (mode, spent) = (projection.default_mode, &mut TotalSize(0));
     for (index, source) in projection.sources.iter().enumerate() {
@@ -81,13 +79,13 @@ pub(crate) async fn payload(
         } else if let Some(source) = &source.downward_api {
             payload.files.extend(downward_api(pod, source, mode, downward, spent)?);
         } else if let Some(source) = &source.service_account_token {
-            let refresh_at = token(tokens, pod, volume, source, mode, &mut payload.files).await?;
+            let refresh_at = token(tokens, pod, certificates.volume, source, mode, &mut payload.files).await?;
             payload.refresh_at = [payload.refresh_at, Some(refresh_at)].into_iter().flatten().min();
-        } else if let Some((source, (setup, deadline))) = source.cluster_trust_bundle.as_ref().zip(certificates) {
-            let anchors = Box::pin(setup.trust_bundle(source, deadline)).await?;
+        } else if let Some(source) = &source.cluster_trust_bundle {
+            let anchors = Box::pin(certificates.trust_bundle(source, deadline)).await?;
             payload.files.insert(source.path.clone(), owned_by(pod, spent.file(anchors.as_bytes(), mode)?));
-        } else if let Some((source, (setup, deadline))) = source.pod_certificate.as_ref().zip(certificates) {
-            for (path, text) in Box::pin(setup.pod_certificate(index, source, deadline)).await? {
+        } else if let Some(source) = &source.pod_certificate {
+            for (path, text) in Box::pin(certificates.pod_certificate(index, source, deadline)).await? {
                 payload.files.insert(path.to_owned(), owned_by(pod, spent.file(text.as_bytes(), mode)?));
             }
         } else if *source != VolumeProjection::default() {
@@ -156,13 +154,8 @@ async fn config_map(
         None if optional => {}
         None => return Err(format!("configmap {:?} not found", source.name)),
     }
-    select(
-        &data,
-        source.items.as_deref(),
-        mode,
-        (!optional).then_some("configmap references non-existent config key"),
-        spent,
-    )
+    let missing = (!optional).then_some("configmap references non-existent config key");
+    select(&data, source.items.as_deref(), mode, missing, spent)
 }
 
 async fn secret(
@@ -226,7 +219,7 @@ fn sole_user(pod: &Pod) -> Option<i64> {
     let all = pod.spec.as_ref()?.security_context.as_ref().and_then(|c| c.run_as_user);
     let own =
         |c: &k8s_openapi::api::core::v1::Container| c.security_context.as_ref().and_then(|s| s.run_as_user).or(all);
-    let mut users = spec::containers(pod).iter().chain(spec::init_containers(pod)).map(own);
+    let mut users = spec::init_and_regular_containers(pod).map(own);
     let first = users.next()??;
     users.all(|user| user == Some(first)).then_some(first)
 }

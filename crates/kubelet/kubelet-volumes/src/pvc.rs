@@ -26,7 +26,7 @@ use crate::csi::{self, CsiDeps};
 use crate::directory::{checked, run_with_timeout};
 use crate::fs_group::{Group, apply_fs_group};
 use crate::layout::{self, Placement};
-use crate::local_device::{self, Device, is_device};
+use crate::local_device::{self, Device, is_block_device};
 use crate::mounts::{describe, is_mount, unmount_below};
 use crate::provisioned::capacity::Limits;
 use crate::provisioned::image_file::{self, Mounted};
@@ -34,6 +34,7 @@ use crate::provisioned::receivers::Receiver;
 use crate::provisioned::reclaim::Reclaimer;
 use crate::provisioned::records::{self, LOCKS, Records};
 use crate::provisioned::{disk_guard, usage};
+use crate::volume::is_read_only_pvc;
 use crate::volume::{Result, VolumePath, place};
 use crate::{nfs, selinux};
 
@@ -82,10 +83,9 @@ pub fn is_pvc(volume: &Volume) -> bool {
 
 /// Returns the path for the pod's containers. If the pod has a mount point for the volume, it is bind-mounted first.
 async fn held(volume: &Volume, pod_dir: &Path, path: PathBuf) -> Result<VolumePath> {
-    let read_only = volume.persistent_volume_claim.as_ref().and_then(|claim| claim.read_only) == Some(true);
     let target = place(pod_dir, LOCAL, volume);
     let options = layout::placement(pod_dir, volume).map(|placed| placed.bind_options).unwrap_or_default();
-    let read_only = read_only || options.iter().flat_map(|list| list.split(',')).any(|option| option == "ro");
+    let read_only = is_read_only_pvc(volume) || has_ro(&options);
     // This has no timeout, because a late mount could land in a directory that is being removed.
     let bind = move || {
         if !is_mount(&target)? {
@@ -98,6 +98,10 @@ async fn held(volume: &Volume, pod_dir: &Path, path: PathBuf) -> Result<VolumePa
         Ok::<_, String>(target)
     };
     Ok((blocking::spawn(bind).await.map_err(|error| error.to_string())??, read_only))
+}
+
+fn has_ro(mount_options: &[String]) -> bool {
+    mount_options.iter().flat_map(|list| list.split(',')).any(|option| option == "ro")
 }
 
 fn bind_mount(path: &Path, target: &Path, options: &[String]) -> std::io::Result<()> {
@@ -133,8 +137,7 @@ fn assign_place(pod: &Pod, volume: &Volume, pod_dir: &Path, found: &PersistentVo
     let pv_name = found.metadata.name.as_deref().unwrap_or_default();
     // A hostPath PV shows the mounts below it, and has no mount options.
     let options = if spec.host_path.is_some() { Some(vec!["rbind".to_owned()]) } else { spec.mount_options.clone() };
-    let is_read_only = volume.persistent_volume_claim.as_ref().is_some_and(|claim| claim.read_only == Some(true));
-    let read_only = (is_read_only && spec.local.is_some()).then(|| "ro".to_owned());
+    let read_only = (is_read_only_pvc(volume) && spec.local.is_some()).then(|| "ro".to_owned());
     let placed = Placement {
         name: layout::directory_name(pod, volume, pv_name, false),
         bind_options: options.into_iter().flatten().chain(read_only).collect(),
@@ -152,7 +155,8 @@ pub async fn setup(deps: &dyn CsiDeps, pod: &Pod, volume: &Volume, pod_dir: &Pat
         let (is_bound, named) = (is_mount(&place(pod_dir, LOCAL, volume))?, path.clone());
         // After a reboot, a device or an image is mounted from its PV again.
         let target = place(pod_dir, LOCAL, volume);
-        let is_usable = move || Ok(named.exists() && !((is_device(&named) || named.is_file()) && target.exists()));
+        let is_usable =
+            move || Ok(named.exists() && !((is_block_device(&named) || named.is_file()) && target.exists()));
         if is_bound || run_with_timeout(deps.locks(), &path, is_usable).await? {
             return held(volume, pod_dir, path).await;
         }
@@ -165,13 +169,8 @@ pub async fn setup(deps: &dyn CsiDeps, pod: &Pod, volume: &Volume, pod_dir: &Pat
     if let Some(why) = moves::hold(&found).filter(|_| local_volumes::is_provisioned(&found)) {
         return Err(format!("PVC {why}"));
     }
-    if let Some(id) = found
-        .metadata
-        .annotations
-        .as_ref()
-        .and_then(|all| all.get(GROUP)?.parse::<u32>().ok())
-        .filter(|id| !groups(pod_dir).contains(&i64::from(*id)))
-    {
+    let gid = found.metadata.annotations.as_ref().and_then(|all| all.get(GROUP)?.parse::<u32>().ok());
+    if let Some(id) = gid.filter(|id| !groups(pod_dir).contains(&i64::from(*id))) {
         checkpoint::write(pod_dir, &volume.name, &SupplementalGroup(id))?;
     }
     let said = found.spec.clone().unwrap_or_default();
@@ -209,7 +208,7 @@ pub async fn setup(deps: &dyn CsiDeps, pod: &Pod, volume: &Volume, pod_dir: &Pat
     let path = path.inspect_err(|error| {
         if is_limited && interrupt::check().is_ok() {
             let message = format!("On node {}: {error}", deps.settings().node_name);
-            deps.events().node(&reference(&claim), Type::Warning, "FailedMount", &message);
+            deps.events().object(&reference(&claim), Type::Warning, "FailedMount", &message);
         }
     })?;
     usage::MOUNTED.notify_one();
@@ -223,7 +222,7 @@ pub async fn setup(deps: &dyn CsiDeps, pod: &Pod, volume: &Volume, pod_dir: &Pat
 ///
 /// Only a file system that the kubelet mounted from a device or an image needs to grow. Failures become events and PVC conditions.
 pub async fn expand_local(deps: &dyn CsiDeps, pod: &Pod, volume: &Volume, pod_dir: &Path) {
-    let is_written = volume.persistent_volume_claim.as_ref().is_none_or(|claim| claim.read_only != Some(true));
+    let is_written = !is_read_only_pvc(volume);
     let Some(path) = layout::linked(pod_dir, volume).filter(|_| is_written) else { return };
     let (target, is_raw) = (place(pod_dir, LOCAL, volume), check_mode(pod, &volume.name, "Filesystem").is_err());
     let is_mounted = target.parent().is_some_and(Path::exists) && is_mount(&target) == Ok(true);
@@ -241,7 +240,7 @@ pub async fn expand_local(deps: &dyn CsiDeps, pod: &Pod, volume: &Volume, pod_di
             let limits = Limits::of(deps.settings());
             return local_device::blocking(move || image_file::grow(&limits, &source, capacity)).await;
         }
-        if is_raw || !run_with_timeout(deps.locks(), &path, move || Ok(is_device(&source))).await? {
+        if is_raw || !run_with_timeout(deps.locks(), &path, move || Ok(is_block_device(&source))).await? {
             return Ok(());
         }
         local_device::grow(deps.locks(), &path, &target).await
@@ -276,15 +275,15 @@ async fn on_host(
     if said.volume_mode.as_deref() == Some("Block") {
         layout::link_device(pod_dir, LOCAL, &pv_name, &path)?;
     }
-    let is_written = volume.persistent_volume_claim.as_ref().is_none_or(|claim| claim.read_only != Some(true));
+    let is_written = !is_read_only_pvc(volume);
     if let Some(local) = said.local.filter(|_| said.volume_mode.as_deref() != Some("Block")) {
         let target = place(pod_dir, LOCAL, volume);
         std::fs::create_dir_all(&target).map_err(describe(&target))?;
-        let on_device = run_with_timeout(locks, &path, move || Ok(is_device(local.path.as_ref()))).await?;
+        let on_device = run_with_timeout(locks, &path, move || Ok(is_block_device(local.path.as_ref()))).await?;
         if on_device {
             let (fs_type, options) =
                 (local.fs_type.filter(|name| !name.is_empty()), said.mount_options.unwrap_or_default());
-            let may_format = is_written && !options.iter().flat_map(|list| list.split(',')).any(|it| it == "ro");
+            let may_format = is_written && !has_ro(&options);
             Device { path: path.clone(), fs_type, options, may_format }.mount(locks, target.clone()).await?;
         }
         if is_limited {
@@ -294,11 +293,8 @@ async fn on_host(
         }
         let files = if on_device || is_limited { &target } else { &path };
         // Files that another pod uses keep their group.
-        apply_fs_group(
-            files,
-            group.filter(|_| is_written && !layout::paths_in_use(&settings.pods_dir()).contains(&path)),
-        )
-        .await?;
+        let group = group.filter(|_| is_written && !layout::paths_in_use(&settings.pods_dir()).contains(&path));
+        apply_fs_group(files, group).await?;
     }
     layout::link(&pod_dir.join(CLAIM_LINKS[0]).join(&volume.name), &path)?;
     held(volume, pod_dir, path).await
@@ -313,7 +309,7 @@ fn mount_image(root: &Path, image: &Path, target: &Path, options: &[String]) -> 
 }
 
 fn check_mode(pod: &Pod, name: &str, mode: &str) -> Result<()> {
-    let all = spec::init_containers(pod).iter().chain(spec::containers(pod));
+    let all = spec::init_and_regular_containers(pod);
     let (field, is_there) = match mode {
         "Block" => ("volumeMounts", all.flat_map(|c| c.volume_mounts.iter().flatten()).any(|it| it.name == name)),
         _ => ("volumeDevices", all.flat_map(|c| c.volume_devices.iter().flatten()).any(|it| it.name == name)),
@@ -362,7 +358,7 @@ fn prepare(volume: &PersistentVolume) -> Result<()> {
             let error = || format!("local volume {} {WRONG_MODE} Block, but is not a device", local.path);
             return if found.is_dir() || found.is_file() { Err(error()) } else { Ok(()) };
         }
-        return (found.is_dir() || is_device(local.path.as_ref()))
+        return (found.is_dir() || is_block_device(local.path.as_ref()))
             .then_some(())
             .ok_or_else(|| format!("local volume path {} is not a directory or a block device", local.path));
     }

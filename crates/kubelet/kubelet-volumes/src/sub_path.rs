@@ -21,18 +21,9 @@ use crate::mounts::unmount_below;
 /// The subdirectory of the pod's directory that holds the mounts.
 pub const FOLDER: &str = "volume-subpaths";
 
-pub struct Target<'a> {
-    pub pod_dir: PathBuf,
-    pub volume: &'a str,
-    pub container: &'a str,
-    pub index: usize,
-}
-
-impl Target<'_> {
-    pub fn path(&self) -> PathBuf {
-        let dir = self.pod_dir.join(FOLDER).join(self.volume);
-        dir.join(self.container).join(self.index.to_string())
-    }
+/// Returns the mount point for a container's volume mount at `index`.
+pub fn mount_point(pod_dir: &Path, volume: &str, container: &str, index: usize) -> PathBuf {
+    pod_dir.join(FOLDER).join(volume).join(container).join(index.to_string())
 }
 
 /// Bind-mounts the subPath, and returns the host path for the runtime. Runs on a blocking thread, so that an

@@ -40,17 +40,13 @@ type Cache = BTreeMap<String, BTreeMap<(String, String), Token>>;
 pub struct Tokens {
     api: Option<kube::Client>,
     cache: Mutex<Cache>,
-    certificates: Certificates,
+    /// The pods' certificates and trust bundles, which are forgotten along with their tokens.
+    pub certificates: Certificates,
 }
 
 impl Tokens {
     pub fn new(api: Option<kube::Client>) -> Tokens {
         Tokens { certificates: Certificates::new(api.clone()), api, cache: Mutex::default() }
-    }
-
-    /// Returns the pods' certificates and trust bundles, which are forgotten along with their tokens.
-    pub fn certificates(&self) -> &Certificates {
-        &self.certificates
     }
 
     pub async fn get(&self, pod: &Pod, volume: &str, source: &ServiceAccountTokenProjection) -> Result<Token, Error> {

@@ -29,12 +29,6 @@ struct Measurement {
 #[derive(Default)]
 pub struct UsageCache(Mutex<HashMap<String, Measurement>>);
 
-impl std::fmt::Debug for UsageCache {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_set().entries(self.0.lock().keys()).finish()
-    }
-}
-
 impl UsageCache {
     pub async fn get(
         &self,
@@ -65,7 +59,7 @@ pub async fn directory(path: PathBuf) -> Option<Disk> {
 }
 
 /// Measures on a detached thread, which does not delay the kubelet's exit.
-pub async fn on_detached_thread(measure: impl FnOnce() -> Option<Disk> + Send + 'static) -> Option<Disk> {
+pub async fn on_detached_thread<T: Send + 'static>(measure: impl FnOnce() -> Option<T> + Send + 'static) -> Option<T> {
     let (tell, told) = oneshot::channel();
     std::thread::Builder::new().spawn(move || tell.send(measure())).ok()?;
     told.await.ok().flatten()

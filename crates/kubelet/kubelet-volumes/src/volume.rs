@@ -49,6 +49,11 @@ pub fn list(pod: &Pod) -> &[Volume] {
     pod.spec.as_ref().and_then(|s| s.volumes.as_deref()).unwrap_or_default()
 }
 
+/// Returns whether the pod uses a PVC with `readOnly: true`.
+pub(crate) fn is_read_only_pvc(volume: &Volume) -> bool {
+    volume.persistent_volume_claim.as_ref().is_some_and(|claim| claim.read_only == Some(true))
+}
+
 /// Returns whether a CSI driver serves this volume without a PVC: it is a CSI or a migrated in-tree volume.
 pub fn is_inline_csi(volume: &Volume) -> bool {
     volume.csi.is_some() || csi_translation::Plugin::of_inline(volume).is_some()

@@ -40,7 +40,7 @@ dependencies! {
 /// Returns the volumes that containers use. The others are not set up, so they cannot block the pod.
 fn used(pod: &Pod) -> BTreeSet<String> {
     let (ephemeral, mut names) = (spec::ephemeral_containers(pod), BTreeSet::new());
-    for container in spec::init_containers(pod).iter().chain(spec::containers(pod)).chain(&ephemeral) {
+    for container in spec::init_and_regular_containers(pod).chain(&ephemeral) {
         let files = container.env.iter().flatten().filter_map(|var| var.value_from.as_ref()?.file_key_ref.as_ref());
         names.extend(files.map(|file| file.volume_name.clone()));
         names.extend(container.volume_mounts.iter().flatten().map(|mount| mount.name.clone()));
@@ -192,8 +192,8 @@ async fn setup_volume(
         };
         let is_on = deps.settings().is_on(Gate::EmptyDirVolumeMode);
         let mode = if is_on { podsync::gated_fields::empty_dir_mode(source)? } else { None };
-        let options = directory::EmptyDirOptions { fs_group, memory_bytes };
-        directory::empty_dir(source, &path, &meta, &options, mode)?;
+        let options = directory::EmptyDirOptions { fs_group, memory_bytes, mode };
+        directory::empty_dir(source, &path, &meta, &options)?;
         return Ok(((path, false), None));
     }
     if let Some(source) = &volume.host_path {
@@ -213,15 +213,14 @@ async fn setup_volume(
     };
     let path = place(dir, projection.plugin, volume);
     let setup = certificates::Setup {
-        certificates: deps.tokens().certificates(),
+        certificates: &deps.tokens().certificates,
         settings: deps.settings(),
         events: deps.events(),
         pod,
         volume: &volume.name,
         published: &atomic_writer::current_set(&path),
     };
-    let payload =
-        projection::payload(deps.objects(), deps.tokens(), pod, &volume.name, &projection, downward, Some(&setup));
+    let payload = projection::payload(deps.objects(), deps.tokens(), &projection, downward, &setup);
     let payload = interruptible(payload).await??;
     if projection.in_memory {
         directory::tmpfs(&path, memory_volume_bytes(pod, None, &deps.machine().allocatable))?;
@@ -239,7 +238,7 @@ async fn setup_volume(
 /// set, and otherwise within its whole mounts.
 fn nested(pod: &Pod, volume: &str, in_part: bool) -> Vec<String> {
     let (mut points, place) = (Vec::new(), |mount: &VolumeMount| Path::new("/").join(&mount.mount_path));
-    for mounts in spec::init_containers(pod).iter().chain(spec::containers(pod)).flat_map(|c| &c.volume_mounts) {
+    for mounts in spec::init_and_regular_containers(pod).flat_map(|c| &c.volume_mounts) {
         for outer in mounts.iter().filter(|mount| mount.name == volume && mount.sub_path.is_some() == in_part) {
             let within =
                 mounts.iter().filter_map(|inner| Some(place(inner).strip_prefix(place(outer)).ok()?.to_owned()));

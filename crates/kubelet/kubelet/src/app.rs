@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use anyhow::Context as _;
+use client::recorder::Type;
 use client::{Informer, Recorder};
 use daemon::CancellationToken;
 use daemon::health::Health;
@@ -13,7 +14,7 @@ use features::Gate;
 use k8s_openapi::api::core::v1::{Node, Pod, Service};
 use kube::api::Api;
 use kube::runtime::watcher;
-use kubelet_common::events::{Events, node_reference};
+use kubelet_common::events::Events;
 use kubelet_common::metrics;
 use kubelet_common::object_cache::ObjectCache;
 use kubelet_config::settings::Settings;
@@ -59,7 +60,6 @@ fn start_tracing(settings: &Settings) -> anyhow::Result<Option<traces::Provider>
 
 /// Builds every part of the kubelet. All startup steps that can fail run here, before any task starts.
 ///
-/// # Errors
 /// Fails if the node's directories, sockets or credentials cannot be set up.
 pub async fn build(settings: Settings, token: &CancellationToken) -> anyhow::Result<App> {
     for dir in ["pods", "plugins", "plugins_registry", "image_manager"].map(|name| settings.root_dir.join(name)) {
@@ -75,7 +75,7 @@ pub async fn build(settings: Settings, token: &CancellationToken) -> anyhow::Res
     let plugins = topology_manager::discover(&settings)?;
     let tracing = start_tracing(&settings)?;
     let health = Health::new();
-    health.metrics().register(|registry| plugins.metrics().register(registry));
+    health.metrics().register(|registry| plugins.metrics.register(registry));
     client::metrics::register(health.metrics());
     let metrics = health.metrics().register(metrics::Metrics::new);
     let cri = cri::Client::new(&settings.config.container_runtime_endpoint)?.observed_by(metrics.clone());
@@ -120,7 +120,7 @@ pub async fn build(settings: Settings, token: &CancellationToken) -> anyhow::Res
         services,
         machine,
     });
-    health.metrics().register(|registry| ctx.tokens.certificates().register(registry));
+    health.metrics().register(|registry| ctx.tokens.certificates.register(registry));
     let plugins = (Watcher::new(ctx.clone())?, device_plugin::bind(&ctx.settings, &ctx.plugins)?);
     let pod_resources = pod_resources::bind(&ctx.settings)?;
     let pods_api = ctx.settings.is_on(Gate::PodsAPI).then(|| pods_api::bind(&ctx.settings)).transpose()?;
@@ -130,11 +130,20 @@ pub async fn build(settings: Settings, token: &CancellationToken) -> anyhow::Res
 
 /// The kubelet's background tasks. A panic in one exits the process, since the node would otherwise stay Ready but not
 /// work.
-struct BackgroundTasks(TaskTracker);
+struct BackgroundTasks {
+    tracker: TaskTracker,
+    token: CancellationToken,
+}
 
 impl BackgroundTasks {
+    /// Spawns a task that is dropped at shutdown.
     fn spawn(&self, work: impl Future<Output: Send> + Send + 'static) {
-        let ended = self.0.spawn(work);
+        self.spawn_graceful(self.token.clone().run_until_cancelled_owned(work));
+    }
+
+    /// Spawns a task that watches the token itself. Shutdown waits for it.
+    fn spawn_graceful(&self, work: impl Future<Output: Send> + Send + 'static) {
+        let ended = self.tracker.spawn(work);
         tokio::spawn(async move {
             if ended.await.is_err_and(|error| error.is_panic()) {
                 tracing::error!("kubelet background task panicked; exiting");
@@ -146,51 +155,37 @@ impl BackgroundTasks {
 
 impl App {
     pub async fn run(self, token: CancellationToken) {
-        let tasks = BackgroundTasks(TaskTracker::new());
+        let tasks = BackgroundTasks { tracker: TaskTracker::new(), token: token.clone() };
         if let Some(listener) = self.health_listener {
-            tasks.spawn(daemon::health::serve(listener, None, self.health.clone(), token.clone()));
+            tasks.spawn_graceful(daemon::health::serve(listener, None, self.health.clone(), token.clone()));
         }
         if self.ctx.settings.config.make_iptables_util_chains {
-            tasks.spawn(token.clone().run_until_cancelled_owned(crate::firewall::run()));
+            tasks.spawn(crate::firewall::run());
         }
         let authenticator = Authenticator::new(self.ctx.api.clone(), &self.ctx.settings);
-        let server = server::Server::new(
-            self.ctx.clone(),
-            self.pods.clone(),
-            self.health.clone(),
-            authenticator,
-            self.tracing.clone(),
-        );
-        tasks.spawn(server.run(self.api_listener, self.tls, token.clone()));
-        start_plugins(&self.ctx, &self.pods, self.plugins, &tasks, &token).await;
+        let (health, tracing) = (self.health.clone(), self.tracing.clone());
+        let server = server::Server::new(self.ctx.clone(), self.pods.clone(), health, authenticator, tracing);
+        tasks.spawn(server.run(self.api_listener, self.tls));
+        start_plugins(&self.ctx, &self.pods, self.plugins, &tasks).await;
         // Static pods are read before the informer starts, because a mirror pod without a known static pod is deleted.
         if let Some(dir) = self.ctx.settings.config.static_pod_path.clone() {
-            let following = static_pods::start(self.ctx.clone(), self.pods.clone(), dir);
-            tasks.spawn(token.clone().run_until_cancelled_owned(following));
+            tasks.spawn(static_pods::start(self.ctx.clone(), self.pods.clone(), dir));
         }
-        let informer = start_api(&self.ctx, &self.pods, &tasks, &token);
-        let pod_resources = pod_resources::run(self.ctx.clone(), self.pods.clone(), self.pod_resources);
-        tasks.spawn(token.clone().run_until_cancelled_owned(pod_resources));
+        let informer = start_api(&self.ctx, &self.pods, &tasks);
+        tasks.spawn(pod_resources::run(self.ctx.clone(), self.pods.clone(), self.pod_resources));
         if let Some(listener) = self.pods_api {
-            tasks.spawn(token.clone().run_until_cancelled_owned(pods_api::run(self.pods.clone(), listener)));
+            tasks.spawn(pods_api::run(self.pods.clone(), listener));
         }
-        let making_room = admission::preempt_for_static_pods(self.ctx.clone(), self.pods.clone());
-        tasks.spawn(token.clone().run_until_cancelled_owned(making_room));
-        let updating = memory_qos::reconcile(self.ctx.clone(), self.pods.clone());
-        tasks.spawn(token.clone().run_until_cancelled_owned(updating));
-        tasks.spawn(pleg::run(self.ctx.clone(), self.pods.clone(), self.health.clone(), token.clone()));
-        tasks.spawn(follow_objects(self.ctx.clone(), self.pods.clone(), token.clone()));
-        tasks.spawn(eviction::run(self.ctx.clone(), self.pods.clone(), token.clone()));
+        tasks.spawn(admission::preempt_for_static_pods(self.ctx.clone(), self.pods.clone()));
+        tasks.spawn(memory_qos::reconcile(self.ctx.clone(), self.pods.clone()));
+        tasks.spawn(pleg::run(self.ctx.clone(), self.pods.clone(), self.health.clone()));
+        tasks.spawn(follow_objects(self.ctx.clone(), self.pods.clone()));
+        tasks.spawn(eviction::run(self.ctx.clone(), self.pods.clone()));
         if !self.ctx.settings.shutdown.is_empty() {
-            tasks.spawn(token.clone().run_until_cancelled_owned(shutdown::run(self.ctx.clone(), self.pods.clone())));
+            tasks.spawn(shutdown::run(self.ctx.clone(), self.pods.clone()));
         }
-        tasks.spawn(image_gc::run(self.ctx.clone(), self.pods.clone(), token.clone()));
-        self.ctx.events.node(
-            &node_reference(&self.ctx.settings.node_name),
-            client::recorder::Type::Normal,
-            "Starting",
-            "Starting kubelet.",
-        );
+        tasks.spawn(image_gc::run(self.ctx.clone(), self.pods.clone()));
+        self.ctx.events.node(&self.ctx.settings.node_name, Type::Normal, "Starting", "Starting kubelet.");
         daemon::notify::ready();
         tracing::info!(node = self.ctx.settings.node_name, "kubelet started");
         let pods = self.pods.clone();
@@ -207,8 +202,8 @@ impl App {
             } => {}
         }
         daemon::notify::stopping();
-        tasks.0.close();
-        tasks.0.wait().await;
+        tasks.tracker.close();
+        tasks.tracker.wait().await;
         if let Some(provider) = self.tracing {
             provider.shutdown().await;
         }
@@ -220,7 +215,6 @@ async fn start_plugins(
     pods: &Arc<Pods>,
     (mut watcher, socket): (Watcher, UnixListener),
     tasks: &BackgroundTasks,
-    token: &CancellationToken,
 ) {
     let mut changes = ctx.plugins.changes();
     watcher.register_existing().await;
@@ -244,7 +238,7 @@ async fn start_plugins(
             }
         },
     );
-    tasks.spawn(token.clone().run_until_cancelled_owned(all));
+    tasks.spawn(all);
 }
 
 /// Has pods with ResourceClaims update their status when a DRA driver reports a change.
@@ -281,21 +275,15 @@ fn node_changed(ctx: &Context, pods: &Pods, change: &client::Change<Node>) {
 }
 
 /// Starts the tasks that need an API server, and returns the pod informer.
-fn start_api(
-    ctx: &Arc<Context>,
-    pods: &Arc<Pods>,
-    tasks: &BackgroundTasks,
-    token: &CancellationToken,
-) -> Option<Informer<Pod>> {
-    let client = ctx.api.clone()?;
+fn start_api(ctx: &Arc<Context>, pods: &Arc<Pods>, tasks: &BackgroundTasks) -> Option<Informer<Pod>> {
+    let (client, token) = (ctx.api.clone()?, &tasks.token);
     let name = ctx.settings.node_name.clone();
-    let registrar = register::Registrar::new(ctx.clone(), client.clone());
-    tasks.spawn(registrar.run(token.clone()));
+    tasks.spawn(register::Registrar::new(ctx.clone(), client.clone()).run());
     for role in [Role::Server, Role::Client].into_iter().filter(|role| role.is_renewed(&ctx.settings)) {
-        tasks.spawn(token.clone().run_until_cancelled_owned(certificates::run(ctx.clone(), client.clone(), role)));
+        tasks.spawn(certificates::run(ctx.clone(), client.clone(), role));
     }
-    tasks.spawn(token.clone().run_until_cancelled_owned(csi_limits::run(ctx.clone(), client.clone(), token.clone())));
-    tasks.spawn(lease::run(ctx.clone(), client.clone(), token.clone()));
+    tasks.spawn(csi_limits::run(ctx.clone(), client.clone(), token.clone()));
+    tasks.spawn(lease::run(ctx.clone(), client.clone()));
     let (watched, waiting) = (Arc::downgrade(ctx), pods.clone());
     let nodes = watcher::Config::default().fields(&format!("metadata.name={name}"));
     Informer::<Node>::builder(Api::all(client.clone()), nodes)
@@ -309,11 +297,10 @@ fn start_api(
     Some(informer.on_change(move |change| pods.apply(&deps, change)).start(token.clone()))
 }
 
-async fn follow_objects(ctx: Arc<Context>, pods: Arc<Pods>, token: CancellationToken) {
-    let (mut changes, mut certificates) = (ctx.objects.changes(), ctx.tokens.certificates().changes());
+async fn follow_objects(ctx: Arc<Context>, pods: Arc<Pods>) {
+    let (mut changes, mut certificates) = (ctx.objects.changes(), ctx.tokens.certificates.changes());
     loop {
         let marked = tokio::select! {
-            () = token.cancelled() => return,
             change = changes.recv() => change.map(|reference| pods.mark_stale(&reference)),
             uid = certificates.recv() => uid.map(|uid| pods.mark_pod_stale(&uid)),
         };

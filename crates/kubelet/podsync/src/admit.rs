@@ -167,11 +167,7 @@ pub fn check_pressure(pod: &Pod, pressures: &[Pressure]) -> Result<(), Reason> {
     if pressures.is_empty() || !may_end(pod) || pressures == [Pressure::Memory] && is_prepared() {
         return Ok(());
     }
-    let names = pressures.iter().map(|pressure| match pressure {
-        Pressure::Memory => "MemoryPressure",
-        Pressure::Disk => "DiskPressure",
-        Pressure::Pid => "PIDPressure",
-    });
+    let names = pressures.iter().map(|pressure| pressure.condition_type());
     Err(Reason::new(EVICTED, format!("The node had condition: [{}]. ", Vec::from_iter(names).join(" "))))
 }
 
@@ -203,11 +199,8 @@ fn out_of(name: &str, wanted: i64, used: i64, capacity: i64) -> Reason {
 pub fn rejected(pod: &Pod, why: &Reason, now: jiff::Timestamp) -> PodStatus {
     let mut old = pod.status.clone().unwrap_or_default();
     // It may have run here before a reboot.
-    for ready in old
-        .conditions
-        .iter_mut()
-        .flatten()
-        .filter(|it| matches!(it.type_.as_str(), "Ready" | "ContainersReady") && it.status == "True")
+    let conditions = old.conditions.iter_mut().flatten();
+    for ready in conditions.filter(|it| matches!(it.type_.as_str(), "Ready" | "ContainersReady") && it.status == "True")
     {
         (ready.status, ready.reason) = ("False".into(), Some("PodFailed".into()));
         ready.last_transition_time = Some(Time(now));

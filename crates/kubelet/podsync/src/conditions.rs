@@ -5,6 +5,7 @@ use k8s_openapi::api::core::v1::{ContainerStatus, Pod, PodCondition};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use crate::phase::Phase;
+use crate::phase::find_status;
 use crate::pod;
 use crate::reason::Reason;
 use crate::sync_state::SyncState;
@@ -34,23 +35,20 @@ pub fn all(
     main: &[ContainerStatus],
     now: Timestamp,
 ) -> Vec<PodCondition> {
-    let old = pod.status.as_ref().and_then(|s| s.conditions.as_deref()).unwrap_or_default();
     let containers = containers_ready(pod, phase, init, main);
-    let ready = ready(old, pod, phase, &containers);
+    let ready = ready(pod, phase, &containers);
     let sandbox = if sandbox_ready { ConditionState::yes() } else { ConditionState::no("", String::new()) };
-    let generation = pod.metadata.generation;
     let mut conditions = vec![
-        condition(old, "PodReadyToStartContainers", sandbox, generation, now),
-        condition(old, "Initialized", initialized(pod, phase, init), generation, now),
-        condition(old, "Ready", ready, generation, now),
-        condition(old, "ContainersReady", containers, generation, now),
+        condition(pod, "PodReadyToStartContainers", sandbox, now),
+        condition(pod, "Initialized", initialized(pod, phase, init), now),
+        condition(pod, "Ready", ready, now),
+        condition(pod, "ContainersReady", containers, now),
     ];
-    let scheduled = old
-        .iter()
-        .find(|c| c.type_ == "PodScheduled")
-        .map(|c| PodCondition { observed_generation: generation, ..c.clone() });
-    conditions
-        .push(scheduled.unwrap_or_else(|| condition(old, "PodScheduled", ConditionState::yes(), generation, now)));
+    let scheduled = match pod::conditions(pod).iter().find(|c| c.type_ == "PodScheduled") {
+        Some(old) => PodCondition { observed_generation: pod.metadata.generation, ..old.clone() },
+        None => condition(pod, "PodScheduled", ConditionState::yes(), now),
+    };
+    conditions.push(scheduled);
     conditions
 }
 
@@ -58,8 +56,7 @@ pub fn all(
 pub const RESIZE_CONDITIONS: [&str; 2] = ["PodResizePending", "PodResizeInProgress"];
 
 pub fn resizes(pod: &Pod, sync_state: &SyncState, in_progress: bool, now: Timestamp) -> Vec<PodCondition> {
-    let old = pod.status.as_ref().and_then(|s| s.conditions.as_deref()).unwrap_or_default();
-    let one = |type_: &str| condition(old, type_, ConditionState::yes(), pod.metadata.generation, now);
+    let one = |type_: &str| condition(pod, type_, ConditionState::yes(), now);
     let waits = |why: &Reason| PodCondition {
         reason: Some(why.reason.clone()),
         message: Some(why.message.clone()),
@@ -75,20 +72,15 @@ pub fn resizes(pod: &Pod, sync_state: &SyncState, in_progress: bool, now: Timest
 
 /// Returns the `AllContainersRestarting` condition, which is true until the first container has restarted.
 pub fn restarting(pod: &Pod, status: bool, now: Timestamp) -> PodCondition {
-    let old = pod.status.as_ref().and_then(|s| s.conditions.as_deref()).unwrap_or_default();
-    let verdict = ConditionState {
-        status,
-        reason: if status { "RestartAllContainersStarted" } else { "" },
-        message: String::new(),
-    };
-    condition(old, "AllContainersRestarting", verdict, pod.metadata.generation, now)
+    let reason = if status { "RestartAllContainersStarted" } else { "" };
+    let verdict = ConditionState { status, reason, message: String::new() };
+    condition(pod, "AllContainersRestarting", verdict, now)
 }
 
 /// Returns the `DisruptionTarget` condition if `why` is a disruption by the node, such as an eviction or a preemption.
 pub fn disrupted(pod: &Pod, why: &Reason, now: Timestamp) -> Option<PodCondition> {
-    let old = pod.status.as_ref().and_then(|s| s.conditions.as_deref()).unwrap_or_default();
     let told = ConditionState { status: true, reason: "TerminationByKubelet", message: why.message.clone() };
-    let one = || condition(old, "DisruptionTarget", told, pod.metadata.generation, now);
+    let one = || condition(pod, "DisruptionTarget", told, now);
     // An eviction for exceeding the pod's own limit is not a disruption.
     (why.message.starts_with(crate::victim::LOW)
         || why.reason == crate::admit::PREEMPTING
@@ -97,22 +89,16 @@ pub fn disrupted(pod: &Pod, why: &Reason, now: Timestamp) -> Option<PodCondition
         .then(one)
 }
 
-fn condition(
-    old: &[PodCondition],
-    type_: &str,
-    verdict: ConditionState,
-    generation: Option<i64>,
-    now: Timestamp,
-) -> PodCondition {
+fn condition(pod: &Pod, type_: &str, verdict: ConditionState, now: Timestamp) -> PodCondition {
     let status = if verdict.status { "True" } else { "False" };
-    let same = old.iter().find(|c| c.type_ == type_ && c.status == status);
+    let same = pod::conditions(pod).iter().find(|c| c.type_ == type_ && c.status == status);
     PodCondition {
         type_: type_.to_owned(),
         status: status.to_owned(),
         reason: Some(verdict.reason.to_owned()).filter(|r| !r.is_empty()),
         message: Some(verdict.message).filter(|m| !m.is_empty()),
         last_transition_time: same.and_then(|c| c.last_transition_time.clone()).or(Some(Time(now))),
-        observed_generation: generation,
+        observed_generation: pod.metadata.generation,
         ..PodCondition::default()
     }
 }
@@ -122,12 +108,8 @@ fn list(names: &[&str]) -> String {
     format!("[{}]", names.join(" "))
 }
 
-fn find<'a>(statuses: &'a [ContainerStatus], name: &str) -> Option<&'a ContainerStatus> {
-    statuses.iter().find(|s| s.name == name)
-}
-
 pub(crate) fn was_initialized(pod: &Pod) -> bool {
-    let mut old = pod.status.iter().flat_map(|status| status.conditions.iter().flatten());
+    let mut old = pod::conditions(pod).iter();
     pod::init_containers(pod).is_empty() || old.any(|c| c.type_ == "Initialized" && c.status == "True")
 }
 
@@ -135,7 +117,7 @@ fn initialized(pod: &Pod, phase: Phase, init: &[ContainerStatus]) -> ConditionSt
     let incomplete: Vec<&str> = pod::init_containers(pod)
         .iter()
         .filter(|spec| {
-            let status = find(init, &spec.name);
+            let status = find_status(init, &spec.name);
             let done = |s: &ContainerStatus| if pod::is_sidecar(spec) { s.started == Some(true) } else { s.ready };
             !status.is_some_and(done)
         })
@@ -161,7 +143,7 @@ fn containers_ready(pod: &Pod, phase: Phase, init: &[ContainerStatus], main: &[C
     let mains = pod::containers(pod).iter().map(|c| (c, main));
     let (mut unknown, mut unready) = (Vec::new(), Vec::new());
     for (spec, statuses) in sidecars.chain(mains) {
-        match find(statuses, &spec.name) {
+        match find_status(statuses, &spec.name) {
             None => unknown.push(spec.name.as_str()),
             Some(status) if !status.ready => unready.push(spec.name.as_str()),
             Some(_) => {}
@@ -175,7 +157,7 @@ fn containers_ready(pod: &Pod, phase: Phase, init: &[ContainerStatus], main: &[C
     if parts.is_empty() { ConditionState::yes() } else { ConditionState::no("ContainersNotReady", parts.join(", ")) }
 }
 
-fn ready(old: &[PodCondition], pod: &Pod, phase: Phase, containers: &ConditionState) -> ConditionState {
+fn ready(pod: &Pod, phase: Phase, containers: &ConditionState) -> ConditionState {
     if !containers.status || phase.is_terminal() {
         return ConditionState { status: false, reason: containers.reason, message: containers.message.clone() };
     }
@@ -184,7 +166,7 @@ fn ready(old: &[PodCondition], pod: &Pod, phase: Phase, containers: &ConditionSt
         .iter()
         .filter_map(|gate| {
             let type_ = &gate.condition_type;
-            match old.iter().find(|c| &c.type_ == type_) {
+            match pod::conditions(pod).iter().find(|c| &c.type_ == type_) {
                 None => Some(format!("corresponding condition of pod readiness gate {type_:?} does not exist.")),
                 Some(c) if c.status != "True" => {
                     Some(format!("the status of pod readiness gate {type_:?} is not \"True\", but {}", c.status))

@@ -62,11 +62,7 @@ pub fn integer_request(container: &Container) -> Option<usize> {
 /// Returns the number of exclusive CPUs of each container.
 pub(crate) fn counts(of: &Pod) -> Vec<Option<usize>> {
     let is_guaranteed = qos::class(of) == Qos::Guaranteed;
-    pod::init_containers(of)
-        .iter()
-        .chain(pod::containers(of))
-        .map(|c| integer_request(c).filter(|_| is_guaranteed))
-        .collect()
+    pod::init_and_regular_containers(of).map(|c| integer_request(c).filter(|_| is_guaranteed)).collect()
 }
 
 pub fn is_exclusive(of: &Pod) -> bool {

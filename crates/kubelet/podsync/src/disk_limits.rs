@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use k8s_openapi::api::core::v1::{Container, EmptyDirVolumeSource, Pod, Volume};
+use k8s_openapi::api::core::v1::{EmptyDirVolumeSource, Pod, Volume};
 
 use crate::reason::Reason;
 use crate::victim::EVICTED;
@@ -34,13 +34,10 @@ fn bounded(pod: &Pod) -> impl Iterator<Item = (&Volume, &str, i64)> {
     })
 }
 
-fn containers(pod: &Pod) -> impl Iterator<Item = &Container> {
-    pod::containers(pod).iter().chain(pod::init_containers(pod))
-}
-
 /// Returns whether the pod has any limit that requires measuring its disk usage.
 pub fn has_any(pod: &Pod) -> bool {
-    bounded(pod).next().is_some() || containers(pod).any(|c| resources::limit(c, RESOURCE).is_some())
+    bounded(pod).next().is_some()
+        || pod::init_and_regular_containers(pod).any(|c| resources::limit(c, RESOURCE).is_some())
 }
 
 /// Returns the eviction reason, with upstream's message, if a limit is exceeded.
@@ -60,7 +57,7 @@ pub fn exceeded(pod: &Pod, usage: &DiskUsage) -> Option<Reason> {
         let text = format!("Pod ephemeral local storage usage exceeds the total limit of containers {limit}. ");
         return Some(Reason::new(EVICTED, text));
     }
-    containers(pod).find_map(|container| {
+    pod::containers(pod).iter().chain(pod::init_containers(pod)).find_map(|container| {
         let limit = resources::limit(container, RESOURCE).filter(|limit| quantity::value(limit) > 0)?;
         let name = &container.name;
         let text = format!("Container {name} exceeded its local ephemeral storage limit {:?}. ", limit.0);

@@ -27,6 +27,17 @@ pub enum Pressure {
     Pid,
 }
 
+impl Pressure {
+    /// Returns the type of the Node condition that reports this pressure.
+    pub fn condition_type(self) -> &'static str {
+        match self {
+            Pressure::Memory => "MemoryPressure",
+            Pressure::Disk => "DiskPressure",
+            Pressure::Pid => "PIDPressure",
+        }
+    }
+}
+
 /// The observed value of a signal, in bytes or as a count.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Level {

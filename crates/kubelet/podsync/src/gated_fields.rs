@@ -13,7 +13,6 @@ const NOT_IGNORED: [&str; 4] =
 
 /// Returns the `mode` of an emptyDir volume.
 ///
-/// # Errors
 /// Fails if it is out of range, which only a static pod's can be.
 pub fn empty_dir_mode(source: &EmptyDirVolumeSource) -> Result<Option<u32>, String> {
     match source.mode {
@@ -26,7 +25,6 @@ pub fn empty_dir_mode(source: &EmptyDirVolumeSource) -> Result<Option<u32>, Stri
 
 /// Refuses a pod that would run with fewer restrictions than it asks for. `container` limits the check to one container.
 ///
-/// # Errors
 /// Fails as upstream does for a feature that the node does not declare.
 pub fn check_supported(pod: &Pod, container: Option<&str>) -> Result<(), Reason> {
     let Some(spec) = &pod.spec else { return Ok(()) };

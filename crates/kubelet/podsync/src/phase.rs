@@ -27,7 +27,7 @@ impl Phase {
     }
 }
 
-fn find<'a>(statuses: &'a [ContainerStatus], name: &str) -> Option<&'a ContainerStatus> {
+pub(crate) fn find_status<'a>(statuses: &'a [ContainerStatus], name: &str) -> Option<&'a ContainerStatus> {
     statuses.iter().find(|s| s.name == name)
 }
 
@@ -39,7 +39,7 @@ fn exit_code(state: Option<&ContainerState>) -> Option<i32> {
 fn init(pod: &Pod, statuses: &[ContainerStatus]) -> (bool, bool) {
     let (mut pending, mut failed) = (false, false);
     for spec in pod::init_containers(pod) {
-        let status = find(statuses, &spec.name);
+        let status = find_status(statuses, &spec.name);
         if pod::is_sidecar(spec) {
             pending |= status.is_none_or(|s| s.started != Some(true) && exit_code(s.state.as_ref()).is_none());
             continue;
@@ -61,7 +61,7 @@ pub fn phase(pod: &Pod, init_statuses: &[ContainerStatus], statuses: &[Container
     let mut returning = 0;
     let (mut running, mut waiting, mut stopped, mut succeeded, mut unknown) = (0, 0, 0, 0, 0);
     for spec in pod::containers(pod) {
-        let Some(status) = find(statuses, &spec.name) else {
+        let Some(status) = find_status(statuses, &spec.name) else {
             unknown += 1;
             continue;
         };
@@ -72,10 +72,9 @@ pub fn phase(pod: &Pod, init_statuses: &[ContainerStatus], statuses: &[Container
             stopped += 1;
             succeeded += i32::from(code == 0);
             returning += i32::from(restart::should_restart(pod, spec, code));
-        } else if exit_code(status.last_state.as_ref()).is_some() {
+        } else if let Some(code) = exit_code(status.last_state.as_ref()) {
             stopped += 1;
-            let (code, policy) =
-                (exit_code(status.last_state.as_ref()).unwrap_or_default(), restart::policy(pod, spec));
+            let policy = restart::policy(pod, spec);
             returning += i32::from(restart::should_restart(pod, spec, code) || policy != pod::RestartPolicy::Never);
         } else {
             waiting += 1;

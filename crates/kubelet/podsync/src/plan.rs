@@ -51,7 +51,7 @@ pub fn plan(input: &Input) -> Plan {
     };
     let mut plan = Plan::default();
     match input.stage {
-        Stage::Terminate { grace_seconds, .. } => tear_down(input, &mut plan, *grace_seconds, ""),
+        Stage::Terminate { grace_seconds, .. } => tear_down(input, &mut plan, *grace_seconds),
         Stage::Run => run(input, &mut plan),
     }
     if awaiting_restart(input).any(Container::is_running) {
@@ -76,7 +76,7 @@ pub(crate) fn awaiting_restart<'a>(input: &'a Input) -> impl Iterator<Item = &'a
 /// Returns when `activeDeadlineSeconds` expires, unless the pod has already terminated.
 pub fn deadline(pod: &Pod) -> Option<Timestamp> {
     let seconds = pod.spec.as_ref()?.active_deadline_seconds?;
-    let status = pod.status.as_ref().filter(|said| !matches!(said.phase.as_deref(), Some("Succeeded" | "Failed")))?;
+    let status = pod.status.as_ref().filter(|status| !pod::has_terminal_phase(status))?;
     let start = status.start_time.as_ref()?.0;
     Some(start + SignedDuration::from_secs(seconds))
 }
@@ -117,7 +117,7 @@ fn replace_sandbox(input: &Input, plan: &mut Plan) {
         plan.displaced = displaced(input);
     }
     if ended || input.runtime.any_running() || unstopped(input).next().is_some() {
-        tear_down(input, plan, pod::grace_period(input.pod), "");
+        tear_down(input, plan, pod::grace_period(input.pod));
         plan.finished &= ended;
         return;
     }
@@ -152,7 +152,7 @@ fn first_starts(input: &Input) -> Vec<Start> {
 
 /// Returns whether the last container that was started is an init container that its policy or rules will restart.
 fn retries_init_container(input: &Input) -> bool {
-    let all = pod::init_containers(input.pod).iter().chain(pod::containers(input.pod));
+    let all = pod::init_and_regular_containers(input.pod);
     let Some((spec, last)) = all.rev().find_map(|spec| Some((spec, input.runtime.latest(&spec.name)?))) else {
         return false;
     };
@@ -276,18 +276,18 @@ fn run_in(input: &Input, plan: &mut Plan, sandbox: &Sandbox) {
     if !void.is_empty() {
         return void.into_iter().for_each(|c| kill(input, plan, c, 0, ""));
     }
-    let InitPlan { starts, done, failed } = init_containers(input, plan, sandbox);
-    if failed {
+    let mut job = Job { create_sandbox: None, start: Vec::new() };
+    let progress = init_containers(input, plan, sandbox, &mut job);
+    if progress == InitProgress::Failed {
         return finish(input, plan);
     }
-    let mut job = Job { create_sandbox: None, start: starts };
     for spec in pod::ephemeral_containers(input.pod) {
         if input.runtime.latest(&spec.name).is_none() {
             job.start.push(start(input, &spec));
         }
     }
     let resizes_pod_cgroup = input.sync_state.pod_cgroup.as_ref() != Some(&PodCgroup::of(input.pod));
-    if !done {
+    if progress == InitProgress::Pending {
         // An init container that has not started yet may have been resized.
         plan.resizes_pod_cgroup = resizes_pod_cgroup;
         return propose(input, plan, job);
@@ -304,7 +304,7 @@ fn finish(input: &Input, plan: &mut Plan) {
     // A sidecar may fail its probe while it drains, which must not restart it.
     plan.kills.clear();
     plan.restarting.clear();
-    tear_down(input, plan, pod::grace_period(input.pod), "");
+    tear_down(input, plan, pod::grace_period(input.pod));
 }
 
 /// Plans the regular containers. Returns how many of them run, will start or wait for a restart.
@@ -334,70 +334,47 @@ fn main_containers(input: &Input, plan: &mut Plan, sandbox: &Sandbox, job: &mut 
     kept
 }
 
-struct InitPlan {
-    starts: Vec<Start>,
-    /// The main containers may start.
-    done: bool,
+#[derive(PartialEq)]
+enum InitProgress {
+    Pending,
+    /// The regular containers may start.
+    Done,
     /// An init container failed and will not be restarted.
-    failed: bool,
+    Failed,
 }
 
 /// Plans the init containers in order, up to the first that has not completed or, for a sidecar, started.
-fn init_containers(input: &Input, plan: &mut Plan, sandbox: &Sandbox) -> InitPlan {
+fn init_containers(input: &Input, plan: &mut Plan, sandbox: &Sandbox, job: &mut Job) -> InitProgress {
     let specs = pod::init_containers(input.pod);
-    let here = |name: &str| input.runtime.latest_in(&sandbox.id, name).filter(|c| !is_superseded(input, c));
-    let main_began = pod::containers(input.pod).iter().any(|c| here(&c.name).is_some());
+    let in_sandbox = |name: &str| input.runtime.latest_in(&sandbox.id, name).filter(|c| !is_superseded(input, c));
+    let has_regular_container = pod::containers(input.pod).iter().any(|c| in_sandbox(&c.name).is_some());
     // If an init container exists, all earlier ones have run, even if they were garbage collected.
-    let reached = specs.iter().rposition(|c| here(&c.name).is_some()).unwrap_or(0);
-    let mut starts = Vec::new();
+    let last_created = specs.iter().rposition(|c| in_sandbox(&c.name).is_some()).unwrap_or(0);
     for (index, spec) in specs.iter().enumerate() {
-        let through = main_began || index < reached;
-        let instance = here(&spec.name);
-        if let Some(unknown) = instance.filter(|c| c.state == State::Unknown) {
-            kill_unknown(input, plan, unknown);
-            if through {
-                continue;
-            }
-            return InitPlan { starts, done: false, failed: false };
-        }
-        if pod::is_sidecar(spec) {
-            match instance.map(|c| (c, &c.state)) {
-                Some((c, State::Running { .. })) => {
-                    check_running_container(input, plan, spec, c);
-                    if !through && !is_started(input, spec, c) {
-                        return InitPlan { starts, done: false, failed: false };
-                    }
-                }
-                _ => {
-                    starts.push(start(input, spec));
-                    if !through {
-                        return InitPlan { starts, done: false, failed: false };
-                    }
+        let has_run = has_regular_container || index < last_created;
+        match in_sandbox(&spec.name).map(|c| (c, &c.state)) {
+            Some((c, State::Unknown)) => kill_unknown(input, plan, c),
+            Some((c, State::Running { .. })) if pod::is_sidecar(spec) => {
+                check_running_container(input, plan, spec, c);
+                if is_started(input, spec, c) {
+                    continue;
                 }
             }
-            continue;
+            _ if pod::is_sidecar(spec) => job.start.push(start(input, spec)),
+            _ if has_run => {}
+            Some((c, State::Running { .. })) => plan.resizes.extend(resize::pending(spec, c)),
+            Some((_, State::Exited(exit))) => match restart::effective_exit_code(input.pod, spec, exit) {
+                0 => continue,
+                code if restart::should_restart(input.pod, spec, code) => job.start.push(start(input, spec)),
+                _ => return InitProgress::Failed,
+            },
+            _ => job.start.push(start(input, spec)),
         }
-        if through {
-            continue;
-        }
-        match instance.map(|c| (c, &c.state)) {
-            Some((_, State::Exited(exit))) if restart::effective_exit_code(input.pod, spec, exit) == 0 => {}
-            Some((_, State::Exited(exit)))
-                if !restart::should_restart(input.pod, spec, restart::effective_exit_code(input.pod, spec, exit)) =>
-            {
-                return InitPlan { starts, done: false, failed: true };
-            }
-            Some((c, State::Running { .. })) => {
-                plan.resizes.extend(resize::pending(spec, c));
-                return InitPlan { starts, done: false, failed: false };
-            }
-            _ => {
-                starts.push(start(input, spec));
-                return InitPlan { starts, done: false, failed: false };
-            }
+        if !has_run {
+            return InitProgress::Pending;
         }
     }
-    InitPlan { starts, done: true, failed: false }
+    InitProgress::Done
 }
 
 /// Returns whether the container is running, past its postStart hook, and past its startup probe if it has one.
@@ -451,13 +428,13 @@ fn new_kill(input: &Input, container: &Container, grace_seconds: i64, message: &
 
 /// Stops the regular containers, then the sidecars in reverse order with the remaining grace period, then the
 /// sandboxes. Once the grace period is over, the remaining sidecars are stopped together.
-fn tear_down(input: &Input, plan: &mut Plan, grace_seconds: i64, message: &str) {
+fn tear_down(input: &Input, plan: &mut Plan, grace_seconds: i64) {
     plan.tears_down = true;
     let sidecars: Vec<&Spec> = pod::init_containers(input.pod).iter().filter(|c| pod::is_sidecar(c)).collect();
     let running = || input.runtime.containers.iter().filter(|c| c.may_run());
     let mut others_run = false;
     for main in running().filter(|c| sidecars.iter().all(|spec| spec.name != c.name)) {
-        kill(input, plan, main, grace_seconds, message);
+        kill(input, plan, main, grace_seconds, "");
         others_run = true;
     }
     let since = input.sync_state.stopping_since.unwrap_or(input.now);
@@ -468,17 +445,14 @@ fn tear_down(input: &Input, plan: &mut Plan, grace_seconds: i64, message: &str) 
             let part =
                 if has_hook && !input.sync_state.hooked.contains(&sidecar.id) { Part::Hook } else { Part::Signal };
             if part == Part::Hook || !others_run || left == 0 {
-                plan.kills.extend(new_kill(input, sidecar, left, message).map(|kill| Kill { part, ..kill }));
+                plan.kills.extend(new_kill(input, sidecar, left, "").map(|kill| Kill { part, ..kill }));
             } else if let Ok(end) = since.checked_add(SignedDuration::from_secs(grace_seconds)) {
                 plan.wake(end);
             }
             others_run = true;
         }
     }
-    if others_run {
-        return;
-    }
-    if input.sync_state.busy {
+    if others_run || input.sync_state.busy {
         return;
     }
     plan.stop_sandboxes = unstopped(input).map(|s| s.id.clone()).collect();

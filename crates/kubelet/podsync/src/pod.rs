@@ -1,6 +1,6 @@
 //! Accessors for a pod's metadata and spec.
 
-use k8s_openapi::api::core::v1::{Container, Pod, PodSpec};
+use k8s_openapi::api::core::v1::{Container, Pod, PodCondition, PodSpec, PodStatus};
 
 /// When an exited container is restarted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -57,6 +57,11 @@ pub fn init_containers(pod: &Pod) -> &[Container] {
     spec(pod).and_then(|s| s.init_containers.as_deref()).unwrap_or_default()
 }
 
+/// Returns the init containers and then the regular ones, which is the order in which they start.
+pub fn init_and_regular_containers(pod: &Pod) -> impl DoubleEndedIterator<Item = &Container> {
+    init_containers(pod).iter().chain(containers(pod))
+}
+
 /// Returns the ephemeral containers, converted to ordinary ones.
 pub fn ephemeral_containers(pod: &Pod) -> Vec<Container> {
     let list = spec(pod).and_then(|s| s.ephemeral_containers.as_deref()).unwrap_or_default();
@@ -94,7 +99,7 @@ pub fn target<'a>(pod: &'a Pod, ephemeral: &str) -> Option<&'a str> {
 
 /// Finds an init, regular or ephemeral container by name.
 pub fn container(pod: &Pod, name: &str) -> Option<Container> {
-    let regular = init_containers(pod).iter().chain(containers(pod)).find(|c| c.name == name).cloned();
+    let regular = init_and_regular_containers(pod).find(|c| c.name == name).cloned();
     regular.or_else(|| ephemeral_containers(pod).into_iter().find(|c| c.name == name))
 }
 
@@ -110,6 +115,23 @@ pub fn sidecar_index(pod: &Pod, name: &str) -> Option<usize> {
 
 pub fn restart_policy(pod: &Pod) -> RestartPolicy {
     RestartPolicy::named(spec(pod).and_then(|s| s.restart_policy.as_deref()).unwrap_or_default())
+}
+
+pub fn priority(pod: &Pod) -> i32 {
+    spec(pod).and_then(|s| s.priority).unwrap_or(0)
+}
+
+pub fn conditions(pod: &Pod) -> &[PodCondition] {
+    pod.status.as_ref().and_then(|status| status.conditions.as_deref()).unwrap_or_default()
+}
+
+/// Returns whether the pod's phase is `Succeeded` or `Failed`.
+pub fn is_terminal(pod: &Pod) -> bool {
+    pod.status.as_ref().is_some_and(has_terminal_phase)
+}
+
+pub fn has_terminal_phase(status: &PodStatus) -> bool {
+    matches!(status.phase.as_deref(), Some("Succeeded" | "Failed"))
 }
 
 pub fn host_network(pod: &Pod) -> bool {

@@ -23,9 +23,11 @@ impl Qos {
 
 const COMPUTE: [&str; 2] = ["cpu", "memory"];
 
-fn amount(resources: Option<&ResourceRequirements>, limits: bool, name: &str) -> i64 {
-    let list = resources.and_then(|r| if limits { r.limits.as_ref() } else { r.requests.as_ref() });
-    quantity::get(list, name).map_or(0, quantity::milli)
+/// Returns the request and the limit in thousandths. A missing limit is 0.
+fn request_and_limit(resources: Option<&ResourceRequirements>, name: &str) -> (Option<i64>, i64) {
+    let Some(resources) = resources else { return (None, 0) };
+    let milli = |list| quantity::get(list, name).map(quantity::milli);
+    (milli(resources.requests.as_ref()), milli(resources.limits.as_ref()).unwrap_or(0))
 }
 
 /// Returns the class in the pod's status, or else computes it from the pod's resources.
@@ -40,26 +42,19 @@ pub fn class(pod: &Pod) -> Qos {
 
 /// Computes the class. A pod is Guaranteed if it, or each container, has CPU and memory limits equal to its requests.
 fn compute(pod: &Pod) -> Qos {
-    let whole = pod.spec.as_ref().and_then(|spec| spec.resources.as_ref());
-    let whole = whole.filter(|resources| resources.limits.is_some() || resources.requests.is_some());
-    let containers = pod::containers(pod).iter().chain(pod::init_containers(pod)).filter(|_| whole.is_none());
-    let parts: Vec<Option<&ResourceRequirements>> =
-        whole.into_iter().map(Some).chain(containers.map(|container| container.resources.as_ref())).collect();
-    let all = || parts.iter().copied();
-    let asks = |c: Option<&ResourceRequirements>| {
-        COMPUTE.iter().any(|name| amount(c, true, name) > 0 || amount(c, false, name) > 0)
+    let pod_level = pod.spec.as_ref().and_then(|spec| spec.resources.as_ref());
+    let all = match pod_level.filter(|resources| resources.limits.is_some() || resources.requests.is_some()) {
+        Some(resources) => vec![Some(resources)],
+        None => pod::init_and_regular_containers(pod).map(|container| container.resources.as_ref()).collect(),
     };
-    if !all().any(asks) {
-        return Qos::BestEffort;
+    let mut amounts = all.into_iter().flat_map(|resources| COMPUTE.map(|name| request_and_limit(resources, name)));
+    if amounts.clone().all(|(request, limit)| request <= Some(0) && limit <= 0) {
+        Qos::BestEffort
+    } else if amounts.all(|(request, limit)| limit > 0 && request.is_none_or(|request| request == limit)) {
+        Qos::Guaranteed
+    } else {
+        Qos::Burstable
     }
-    let exact = |c: Option<&ResourceRequirements>| {
-        COMPUTE.iter().all(|name| {
-            let (limit, request) = (amount(c, true, name), amount(c, false, name));
-            let is_unsaid = quantity::get(c.and_then(|r| r.requests.as_ref()), name).is_none();
-            limit > 0 && (request == limit || is_unsaid)
-        })
-    };
-    if all().all(exact) { Qos::Guaranteed } else { Qos::Burstable }
 }
 
 #[cfg(test)]

@@ -129,8 +129,7 @@ pub fn needs_restart(spec: &Spec, container: &Container) -> bool {
     };
     let changes =
         |name| container.resources.iter().any(|before| amounts(before, name) != amounts(&resize.resources, name));
-    let policies = spec.resize_policy.iter().flatten();
-    policies.into_iter().any(|p| p.restart_policy == "RestartContainer" && changes(&p.resource_name))
+    spec.resize_policy.iter().flatten().any(|p| p.restart_policy == "RestartContainer" && changes(&p.resource_name))
 }
 
 /// Removes the pod-level limits from the status of each container that declares no limits.
@@ -141,7 +140,7 @@ pub fn hide_inherited_limits(declared: &Pod, status: &mut PodStatus) {
         return;
     }
     for container in status.init_container_statuses.iter_mut().chain(&mut status.container_statuses).flatten() {
-        let mut specs = pod::init_containers(declared).iter().chain(pod::containers(declared));
+        let mut specs = pod::init_and_regular_containers(declared);
         let own =
             specs.find(|spec| spec.name == container.name).and_then(|spec| spec.resources.as_ref()?.limits.as_ref());
         if let Some(resources) = container.resources.as_mut().filter(|_| own.is_none_or(BTreeMap::is_empty)) {
@@ -158,7 +157,7 @@ pub fn refused(
     allocatable: &BTreeMap<String, Quantity>,
 ) -> Option<Reason> {
     let rank = |of: &ResizeRequest| {
-        let priority = of.desired.spec.as_ref().and_then(|s| s.priority).unwrap_or(0);
+        let priority = pod::priority(&of.desired);
         (Reverse(priority), qos::class(&of.desired) as u8, deferred_since(&of.desired).unwrap_or(Timestamp::MAX))
     };
     let mut ahead: Vec<usize> = (0..others.len())
@@ -175,7 +174,7 @@ pub fn refused(
 }
 
 fn deferred_since(pod: &Pod) -> Option<Timestamp> {
-    let mut conditions = pod.status.iter().flat_map(|status| status.conditions.iter().flatten());
+    let mut conditions = pod::conditions(pod).iter();
     let pending =
         conditions.find(|one| one.type_ == "PodResizePending" && one.reason.as_deref() == Some("Deferred"))?;
     Some(pending.last_transition_time.as_ref().map_or(Timestamp::MAX, |time| time.0))

@@ -39,27 +39,26 @@ pub fn cpu_weight(shares: i64) -> i64 {
     1 + (shares.clamp(MIN_SHARES, MAX_SHARES) - 2) * 9999 / 262_142
 }
 
-fn request_and_limit<'a>(container: &'a Container, name: &str) -> (Option<&'a Quantity>, Option<&'a Quantity>) {
-    let resources = container.resources.as_ref();
-    let limit = quantity::get(resources.and_then(|r| r.limits.as_ref()), name);
-    // A limit without a request is a request of the same size.
-    let request = quantity::get(resources.and_then(|r| r.requests.as_ref()), name).or(limit);
-    (request, limit)
+pub(crate) fn explicit_request<'a>(container: &'a Container, name: &str) -> Option<&'a Quantity> {
+    container.resources.as_ref()?.requests.as_ref()?.get(name)
+}
+
+/// Returns the request in thousandths. A limit without a request is a request of the same size.
+fn request_milli(container: &Container, name: &str) -> i64 {
+    explicit_request(container, name).or_else(|| limit(container, name)).map_or(0, quantity::milli)
 }
 
 pub(crate) fn limit<'a>(container: &'a Container, name: &str) -> Option<&'a Quantity> {
-    request_and_limit(container, name).1
+    container.resources.as_ref()?.limits.as_ref()?.get(name)
 }
 
 pub fn container_limits(container: &Container) -> Limits {
-    let (cpu_request, cpu_limit) = request_and_limit(container, "cpu");
-    let (_, memory_limit) = request_and_limit(container, "memory");
-    let cpu_limit = cpu_limit.map_or(0, quantity::milli);
+    let cpu_limit = limit(container, "cpu").map_or(0, quantity::milli);
     Limits {
-        cpu_shares: cpu_shares(cpu_request.map_or(0, quantity::milli)),
+        cpu_shares: cpu_shares(request_milli(container, "cpu")),
         cpu_quota: cpu_quota(cpu_limit),
         cpu_period: if cpu_limit > 0 { CPU_PERIOD } else { 0 },
-        memory_bytes: memory_limit.map_or(0, quantity::value),
+        memory_bytes: limit(container, "memory").map_or(0, quantity::value),
     }
 }
 
@@ -107,7 +106,7 @@ fn overhead(pod: &Pod, name: &str) -> i64 {
 
 /// Returns the pod's effective request, as the scheduler counts it, in thousandths of the resource's unit.
 pub fn pod_request_milli(pod: &Pod, name: &str) -> i64 {
-    let containers = || of_containers(pod, |c| request_and_limit(c, name).0.map_or(0, quantity::milli));
+    let containers = || of_containers(pod, |c| request_milli(c, name));
     pod_level(pod, name).0.map_or_else(containers, quantity::milli).saturating_add(overhead(pod, name))
 }
 
@@ -118,7 +117,7 @@ pub fn requested_milli<'a>(pods: impl Iterator<Item = &'a Pod>, name: &str) -> i
 
 /// The pod's `status.allocatedResources`: its pod-level requests, or else those of its containers.
 pub fn allocated(pod: &Pod) -> Option<BTreeMap<String, Quantity>> {
-    let sum = |name: &str| of_containers(pod, |c| request_and_limit(c, name).0.map_or(0, quantity::milli));
+    let sum = |name: &str| of_containers(pod, |c| request_milli(c, name));
     let summed = |name: &str| match name {
         "cpu" => quantity::from_milli(sum(name)),
         _ => Quantity(quantity::binary(sum(name) / 1000)),
@@ -133,7 +132,7 @@ pub fn allocated(pod: &Pod) -> Option<BTreeMap<String, Quantity>> {
 
 /// Returns the pod-level limit, or else the total of the containers' limits if all of them have one.
 pub(crate) fn pod_limit_milli(pod: &Pod, name: &str) -> i64 {
-    let of = |c: &Container| request_and_limit(c, name).1.map_or(0, quantity::milli);
+    let of = |c: &Container| limit(c, name).map_or(0, quantity::milli);
     let own = pod_level(pod, name).1.map(quantity::milli).filter(|limit| *limit > 0);
     match own {
         Some(limit) => limit.saturating_add(overhead(pod, name)),
@@ -195,7 +194,7 @@ pub fn memory_volume_bytes(
 }
 
 pub(crate) fn memory_request(container: &Container) -> i64 {
-    quantity::get(container.resources.as_ref().and_then(|r| r.requests.as_ref()), "memory").map_or(0, quantity::value)
+    explicit_request(container, "memory").map_or(0, quantity::value)
 }
 
 /// Returns each container's equal share of the pod-level memory request that no container requests itself.
@@ -220,7 +219,7 @@ pub fn oom_score_adj(pod: &Pod, container: &Container, node_memory_bytes: i64) -
             let share = (1000 * i128::from(request)) / i128::from(node_memory_bytes.max(1));
             let score = 1000 - i64::try_from(share).unwrap_or(1000);
             // The score stays between those of Guaranteed and BestEffort pods.
-            if score < 1000 + -997 { 1000 + -997 } else { score.min(999) }
+            score.clamp(1000 - 997, 999)
         }
     }
 }
@@ -235,9 +234,7 @@ pub fn effective_limit(container: &Container, name: &str, allocatable: &BTreeMap
 }
 
 pub fn effective_request(container: &Container, name: &str) -> Quantity {
-    quantity::get(container.resources.as_ref().and_then(|r| r.requests.as_ref()), name)
-        .cloned()
-        .unwrap_or_else(|| Quantity("0".into()))
+    explicit_request(container, name).cloned().unwrap_or_else(|| Quantity("0".into()))
 }
 
 /// Returns the container's limit in bytes for each huge page size of the node, by the size's name in cgroups.

@@ -44,7 +44,7 @@ pub(crate) fn is_plain_init(pod: &Pod, spec: &Spec) -> bool {
 
 fn with_rules(pod: &Pod) -> impl Iterator<Item = &Spec> {
     let restarts_all = |spec: &&Spec| spec.restart_policy_rules.iter().flatten().any(|rule| rule.action == RESTART_ALL);
-    pod::init_containers(pod).iter().chain(pod::containers(pod)).filter(restarts_all)
+    pod::init_and_regular_containers(pod).filter(restarts_all)
 }
 
 pub fn may_restart_all(pod: &Pod) -> bool {
@@ -106,7 +106,7 @@ impl RestartAll {
 
     /// Returns whether any container has yet to be restarted.
     pub fn is_in_progress(self, pod: &Pod, runtime: &PodRuntime) -> bool {
-        let all = pod::init_containers(pod).iter().chain(pod::containers(pod));
+        let all = pod::init_and_regular_containers(pod);
         all.filter_map(|spec| runtime.latest(&spec.name)).any(|instance| self.supersedes(instance))
     }
 }

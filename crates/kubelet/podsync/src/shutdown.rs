@@ -7,10 +7,9 @@ use k8s_openapi::api::core::v1::Pod;
 use serde::{Deserialize, Serialize};
 
 use crate::reason::Reason;
+use crate::victim::CRITICAL_PRIORITY;
 
 pub const TERMINATED: &str = "Terminated";
-/// The lowest priority of a critical pod.
-const CRITICAL: i32 = 2_000_000_000;
 
 /// The grace period of the pods from this priority up to the next period's. The lowest period also covers all below it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
@@ -31,7 +30,7 @@ pub fn periods(whole: Duration, critical: Duration, by_priority: &[Period]) -> R
         .ok_or("shutdownGracePeriodCriticalPods: must not be more than shutdownGracePeriod")?;
     let mut all = match (whole.is_zero(), by_priority) {
         (true, given) => given.to_vec(),
-        (false, []) => vec![period(0, rest), period(CRITICAL, critical)],
+        (false, []) => vec![period(0, rest), period(CRITICAL_PRIORITY, critical)],
         (false, _) => return Err("shutdownGracePeriodByPodPriority: cannot be set together with shutdownGracePeriod"),
     };
     all.sort_by_key(|period| period.priority);
@@ -40,7 +39,7 @@ pub fn periods(whole: Duration, critical: Duration, by_priority: &[Period]) -> R
 
 /// Returns the index of the period that the pod belongs to.
 pub fn period_index(periods: &[Period], pod: &Pod) -> usize {
-    let priority = pod.spec.as_ref().and_then(|spec| spec.priority).unwrap_or(0);
+    let priority = crate::pod::priority(pod);
     periods.partition_point(|period| period.priority <= priority).saturating_sub(1)
 }
 
@@ -64,7 +63,7 @@ mod tests {
         let seconds = Duration::from_secs;
         let two = periods(seconds(30), seconds(10), &[]).expect("valid");
         assert_eq!(two.iter().map(|period| period.shutdown_grace_period_seconds).collect::<Vec<_>>(), [20, 10]);
-        let turns = [-5, CRITICAL - 1, CRITICAL]
+        let turns = [-5, CRITICAL_PRIORITY - 1, CRITICAL_PRIORITY]
             .map(|priority| period_index(&two, &pod_of(json!({"priority": priority, "containers": []}))));
         assert_eq!(turns, [0, 0, 1]);
         assert_eq!(periods(Duration::ZERO, Duration::ZERO, &[two[1], two[0]]), Ok(two.clone()));

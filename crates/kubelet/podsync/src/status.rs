@@ -27,15 +27,13 @@ const MESSAGE_BYTES: usize = 12 << 10;
 const SANDBOX_LOST: &str =
     "Pod sandbox was lost before all containers had started, and the restart policy prevents recreating it.";
 
-/// The node's addresses, IPv4 or the preferred family first.
-pub type HostIps<'a> = &'a [String];
-
-/// Computes a pod's status. `runtime_name` comes from CRI's `Version` call, and is the scheme of container IDs.
-pub fn status(input: &Input, plan: &Plan, host_ips: HostIps, runtime_name: &str) -> PodStatus {
+/// Computes a pod's status. `host_ips` has the node's preferred IP family first. `runtime_name` comes from CRI's
+/// `Version` call, and is the scheme of container IDs.
+pub fn status(input: &Input, plan: &Plan, host_ips: &[String], runtime_name: &str) -> PodStatus {
     let pod = input.pod;
     let mut old = pod.status.clone().unwrap_or_default();
     // The containers of a terminated pod may have been garbage collected, so its status is kept.
-    if matches!(old.phase.as_deref(), Some("Failed" | "Succeeded")) && input.runtime.is_empty() {
+    if pod::has_terminal_phase(&old) && input.runtime.is_empty() {
         return PodStatus { observed_generation: pod.metadata.generation, ..old };
     }
     let input = &Input {
@@ -174,7 +172,7 @@ fn final_init_status<'a>(pod: &Pod, now: &ContainerStatus, old: &'a PodStatus) -
 /// `now`.
 fn final_status<'a>(pod: &Pod, now: &ContainerStatus, old: &'a [ContainerStatus]) -> Option<&'a ContainerStatus> {
     let code = |of: &ContainerStatus| Some(of.state.as_ref()?.terminated.as_ref()?.exit_code);
-    let spec = pod::init_containers(pod).iter().chain(pod::containers(pod)).find(|spec| spec.name == now.name);
+    let spec = pod::init_and_regular_containers(pod).find(|spec| spec.name == now.name);
     let may_restart = |code: i32| {
         let by_itself = |spec| restart::policy(pod, spec).restarts(code) || restart::should_restart(pod, spec, code);
         pod::restart_policy(pod).restarts(code) || restart::may_restart_all(pod) || spec.is_some_and(by_itself)
@@ -221,7 +219,7 @@ pub fn one_per_family(ips: &[String]) -> Vec<String> {
     ips.first().into_iter().chain(other).cloned().collect()
 }
 
-fn pod_ips(input: &Input, host_ips: HostIps) -> Vec<String> {
+fn pod_ips(input: &Input, host_ips: &[String]) -> Vec<String> {
     let host = pod::host_network(input.pod);
     match input.runtime.current_sandbox(host) {
         Some(_) if host => host_ips.to_vec(),
@@ -301,23 +299,21 @@ impl StatusBuilder<'_> {
     fn of_instance(&self, spec: &Spec, container: &Container, old: Option<&ContainerStatus>) -> ContainerStatus {
         let id = id_of(self.runtime_name, container);
         let terminated = |spec, container, exit| terminated(self.runtime_name, spec, container, exit);
-        let before = |skip: &str| {
-            let previous = self.input.runtime.containers.iter().filter(|c| c.name == spec.name && c.id != skip);
-            previous.filter_map(|c| Some(terminated(spec, c, c.exit()?))).next()
-        };
-        // If the previous instance was garbage collected, its state is taken from the last status.
         let launching = self.input.sync_state.launching.contains(&spec.name);
         let is_earlier = |state: &&ContainerState| {
             state.terminated.as_ref().is_some_and(|end| !pod::is_same_id(&end.container_id, &id))
         };
-        let remembered = || old.and_then(|s| s.state.iter().chain(&s.last_state).find(is_earlier)).cloned();
+        // If the previous instance was garbage collected, its state is taken from the last status.
+        let previous_state = || {
+            let mut others =
+                self.input.runtime.containers.iter().filter(|c| c.name == spec.name && c.id != container.id);
+            let observed = others.find_map(|c| Some(terminated(spec, c, c.exit()?)));
+            observed.or_else(|| old?.state.iter().chain(&old?.last_state).find(is_earlier).cloned())
+        };
         let (state, last_state) = match &container.state {
-            State::Running { started_at } if !launching => {
-                (running(*started_at), before(&container.id).or_else(remembered))
-            }
+            State::Running { started_at } if !launching => (running(*started_at), previous_state()),
             State::Exited(exit) if self.restarts_with_all(spec, container) => {
-                let reason =
-                    self.wait_reason(spec, false).unwrap_or_else(|| Reason::new("RestartingAllContainers", ""));
+                let reason = self.wait_reason(spec).unwrap_or_else(|| Reason::new("RestartingAllContainers", ""));
                 (waiting(reason), Some(terminated(spec, container, exit)))
             }
             // The API server rejects the restart of a container that was reported as finally terminated, so it is
@@ -329,15 +325,15 @@ impl StatusBuilder<'_> {
             {
                 (self.waiting(spec), Some(terminated(spec, container, exit)))
             }
-            State::Exited(exit) => match self.wait_reason(spec, false) {
+            State::Exited(exit) => match self.wait_reason(spec) {
                 Some(reason) if self.will_restart(spec, exit) => {
                     (waiting(reason), Some(terminated(spec, container, exit)))
                 }
-                _ => (terminated(spec, container, exit), before(&container.id).or_else(remembered)),
+                _ => (terminated(spec, container, exit), previous_state()),
             },
             // The container is in its postStart hook, so earlier failures are no longer shown.
-            State::Running { .. } => (waiting(self.default_reason(spec)), before(&container.id).or_else(remembered)),
-            _ => (self.waiting(spec), before(&container.id).or_else(remembered)),
+            State::Running { .. } => (waiting(self.default_reason(spec)), previous_state()),
+            _ => (self.waiting(spec), previous_state()),
         };
         ContainerStatus {
             name: spec.name.clone(),
@@ -361,7 +357,7 @@ impl StatusBuilder<'_> {
     /// Returns whether the container can be restarted at all. Ephemeral containers and those of a terminating pod
     /// cannot.
     fn may_restart(&self, spec: &Spec) -> bool {
-        let mut regular = pod::init_containers(self.input.pod).iter().chain(pod::containers(self.input.pod));
+        let mut regular = pod::init_and_regular_containers(self.input.pod);
         matches!(self.input.stage, Stage::Run) && !self.plan.finished && regular.any(|of| of.name == spec.name)
     }
 
@@ -400,9 +396,8 @@ impl StatusBuilder<'_> {
         }
     }
 
-    fn wait_reason(&self, spec: &Spec, or_default: bool) -> Option<Reason> {
-        let known = self.plan.waiting.get(&spec.name).or_else(|| self.input.sync_state.failures.get(&spec.name));
-        known.cloned().or_else(|| or_default.then(|| self.default_reason(spec)))
+    fn wait_reason(&self, spec: &Spec) -> Option<Reason> {
+        self.plan.waiting.get(&spec.name).or_else(|| self.input.sync_state.failures.get(&spec.name)).cloned()
     }
 
     fn default_reason(&self, spec: &Spec) -> Reason {
@@ -413,7 +408,7 @@ impl StatusBuilder<'_> {
     }
 
     fn waiting(&self, spec: &Spec) -> ContainerState {
-        waiting(self.wait_reason(spec, true).unwrap_or_else(|| self.default_reason(spec)))
+        waiting(self.wait_reason(spec).unwrap_or_else(|| self.default_reason(spec)))
     }
 }
 
@@ -440,10 +435,9 @@ fn keep_termination_messages(status: &mut ContainerStatus, old: Option<&Containe
 fn mounted(mount: &VolumeMount) -> VolumeMountStatus {
     let read_only = mount.read_only.filter(|is| *is);
     let recursive = read_only.map(|_| mount.recursive_read_only.clone().unwrap_or_else(|| "Disabled".into()));
-    let (name, mount_path) = (mount.name.clone(), mount.mount_path.clone());
     VolumeMountStatus {
-        name,
-        mount_path,
+        name: mount.name.clone(),
+        mount_path: mount.mount_path.clone(),
         read_only,
         recursive_read_only: recursive.filter(|how| how != "IfPossible"),
         ..Default::default()

@@ -26,7 +26,7 @@ pub fn limit(pod: &Pod, container: &Container, node_memory_bytes: i64, node_swap
 
 /// Refuses a resize that changes the memory request of a container with swap, unless the container restarts for it.
 pub fn refused_resize(ResizeRequest { desired, allocated }: &ResizeRequest) -> Option<Reason> {
-    let [new, old] = [desired, allocated].map(|of| pod::init_containers(of).iter().chain(pod::containers(of)));
+    let [new, old] = [desired, allocated].map(pod::init_and_regular_containers);
     let is_infeasible = new.zip(old).any(|(new, old)| {
         let mut policies = new.resize_policy.iter().flatten();
         let restarts = policies.any(|it| it.resource_name == "memory" && it.restart_policy == "RestartContainer");

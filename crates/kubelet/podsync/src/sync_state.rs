@@ -128,7 +128,7 @@ impl SyncState {
 
     /// Resets the back-offs of containers whose image or resources have changed, so that they are retried at once.
     pub fn record_specs(&mut self, of: &Pod) {
-        for Spec { name, image, resources, .. } in pod::init_containers(of).iter().chain(pod::containers(of)) {
+        for Spec { name, image, resources, .. } in pod::init_and_regular_containers(of) {
             if self.images.get(name) != Some(image) {
                 self.images.insert(name.clone(), image.clone());
                 self.crashes.reset(name);

@@ -44,13 +44,6 @@ impl Namespace {
             name == "kernel.sem" || ["kernel.shm", "kernel.msg", "fs.mqueue."].iter().any(|p| name.starts_with(p));
         if ipc { Some(Namespace::Ipc) } else { name.starts_with("net.").then_some(Namespace::Net) }
     }
-
-    fn name(self) -> &'static str {
-        match self {
-            Namespace::Ipc => "IPC",
-            Namespace::Net => "Net",
-        }
-    }
 }
 
 /// Converts a name to its dotted form: `net/ipv4/conf/eth0.1/x` becomes `net.ipv4.conf.eth0/1.x`. The first `.` or `/`
@@ -95,15 +88,12 @@ pub fn admit(pod: &Pod, allowed: &[String]) -> Result<(), Reason> {
             return forbidden(format!("{name:?} not allowlisted"));
         }
         // In a host namespace, the sysctl would change the host.
-        let namespace = Namespace::of(&name);
-        let host = match namespace {
-            Some(Namespace::Ipc) => spec.host_ipc == Some(true),
-            Some(Namespace::Net) => spec.host_network == Some(true),
-            None => false,
+        let namespace = match Namespace::of(&name) {
+            Some(Namespace::Ipc) if spec.host_ipc == Some(true) => "IPC",
+            Some(Namespace::Net) if spec.host_network == Some(true) => "Net",
+            _ => continue,
         };
-        if let Some(namespace) = namespace.filter(|_| host) {
-            return forbidden(format!("{name:?} not allowed with host {} enabled", namespace.name()));
-        }
+        return forbidden(format!("{name:?} not allowed with host {namespace} enabled"));
     }
     Ok(())
 }

@@ -3,14 +3,14 @@
 
 use std::cmp::Reverse;
 
-use k8s_openapi::api::core::v1::{Container, Pod};
+use k8s_openapi::api::core::v1::Pod;
 
 use crate::eviction::{Crossed, Signal};
 use crate::reason::Reason;
 use crate::{pod, quantity, resources};
 
-/// `system-cluster-critical` and above.
-const CRITICAL_PRIORITY: i32 = 2_000_000_000;
+/// The priority of `system-cluster-critical`, which is the lowest of a critical pod.
+pub(crate) const CRITICAL_PRIORITY: i32 = 2_000_000_000;
 pub const EVICTED: &str = "Evicted";
 
 /// A pod's resource usage, in bytes or as a count.
@@ -47,8 +47,7 @@ pub(crate) const LOW: &str = "The node was low on resource";
 
 /// Returns whether a pod can be evicted. Static and critical pods cannot.
 pub fn may_end(pod: &Pod) -> bool {
-    let priority = pod.spec.as_ref().and_then(|s| s.priority).unwrap_or(0);
-    !pod::is_static(pod) && !pod::is_mirror(pod) && priority < CRITICAL_PRIORITY
+    !pod::is_static(pod) && !pod::is_mirror(pod) && pod::priority(pod) < CRITICAL_PRIORITY
 }
 
 fn used(usage: &Usage, signal: Signal) -> i64 {
@@ -92,7 +91,7 @@ pub fn choose<'a, P: AsRef<Pod>>(crossed: &Crossed, pods: &'a [(P, Usage)]) -> O
             _ => 0,
         };
         let exceeds = used > asked && !matches!(signal, Signal::PidAvailable);
-        (!exceeds, pod.spec.as_ref().and_then(|s| s.priority).unwrap_or(0), Reverse(used.saturating_sub(asked)))
+        (!exceeds, pod::priority(pod), Reverse(used.saturating_sub(asked)))
     };
     let evictable = pods.iter().filter(|(pod, _)| may_end(pod.as_ref()));
     let frees = |(_, usage): &(P, Usage)| used(usage, signal).unsigned_abs();
@@ -120,7 +119,7 @@ pub fn reason(crossed: &Crossed, pod: &Pod, usage: &Usage) -> Reason {
             "ephemeral-storage" => instances.map(|u| u.disk).sum(),
             _ => continue,
         };
-        let asked = request(container, resource);
+        let asked = resources::explicit_request(container, resource).map_or(0, quantity::value);
         if i64::try_from(used).unwrap_or(i64::MAX) > asked {
             let (name, used, asked) = (&container.name, bytes(used), bytes(asked.unsigned_abs()));
             text += &format!(
@@ -129,11 +128,6 @@ pub fn reason(crossed: &Crossed, pod: &Pod, usage: &Usage) -> Reason {
         }
     }
     Reason::new(EVICTED, text)
-}
-
-fn request(container: &Container, name: &str) -> i64 {
-    let requests = container.resources.as_ref().and_then(|r| r.requests.as_ref());
-    quantity::get(requests, name).map_or(0, quantity::value)
 }
 
 #[cfg(test)]

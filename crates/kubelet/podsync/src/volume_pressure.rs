@@ -264,7 +264,7 @@ pub fn higher(one: Amounts, other: Amounts) -> Amounts {
 pub fn is_stoppable_writer(pod: &Pod, name: &str) -> bool {
     let mut volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
     let claim = volumes.find(|it| it.name == name).and_then(|it| it.persistent_volume_claim.as_ref());
-    let containers = pod::init_containers(pod).iter().chain(pod::containers(pod));
+    let containers = pod::init_and_regular_containers(pod);
     let mut mounts = containers.flat_map(|it| it.volume_mounts.iter().flatten());
     may_end(pod)
         && claim.is_none_or(|claim| claim.read_only != Some(true))

@@ -105,21 +105,12 @@ pub struct Plugins {
     pub(crate) dra_departures: Mutex<BTreeMap<String, tokio::time::Instant>>,
     pub(crate) health_changes: Notify,
     pub(crate) numa: numa::Machine,
-    metrics: Metrics,
+    pub metrics: Metrics,
     /// Incremented whenever a plugin registers or unregisters, or its devices change.
-    changes: watch::Sender<u64>,
+    pub(crate) changes: watch::Sender<u64>,
 }
 
 impl Plugins {
-    pub(crate) fn on(numa: numa::Machine) -> Self {
-        Self { numa, ..Self::default() }
-    }
-
-    /// Returns the counters of the resource managers.
-    pub fn metrics(&self) -> &Metrics {
-        &self.metrics
-    }
-
     /// Waits until the health of a DRA device changes. Only one task may wait.
     pub async fn health_changed(&self) {
         self.health_changes.notified().await;

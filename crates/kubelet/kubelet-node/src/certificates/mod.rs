@@ -44,11 +44,8 @@ pub enum Role {
 impl Role {
     /// Returns the path of the file with both certificate and key, so that they are replaced together.
     pub fn file(self, settings: &Settings) -> PathBuf {
-        settings.cert_dir.join(if self == Self::Server {
-            "kubelet-server-current.pem"
-        } else {
-            "kubelet-client-current.pem"
-        })
+        let name = if self == Self::Server { "kubelet-server-current.pem" } else { "kubelet-client-current.pem" };
+        settings.cert_dir.join(name)
     }
 
     /// Stores the certificate behind a symlink, which upstream's kubelet requires to take over its rotation.
@@ -140,11 +137,8 @@ fn user(settings: &Settings) -> String {
 }
 
 fn names(deps: &dyn CertificateDeps) -> BTreeSet<String> {
-    let told = deps
-        .node()
-        .get()
-        .filter(|_| deps.settings().has_cloud)
-        .and_then(|node| node.status.as_ref()?.addresses.clone());
+    let node = deps.node().get().filter(|_| deps.settings().has_cloud);
+    let told = node.and_then(|node| node.status.as_ref()?.addresses.clone());
     let told = told.into_iter().flatten().map(|one| one.address);
     deps.host_ips().into_iter().chain(told).chain([deps.settings().node_name.clone()]).collect()
 }

@@ -101,7 +101,7 @@ pub async fn build(deps: &dyn ContainerDeps, wanted: &ContainerRequest<'_>) -> R
 
 fn block_devices(wanted: &ContainerRequest<'_>) -> Result<Vec<Device>, String> {
     let device = |asked: &VolumeDevice| {
-        let path = wanted.volumes.path(&asked.name).filter(|path| is_block_device(path));
+        let path = wanted.volumes.path(&asked.name).filter(|path| kubelet_volumes::is_block_device(path));
         let path =
             path.ok_or_else(|| format!("volume {} is in volumeDevices, but is not a block device", asked.name))?;
         Ok(Device {
@@ -111,10 +111,6 @@ fn block_devices(wanted: &ContainerRequest<'_>) -> Result<Vec<Device>, String> {
         })
     };
     wanted.container.volume_devices.iter().flatten().map(device).collect()
-}
-
-fn is_block_device(path: &Path) -> bool {
-    path.metadata().is_ok_and(|found| std::os::unix::fs::FileTypeExt::is_block_device(&found.file_type()))
 }
 
 async fn environment(deps: &dyn ContainerDeps, wanted: &ContainerRequest<'_>) -> Result<env::Environment, String> {
@@ -190,10 +186,8 @@ async fn mounts(
             _ => None,
         };
         let unprepared = |e: std::io::Error| {
-            format!(
-                "failed to prepare subPath for volumeMount {:?} of container {:?}: {e}",
-                mount.name, wanted.container.name
-            )
+            let container = &wanted.container.name;
+            format!("failed to prepare subPath for volumeMount {:?} of container {container:?}: {e}", mount.name)
         };
         sub.as_deref().map(sub_path::check_relative).transpose().map_err(unprepared)?;
         if let image @ Some(_) = image::of_runtime(&pod_dir, &mount.name) {
@@ -203,13 +197,8 @@ async fn mounts(
         }
         let host = match sub {
             Some(sub) => {
-                let target = sub_path::Target {
-                    pod_dir: pod_dir.clone(),
-                    volume: &mount.name,
-                    container: &wanted.container.name,
-                    index,
-                };
-                sub_path::bind(volume, &sub, target.path()).await.map_err(unprepared)?
+                let target = sub_path::mount_point(&pod_dir, &mount.name, &wanted.container.name, index);
+                sub_path::bind(volume, &sub, target).await.map_err(unprepared)?
             }
             None => volume.to_owned(),
         };

@@ -151,38 +151,27 @@ async fn value_of(
     if let Some(selector) = &source.resource_field_ref {
         return downward_api::resource(pod, &container.name, selector, downward).map(|value| Some(value.into()));
     }
+    let missing = |kind: &str, name: &str, key: &str, object_exists: bool| match object_exists {
+        true => format!("couldn't find key {key} in {kind} {namespace}/{name}"),
+        false => format!("{} {name:?} not found", kind.to_lowercase()),
+    };
     if let Some(selector) = &source.config_map_key_ref {
         let (name, key) = (&selector.name, &selector.key);
         let map = objects.config_map(namespace, name).await.map_err(|e| e.to_string())?;
         let value = map.as_ref().and_then(|m| Some(m.data.as_ref()?.get(key)?.clone().into()));
-        return required(value, selector.optional, map.is_some(), "configmap", "ConfigMap", namespace, name, key);
+        return required(value, selector.optional, || missing("ConfigMap", name, key, map.is_some()));
     }
     if let Some(selector) = &source.secret_key_ref {
         let (name, key) = (&selector.name, &selector.key);
         let secret = objects.secret(namespace, name).await.map_err(|e| e.to_string())?;
         let value = secret.as_ref().and_then(|s| Some(s.data.as_ref()?.get(key)?.0.clone()));
-        return required(value, selector.optional, secret.is_some(), "secret", "Secret", namespace, name, key);
+        return required(value, selector.optional, || missing("Secret", name, key, secret.is_some()));
     }
     Err(format!("environment variable {}: unsupported valueFrom source", var.name))
 }
 
-#[allow(clippy::too_many_arguments)]
-fn required(
-    value: Option<Vec<u8>>,
-    optional: Option<bool>,
-    exists: bool,
-    resource: &str,
-    kind: &str,
-    namespace: &str,
-    name: &str,
-    key: &str,
-) -> Result<Option<Vec<u8>>, String> {
-    match value {
-        Some(value) => Ok(Some(value)),
-        None if optional == Some(true) => Ok(None),
-        None if exists => Err(format!("couldn't find key {key} in {kind} {namespace}/{name}")),
-        None => Err(format!("{resource} {name:?} not found")),
-    }
+fn required<T>(value: Option<T>, optional: Option<bool>, error: impl Fn() -> String) -> Result<Option<T>, String> {
+    if value.is_some() || optional == Some(true) { Ok(value) } else { Err(error()) }
 }
 
 #[cfg(test)]

@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use k8s_openapi::api::core::v1::Service;
 use kubelet_common::accessors;
 
+use crate::probes::http::authority;
+
 fn prefix(name: &str) -> String {
     name.to_uppercase().replace('-', "_")
 }
@@ -12,10 +14,6 @@ fn prefix(name: &str) -> String {
 fn has_address(service: &Service) -> Option<&str> {
     let ip = service.spec.as_ref()?.cluster_ip.as_deref()?;
     (!ip.is_empty() && ip != "None").then_some(ip)
-}
-
-fn url_host(ip: &str) -> String {
-    if ip.contains(':') { format!("[{ip}]") } else { ip.to_owned() }
 }
 
 /// Returns the variables of the `kubernetes` Service and, if `links` is set, of the Services in the pod's namespace.
@@ -53,7 +51,7 @@ fn one(service: &Service, name: &str, ip: &str, env: &mut BTreeMap<String, Strin
             env.insert(format!("{prefix}_SERVICE_PORT_{}", self::prefix(port_name)), port.port.to_string());
         }
         let protocol = port.protocol.as_deref().unwrap_or("TCP");
-        let url = format!("{}://{}:{}", protocol.to_lowercase(), url_host(ip), port.port);
+        let url = format!("{}://{}", protocol.to_lowercase(), authority(ip, port.port));
         if index == 0 {
             env.insert(format!("{prefix}_PORT"), url.clone());
         }

@@ -2,50 +2,26 @@
 
 use std::time::Duration;
 
-use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::Endpoint;
+use tonic_health::pb::HealthCheckRequest;
+use tonic_health::pb::health_check_response::ServingStatus;
+use tonic_health::pb::health_client::HealthClient;
 
-use super::http::probe_agent;
-
-#[derive(Clone, PartialEq, prost::Message)]
-struct CheckRequest {
-    #[prost(string, tag = "1")]
-    service: String,
-}
-
-#[derive(Clone, PartialEq, prost::Message)]
-struct CheckResponse {
-    #[prost(int32, tag = "1")]
-    status: i32,
-}
-
-const SERVING: i32 = 1;
+use super::http::{authority, probe_agent};
 
 pub async fn check(host: &str, port: i32, service: &str, timeout: Duration) -> Result<(), String> {
-    let host = if host.contains(':') { format!("[{host}]") } else { host.to_owned() };
-    let address = format!("{host}:{port}");
+    let address = authority(host, port);
+    let timed_out =
+        || format!("timeout: failed to connect service {address:?} within {}", podsync::duration::go(timeout));
     let call = async {
         let endpoint = Endpoint::from_shared(format!("http://{address}"));
         let endpoint = endpoint.and_then(|to| to.user_agent(probe_agent())).map_err(|e| e.to_string())?;
-        let channel = endpoint.connect().await.map_err(|_| {
-            format!("timeout: failed to connect service {address:?} within {}", podsync::duration::go(timeout))
-        })?;
-        let mut client = tonic::client::Grpc::new(channel);
-        client.ready().await.map_err(|e| e.to_string())?;
-        let codec = tonic_prost::ProstCodec::<CheckRequest, CheckResponse>::default();
-        let path = PathAndQuery::from_static("/grpc.health.v1.Health/Check");
+        let mut client = HealthClient::new(endpoint.connect().await.map_err(|_| timed_out())?);
         // Unlike upstream, the request carries no deadline. The timeout applies only in the kubelet.
-        let request = tonic::Request::new(CheckRequest { service: service.to_owned() });
-        client.unary(request, path, codec).await.map_err(refused)
+        client.check(HealthCheckRequest { service: service.to_owned() }).await.map_err(refused)
     };
-    match tokio::time::timeout(timeout, call).await {
-        Ok(Ok(answer)) if answer.get_ref().status == SERVING => Ok(()),
-        Ok(Ok(answer)) => Err(unhealthy(answer.get_ref().status)),
-        Ok(Err(error)) => Err(error),
-        Err(_) => {
-            Err(format!("timeout: failed to connect service {address:?} within {}", podsync::duration::go(timeout)))
-        }
-    }
+    let status = tokio::time::timeout(timeout, call).await.map_err(|_| timed_out())??.into_inner().status;
+    if status == ServingStatus::Serving as i32 { Ok(()) } else { Err(unhealthy(status)) }
 }
 
 fn refused(status: tonic::Status) -> String {
@@ -57,12 +33,7 @@ fn refused(status: tonic::Status) -> String {
 }
 
 fn unhealthy(status: i32) -> String {
-    let name = match status {
-        0 => "UNKNOWN".to_owned(),
-        2 => "NOT_SERVING".to_owned(),
-        3 => "SERVICE_UNKNOWN".to_owned(),
-        other => other.to_string(),
-    };
+    let name = ServingStatus::try_from(status).map_or(status.to_string(), |known| known.as_str_name().to_owned());
     format!("service unhealthy (responded with {name:?})")
 }
 

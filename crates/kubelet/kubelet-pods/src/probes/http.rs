@@ -53,7 +53,8 @@ pub fn port(container: &Container, port: &IntOrString) -> Result<u16, String> {
     valid.ok_or_else(|| format!("couldn't find port: {} in container {}", serde_json::json!(port), container.name))
 }
 
-fn authority(host: &str, port: u16) -> String {
+/// Formats `host:port`, with an IPv6 address in brackets.
+pub fn authority(host: &str, port: impl fmt::Display) -> String {
     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
 

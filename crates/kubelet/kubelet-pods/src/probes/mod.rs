@@ -160,12 +160,8 @@ impl Task {
         }
         let result =
             outcome.map_or("unknown", |outcome| if outcome == Outcome::Success { "successful" } else { "failed" });
-        *self
-            .entry
-            .probed
-            .lock()
-            .entry((self.container.name.clone(), format!("{:?}", self.kind), result))
-            .or_default() += 1;
+        let labels = (self.container.name.clone(), self.kind.name(), result);
+        *self.entry.probed.lock().entry(labels).or_default() += 1;
         if let Some((reason, text)) = event {
             let pod = self.entry.desired().pod;
             self.deps.events().container(&pod, &self.container.name, Type::Warning, reason, &text);

@@ -209,7 +209,7 @@ fn pod_converged(world: &World, pod: &Pod) -> Result<()> {
         let needed = podsync::resources::pod_request_milli(pod, "cpu") + allocated.map(quantity::milli).sum::<i64>();
         ensure!(needed > NODE_MILLI_CPU, "a resize that fits is still pending");
     }
-    let mut all = spec::init_containers(pod).iter().chain(spec::containers(pod)).filter(|it| it.name != INIT);
+    let mut all = spec::init_and_regular_containers(pod).filter(|it| it.name != INIT);
     all.try_for_each(|it| container_converged(world, pod, it).map_err(|error| anyhow!("{}: {error}", it.name)))
 }
 

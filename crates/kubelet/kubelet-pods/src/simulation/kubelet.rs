@@ -8,7 +8,6 @@ use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use client::{Change, Informer};
-use daemon::CancellationToken;
 use daemon::health::Health;
 use futures::StreamExt as _;
 use k8s_openapi::api::core::v1::{Pod, Service};
@@ -144,7 +143,7 @@ impl Kubelet {
             let _entered = executor.enter();
             Arc::new(Deps::new(world, settings.clone(), &health))
         };
-        executor.spawn(pleg::run(deps.clone(), pods.clone(), health, CancellationToken::new()));
+        executor.spawn(pleg::run(deps.clone(), pods.clone(), health));
         executor.spawn(inform(world.clone(), deps.clone(), pods.clone()));
         let kubelet = Self { executor, world: world.clone(), settings, deps, pods };
         kubelet.enter(|| kubelet.pods.resume_removals(&kubelet.deps));

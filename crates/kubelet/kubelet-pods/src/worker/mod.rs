@@ -173,11 +173,10 @@ impl Worker {
     }
 
     async fn wait(&mut self, wake_at: Option<Timestamp>) {
-        let pause = wake_at.map(|at| at.duration_since(clock::now()).unsigned_abs());
-        let late = wake_at.is_some_and(|at| at <= clock::now());
+        let pause = wake_at.map(|at| at.duration_since(clock::now()));
         let timer = async {
             match pause {
-                Some(pause) if !late => tokio::time::sleep(pause).await,
+                Some(pause) if pause.is_positive() => tokio::time::sleep(pause.unsigned_abs()).await,
                 Some(_) => {}
                 None => std::future::pending().await,
             }

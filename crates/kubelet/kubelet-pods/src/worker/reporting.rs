@@ -52,8 +52,7 @@ impl Worker {
     /// Returns the status to publish. A terminal phase frees the pod's ResourceClaims for other pods, so it is withheld
     /// until the DRA drivers have unprepared the devices.
     pub(super) fn status_to_publish(&self, status: &PodStatus) -> PodStatus {
-        let has_ended = matches!(status.phase.as_deref(), Some("Succeeded" | "Failed"));
-        let is_held = has_ended && dra::are_held(self.deps.settings(), &self.entry.uid);
+        let is_held = spec::has_terminal_phase(status) && dra::are_held(self.deps.settings(), &self.entry.uid);
         let said = is_held.then(|| self.entry.desired().pod.status.as_ref().and_then(|said| said.phase.clone()));
         PodStatus { phase: said.unwrap_or_else(|| status.phase.clone()), ..status.clone() }
     }

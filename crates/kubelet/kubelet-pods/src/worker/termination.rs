@@ -33,10 +33,7 @@ impl Worker {
     /// Advances the [`Lifecycle`], and returns whether the pod should run or terminate.
     pub(super) fn stage(&mut self, pod: &Pod, runtime: &PodRuntime, now: Timestamp) -> Stage {
         let desired = self.entry.desired();
-        let phase = pod.status.as_ref().and_then(|s| s.phase.as_deref());
-        let is_over = pod.metadata.deletion_timestamp.is_some()
-            || desired.removed
-            || matches!(phase, Some("Failed" | "Succeeded"));
+        let is_over = pod.metadata.deletion_timestamp.is_some() || desired.removed || spec::is_terminal(pod);
         let new_cause = match &self.lifecycle {
             Lifecycle::New | Lifecycle::Admitted => {
                 self.find_failure(pod, runtime, now).map(Cause::Failed).or_else(|| is_over.then_some(Cause::Ended))
@@ -88,11 +85,8 @@ impl Worker {
         }
         self.termination.kills.values().for_each(|grace| grace.shorten(grace_seconds));
         // Sidecars count the new period from now, or from the earlier time that keeps their deadline.
-        let cut = self
-            .termination
-            .grace_seconds
-            .replace(grace_seconds)
-            .map(|given| SignedDuration::from_secs(given - grace_seconds));
+        let previous = self.termination.grace_seconds.replace(grace_seconds);
+        let cut = previous.map(|given| SignedDuration::from_secs(given - grace_seconds));
         let since = self.sync_state.stopping_since.zip(cut).and_then(|(since, cut)| since.checked_add(cut).ok());
         self.sync_state.stopping_since = since.filter(|since| *since < clock::now());
     }

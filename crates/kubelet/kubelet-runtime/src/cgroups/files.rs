@@ -252,13 +252,8 @@ fn remove_tree(dir: &Path) -> bool {
     for entry in entries.flatten().filter(|e| e.file_type().is_ok_and(|t| t.is_dir())) {
         remove_tree(&entry.path());
     }
-    match std::fs::remove_dir(dir) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-            tracing::debug!(%error, dir = %dir.display(), "failed to remove cgroup");
-            false
-        }
-        _ => true,
-    }
+    let removed = kubelet_common::fs::ignore_not_found(std::fs::remove_dir(dir));
+    removed.inspect_err(|error| tracing::debug!(%error, dir = %dir.display(), "failed to remove cgroup")).is_ok()
 }
 
 #[cfg(test)]

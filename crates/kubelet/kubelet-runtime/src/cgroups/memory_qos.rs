@@ -43,7 +43,6 @@ impl Cgroups {
 
     /// Updates the memory QoS files of a pod's cgroup, which must have been created.
     ///
-    /// # Errors
     /// Fails if the kernel or systemd refuses the values.
     pub async fn apply_memory_qos(&self, pod: &Pod) -> anyhow::Result<()> {
         let Some(state) = &self.memory_qos else { return Ok(()) };

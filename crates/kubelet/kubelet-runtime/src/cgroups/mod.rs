@@ -44,12 +44,6 @@ pub fn allows_swap(config: &KubeletConfiguration) -> bool {
     config.limits_swap() && matches!(Hierarchy::mounted(), Hierarchy::Unified) && Hierarchy::Unified.counts_swap()
 }
 
-/// Returns how many processes and threads the kernel allows.
-fn max_tasks() -> Option<i64> {
-    let read = |key: &str| std::fs::read_to_string(format!("/proc/sys/kernel/{key}")).ok()?.trim().parse::<i64>().ok();
-    ["pid_max", "threads-max"].into_iter().filter_map(read).min()
-}
-
 /// Returns `capacity` less the `pid` reservations, if any are enforced.
 fn allocatable_pids(config: &KubeletConfiguration, capacity: i64) -> Option<i64> {
     let reserved = [&config.kube_reserved, &config.system_reserved].into_iter().filter_map(|list| list.get("pid"));
@@ -100,7 +94,8 @@ impl Cgroups {
             allows_swap: allows_swap(config),
             memory_qos: None,
             pod_pids: Some(config.pod_pids_limit).filter(|most| *most > 0),
-            allocatable_pids: max_tasks().and_then(|capacity| allocatable_pids(config, capacity)),
+            allocatable_pids: machine::max_tasks(machine::sysctl)
+                .and_then(|capacity| allocatable_pids(config, capacity)),
             allocatable: Limits { cpu_shares: resources::cpu_shares(milli_cpu), memory_bytes, ..Limits::default() },
             driver: Mutex::new(config.cgroup_driver),
             setup_error: Mutex::default(),
@@ -224,12 +219,8 @@ impl Cgroups {
 
     /// Returns the error that prevents all pods from starting, after retrying the setup.
     pub async fn setup_error(&self) -> Option<String> {
-        if self
-            .applied_burstable_shares
-            .try_lock()
-            .is_ok_and(|applied_burstable_shares| applied_burstable_shares.is_none())
-            || self.setup_error.lock().is_some()
-        {
+        let is_uninitialized = self.applied_burstable_shares.try_lock().is_ok_and(|shares| shares.is_none());
+        if is_uninitialized || self.setup_error.lock().is_some() {
             let _ = self.sync_qos_cgroups().await;
         }
         self.setup_error.lock().clone()

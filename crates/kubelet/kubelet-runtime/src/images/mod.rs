@@ -185,9 +185,7 @@ impl Images {
         let _slot = self.slots.acquire().await.map_err(|e| error(e.to_string()))?;
         let pulling = Instant::now();
         let present = self.pull_on_record(wanted.pod, image, sandbox).await.map_err(error)?;
-        let rounded = |since: Instant| {
-            go(std::time::Duration::from_millis(u64::try_from(since.elapsed().as_millis()).unwrap_or(u64::MAX)))
-        };
+        let rounded = |since: Instant| go(std::time::Duration::from_millis(since.elapsed().as_millis() as u64));
         let size = present.size;
         let message = format!(
             "Successfully pulled image {image:?} in {} ({} including waiting). Image size: {size} bytes.",

@@ -23,7 +23,7 @@ use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::Semaphore;
 use tonic::Status;
 
-use crate::body::{Body, page};
+use crate::body::{Body, from_frames, page};
 
 const MAX_CONNECTIONS: usize = 256;
 const MAX_REQUEST_BYTES: usize = 4096;
@@ -94,6 +94,6 @@ pub fn streaming(messages: impl Stream<Item = Vec<u8>> + Send + 'static) -> Resp
     trailers.insert("grpc-status", HeaderValue::from_static("0"));
     let frame = |message: Vec<u8>| [&[0], &(message.len() as u32).to_be_bytes()[..], &message].concat();
     let frames = messages.map(move |message| Frame::data(frame(message).into()));
-    let body = Body::with_frames(frames.chain(stream::iter([Frame::trailers(trailers)])));
+    let body = from_frames(frames.chain(stream::iter([Frame::trailers(trailers)])));
     page(StatusCode::OK, "application/grpc", "").map(|_| body)
 }

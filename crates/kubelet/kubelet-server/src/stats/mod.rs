@@ -63,13 +63,8 @@ pub async fn running(cri: &cri::Client, cgroups: &Cgroups, pods: &Pods) -> cri::
             Vec::from_iter(runtime.containers.into_iter().filter(Container::is_running).filter_map(sample));
         let each = containers.iter().filter_map(|sample| Some(sample.memory().working_set_bytes?.value));
         let working_set = cgroups.working_set(&pod).or_else(|| each.reduce(u64::saturating_add));
-        (sandbox.is_some() || !containers.is_empty()).then_some(Running {
-            entry,
-            pod,
-            sandbox,
-            containers,
-            working_set,
-        })
+        let is_running = sandbox.is_some() || !containers.is_empty();
+        is_running.then_some(Running { entry, pod, sandbox, containers, working_set })
     };
     Ok(pods.all().into_iter().filter_map(of_pod).collect())
 }

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use daemon::join::DRAIN_TIMEOUT;
 use futures::stream::{SplitSink, SplitStream};
 use futures::{SinkExt, StreamExt};
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadHalf, WriteHalf};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio::sync::mpsc;
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::protocol::CloseFrame;
@@ -22,7 +22,7 @@ use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
 use tokio_tungstenite::tungstenite::{Message, Utf8Bytes};
 
 use super::spdy::{self, Decoder, Encoder, Frame};
-use super::upgrade;
+use super::upgrade::{self, Connection};
 
 pub const V4: &str = "v4.channel.k8s.io";
 /// The supported subprotocols, in order of preference.
@@ -126,16 +126,12 @@ enum OutputEnd {
 }
 
 /// Runs until the process has ended and its status is sent, or until the client has left and its input is delivered.
-pub async fn run<A, B>(
+pub async fn run<A: Connection, B: Connection>(
     client: WebSocketStream<A>,
     runtime: B,
     streams: Streams,
     form: Subprotocol,
-) -> anyhow::Result<()>
-where
-    A: AsyncRead + AsyncWrite + Unpin,
-    B: AsyncRead + AsyncWrite + Unpin,
-{
+) -> anyhow::Result<()> {
     let (mut reader, mut writer) = tokio::io::split(runtime);
     let (mut sink, mut source) = client.split();
     let mut ids = BTreeMap::new();
@@ -184,17 +180,13 @@ async fn discard_output(runtime: impl AsyncRead + Unpin) {
 
 /// Forwards the client's input and answers the runtime's pings until the client leaves, then closes stdin.
 /// Returns whether there was any input. If the runtime stops reading, input is dropped so that output can continue.
-async fn inbound<A, B>(
+async fn inbound<A: Connection, B: Connection>(
     source: &mut SplitStream<WebSocketStream<A>>,
     writer: &mut WriteHalf<B>,
     ids: &BTreeMap<u8, u32>,
     mut pings: mpsc::Receiver<u32>,
     form: Subprotocol,
-) -> bool
-where
-    A: AsyncRead + AsyncWrite + Unpin,
-    B: AsyncRead + AsyncWrite + Unpin,
-{
+) -> bool {
     let (mut listens, mut has_input) = (true, false);
     loop {
         let frames = tokio::select! {
@@ -232,17 +224,13 @@ fn frames(message: &[u8], ids: &BTreeMap<u8, u32>) -> Vec<Bytes> {
 }
 
 /// Forwards the process's output until all of its streams have ended or the client is gone.
-async fn outbound<A, B>(
+async fn outbound<A: Connection, B: Connection>(
     reader: &mut ReadHalf<B>,
     sink: &mut SplitSink<WebSocketStream<A>, Message>,
     ids: &BTreeMap<u8, u32>,
     pings: mpsc::Sender<u32>,
     form: Subprotocol,
-) -> anyhow::Result<OutputEnd>
-where
-    A: AsyncRead + AsyncWrite + Unpin,
-    B: AsyncRead + AsyncWrite + Unpin,
-{
+) -> anyhow::Result<OutputEnd> {
     let channels: BTreeMap<u32, u8> = ids.iter().map(|(channel, id)| (*id, *channel)).collect();
     let mut open: Vec<u8> = ids.keys().copied().filter(|c| matches!(*c, STDOUT | STDERR | ERROR)).collect();
     let mut decoder = Decoder::default();
@@ -275,10 +263,7 @@ where
 }
 
 /// Sends a close frame. Clients treat any code but a normal closure as a broken connection.
-async fn close<A>(sink: &mut SplitSink<WebSocketStream<A>, Message>, is_normal: bool)
-where
-    A: AsyncRead + AsyncWrite + Unpin,
-{
+async fn close<A: Connection>(sink: &mut SplitSink<WebSocketStream<A>, Message>, is_normal: bool) {
     let code = if is_normal { CloseCode::Normal } else { CloseCode::Error };
     let frame = CloseFrame { code, reason: Utf8Bytes::default() };
     let _ = sink.send(Message::Close(Some(frame))).await;

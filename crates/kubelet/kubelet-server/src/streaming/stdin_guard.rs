@@ -11,10 +11,8 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use cri::v1::StatusRequest;
 use nix::fcntl::OFlag;
 use parking_lot::Mutex;
-use serde_json::Value;
 use tokio::io::Interest;
 use tokio::net::unix::pipe::Receiver;
 use tokio::time::{Instant, sleep};
@@ -93,8 +91,7 @@ impl Hold {
 impl StdinGuard {
     /// Call this before connecting to the exec's URL. Returns `None` unless the runtime is containerd.
     pub(crate) async fn prepare(cri: &cri::Client, container_id: &str) -> Option<Self> {
-        let info = cri.status(StatusRequest { verbose: true }).await.ok()?.info;
-        let config: Value = serde_json::from_str(info.get("config")?).ok()?;
+        let config = kubelet_runtime::containerd::config(cri).await.ok()?;
         let dir = Path::new(config["stateDir"].as_str()?).join("containers").join(container_id);
         dir.is_dir().then(|| Self::new(dir.join("io")))
     }

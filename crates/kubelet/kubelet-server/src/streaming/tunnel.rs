@@ -2,20 +2,16 @@
 
 use daemon::join;
 use futures::{SinkExt, StreamExt};
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::Message;
 
-use super::upgrade;
+use super::upgrade::{self, Connection};
 
 const BUFFER: usize = 32 << 10;
 
 /// Relays bytes between the WebSocket and the runtime. Message boundaries have no meaning.
-pub async fn websocket<A, B>(client: WebSocketStream<A>, runtime: B)
-where
-    A: AsyncRead + AsyncWrite + Unpin,
-    B: AsyncRead + AsyncWrite + Unpin,
-{
+pub async fn websocket<A: Connection, B: Connection>(client: WebSocketStream<A>, runtime: B) {
     let (mut sink, mut source) = client.split();
     let (mut reader, mut writer) = tokio::io::split(runtime);
     let inbound = async {

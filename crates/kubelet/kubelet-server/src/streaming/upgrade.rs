@@ -18,6 +18,11 @@ pub const STREAM_PROTOCOL: &str = "x-stream-protocol-version";
 /// The largest message from a client. Python's client sends each write as one frame; upstream accepts 32 MiB.
 const MAX_MESSAGE: usize = 64 << 20;
 
+/// An upgraded connection, or an in-memory pipe in tests.
+pub trait Connection: AsyncRead + AsyncWrite + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Unpin> Connection for T {}
+
 /// The protocols that a client can upgrade to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum UpgradeProtocol {
@@ -34,14 +39,15 @@ pub fn wanted(headers: &HeaderMap) -> Option<UpgradeProtocol> {
     }
 }
 
+/// Returns the comma-separated items of all headers with this name.
+pub fn header_list<'a>(headers: &'a HeaderMap, name: &str) -> Vec<&'a str> {
+    let values = headers.get_all(name).iter().filter_map(|value| value.to_str().ok());
+    values.flat_map(|value| value.split(',').map(str::trim)).collect()
+}
+
 /// Returns the first of `ours` that the client offers.
 pub fn negotiate(headers: &HeaderMap, ours: &[&'static str]) -> Option<&'static str> {
-    let offered: Vec<&str> = headers
-        .get_all(header::SEC_WEBSOCKET_PROTOCOL)
-        .iter()
-        .filter_map(|value| value.to_str().ok())
-        .flat_map(|value| value.split(',').map(str::trim))
-        .collect();
+    let offered = header_list(headers, "sec-websocket-protocol");
     ours.iter().find(|ours| offered.contains(ours)).copied()
 }
 
@@ -61,20 +67,14 @@ pub fn accept_websocket<B: Default>(headers: &HeaderMap, protocol: Option<&str>)
 }
 
 /// Starts the server's side of a WebSocket on an upgraded connection.
-pub(crate) async fn open_websocket<A>(client: A) -> WebSocketStream<FrameAligned<A>>
-where
-    A: AsyncRead + AsyncWrite + Unpin,
-{
+pub(crate) async fn open_websocket<A: Connection>(client: A) -> WebSocketStream<FrameAligned<A>> {
     let config = WebSocketConfig::default().max_frame_size(Some(MAX_MESSAGE)).max_message_size(Some(MAX_MESSAGE));
     WebSocketStream::from_raw_socket(FrameAligned::new(client), Role::Server, Some(config)).await
 }
 
 /// Closes a WebSocket and the sending side of its connection, then waits for the client to close its side.
 /// Closing the socket earlier could reset the connection and discard output that the client has not read yet.
-pub async fn end<A>(sink: SplitSink<WebSocketStream<A>, Message>, source: SplitStream<WebSocketStream<A>>)
-where
-    A: AsyncRead + AsyncWrite + Unpin,
-{
+pub async fn end<A: Connection>(sink: SplitSink<WebSocketStream<A>, Message>, source: SplitStream<WebSocketStream<A>>) {
     let Ok(mut client) = sink.reunite(source) else { return };
     let ending = async {
         let _ = SinkExt::close(&mut client).await;

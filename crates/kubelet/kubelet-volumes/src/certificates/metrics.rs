@@ -23,9 +23,8 @@ impl Collector for States {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let mut counts = BTreeMap::<_, i64>::new();
         for handle in self.0.lock().values().flat_map(BTreeMap::values) {
-            *counts
-                .entry((daemon::metrics::escaped(&handle.signer_name), handle.state.borrow().name()))
-                .or_default() += 1;
+            let labels = (daemon::metrics::escaped(&handle.signer_name), handle.state.borrow().name());
+            *counts.entry(labels).or_default() += 1;
         }
         if counts.is_empty() {
             return Ok(());

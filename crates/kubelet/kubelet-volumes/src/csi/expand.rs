@@ -208,11 +208,8 @@ async fn note(
     let patch = json!({"metadata": {"resourceVersion": claim.metadata.resource_version}, "status": status});
     let claims = Api::<PersistentVolumeClaim>::namespaced(client, namespace);
     let name = claim.metadata.name.as_deref().unwrap_or_default();
-    claims
-        .patch_status(name, &PatchParams::default(), &Patch::Merge(patch))
-        .await
-        .map(Box::new)
-        .map_err(|error| error.to_string())
+    let patched = claims.patch_status(name, &PatchParams::default(), &Patch::Merge(patch)).await;
+    patched.map(Box::new).map_err(|error| error.to_string())
 }
 
 #[cfg(test)]

@@ -33,6 +33,7 @@ use serde::{Deserialize, Serialize};
 use crate::directory::ensure_dir;
 use crate::mounts::{describe, file_system, is_mount};
 use crate::token::HasTokens;
+use crate::volume::is_read_only_pvc;
 use crate::volume::{Result, VolumePath};
 use crate::{fs_group, layout, selinux};
 
@@ -234,8 +235,7 @@ fn new(settings: &Settings, pod: &Pod, volume: &Volume, source: &Source, driver:
         is_attached: source.is_persistent() && source.rules.attach_required != Some(false),
         staging: can(NodeCapability::StageUnstageVolume).then_some(staging),
         target,
-        read_only: source.read_only
-            || volume.persistent_volume_claim.as_ref().is_some_and(|of| of.read_only == Some(true)),
+        read_only: source.read_only || is_read_only_pvc(volume),
         is_asked: false,
         published: None,
         is_mount: false,

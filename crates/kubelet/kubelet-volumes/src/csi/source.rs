@@ -21,6 +21,7 @@ use sha2::{Digest, Sha256};
 
 use super::{CsiDeps, Result, VolumeState, text};
 use crate::fs_group::Group;
+use crate::volume::{is_read_only_pvc, list};
 
 const TOKENS: &str = "csi.storage.k8s.io/serviceAccount.tokens";
 
@@ -95,10 +96,8 @@ impl Source {
     ) -> Result<Self> {
         let said = bound.spec.clone().unwrap_or_default();
         // A PVC that the pod uses in two volumes is published once, so it is read-only only if both are.
-        let uses = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
-        let mut uses = uses.filter(|other| claim_of(pod, other) == claim_of(pod, volume));
-        let is_only_read =
-            uses.all(|of| of.persistent_volume_claim.as_ref().is_some_and(|of| of.read_only == Some(true)));
+        let mut uses = list(pod).iter().filter(|other| claim_of(pod, other) == claim_of(pod, volume));
+        let is_only_read = uses.all(is_read_only_pvc);
         Ok(Self {
             name: bound.metadata.name.clone().unwrap_or_default(),
             read_only: is_only_read || csi.read_only == Some(true),

@@ -44,8 +44,8 @@ pub async fn filesystem(settings: &Settings, locks: &KeyedMutex, dir: &Path) -> 
 /// Measures a volume, which can take minutes.
 pub async fn walk(dir: &Path) -> Option<Amounts> {
     let dir = dir.to_owned();
-    let disk = usage_cache::on_detached_thread(move || Some(Disk::default().with(disk::walk(&dir)))).await?;
-    Some([disk.used_bytes, disk.inodes_used])
+    let used = usage_cache::on_detached_thread(move || Some(disk::walk(&dir))).await?;
+    Some([used.bytes, used.inodes])
 }
 
 /// Records that a volume's pods were stopped, and forgets the volumes for which `exists` is false.

@@ -11,7 +11,7 @@ use client::recorder::{Type, reference};
 use k8s_openapi::api::core::v1::{Node, PersistentVolume};
 use kube::api::{Api, Patch, PatchParams};
 use kubelet_common::blocking;
-use kubelet_common::events::{Events, node_reference};
+use kubelet_common::events::Events;
 use kubelet_common::metrics;
 use kubelet_common::node_cache::NodeCache;
 use kubelet_config::settings::Settings;
@@ -250,7 +250,7 @@ impl Reclaimer<'_> {
             }
             Err(error) => (Type::Warning, "VolumeFailedDelete", error),
         };
-        self.events.node(&about, kind, reason, &message);
+        self.events.object(&about, kind, reason, &message);
         RECORDS_CHANGED.notify_one();
         Ok(false)
     }
@@ -264,6 +264,6 @@ impl Reclaimer<'_> {
             record.name(),
             record.path.display()
         );
-        self.events.node(&node_reference(&self.settings.node_name), Type::Warning, "VolumeOrphaned", &message);
+        self.events.node(&self.settings.node_name, Type::Warning, "VolumeOrphaned", &message);
     }
 }

@@ -288,11 +288,11 @@ impl<'a> Monitor<'a> {
                  enforce sizes, and the disk of node {} has {shown_free} left.",
                 record.node
             );
-            self.events.node(claim, Type::Warning, "VolumeOverRequest", &message);
+            self.events.object(claim, Type::Warning, "VolumeOverRequest", &message);
             *warned = Some(Instant::now());
         } else if used <= requested && warned.take().is_some() {
             let message = format!("The volume uses {shown_used} of its request of {shown_request}.");
-            self.events.node(claim, Type::Normal, "VolumeWithinRequest", &message);
+            self.events.object(claim, Type::Normal, "VolumeWithinRequest", &message);
         }
     }
 }

@@ -33,7 +33,7 @@ pub fn of_volume(pod: &Pod, volume: &str, default: &str) -> Result<Option<String
 pub fn of_containers(pod: &Pod, volume: &str, default: &str) -> Result<Option<String>, Error> {
     let context = pod.spec.as_ref().and_then(|spec| spec.security_context.as_ref());
     let mut labels = BTreeSet::new();
-    for container in spec::init_containers(pod).iter().chain(spec::containers(pod)) {
+    for container in spec::init_and_regular_containers(pod) {
         let own = container.security_context.as_ref().and_then(|context| context.se_linux_options.as_ref());
         if container.volume_mounts.iter().flatten().any(|mount| mount.name == volume)
             && let Some(options) = own.or_else(|| context?.se_linux_options.as_ref())

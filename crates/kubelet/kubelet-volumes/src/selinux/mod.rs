@@ -53,11 +53,8 @@ pub fn is_enabled() -> bool {
 fn default_label() -> Option<String> {
     let contexts = daemon::text::read_lossy("/usr/share/containers/selinux/contexts").ok().or_else(|| {
         let config = daemon::text::read_lossy("/etc/selinux/config").ok()?;
-        daemon::text::read_lossy(format!(
-            "/etc/selinux/{}/contexts/lxc_contexts",
-            label::setting(&config, "SELINUXTYPE")?
-        ))
-        .ok()
+        let policy = label::setting(&config, "SELINUXTYPE")?;
+        daemon::text::read_lossy(format!("/etc/selinux/{policy}/contexts/lxc_contexts")).ok()
     })?;
     label::setting(&contexts, "file").map(str::to_owned)
 }
