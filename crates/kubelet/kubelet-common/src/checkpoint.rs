@@ -15,7 +15,7 @@ pub static BOOT_ID: LazyLock<String> =
     LazyLock::new(|| std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default().trim().to_owned());
 
 pub trait Checkpoint: Serialize + DeserializeOwned {
-    /// The folder below the pod's `plugins`.
+    /// The subdirectory of `POD_DIR/plugins` that holds checkpoints of this type.
     const FOLDER: &str;
 }
 
@@ -33,28 +33,28 @@ fn file<R: Checkpoint>(pod_dir: &Path, name: &str) -> PathBuf {
 
 /// Writes a checkpoint atomically, and syncs it to disk.
 pub fn write<R: Checkpoint>(pod_dir: &Path, name: &str, record: &R) -> Result<(), String> {
-    store(pod_dir, name, record, std::fs::File::sync_all)
+    write_atomically(pod_dir, name, record, std::fs::File::sync_all)
 }
 
 /// Writes a checkpoint without syncing it. It survives a kubelet restart, but may not survive a power loss.
 pub fn write_unsynced<R: Checkpoint>(pod_dir: &Path, name: &str, record: &R) -> Result<(), String> {
-    store(pod_dir, name, record, |_| Ok(()))
+    write_atomically(pod_dir, name, record, |_| Ok(()))
 }
 
-fn store<R: Checkpoint>(
+fn write_atomically<R: Checkpoint>(
     pod_dir: &Path,
     name: &str,
     record: &R,
     sync: fn(&std::fs::File) -> std::io::Result<()>,
 ) -> Result<(), String> {
     let (folder, file) = (folder::<R>(pod_dir), file::<R>(pod_dir, name));
-    let draft = file.with_extension("new");
+    let temp_file = file.with_extension("new");
     let write = || {
         std::fs::create_dir_all(&folder)?;
-        let mut out = std::fs::File::create(&draft)?;
+        let mut out = std::fs::File::create(&temp_file)?;
         out.write_all(&serde_json::to_vec(record)?)?;
         sync(&out)?;
-        std::fs::rename(&draft, &file)?;
+        std::fs::rename(&temp_file, &file)?;
         sync(&std::fs::File::open(&folder)?)
     };
     write().map_err(|error| format!("failed to write checkpoint {}: {error}", file.display()))
@@ -85,16 +85,16 @@ pub fn remove_all<R: Checkpoint>(pod_dir: &Path) -> std::io::Result<()> {
 }
 
 /// Returns one pod's checkpoints of this type, with their names.
-pub fn of_pod<R: Checkpoint>(pod_dir: &Path) -> Vec<(String, R)> {
+pub fn read_all<R: Checkpoint>(pod_dir: &Path) -> Vec<(String, R)> {
     let files = std::fs::read_dir(folder::<R>(pod_dir)).into_iter().flatten().flatten();
     let names = files.filter_map(|file| Some(file.file_name().to_str()?.strip_suffix(".json")?.to_owned()));
     names.filter_map(|name| Some((name.clone(), read(pod_dir, &name)?))).collect()
 }
 
 /// Returns all pods' checkpoints of this type.
-pub fn of_node<R: Checkpoint>(pods_dir: &Path) -> Vec<R> {
+pub fn read_all_pods<R: Checkpoint>(pods_dir: &Path) -> Vec<R> {
     let pods = std::fs::read_dir(pods_dir).into_iter().flatten().flatten();
-    pods.flat_map(|pod| of_pod(&pod.path())).map(|(_, record)| record).collect()
+    pods.flat_map(|pod| read_all(&pod.path())).map(|(_, record)| record).collect()
 }
 
 #[cfg(test)]
@@ -111,8 +111,8 @@ mod tests {
         let [a, b] = ["a", "b"].map(|pod| pods.path().join(pod));
         write(&a, "x.y", &1).and(write(&b, "x.y", &2)).expect("writable");
         std::fs::write(folder::<u8>(&a).join("half.new"), "3").expect("writable");
-        assert_eq!(of_pod::<u8>(&a), [("x.y".to_owned(), 1)]);
+        assert_eq!(read_all::<u8>(&a), [("x.y".to_owned(), 1)]);
         remove::<u8>(&a, "x.y").expect("removed");
-        assert_eq!(of_node::<u8>(pods.path()), [2]);
+        assert_eq!(read_all_pods::<u8>(pods.path()), [2]);
     }
 }

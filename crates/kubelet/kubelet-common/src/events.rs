@@ -25,8 +25,8 @@ impl Events {
     }
 
     /// Records an Event about any object, such as the Node, a PV or a PVC.
-    pub fn object(&self, about: &ObjectReference, kind: Type, reason: &str, message: &str) {
-        self.send(about, None, kind, reason, message);
+    pub fn object(&self, object: &ObjectReference, kind: Type, reason: &str, message: &str) {
+        self.record(object, None, kind, reason, message);
     }
 
     /// Records an Event about the node. As upstream, the node's name is used as its UID.
@@ -38,14 +38,14 @@ impl Events {
     }
 
     pub fn pod(&self, pod: &Pod, kind: Type, reason: &str, message: &str) {
-        self.send(&reference(pod), None, kind, reason, message);
+        self.record(&reference(pod), None, kind, reason, message);
     }
 
     /// Records an Event about one container, which its `fieldPath` identifies.
     pub fn container(&self, pod: &Pod, name: &str, kind: Type, reason: &str, message: &str) {
-        let mut about = reference(pod);
-        about.field_path = Some(field_path(pod, name));
-        self.send(&about, Some(name), kind, reason, message);
+        let mut object = reference(pod);
+        object.field_path = Some(field_path(pod, name));
+        self.record(&object, Some(name), kind, reason, message);
     }
 
     /// Logs a failure of a container that has no Event, in the format and at the rate of those that have one.
@@ -53,27 +53,27 @@ impl Events {
         self.log(&reference(pod), Some(container), Type::Warning, reason, message);
     }
 
-    fn send(&self, about: &ObjectReference, container: Option<&str>, kind: Type, reason: &str, message: &str) {
-        tracing::debug!(pod = about.name.as_deref(), ?kind, reason, message, "recording event");
-        if kind == Type::Warning || about.namespace.is_none() {
-            self.log(about, container, kind, reason, message);
+    fn record(&self, object: &ObjectReference, container: Option<&str>, kind: Type, reason: &str, message: &str) {
+        tracing::debug!(pod = object.name.as_deref(), ?kind, reason, message, "recording event");
+        if kind == Type::Warning || object.namespace.is_none() {
+            self.log(object, container, kind, reason, message);
         }
         if let Some(recorder) = &self.recorder {
-            recorder.event(about, kind, reason, message);
+            recorder.event(object, kind, reason, message);
         }
     }
 
-    fn log(&self, about: &ObjectReference, container: Option<&str>, kind: Type, reason: &str, message: &str) {
-        let [name, uid] = [&about.name, &about.uid].map(|field| field.as_deref().unwrap_or_default());
+    fn log(&self, object: &ObjectReference, container: Option<&str>, kind: Type, reason: &str, message: &str) {
+        let [name, uid] = [&object.name, &object.uid].map(|field| field.as_deref().unwrap_or_default());
         // The first word separates failures that share a reason, such as liveness and readiness probes.
         let topic = message.split(' ').next().unwrap_or_default();
         let subject = format!("{uid}/{}/{reason}/{topic:.32}", container.unwrap_or_default());
         let Some(skipped) = self.limiter.lock().admit(subject, Instant::now()) else { return };
         let repeated = (skipped > 0).then_some(skipped);
         let detail = String::from_iter(message.trim_end().chars().take(MAX_LOGGED_CHARS));
-        let is_pv = about.kind.as_deref() == Some("PersistentVolume");
-        match (about.namespace.as_ref().map(|namespace| format!("{namespace}/{name}")), kind) {
-            (Some(pvc), _) if about.kind.as_deref() == Some("PersistentVolumeClaim") => {
+        let is_pv = object.kind.as_deref() == Some("PersistentVolume");
+        match (object.namespace.as_ref().map(|namespace| format!("{namespace}/{name}")), kind) {
+            (Some(pvc), _) if object.kind.as_deref() == Some("PersistentVolumeClaim") => {
                 tracing::warn!(pvc, reason, detail, repeated, "volume warning");
             }
             (Some(pod), _) => tracing::warn!(pod, container, reason, detail, uid, repeated, "pod warning"),

@@ -11,12 +11,12 @@ use tokio::sync::OwnedMutexGuard;
 pub struct KeyedMutex(Mutex<HashMap<String, Weak<tokio::sync::Mutex<()>>>>);
 
 impl KeyedMutex {
-    pub async fn take(&self, what: &str) -> OwnedMutexGuard<()> {
+    pub async fn lock(&self, key: &str) -> OwnedMutexGuard<()> {
         let lock = {
             let mut all = self.0.lock();
             all.retain(|_, lock| lock.strong_count() > 0);
-            let lock = all.get(what).and_then(Weak::upgrade).unwrap_or_default();
-            all.insert(what.to_owned(), Arc::downgrade(&lock));
+            let lock = all.get(key).and_then(Weak::upgrade).unwrap_or_default();
+            all.insert(key.to_owned(), Arc::downgrade(&lock));
             lock
         };
         lock.lock_owned().await

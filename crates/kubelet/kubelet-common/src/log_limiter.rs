@@ -19,14 +19,14 @@ pub(crate) struct LogLimiter(HashMap<String, Subject>);
 impl LogLimiter {
     /// Returns the number of lines skipped since the subject was last logged, or `None` to skip this one too.
     pub fn admit(&mut self, subject: String, now: Instant) -> Option<u64> {
-        let is_recent = |known: &Subject| now < known.logged_at + INTERVAL;
-        if let Some(known) = self.0.get_mut(&subject).filter(|known| is_recent(known)) {
-            known.skipped += 1;
+        let is_recent = |entry: &Subject| now < entry.logged_at + INTERVAL;
+        if let Some(entry) = self.0.get_mut(&subject).filter(|entry| is_recent(entry)) {
+            entry.skipped += 1;
             return None;
         }
-        let skipped = self.0.remove(&subject).map_or(0, |known| known.skipped);
+        let skipped = self.0.remove(&subject).map_or(0, |entry| entry.skipped);
         if self.0.len() >= MAX_SUBJECTS {
-            self.0.retain(|_, known| is_recent(known));
+            self.0.retain(|_, entry| is_recent(entry));
         }
         // Subjects that do not fit are still bound by the daemon's limit per log statement.
         if self.0.len() < MAX_SUBJECTS {

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
-/// Facts about the host, read once.
+/// The host's IP addresses and resources, read once at startup.
 #[derive(Debug, Clone)]
 pub struct Machine {
     pub ips: Vec<IpAddr>,

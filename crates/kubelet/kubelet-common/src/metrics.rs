@@ -13,14 +13,14 @@ use prometheus_client::metrics::{MetricType, TypedMetric};
 use prometheus_client::registry::Registry;
 
 const DEFAULT_BUCKETS: [f64; 11] = [0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0];
-const STARTS: [f64; 25] = [
+const POD_START_BUCKETS: [f64; 25] = [
     0.5, 1., 2., 3., 4., 5., 6., 8., 10., 20., 30., 45., 60., 120., 180., 240., 300., 360., 480., 600., 900., 1200.,
     1800., 2700., 3600.,
 ];
-const STORAGE: [f64; 13] = [0.1, 0.25, 0.5, 1., 2.5, 5., 10., 15., 25., 50., 120., 300., 600.];
+const STORAGE_BUCKETS: [f64; 13] = [0.1, 0.25, 0.5, 1., 2.5, 5., 10., 15., 25., 50., 120., 300., 600.];
 
 /// The counters named `volume_manager_selinux_*_total`.
-const SELINUX: [(&str, &str); 7] = [
+const SELINUX_COUNTERS: [(&str, &str); 7] = [
     ("container_errors", "Number of volume setups refused for an invalid SELinux label"),
     ("container_warnings", "Number of volumes set up despite an invalid SELinux label"),
     ("pod_context_mismatch_errors", "Number of volume setups refused because containers have different labels"),
@@ -31,17 +31,17 @@ const SELINUX: [(&str, &str); 7] = [
 ];
 
 type Labels = Vec<(&'static str, String)>;
-type By<M> = Family<[(&'static str, &'static str); 1], M>;
+type SingleLabelFamily<M> = Family<[(&'static str, &'static str); 1], M>;
 
 /// A counter that upstream names without `_total`. It is exported both with and without the suffix.
 #[derive(Clone, Debug, Default)]
-struct BareCounter(Counter);
+struct UnsuffixedCounter(Counter);
 
-impl TypedMetric for BareCounter {
+impl TypedMetric for UnsuffixedCounter {
     const TYPE: MetricType = MetricType::Counter;
 }
 
-impl EncodeMetric for BareCounter {
+impl EncodeMetric for UnsuffixedCounter {
     fn encode(&self, mut encoder: MetricEncoder) -> std::fmt::Result {
         encoder.encode_counter::<NoLabelSet, _, u64>(&self.0.get(), None)?;
         encoder.encode_gauge(&self.0.get().cast_signed())
@@ -52,12 +52,12 @@ impl EncodeMetric for BareCounter {
     }
 }
 
-/// Metrics of the parts that are not given a [`Metrics`].
+/// Process-wide metrics, for code that has no access to a [`Metrics`].
 #[derive(Clone, Default)]
 struct Global {
-    client_renewals_failed: BareCounter,
-    server_renewals_failed: BareCounter,
-    selinux: [Family<Labels, Counter>; SELINUX.len()],
+    client_renewals_failed: UnsuffixedCounter,
+    server_renewals_failed: UnsuffixedCounter,
+    selinux: [Family<Labels, Counter>; SELINUX_COUNTERS.len()],
     image_volumes_requested: Counter,
     image_volumes_mounted: Counter,
     image_volumes_failed: Counter,
@@ -69,10 +69,10 @@ struct Global {
 }
 
 static GLOBAL: LazyLock<Global> = LazyLock::new(Global::default);
-static CGROUP_OPERATIONS: LazyLock<By<Histogram>> =
-    LazyLock::new(|| By::new_with_constructor(|| Histogram::new(DEFAULT_BUCKETS)));
+static CGROUP_OPERATIONS: LazyLock<SingleLabelFamily<Histogram>> =
+    LazyLock::new(|| SingleLabelFamily::new_with_constructor(|| Histogram::new(DEFAULT_BUCKETS)));
 static STORAGE_OPERATIONS: LazyLock<Family<[(&str, &str); 4], Histogram>> =
-    LazyLock::new(|| Family::new_with_constructor(|| Histogram::new(STORAGE)));
+    LazyLock::new(|| Family::new_with_constructor(|| Histogram::new(STORAGE_BUCKETS)));
 
 impl Global {
     fn register(self, registry: &mut Registry) {
@@ -81,7 +81,7 @@ impl Global {
             "Duration in seconds of volume operations",
             STORAGE_OPERATIONS.clone(),
         );
-        for ((name, help), family) in SELINUX.into_iter().zip(self.selinux) {
+        for ((name, help), family) in SELINUX_COUNTERS.into_iter().zip(self.selinux) {
             registry.register(format!("volume_manager_selinux_{name}"), help, family);
         }
         let registry = registry.sub_registry_with_prefix("kubelet");
@@ -165,25 +165,25 @@ pub fn user_namespaced_pod_started(has_succeeded: bool) {
 }
 
 /// Records the duration of a cgroup operation: `create`, `update` or `destroy`.
-pub fn cgroup_operation(operation: &'static str, took: Duration) {
-    CGROUP_OPERATIONS.get_or_create(&[("operation_type", operation)]).observe(took.as_secs_f64());
+pub fn cgroup_operation(operation: &'static str, duration: Duration) {
+    CGROUP_OPERATIONS.get_or_create(&[("operation_type", operation)]).observe(duration.as_secs_f64());
 }
 
 /// Increments `volume_manager_selinux_NAME_total`.
 pub fn selinux(name: &str, access_mode: &str, plugin: Option<&str>) {
     let mut labels = vec![("access_mode", access_mode.to_owned())];
     labels.extend(plugin.map(|plugin| ("volume_plugin", plugin.to_owned())));
-    if let Some(index) = SELINUX.iter().position(|(known, _)| *known == name) {
+    if let Some(index) = SELINUX_COUNTERS.iter().position(|(known, _)| *known == name) {
         GLOBAL.selinux[index].get_or_create(&labels).inc();
     }
 }
 
 /// Records an attempt to mount a volume of `plugin`, such as `kubernetes.io/secret`.
-pub fn volume_mount(plugin: &'static str, has_succeeded: bool, took: Duration) {
+pub fn volume_mount(plugin: &'static str, has_succeeded: bool, duration: Duration) {
     let status = if has_succeeded { "success" } else { "fail-unknown" };
     let labels =
         [("migrated", "false"), ("operation_name", "volume_mount"), ("status", status), ("volume_plugin", plugin)];
-    STORAGE_OPERATIONS.get_or_create(&labels).observe(took.as_secs_f64());
+    STORAGE_OPERATIONS.get_or_create(&labels).observe(duration.as_secs_f64());
     if plugin == "kubernetes.io/image" {
         GLOBAL.image_volumes_requested.inc();
         GLOBAL.image_volumes_mounted.inc_by(has_succeeded.into());
@@ -193,13 +193,13 @@ pub fn volume_mount(plugin: &'static str, has_succeeded: bool, took: Duration) {
 
 #[derive(Clone)]
 pub struct Metrics {
-    pub starts: Histogram,
-    pub relists: Histogram,
-    steps: By<Histogram>,
-    calls: By<Counter>,
-    failed_calls: By<Counter>,
-    call_durations: By<Histogram>,
-    evictions: By<BareCounter>,
+    pub pod_start_durations: Histogram,
+    pub relist_durations: Histogram,
+    pod_worker_durations: SingleLabelFamily<Histogram>,
+    runtime_operations: SingleLabelFamily<Counter>,
+    runtime_operation_errors: SingleLabelFamily<Counter>,
+    runtime_operation_durations: SingleLabelFamily<Histogram>,
+    evictions: SingleLabelFamily<UnsuffixedCounter>,
     terminations: Family<[(&'static str, String); 3], Counter>,
     relist_intervals: Histogram,
     last_relist: Arc<Mutex<Option<Instant>>>,
@@ -208,13 +208,15 @@ pub struct Metrics {
 impl Metrics {
     pub fn new(registry: &mut Registry) -> Self {
         let all = Self {
-            starts: Histogram::new(STARTS),
-            relists: Histogram::new(DEFAULT_BUCKETS),
-            steps: By::new_with_constructor(|| Histogram::new(DEFAULT_BUCKETS)),
-            calls: By::default(),
-            failed_calls: By::default(),
-            call_durations: By::new_with_constructor(|| Histogram::new(exponential_buckets(0.005, 2.5, 14))),
-            evictions: By::default(),
+            pod_start_durations: Histogram::new(POD_START_BUCKETS),
+            relist_durations: Histogram::new(DEFAULT_BUCKETS),
+            pod_worker_durations: SingleLabelFamily::new_with_constructor(|| Histogram::new(DEFAULT_BUCKETS)),
+            runtime_operations: SingleLabelFamily::default(),
+            runtime_operation_errors: SingleLabelFamily::default(),
+            runtime_operation_durations: SingleLabelFamily::new_with_constructor(|| {
+                Histogram::new(exponential_buckets(0.005, 2.5, 14))
+            }),
+            evictions: SingleLabelFamily::default(),
             terminations: Family::default(),
             // With container events, relists are 30 s apart.
             relist_intervals: Histogram::new(DEFAULT_BUCKETS.into_iter().chain([30.0, 35.0, 60.0])),
@@ -225,28 +227,32 @@ impl Metrics {
         registry.register(
             "pod_start_duration_seconds",
             "Duration in seconds from the kubelet first seeing a pod to the pod running",
-            it.starts,
+            it.pod_start_durations,
         );
         registry.register(
             "pleg_relist_duration_seconds",
             "Duration in seconds of relisting sandboxes and containers from the container runtime",
-            it.relists,
+            it.relist_durations,
         );
         registry.register(
             "pod_worker_duration_seconds",
             "Duration in seconds of syncing a pod (sync) or starting its containers (create)",
-            it.steps,
+            it.pod_worker_durations,
         );
-        registry.register("runtime_operations", "Number of container runtime operations by type", it.calls);
+        registry.register(
+            "runtime_operations",
+            "Number of container runtime operations by type",
+            it.runtime_operations,
+        );
         registry.register(
             "runtime_operations_errors",
             "Number of failed container runtime operations by type",
-            it.failed_calls,
+            it.runtime_operation_errors,
         );
         registry.register(
             "runtime_operations_duration_seconds",
             "Duration in seconds of container runtime operations by type",
-            it.call_durations,
+            it.runtime_operation_durations,
         );
         registry.register("evictions", "Number of pod evictions by eviction signal", it.evictions);
         registry.register("terminated_containers", "Number of container terminations", it.terminations);
@@ -254,18 +260,20 @@ impl Metrics {
         all
     }
 
-    pub async fn step<T>(&self, operation: &'static str, work: impl Future<Output = T>) -> T {
-        let (began, done) = (Instant::now(), work.await);
-        self.steps.get_or_create(&[("operation_type", operation)]).observe(began.elapsed().as_secs_f64());
+    pub async fn time_pod_worker<T>(&self, operation: &'static str, work: impl Future<Output = T>) -> T {
+        let (started, done) = (Instant::now(), work.await);
+        self.pod_worker_durations
+            .get_or_create(&[("operation_type", operation)])
+            .observe(started.elapsed().as_secs_f64());
         done
     }
 
-    pub fn evicted(&self, signal: &'static str) {
+    pub fn record_eviction(&self, signal: &'static str) {
         self.evictions.get_or_create(&[("eviction_signal", signal)]).0.inc();
     }
 
     /// Counts a container termination.
-    pub fn terminated(&self, container_type: &str, exit_code: i32, reason: &str) {
+    pub fn record_termination(&self, container_type: &str, exit_code: i32, reason: &str) {
         let labels = [
             ("container_type", container_type.to_owned()),
             ("exit_code", exit_code.to_string()),
@@ -275,16 +283,16 @@ impl Metrics {
     }
 
     /// Records a relist that has just ended.
-    pub fn relisted(&self, began: Instant) {
-        self.relists.observe(began.elapsed().as_secs_f64());
-        if let Some(last) = self.last_relist.lock().replace(began) {
-            self.relist_intervals.observe(began.duration_since(last).as_secs_f64());
+    pub fn record_relist(&self, started: Instant) {
+        self.relist_durations.observe(started.elapsed().as_secs_f64());
+        if let Some(last) = self.last_relist.lock().replace(started) {
+            self.relist_intervals.observe(started.duration_since(last).as_secs_f64());
         }
     }
 }
 
 impl cri::Observer for Metrics {
-    fn called(&self, call: &'static str, took: Duration, has_failed: bool) {
+    fn called(&self, call: &'static str, duration: Duration, has_failed: bool) {
         let call = match call {
             "run_pod_sandbox" => "run_podsandbox",
             "stop_pod_sandbox" => "stop_podsandbox",
@@ -295,9 +303,9 @@ impl cri::Observer for Metrics {
             same => same,
         };
         let labels = [("operation_type", call)];
-        self.calls.get_or_create(&labels).inc();
-        self.failed_calls.get_or_create(&labels).inc_by(has_failed.into());
-        self.call_durations.get_or_create(&labels).observe(took.as_secs_f64());
+        self.runtime_operations.get_or_create(&labels).inc();
+        self.runtime_operation_errors.get_or_create(&labels).inc_by(has_failed.into());
+        self.runtime_operation_durations.get_or_create(&labels).observe(duration.as_secs_f64());
     }
 }
 
@@ -308,7 +316,7 @@ mod tests {
     #[test]
     fn counters_have_the_names_that_alerts_use() {
         let registry = daemon::metrics::Metrics::default();
-        registry.register(Metrics::new).evicted("pid.available");
+        registry.register(Metrics::new).record_eviction("pid.available");
         certificate_renewal_failed(true);
         let text = registry.encode();
         for expected in [

@@ -7,8 +7,8 @@ use tokio::sync::{Notify, watch};
 
 #[derive(Default)]
 pub struct NodeCache {
-    known: watch::Sender<Option<Arc<Node>>>,
-    due: Notify,
+    cached: watch::Sender<Option<Arc<Node>>>,
+    status_sync: Notify,
 }
 
 fn version(node: &Node) -> u64 {
@@ -17,46 +17,46 @@ fn version(node: &Node) -> u64 {
 
 impl NodeCache {
     pub fn get(&self) -> Option<Arc<Node>> {
-        self.known.borrow().clone()
+        self.cached.borrow().clone()
     }
 
     /// Stores the Node unless the cached one is newer. Watch events and responses to writes can arrive in any order.
     pub fn update(&self, node: Arc<Node>) {
-        self.known.send_if_modified(|known| {
-            let is_news = known.as_ref().is_none_or(|known| version(known) < version(&node));
-            if is_news {
-                *known = Some(node);
+        self.cached.send_if_modified(|cached| {
+            let is_newer = cached.as_ref().is_none_or(|cached| version(cached) < version(&node));
+            if is_newer {
+                *cached = Some(node);
             }
-            is_news
+            is_newer
         });
     }
 
     /// Applies a watch event. If the resource version decreased, the store was restored, and the cached Node is
     /// replaced.
-    pub fn follow(&self, old: &Node, new: Arc<Node>) {
+    pub fn apply_watch_event(&self, old: &Node, new: Arc<Node>) {
         if version(&new) < version(old) {
-            self.known.send_replace(Some(new));
+            self.cached.send_replace(Some(new));
         } else {
             self.update(new);
         }
     }
 
-    pub fn forget(&self) {
-        self.known.send_replace(None);
+    pub fn clear(&self) {
+        self.cached.send_replace(None);
     }
 
-    pub async fn until(&self, holds: impl Fn(&Node) -> bool) {
+    pub async fn wait_for(&self, condition: impl Fn(&Node) -> bool) {
         // This cannot fail, because `self` owns the sender.
-        let _ = self.known.subscribe().wait_for(|known| known.as_deref().is_some_and(&holds)).await;
+        let _ = self.cached.subscribe().wait_for(|cached| cached.as_deref().is_some_and(&condition)).await;
     }
 
     /// Requests an immediate sync of the node's status.
-    pub fn report(&self) {
-        self.due.notify_one();
+    pub fn request_status_sync(&self) {
+        self.status_sync.notify_one();
     }
 
-    pub async fn report_is_due(&self) {
-        self.due.notified().await;
+    pub async fn status_sync_requested(&self) {
+        self.status_sync.notified().await;
     }
 }
 
@@ -84,9 +84,9 @@ mod tests {
         };
         let own = NodeCache::default();
         own.update(at("10"));
-        own.follow(&at("8"), at("9"));
+        own.apply_watch_event(&at("8"), at("9"));
         assert_eq!(own.get(), Some(at("10")));
-        own.follow(&at("9"), at("3"));
+        own.apply_watch_event(&at("9"), at("3"));
         assert_eq!(own.get(), Some(at("3")));
     }
 }

@@ -17,7 +17,7 @@ use serde::de::DeserializeOwned;
 use tokio::sync::broadcast;
 
 /// The capacity of the channel of changes. If a receiver lags behind, it refreshes all pods.
-const CHANGES: usize = 256;
+const CHANGES_CAPACITY: usize = 256;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Kind {
@@ -28,25 +28,25 @@ pub enum Kind {
 /// The kind, namespace and name of a referenced object.
 pub type Reference = (Kind, Key);
 
-trait Cached:
+trait CachedObject:
     Resource<DynamicType = (), Scope = NamespaceResourceScope> + Clone + DeserializeOwned + Debug + Send + Sync + 'static
 {
 }
-impl Cached for ConfigMap {}
-impl Cached for Secret {}
+impl CachedObject for ConfigMap {}
+impl CachedObject for Secret {}
 
-struct Watched<K> {
+struct WatchedObject<K> {
     informer: Informer<K>,
     token: CancellationToken,
 }
 
-impl<K> Drop for Watched<K> {
+impl<K> Drop for WatchedObject<K> {
     fn drop(&mut self) {
         self.token.cancel();
     }
 }
 
-type Table<K> = Arc<Mutex<HashMap<Key, Watched<K>>>>;
+type Table<K> = Arc<Mutex<HashMap<Key, WatchedObject<K>>>>;
 
 /// Cheap to clone.
 #[derive(Clone)]
@@ -59,7 +59,7 @@ pub struct ObjectCache {
 
 impl ObjectCache {
     pub fn new(api: Option<kube::Client>) -> ObjectCache {
-        let (changes, _) = broadcast::channel(CHANGES);
+        let (changes, _) = broadcast::channel(CHANGES_CAPACITY);
         ObjectCache { api, config_maps: Arc::default(), secrets: Arc::default(), changes }
     }
 
@@ -76,11 +76,11 @@ impl ObjectCache {
         self.read(&self.secrets, Kind::Secret, Key::new(namespace, name)).await
     }
 
-    async fn read<K: Cached>(&self, table: &Table<K>, kind: Kind, key: Key) -> kube::Result<Option<Arc<K>>> {
+    async fn read<K: CachedObject>(&self, table: &Table<K>, kind: Kind, key: Key) -> kube::Result<Option<Arc<K>>> {
         let Some(client) = self.api.as_ref().filter(|_| is_name(&key.name)) else { return Ok(None) };
-        let known = table.lock().get(&key).map(|watched| watched.informer.clone());
+        let informer = table.lock().get(&key).map(|watched| watched.informer.clone());
         // A synced informer is also trusted if it has no object, because its watch will report the creation.
-        if let Some(informer) = known.filter(Informer::is_synced) {
+        if let Some(informer) = informer.filter(Informer::is_synced) {
             return Ok(informer.get(&key));
         }
         let api: Api<K> = Api::namespaced(client.clone(), &key.namespace);
@@ -89,25 +89,25 @@ impl ObjectCache {
         Ok(object.map(Arc::new))
     }
 
-    fn watch<K: Cached>(&self, table: &Table<K>, kind: Kind, key: Key, api: Api<K>) {
+    fn watch<K: CachedObject>(&self, table: &Table<K>, kind: Kind, key: Key, api: Api<K>) {
         let mut table = table.lock();
         if table.contains_key(&key) {
             return;
         }
         let token = CancellationToken::new();
         let changes = self.changes.clone();
-        let told = key.clone();
+        let changed_key = key.clone();
         let config = watcher::Config::default().fields(&format!("metadata.name={}", key.name));
         let informer = Informer::builder(api, config)
             .on_change(move |_| {
                 // It is fine if there is no receiver, because the next read sees the new state.
-                let _ = changes.send((kind, told.clone()));
+                let _ = changes.send((kind, changed_key.clone()));
             })
             .start(token.clone());
-        table.insert(key, Watched { informer, token });
+        table.insert(key, WatchedObject { informer, token });
     }
 
-    /// Stops watching what no pod refers to any more.
+    /// Stops watching the objects that no pod references any more.
     pub fn retain(&self, used: impl Fn(&Reference) -> bool) {
         self.config_maps.lock().retain(|key, _| used(&(Kind::ConfigMap, key.clone())));
         self.secrets.lock().retain(|key, _| used(&(Kind::Secret, key.clone())));

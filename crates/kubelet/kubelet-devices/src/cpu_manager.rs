@@ -22,15 +22,15 @@ use tokio::sync::OwnedMutexGuard;
 
 use crate::numa::cpus::Layout;
 use crate::numa::hints::Hints;
-use crate::numa::{self, Mask, Step, sysfs};
+use crate::numa::{self, ContainerEntry, Mask, sysfs};
 
 dependencies! {
     /// Dependencies of exclusive CPU assignment.
     pub trait CpuManagerDeps: HasCpuManager + HasCri + HasLocks + HasSettings {}
 }
 
-const CPUS: &str = "/sys/devices/system/cpu";
-const NAME: &str = "all";
+const SYSFS_CPU_DIR: &str = "/sys/devices/system/cpu";
+const CHECKPOINT_NAME: &str = "all";
 
 /// A pod's exclusive CPUs, by container name.
 #[derive(Serialize, Deserialize)]
@@ -54,15 +54,19 @@ impl CpuManager {
         if config.cpu_manager_policy == "none" {
             return Ok(None);
         }
-        let read = |file: String| std::fs::read_to_string(format!("{CPUS}/{file}")).unwrap_or_default();
-        let online = cpus::parse(&read("online".into())).with_context(|| format!("failed to read {CPUS}/online"))?;
+        let read = |file: String| std::fs::read_to_string(format!("{SYSFS_CPU_DIR}/{file}")).unwrap_or_default();
+        let online =
+            cpus::parse(&read("online".into())).with_context(|| format!("failed to read {SYSFS_CPU_DIR}/online"))?;
         let number = |cpu: u32, of: &str| read(format!("cpu{cpu}/topology/{of}")).trim().parse().ok();
-        let place = |cpu: u32| (number(cpu, "physical_package_id").unwrap_or(0), number(cpu, "core_id").unwrap_or(cpu));
-        let topology: Topology = online.iter().map(|cpu| (*cpu, place(*cpu))).collect();
-        let kept = [&config.kube_reserved, &config.system_reserved].into_iter().filter_map(|list| list.get("cpu"));
-        let milli: i64 = kept.map(|text| podsync::quantity::milli(&Quantity(text.clone()))).sum();
-        let named = cpus::parse(&config.reserved_system_cpus).filter(|set| !set.is_empty());
-        let reserved = named.or_else(|| cpus::take(usize::try_from(milli).ok()?.div_ceil(1000), &online, &topology));
+        let location =
+            |cpu: u32| (number(cpu, "physical_package_id").unwrap_or(0), number(cpu, "core_id").unwrap_or(cpu));
+        let topology: Topology = online.iter().map(|cpu| (*cpu, location(*cpu))).collect();
+        let reservations =
+            [&config.kube_reserved, &config.system_reserved].into_iter().filter_map(|list| list.get("cpu"));
+        let milli: i64 = reservations.map(|text| podsync::quantity::milli(&Quantity(text.clone()))).sum();
+        let configured = cpus::parse(&config.reserved_system_cpus).filter(|set| !set.is_empty());
+        let reserved =
+            configured.or_else(|| cpus::take(usize::try_from(milli).ok()?.div_ceil(1000), &online, &topology));
         let reserved = reserved
             .filter(|set| set.is_subset(&online))
             .context("not all reserved CPUs are online; check reservedSystemCPUs, kubeReserved and systemReserved")?;
@@ -89,7 +93,7 @@ impl CpuManager {
         self.layout.cores.keys().filter(|cpu| !self.reserved.contains(cpu)).copied().collect()
     }
 
-    pub(crate) fn locations(&self, cpus: &Set) -> Vec<Mask> {
+    pub(crate) fn numa_nodes(&self, cpus: &Set) -> Vec<Mask> {
         cpus.iter().map(|cpu| self.layout.node(*cpu)).collect()
     }
 
@@ -104,7 +108,7 @@ impl CpuManager {
 }
 
 fn assigned_cpus(settings: &Settings) -> Set {
-    let assignments = checkpoint::of_node::<CpuAssignments>(&settings.pods_dir());
+    let assignments = checkpoint::read_all_pods::<CpuAssignments>(&settings.pods_dir());
     assignments.into_iter().flat_map(|of| of.0.into_values().flatten()).collect()
 }
 
@@ -117,11 +121,11 @@ fn shared_pool(allocatable: &Set, reserved: &Set, assigned: &Set, strict: bool) 
 }
 
 pub fn exclusive_cpus(settings: &Settings, uid: &str, container: &str) -> Option<Set> {
-    checkpoint::read::<CpuAssignments>(&settings.pod_dir(uid), NAME)?.0.remove(container)
+    checkpoint::read::<CpuAssignments>(&settings.pod_dir(uid), CHECKPOINT_NAME)?.0.remove(container)
 }
 
 pub fn release(pod_dir: &std::path::Path) -> Result<(), String> {
-    checkpoint::remove::<CpuAssignments>(pod_dir, NAME)
+    checkpoint::remove::<CpuAssignments>(pod_dir, CHECKPOINT_NAME)
 }
 
 /// The number of exclusive CPUs of a container in a Guaranteed pod.
@@ -143,18 +147,18 @@ impl<'a> Transaction<'a> {
     /// Returns `None` if the pod needs no exclusive CPUs or already has them.
     pub async fn begin(deps: &'a dyn CpuManagerDeps, pod: &Pod) -> Option<Self> {
         let manager = deps.cpu_manager().filter(|_| cpus::is_exclusive(pod))?;
-        if checkpoint::read::<CpuAssignments>(&deps.settings().pod_dir(spec::uid(pod)), NAME).is_some() {
+        if checkpoint::read::<CpuAssignments>(&deps.settings().pod_dir(spec::uid(pod)), CHECKPOINT_NAME).is_some() {
             return None;
         }
-        let _lock = deps.locks().take(CpuAssignments::FOLDER).await;
+        let _lock = deps.locks().lock(CpuAssignments::FOLDER).await;
         let free = manager.layout.usable(manager.free(deps.settings()));
         Some(Self { manager, free, reusable: Set::new(), assigned: BTreeMap::new(), _lock })
     }
 
     /// Fails if `full-pcpus-only` is set and a container requests part of a core.
-    pub fn check_full_cores(&self, steps: &[Step<'_>]) -> Result<(), String> {
+    pub fn check_full_cores(&self, entries: &[ContainerEntry<'_>]) -> Result<(), String> {
         let threads = self.manager.layout.granularity();
-        let partial = steps.iter().map(|step| count(step.container)).find(|count| !count.is_multiple_of(threads));
+        let partial = entries.iter().map(|entry| count(entry.container)).find(|count| !count.is_multiple_of(threads));
         let Some(count) = partial else { return Ok(()) };
         Err(format!("SMT Alignment Error: requested {count} cpus not multiple cpus per core = {threads}"))
     }
@@ -163,34 +167,35 @@ impl<'a> Transaction<'a> {
         self.free.len() + self.reusable.len()
     }
 
-    fn shortage(&self) -> String {
+    fn shortage_message(&self) -> String {
         format!("not enough cpus available to satisfy request: available={}", self.available())
     }
 
     /// Fails if the whole machine has too few free CPUs.
-    pub fn hints(&self, steps: &[Step<'_>]) -> Result<Option<Hints>, String> {
-        let count = numa::peak(steps, |container| count(container) as u64);
+    pub fn hints(&self, entries: &[ContainerEntry<'_>]) -> Result<Option<Hints>, String> {
+        let count = numa::peak(entries, |container| count(container) as u64);
         if count > self.available() as u64 {
-            return Err(self.shortage());
+            return Err(self.shortage_message());
         }
         let all = Vec::from_iter(self.manager.layout.nodes.values().copied());
-        let [free, reusable] = [&self.free, &self.reusable].map(|cpus| self.manager.locations(cpus));
+        let [free, reusable] = [&self.free, &self.reusable].map(|cpus| self.manager.numa_nodes(cpus));
         Ok((count > 0).then(|| Hints::of_units(count, &all, &free, &reusable)))
     }
 
-    pub fn take(&mut self, step: Step<'_>, affinity: Mask) -> Result<(), String> {
-        let Some(count) = cpus::integer_request(step.container) else { return Ok(()) };
-        let take = |count, from: &Set| self.manager.layout.take(count, from, affinity).ok_or_else(|| self.shortage());
+    pub fn take(&mut self, entry: ContainerEntry<'_>, affinity: Mask) -> Result<(), String> {
+        let Some(count) = cpus::integer_request(entry.container) else { return Ok(()) };
+        let take =
+            |count, from: &Set| self.manager.layout.take(count, from, affinity).ok_or_else(|| self.shortage_message());
         let reused = take(count.min(self.reusable.len()), &self.reusable)?;
         let cpus = &reused | &take(count - reused.len(), &self.free)?;
         self.free = &self.free - &cpus;
-        self.reusable = if step.is_init { &self.reusable | &cpus } else { &self.reusable - &cpus };
-        self.assigned.insert(step.container.name.clone(), cpus);
+        self.reusable = if entry.is_init { &self.reusable | &cpus } else { &self.reusable - &cpus };
+        self.assigned.insert(entry.container.name.clone(), cpus);
         Ok(())
     }
 
     pub fn commit(self, pod_dir: &std::path::Path) -> Result<(), String> {
-        checkpoint::write(pod_dir, NAME, &CpuAssignments(self.assigned))
+        checkpoint::write(pod_dir, CHECKPOINT_NAME, &CpuAssignments(self.assigned))
     }
 }
 
@@ -223,16 +228,16 @@ pub async fn reconcile(deps: &dyn CpuManagerDeps) {
             continue;
         };
         // A container that started before its pod got exclusive CPUs is moved to them.
-        let due = exclusive_cpus(deps.settings(), uid, name).unwrap_or_else(|| shared.clone());
-        if before.get(&container.id) != Some(&due) {
-            let linux = Some(LinuxContainerResources { cpuset_cpus: cpus::format(&due), ..Default::default() });
+        let wanted = exclusive_cpus(deps.settings(), uid, name).unwrap_or_else(|| shared.clone());
+        if before.get(&container.id) != Some(&wanted) {
+            let linux = Some(LinuxContainerResources { cpuset_cpus: cpus::format(&wanted), ..Default::default() });
             let request = UpdateContainerResourcesRequest { container_id: container.id.clone(), linux };
             if let Err(error) = deps.cri().update_container_resources(request).await {
                 tracing::warn!(%error, container = container.id, "failed to update container cpuset");
                 continue;
             }
         }
-        applied.insert(container.id.clone(), due);
+        applied.insert(container.id.clone(), wanted);
     }
 }
 

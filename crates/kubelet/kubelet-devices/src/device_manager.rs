@@ -10,14 +10,14 @@ use kubelet_common::checkpoint::{self, BOOT_ID, Checkpoint};
 use kubelet_common::dependencies;
 use kubelet_common::deps::{HasLocks, HasSettings};
 use kubelet_config::settings::Settings;
-use podsync::devices::{DeviceRequest, choose, needs};
+use podsync::devices::{DeviceRequest, choose, requests};
 use podsync::pod as spec;
 use serde::{Deserialize, Serialize};
 use tokio::sync::OwnedMutexGuard;
 
 use crate::dra;
 use crate::numa::hints::Hints;
-use crate::numa::{self, Mask, Step};
+use crate::numa::{self, ContainerEntry, Mask};
 use crate::plugins::device_plugin::Plugin;
 use crate::plugins::wire::device::{
     AllocateRequest, ContainerAllocateRequest, ContainerAllocateResponse, ContainerPreferredAllocationRequest,
@@ -31,7 +31,7 @@ dependencies! {
 }
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
-const NAME: &str = "all";
+const CHECKPOINT_NAME: &str = "all";
 
 /// The checkpoint of one pod's devices. After a reboot the devices may have changed, so they are allocated again.
 #[derive(Serialize, Deserialize)]
@@ -45,36 +45,38 @@ struct ContainerDevices {
     container: String,
     resource: String,
     ids: Vec<String>,
-    how: ContainerAllocateResponse,
+    #[serde(rename = "how")]
+    allocate_response: ContainerAllocateResponse,
     /// Whether the plugin requires `PreStartContainer`. If not, the container can restart while the plugin is down.
-    is_announced: bool,
+    #[serde(rename = "is_announced")]
+    requires_pre_start: bool,
 }
 
 impl Checkpoint for PodDevices {
     const FOLDER: &str = "devices";
 }
 
-fn granted(settings: &Settings, pod: &Pod) -> Option<Vec<ContainerDevices>> {
-    let grants: PodDevices = checkpoint::read(&settings.pod_dir(spec::uid(pod)), NAME)?;
-    (grants.boot == *BOOT_ID).then_some(grants.all)
+fn read_allocations(settings: &Settings, pod: &Pod) -> Option<Vec<ContainerDevices>> {
+    let allocations: PodDevices = checkpoint::read(&settings.pod_dir(spec::uid(pod)), CHECKPOINT_NAME)?;
+    (allocations.boot == *BOOT_ID).then_some(allocations.all)
 }
 
 /// Adds the device health that device plugins and DRA drivers report to each container's status (KEP-4680).
 pub fn add_health(settings: &Settings, plugins: &Plugins, pod: &Pod, status: &mut PodStatus) {
-    let grants = if needs(pod).is_empty() { None } else { granted(settings, pod) };
-    let told = |grant: &ContainerDevices| {
+    let allocations = if requests(pod).is_empty() { None } else { read_allocations(settings, pod) };
+    let resource_status = |allocation: &ContainerDevices| {
         let known =
-            plugins.devices.get(&grant.resource).filter(|resource| resource.plugin.is_some()).unwrap_or_default();
+            plugins.devices.get(&allocation.resource).filter(|resource| resource.plugin.is_some()).unwrap_or_default();
         let one = |id: &String| {
             let health =
-                known.devices.get(id).map_or("Unknown", |is_well| if *is_well { "Healthy" } else { "Unhealthy" });
+                known.devices.get(id).map_or("Unknown", |is_healthy| if *is_healthy { "Healthy" } else { "Unhealthy" });
             ResourceHealth { resource_id: id.clone(), health: Some(health.into()), ..Default::default() }
         };
-        ResourceStatus { name: grant.resource.clone(), resources: Some(grant.ids.iter().map(one).collect()) }
+        ResourceStatus { name: allocation.resource.clone(), resources: Some(allocation.ids.iter().map(one).collect()) }
     };
     for container in status.container_statuses.iter_mut().chain(&mut status.init_container_statuses).flatten() {
-        let mut own =
-            Vec::from_iter(grants.iter().flatten().filter(|grant| grant.container == container.name).map(told));
+        let own = allocations.iter().flatten().filter(|it| it.container == container.name);
+        let mut own = Vec::from_iter(own.map(resource_status));
         own.extend(dra::health(settings, plugins, pod, &container.name));
         container.allocated_resources_status = Some(own).filter(|own| !own.is_empty());
     }
@@ -82,12 +84,13 @@ pub fn add_health(settings: &Settings, plugins: &Plugins, pod: &Pod, status: &mu
 
 /// The device IDs of a container, by resource name.
 pub(crate) fn assigned(settings: &Settings, pod: &Pod, container: &str) -> Vec<(String, Vec<String>)> {
-    let own = granted(settings, pod).into_iter().flatten().filter(|grant| grant.container == container);
-    own.map(|grant| (grant.resource, grant.ids)).collect()
+    let own =
+        read_allocations(settings, pod).into_iter().flatten().filter(|allocation| allocation.container == container);
+    own.map(|allocation| (allocation.resource, allocation.ids)).collect()
 }
 
 pub fn release(pod_dir: &std::path::Path) -> Result<(), String> {
-    checkpoint::remove::<PodDevices>(pod_dir, NAME)
+    checkpoint::remove::<PodDevices>(pod_dir, CHECKPOINT_NAME)
 }
 
 /// The devices of one resource that a pod can use.
@@ -127,44 +130,43 @@ impl DevicePool {
 
 /// The allocation of one pod's devices. Other pods wait until it is committed or dropped.
 pub(crate) struct Transaction<'a> {
-    needs: Vec<DeviceRequest<'a>>,
+    requests: Vec<DeviceRequest<'a>>,
     pools: BTreeMap<&'a str, DevicePool>,
-    grants: Vec<ContainerDevices>,
+    allocations: Vec<ContainerDevices>,
     _lock: OwnedMutexGuard<()>,
 }
 
 impl<'a> Transaction<'a> {
     /// Returns `None` if the pod needs no devices or already has them.
     pub async fn begin(deps: &dyn DeviceManagerDeps, pod: &'a Pod) -> Option<Self> {
-        let (mut needs, resources) = (needs(pod), &deps.plugins().devices);
+        let (mut requests, resources) = (requests(pod), &deps.plugins().devices);
         let claimed = api::extended::status(pod).map_or(&[][..], |status| &status.request_mappings);
-        needs.retain(|need| claimed.iter().all(|mapping| mapping.resource_name != need.resource));
-        needs.retain(|need| resources.get(need.resource).is_some());
-        if needs.is_empty() || granted(deps.settings(), pod).is_some() {
+        requests.retain(|request| claimed.iter().all(|mapping| mapping.resource_name != request.resource));
+        requests.retain(|request| resources.get(request.resource).is_some());
+        if requests.is_empty() || read_allocations(deps.settings(), pod).is_some() {
             return None;
         }
-        let _lock = deps.locks().take(PodDevices::FOLDER).await;
-        let others = checkpoint::of_node::<PodDevices>(&deps.settings().pods_dir());
+        let _lock = deps.locks().lock(PodDevices::FOLDER).await;
+        let others = checkpoint::read_all_pods::<PodDevices>(&deps.settings().pods_dir());
         let pool = |name: &str| {
-            let grants = others.iter().filter(|of| of.boot == *BOOT_ID).flat_map(|of| &of.all);
-            let taken: BTreeSet<_> =
-                grants.filter(|grant| grant.resource == name).flat_map(|grant| &grant.ids).collect();
+            let allocations = others.iter().filter(|of| of.boot == *BOOT_ID).flat_map(|of| &of.all);
+            let taken = BTreeSet::from_iter(allocations.filter(|it| it.resource == name).flat_map(|it| &it.ids));
             let resource = resources.get(name).unwrap_or_default();
             let free = resource.devices.into_iter().filter(|(id, healthy)| *healthy && !taken.contains(id));
             let free = free.map(|(id, _)| id).collect();
             DevicePool { plugin: resource.plugin, locations: resource.locations, free, reusable: Vec::new() }
         };
-        let pools = needs.iter().map(|need| (need.resource, pool(need.resource))).collect();
-        Some(Self { needs, pools, grants: Vec::new(), _lock })
+        let pools = requests.iter().map(|request| (request.resource, pool(request.resource))).collect();
+        Some(Self { requests, pools, allocations: Vec::new(), _lock })
     }
 
     /// Returns hints for each resource with devices on the NUMA nodes in `machine`. Fails if too few devices are free.
-    pub fn hints(&self, steps: &[Step<'_>], machine: Mask) -> Result<Vec<Hints>, String> {
+    pub fn hints(&self, entries: &[ContainerEntry<'_>], machine: Mask) -> Result<Vec<Hints>, String> {
         let mut hints = Vec::new();
         for (name, pool) in &self.pools {
-            let count = numa::peak(steps, |container| {
-                let need = self.needs.iter().find(|need| need.resource == *name && need.container == container.name);
-                need.map_or(0, |need| need.count as u64)
+            let count = numa::peak(entries, |container| {
+                let request = self.requests.iter().find(|it| it.resource == *name && it.container == container.name);
+                request.map_or(0, |request| request.count as u64)
             });
             pool.check(name, count)?;
             let all = Vec::from_iter(pool.locations.values().map(|location| location & machine));
@@ -176,44 +178,45 @@ impl<'a> Transaction<'a> {
         Ok(hints)
     }
 
-    pub async fn take(&mut self, step: Step<'_>, affinity: Mask) -> Result<(), String> {
-        for need in &self.needs {
-            if need.container != step.container.name {
+    pub async fn take(&mut self, entry: ContainerEntry<'_>, affinity: Mask) -> Result<(), String> {
+        for request in &self.requests {
+            if request.container != entry.container.name {
                 continue;
             }
-            let pool = self.pools.entry(need.resource).or_default();
-            let grant = Box::pin(grant(pool, need, affinity)).await?;
-            pool.free.retain(|id| !grant.ids.contains(id));
-            pool.reusable.retain(|id| !grant.ids.contains(id));
-            pool.reusable.extend(grant.ids.iter().filter(|_| need.is_init).cloned());
-            self.grants.push(grant);
+            let pool = self.pools.entry(request.resource).or_default();
+            let allocation = Box::pin(allocate(pool, request, affinity)).await?;
+            pool.free.retain(|id| !allocation.ids.contains(id));
+            pool.reusable.retain(|id| !allocation.ids.contains(id));
+            pool.reusable.extend(allocation.ids.iter().filter(|_| request.is_init).cloned());
+            self.allocations.push(allocation);
         }
         Ok(())
     }
 
     pub fn commit(self, pod_dir: &std::path::Path) -> Result<(), String> {
-        checkpoint::write(pod_dir, NAME, &PodDevices { boot: BOOT_ID.clone(), all: self.grants })
+        checkpoint::write(pod_dir, CHECKPOINT_NAME, &PodDevices { boot: BOOT_ID.clone(), all: self.allocations })
     }
 }
 
-async fn grant(pool: &DevicePool, need: &DeviceRequest<'_>, affinity: Mask) -> Result<ContainerDevices, String> {
-    let (name, count) = (need.resource, need.count);
+async fn allocate(pool: &DevicePool, request: &DeviceRequest<'_>, affinity: Mask) -> Result<ContainerDevices, String> {
+    let (name, count) = (request.resource, request.count);
     let plugin = pool.check(name, count as u64)?;
     let (required, optional) = pool.candidates(count, affinity);
     let preferred = match (required.len() + 1..required.len() + optional.len()).contains(&count) {
         true => preferred(plugin, count, &required, &optional).await?,
         false => Vec::new(),
     };
-    let ids = choose(count, &required, &optional, &preferred).expect("the stock was checked");
-    let asked = AllocateRequest { container_requests: vec![ContainerAllocateRequest { devices_ids: ids.clone() }] };
-    let answer = call(CALL_TIMEOUT, plugin.client.clone().allocate(asked)).await?;
-    let how = answer.container_responses.into_iter().next().ok_or("no containers return in allocation response")?;
+    let ids = choose(count, &required, &optional, &preferred).expect("the pool has enough devices");
+    let message = AllocateRequest { container_requests: vec![ContainerAllocateRequest { devices_ids: ids.clone() }] };
+    let response = call(CALL_TIMEOUT, plugin.client.clone().allocate(message)).await?;
+    let allocate_response =
+        response.container_responses.into_iter().next().ok_or("no containers return in allocation response")?;
     Ok(ContainerDevices {
-        container: need.container.to_owned(),
+        container: request.container.to_owned(),
         resource: name.to_owned(),
         ids,
-        how,
-        is_announced: plugin.options.pre_start_required,
+        allocate_response,
+        requires_pre_start: plugin.options.pre_start_required,
     })
 }
 
@@ -221,14 +224,14 @@ async fn preferred(plugin: &Plugin, count: usize, spare: &[String], free: &[Stri
     if !plugin.options.get_preferred_allocation_available {
         return Ok(Vec::new());
     }
-    let asked = ContainerPreferredAllocationRequest {
+    let message = ContainerPreferredAllocationRequest {
         available_device_ids: [spare, free].concat(),
         must_include_device_ids: spare.to_vec(),
         allocation_size: i32::try_from(count).unwrap_or(i32::MAX),
     };
-    let asked = PreferredAllocationRequest { container_requests: vec![asked] };
-    let answer = call(CALL_TIMEOUT, plugin.client.clone().get_preferred_allocation(asked)).await?;
-    Ok(answer.container_responses.into_iter().next().unwrap_or_default().device_ids)
+    let message = PreferredAllocationRequest { container_requests: vec![message] };
+    let response = call(CALL_TIMEOUT, plugin.client.clone().get_preferred_allocation(message)).await?;
+    Ok(response.container_responses.into_iter().next().unwrap_or_default().device_ids)
 }
 
 pub async fn configure_container(
@@ -238,40 +241,42 @@ pub async fn configure_container(
     container: &Container,
     config: &mut ContainerConfig,
 ) -> Result<(), String> {
-    for grant in granted(settings, pod).into_iter().flatten().filter(|grant| grant.container == container.name) {
-        if grant.is_announced {
-            let plugin = plugins.devices.get(&grant.resource).and_then(|resource| resource.plugin);
-            let plugin = plugin.ok_or_else(|| format!("the device plugin for {} is not registered", grant.resource))?;
-            let asked = PreStartContainerRequest { devices_ids: grant.ids };
-            call(CALL_TIMEOUT, plugin.client.clone().pre_start_container(asked)).await?;
+    for allocation in read_allocations(settings, pod).into_iter().flatten().filter(|it| it.container == container.name)
+    {
+        if allocation.requires_pre_start {
+            let plugin = plugins.devices.get(&allocation.resource).and_then(|resource| resource.plugin);
+            let plugin =
+                plugin.ok_or_else(|| format!("the device plugin for {} is not registered", allocation.resource))?;
+            let message = PreStartContainerRequest { devices_ids: allocation.ids };
+            call(CALL_TIMEOUT, plugin.client.clone().pre_start_container(message)).await?;
         }
-        add(grant.how, config);
+        apply_allocate_response(allocation.allocate_response, config);
     }
     Ok(())
 }
 
 /// Adds a plugin's `Allocate` response to a container's configuration. The pod's own settings take precedence.
-fn add(how: ContainerAllocateResponse, config: &mut ContainerConfig) {
-    for (key, value) in BTreeMap::from_iter(how.envs) {
+fn apply_allocate_response(allocate_response: ContainerAllocateResponse, config: &mut ContainerConfig) {
+    for (key, value) in BTreeMap::from_iter(allocate_response.envs) {
         if !config.envs.iter().any(|set| set.key == key) {
             config.envs.push(KeyValue { key, value: value.into_bytes() });
         }
     }
-    for mount in how.mounts {
+    for mount in allocate_response.mounts {
         if !config.mounts.iter().any(|there| there.container_path == mount.container_path) {
             let (container_path, host_path) = (mount.container_path, mount.host_path);
             config.mounts.push(Mount { container_path, host_path, readonly: mount.read_only, ..Mount::default() });
         }
     }
-    config.devices.extend(how.devices.into_iter().map(|device| Device {
+    config.devices.extend(allocate_response.devices.into_iter().map(|device| Device {
         container_path: device.container_path,
         host_path: device.host_path,
         permissions: device.permissions,
     }));
-    for (key, value) in how.annotations {
+    for (key, value) in allocate_response.annotations {
         config.annotations.entry(key).or_insert(value);
     }
-    config.cdi_devices.extend(how.cdi_devices.into_iter().map(|device| CdiDevice { name: device.name }));
+    config.cdi_devices.extend(allocate_response.cdi_devices.into_iter().map(|device| CdiDevice { name: device.name }));
 }
 
 #[cfg(test)]

@@ -36,7 +36,7 @@ const UNREGISTER_GRACE_PERIOD: Duration = Duration::from_secs(30);
 
 /// The checkpoint name of the claim for extended resources, which has no entry in the pod. It is not a valid entry
 /// name.
-const EXTENDED: &str = "_extended";
+const EXTENDED_RESOURCE_CLAIM: &str = "_extended";
 
 /// The checkpoint of a pod's claim, stored under the name of its entry in `resourceClaims`.
 #[derive(Serialize, Deserialize)]
@@ -66,9 +66,12 @@ impl ClaimState {
     }
 
     /// The prepared devices of one request or of all, each with its driver.
-    fn serving(&self, request: Option<&str>) -> Vec<(&str, &Device)> {
+    fn devices_for_request(&self, request: Option<&str>) -> Vec<(&str, &Device)> {
         let drivers = self.device_drivers.iter().map(String::as_str).chain(std::iter::repeat(""));
-        drivers.zip(self.devices().unwrap_or_default()).filter(|(_, device)| serves(device, request)).collect()
+        drivers
+            .zip(self.devices().unwrap_or_default())
+            .filter(|(_, device)| belongs_to_request(device, request))
+            .collect()
     }
 }
 
@@ -87,7 +90,7 @@ fn driver(plugins: &Plugins, name: &str) -> Result<Driver, String> {
 /// Drivers may identify a claim by name, so a recreated claim waits until its predecessor is unprepared.
 fn check_predecessor(settings: &Settings, new: &ClaimState) -> Result<(), String> {
     let is_old = |old: &ClaimState| old.namespace == new.namespace && old.name == new.name && old.uid != new.uid;
-    match checkpoint::of_node::<ClaimState>(&settings.pods_dir()).into_iter().find(is_old) {
+    match checkpoint::read_all_pods::<ClaimState>(&settings.pods_dir()).into_iter().find(is_old) {
         Some(ClaimState { name, uid, .. }) => Err(format!(
             "old ResourceClaim with same name {name} and different UID {uid} still exists (previous pod force-deleted?!)"
         )),
@@ -99,40 +102,45 @@ fn check_predecessor(settings: &Settings, new: &ClaimState) -> Result<(), String
 /// destroyed the pod's sandbox may have undone that without a reboot.
 pub async fn prepare(deps: &dyn DraDeps, pod: &Pod, force: bool) -> Result<(), String> {
     let dir = deps.settings().pod_dir(spec::uid(pod));
-    let for_extended = extended::status(pod).map(|status| (EXTENDED, Named::Own(&status.resource_claim_name)));
+    let for_extended =
+        extended::status(pod).map(|status| (EXTENDED_RESOURCE_CLAIM, Named::Own(&status.resource_claim_name)));
     let all = Vec::from_iter(entries(pod).map(|(entry, named)| (&*entry.name, named)).chain(for_extended));
     for (entry, named) in all {
-        if !force && checkpoint::read::<ClaimState>(&dir, entry).is_some_and(|held| held.devices().is_some()) {
+        if !force && checkpoint::read::<ClaimState>(&dir, entry).is_some_and(|state| state.devices().is_some()) {
             continue;
         }
-        let Some(mut held) = look_up(deps.api(), pod, named).await? else { continue };
-        check_predecessor(deps.settings(), &held)?;
+        let Some(mut state) = fetch_claim(deps.api(), pod, named).await? else { continue };
+        check_predecessor(deps.settings(), &state)?;
         // The checkpoint is written only once all drivers are registered, so that until then the pod can be deleted
         // without them.
-        let clients = held.drivers.iter().map(|name| driver(deps.plugins(), name)).collect::<Result<Vec<_>, _>>()?;
-        let _guard = deps.locks().take(&held.uid).await;
-        checkpoint::write(&dir, entry, &held)?;
+        let clients = state.drivers.iter().map(|name| driver(deps.plugins(), name)).collect::<Result<Vec<_>, _>>()?;
+        let _guard = deps.locks().lock(&state.uid).await;
+        checkpoint::write(&dir, entry, &state)?;
         let mut devices = Vec::new();
-        for (name, client) in held.drivers.iter().zip(clients) {
-            let asked = NodePrepareResourcesRequest { claims: held.claims() };
-            let mut answer = match client {
-                Driver::V1(mut client) => call(CALL_TIMEOUT, client.node_prepare_resources(asked)).await?,
-                Driver::V1Beta1(mut client) => call(CALL_TIMEOUT, client.node_prepare_resources(asked)).await?,
+        for (name, client) in state.drivers.iter().zip(clients) {
+            let request = NodePrepareResourcesRequest { claims: state.claims() };
+            let mut response = match client {
+                Driver::V1(mut client) => call(CALL_TIMEOUT, client.node_prepare_resources(request)).await?,
+                Driver::V1Beta1(mut client) => call(CALL_TIMEOUT, client.node_prepare_resources(request)).await?,
             };
-            let answer = answer.claims.remove(&held.uid).ok_or("NodePrepareResources skipped the ResourceClaim")?;
-            if !answer.error.is_empty() {
-                return Err(format!("NodePrepareResources failed for ResourceClaim {}: {}", held.name, answer.error));
+            let response =
+                response.claims.remove(&state.uid).ok_or("NodePrepareResources skipped the ResourceClaim")?;
+            if !response.error.is_empty() {
+                return Err(format!(
+                    "NodePrepareResources failed for ResourceClaim {}: {}",
+                    state.name, response.error
+                ));
             }
-            devices.extend(answer.devices);
-            held.device_drivers.resize(devices.len(), name.clone());
+            devices.extend(response.devices);
+            state.device_drivers.resize(devices.len(), name.clone());
         }
-        held.prepared = Some((BOOT_ID.clone(), devices));
-        checkpoint::write(&dir, entry, &held)?;
+        state.prepared = Some((BOOT_ID.clone(), devices));
+        checkpoint::write(&dir, entry, &state)?;
     }
     Ok(())
 }
 
-async fn look_up(api: Option<&kube::Client>, pod: &Pod, named: Named<'_>) -> Result<Option<ClaimState>, String> {
+async fn fetch_claim(api: Option<&kube::Client>, pod: &Pod, named: Named<'_>) -> Result<Option<ClaimState>, String> {
     let name = match named {
         Named::Unneeded => return Ok(None),
         Named::NotYet => return Err("ResourceClaim not created yet".to_owned()),
@@ -169,16 +177,17 @@ fn claims_of<'a>(
 ) -> Vec<(&'a str, Option<&'a str>, ClaimState)> {
     let claims = container.resources.iter().flat_map(|resources| resources.claims.iter().flatten());
     let mappings = extended::status(pod).into_iter().flat_map(|status| &status.request_mappings);
-    let mapped =
-        mappings.filter(|to| to.container_name == container.name).map(|to| (EXTENDED, Some(&*to.request_name)));
+    let mapped = mappings
+        .filter(|to| to.container_name == container.name)
+        .map(|to| (EXTENDED_RESOURCE_CLAIM, Some(&*to.request_name)));
     let read = |(entry, request)| Some((entry, request, checkpoint::read(&settings.pod_dir(spec::uid(pod)), entry)?));
-    claims.map(|asked| (&*asked.name, asked.request.as_deref())).chain(mapped).filter_map(read).collect()
+    claims.map(|claim| (&*claim.name, claim.request.as_deref())).chain(mapped).filter_map(read).collect()
 }
 
 /// Returns the CDI device names of the claims, or single requests of claims, that a container uses.
 pub fn devices(settings: &Settings, pod: &Pod, container: &Container) -> Vec<String> {
     let claims = claims_of(settings, pod, container);
-    let devices = claims.iter().flat_map(|(_, request, held)| held.serving(*request));
+    let devices = claims.iter().flat_map(|(_, request, state)| state.devices_for_request(*request));
     devices.flat_map(|(_, device)| device.cdi_device_ids.clone()).collect()
 }
 
@@ -187,9 +196,9 @@ pub(crate) fn health(settings: &Settings, plugins: &Plugins, pod: &Pod, containe
     let containers = spec::containers(pod).iter().chain(spec::init_containers(pod));
     let claims = containers.filter(|found| found.name == container).flat_map(|found| claims_of(settings, pod, found));
     let mut statuses = Vec::new();
-    for (entry, request, held) in claims.filter(|(entry, ..)| *entry != EXTENDED) {
+    for (entry, request, state) in claims.filter(|(entry, ..)| *entry != EXTENDED_RESOURCE_CLAIM) {
         let mut resources = Vec::<ResourceHealth>::new();
-        for (driver, Device { pool_name, device_name, cdi_device_ids, .. }) in held.serving(request) {
+        for (driver, Device { pool_name, device_name, cdi_device_ids, .. }) in state.devices_for_request(request) {
             let reports = plugins.dra_health.get(driver);
             let (health, message) = reports.map_or(UNKNOWN, |reports| reports.lock().get(pool_name, device_name));
             let resource_id =
@@ -218,39 +227,44 @@ pub(crate) fn assigned(settings: &Settings, pod: &Pod, container: &Container) ->
     };
     let mut seen = BTreeSet::new();
     let claims = claims_of(settings, pod, container).into_iter().filter(|(entry, ..)| seen.insert(*entry));
-    Vec::from_iter(claims.map(|(.., held)| DynamicResource {
-        claim_resources: held.serving(None).into_iter().map(resource).collect(),
-        claim_name: held.name,
-        claim_namespace: held.namespace,
+    Vec::from_iter(claims.map(|(.., state)| DynamicResource {
+        claim_resources: state.devices_for_request(None).into_iter().map(resource).collect(),
+        claim_name: state.name,
+        claim_namespace: state.namespace,
     }))
 }
 
-fn serves(device: &Device, request: Option<&str>) -> bool {
+fn belongs_to_request(device: &Device, request: Option<&str>) -> bool {
     let Some(request) = request.filter(|request| !request.is_empty()) else { return true };
-    let is_it = |name: &String| name == request || name.split_once('/').is_some_and(|(main, _)| main == request);
-    device.request_names.is_empty() || device.request_names.iter().any(is_it)
+    let matches_request =
+        |name: &String| name == request || name.split_once('/').is_some_and(|(main, _)| main == request);
+    device.request_names.is_empty() || device.request_names.iter().any(matches_request)
 }
 
-pub fn are_held(settings: &Settings, uid: &str) -> bool {
-    !checkpoint::of_pod::<ClaimState>(&settings.pod_dir(uid)).is_empty()
+pub fn has_checkpoints(settings: &Settings, uid: &str) -> bool {
+    !checkpoint::read_all::<ClaimState>(&settings.pod_dir(uid)).is_empty()
 }
 
 /// Unprepares the claims of a stopped pod, unless other pods still use them.
 pub async fn release(deps: &dyn DraDeps, uid: &str) -> Result<(), String> {
     let dir = deps.settings().pod_dir(uid);
-    for (entry, held) in checkpoint::of_pod::<ClaimState>(&dir) {
-        let _guard = deps.locks().take(&held.uid).await;
-        let holders = checkpoint::of_node::<ClaimState>(&deps.settings().pods_dir());
-        let is_last = holders.iter().filter(|other| other.uid == held.uid).count() <= 1;
-        for name in held.drivers.iter().filter(|_| is_last) {
-            let asked = NodeUnprepareResourcesRequest { claims: held.claims() };
-            let mut answer = match driver(deps.plugins(), name)? {
-                Driver::V1(mut client) => call(CALL_TIMEOUT, client.node_unprepare_resources(asked)).await?,
-                Driver::V1Beta1(mut client) => call(CALL_TIMEOUT, client.node_unprepare_resources(asked)).await?,
+    for (entry, state) in checkpoint::read_all::<ClaimState>(&dir) {
+        let _guard = deps.locks().lock(&state.uid).await;
+        let users = checkpoint::read_all_pods::<ClaimState>(&deps.settings().pods_dir());
+        let is_last = users.iter().filter(|other| other.uid == state.uid).count() <= 1;
+        for name in state.drivers.iter().filter(|_| is_last) {
+            let request = NodeUnprepareResourcesRequest { claims: state.claims() };
+            let mut response = match driver(deps.plugins(), name)? {
+                Driver::V1(mut client) => call(CALL_TIMEOUT, client.node_unprepare_resources(request)).await?,
+                Driver::V1Beta1(mut client) => call(CALL_TIMEOUT, client.node_unprepare_resources(request)).await?,
             };
-            let answer = answer.claims.remove(&held.uid).ok_or("NodeUnprepareResources skipped the ResourceClaim")?;
-            if !answer.error.is_empty() {
-                return Err(format!("NodeUnprepareResources failed for ResourceClaim {}: {}", held.name, answer.error));
+            let response =
+                response.claims.remove(&state.uid).ok_or("NodeUnprepareResources skipped the ResourceClaim")?;
+            if !response.error.is_empty() {
+                return Err(format!(
+                    "NodeUnprepareResources failed for ResourceClaim {}: {}",
+                    state.name, response.error
+                ));
             }
         }
         checkpoint::remove::<ClaimState>(&dir, &entry)?;
@@ -258,42 +272,42 @@ pub async fn release(deps: &dyn DraDeps, uid: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// Starts the grace period of a driver that has left. Leaving again restarts it.
-pub(crate) fn driver_left(deps: Arc<dyn DraDeps>, name: String) {
-    deps.plugins().dra_departures.lock().insert(name.clone(), tokio::time::Instant::now());
-    tokio::spawn(withdraw_slices(deps, Some(name)));
+/// Starts or restarts the grace period of a driver that has unregistered.
+pub(crate) fn driver_unregistered(deps: Arc<dyn DraDeps>, name: String) {
+    deps.plugins().dra_unregistered_at.lock().insert(name.clone(), tokio::time::Instant::now());
+    tokio::spawn(delete_stale_slices(deps, Some(name)));
 }
 
 /// Deletes the ResourceSlices of a driver that stays unregistered, so that no pod is scheduled for devices that cannot
 /// be prepared. `None` checks all drivers, as at startup.
-pub async fn withdraw_slices(deps: Arc<dyn DraDeps>, driver: Option<String>) {
+pub async fn delete_stale_slices(deps: Arc<dyn DraDeps>, driver: Option<String>) {
     let Some(client) = deps.api().cloned() else { return };
     let slices = Api::<ResourceSlice>::all(client);
     loop {
         tokio::time::sleep(UNREGISTER_GRACE_PERIOD).await;
-        match withdraw(deps.settings(), deps.plugins(), &slices, driver.as_deref()).await {
+        match delete_slices_of_missing_drivers(deps.settings(), deps.plugins(), &slices, driver.as_deref()).await {
             Ok(()) => return,
             Err(error) => tracing::warn!(%error, "failed to delete ResourceSlices of unregistered DRA drivers"),
         }
     }
 }
 
-async fn withdraw(
+async fn delete_slices_of_missing_drivers(
     settings: &Settings,
     plugins: &Plugins,
     slices: &Api<ResourceSlice>,
     only: Option<&str>,
 ) -> kube::Result<()> {
-    let here = format!("spec.nodeName={}", settings.node_name);
-    let offered = slices.list(&ListParams::default().fields(&here)).await?;
-    let drivers: BTreeSet<&str> = offered.iter().map(|slice| &*slice.spec.driver).collect();
-    plugins.dra_departures.lock().retain(|_, left| left.elapsed() < UNREGISTER_GRACE_PERIOD);
-    let may_return = |name: &str| plugins.dra_departures.lock().contains_key(name);
+    let node_selector = format!("spec.nodeName={}", settings.node_name);
+    let listed = slices.list(&ListParams::default().fields(&node_selector)).await?;
+    let drivers: BTreeSet<&str> = listed.iter().map(|slice| &*slice.spec.driver).collect();
+    plugins.dra_unregistered_at.lock().retain(|_, left| left.elapsed() < UNREGISTER_GRACE_PERIOD);
+    let may_return = |name: &str| plugins.dra_unregistered_at.lock().contains_key(name);
     let is_gone =
         |name: &&str| only.is_none_or(|only| only == *name) && driver(plugins, name).is_err() && !may_return(name);
     for name in drivers.into_iter().filter(is_gone) {
-        let its = ListParams::default().fields(&format!("{here},spec.driver={name}"));
-        slices.delete_collection(&DeleteParams::default(), &its).await?;
+        let params = ListParams::default().fields(&format!("{node_selector},spec.driver={name}"));
+        slices.delete_collection(&DeleteParams::default(), &params).await?;
         tracing::info!(driver = name, "deleted ResourceSlices of unregistered DRA driver");
     }
     Ok(())
@@ -326,8 +340,8 @@ mod tests {
     fn checkpoints_without_device_names_still_load() {
         let devices = serde_json::json!([{"request_names": [], "cdi_device_ids": ["a/b=c"]}]);
         let old = serde_json::json!({"namespace": "n", "name": "c", "uid": "u", "drivers": [], "prepared": [*BOOT_ID, devices]});
-        let held: ClaimState = serde_json::from_slice(old.to_string().as_bytes()).expect("a checkpoint");
-        assert_eq!(held.serving(None)[0].1.cdi_device_ids, ["a/b=c"]);
+        let state: ClaimState = serde_json::from_slice(old.to_string().as_bytes()).expect("a checkpoint");
+        assert_eq!(state.devices_for_request(None)[0].1.cdi_device_ids, ["a/b=c"]);
     }
 
     #[test]
@@ -337,8 +351,10 @@ mod tests {
             ..Device::default()
         };
         assert!(
-            serves(&of(&["gpu/large"]), Some("gpu")) && serves(&of(&[]), Some("gpu")) && serves(&of(&["nic"]), None)
+            belongs_to_request(&of(&["gpu/large"]), Some("gpu"))
+                && belongs_to_request(&of(&[]), Some("gpu"))
+                && belongs_to_request(&of(&["nic"]), None)
         );
-        assert!(!serves(&of(&["gpus"]), Some("gpu")));
+        assert!(!belongs_to_request(&of(&["gpus"]), Some("gpu")));
     }
 }

@@ -22,15 +22,15 @@ use tokio::sync::OwnedMutexGuard;
 use crate::numa::hints::Hints;
 use crate::numa::memory::{Amounts, Block, Capacity, MEMORY, Pool};
 use crate::numa::sysfs::Node;
-use crate::numa::{self, Mask, Step};
+use crate::numa::{self, ContainerEntry, Mask};
 
-const NAME: &str = "all";
-const NO_ROOM: &str = "no NUMA nodes with enough memory available";
+const CHECKPOINT_NAME: &str = "all";
+const INSUFFICIENT_MEMORY: &str = "no NUMA nodes with enough memory available";
 
 #[derive(Deserialize, Serialize)]
-struct Blocks(Vec<Block>);
+struct MemoryAssignments(Vec<Block>);
 
-impl Checkpoint for Blocks {
+impl Checkpoint for MemoryAssignments {
     const FOLDER: &str = "memory";
 }
 
@@ -39,7 +39,7 @@ fn is_enabled(settings: &Settings) -> bool {
 }
 
 /// As upstream, pods with pod-level resources are not pinned.
-fn applies(settings: &Settings, pod: &Pod) -> bool {
+fn needs_pinning(settings: &Settings, pod: &Pod) -> bool {
     let pod_level = pod.spec.iter().flat_map(|spec| &spec.resources);
     is_enabled(settings)
         && qos::class(pod) == Qos::Guaranteed
@@ -54,7 +54,8 @@ pub(crate) fn capacity(settings: &Settings, nodes: &BTreeMap<u32, Node>) -> anyh
     let config = &settings.config;
     let bytes = |text: &String| quantity::value(&Quantity(text.clone())).unsigned_abs();
     let mut capacity: Capacity = nodes.iter().map(|(id, node)| (*id, node.memory.clone())).collect();
-    let threshold = settings.eviction.kept(Signal::MemoryAvailable, capacity.values().flat_map(Amounts::values).sum());
+    let threshold =
+        settings.eviction.hard_threshold(Signal::MemoryAvailable, capacity.values().flat_map(Amounts::values).sum());
     let daemons = [&config.kube_reserved, &config.system_reserved].into_iter().filter_map(|list| list.get(MEMORY));
     let expected = daemons.map(bytes).fold(threshold, u64::saturating_add);
     let mut total = 0;
@@ -84,17 +85,21 @@ fn request(container: &Container) -> Amounts {
 }
 
 /// Returns the reason to refuse a resize that would change pinned memory.
-pub fn refuse_resize(settings: &Settings, resize_request: &ResizeRequest) -> Option<Reason> {
-    let requests = |pod: &Pod| Vec::from_iter(numa::steps(pod).iter().map(|step| request(step.container)));
+pub fn check_resize(settings: &Settings, resize_request: &ResizeRequest) -> Option<Reason> {
+    let requests =
+        |pod: &Pod| Vec::from_iter(numa::containers_in_start_order(pod).iter().map(|entry| request(entry.container)));
     let message = r#"Resize is infeasible for Guaranteed Pods alongside Memory Manager policy "Static""#;
-    (applies(settings, &resize_request.allocated)
+    (needs_pinning(settings, &resize_request.allocated)
         && requests(&resize_request.allocated) != requests(&resize_request.desired))
     .then(|| Reason::new("Infeasible", message))
 }
 
 pub(crate) fn assigned(settings: &Settings, pod: &Pod, container: &str) -> Option<Block> {
     let dir = is_enabled(settings).then(|| settings.pod_dir(spec::uid(pod)))?;
-    checkpoint::read::<Blocks>(&dir, NAME)?.0.into_iter().find(|block| block.container == container)
+    checkpoint::read::<MemoryAssignments>(&dir, CHECKPOINT_NAME)?
+        .0
+        .into_iter()
+        .find(|block| block.container == container)
 }
 
 pub(crate) fn configure_container(settings: &Settings, pod: &Pod, container: &str, config: &mut ContainerConfig) {
@@ -105,7 +110,7 @@ pub(crate) fn configure_container(settings: &Settings, pod: &Pod, container: &st
 }
 
 pub(crate) fn release(pod_dir: &Path) -> Result<(), String> {
-    checkpoint::remove::<Blocks>(pod_dir, NAME)
+    checkpoint::remove::<MemoryAssignments>(pod_dir, CHECKPOINT_NAME)
 }
 
 /// The allocation of one pod's memory. Other pods wait until it is committed or dropped.
@@ -117,31 +122,40 @@ pub(crate) struct Transaction<'a> {
 impl<'a> Transaction<'a> {
     /// Returns `None` if the pod needs no pinned memory or already has it.
     pub async fn begin(settings: &Settings, locks: &KeyedMutex, capacity: &'a Capacity, pod: &Pod) -> Option<Self> {
-        if !applies(settings, pod) || checkpoint::read::<Blocks>(&settings.pod_dir(spec::uid(pod)), NAME).is_some() {
+        if !needs_pinning(settings, pod)
+            || checkpoint::read::<MemoryAssignments>(&settings.pod_dir(spec::uid(pod)), CHECKPOINT_NAME).is_some()
+        {
             return None;
         }
-        let _lock = locks.take(Blocks::FOLDER).await;
-        let others = checkpoint::of_node::<Blocks>(&settings.pods_dir()).into_iter().map(|blocks| blocks.0).collect();
+        let _lock = locks.lock(MemoryAssignments::FOLDER).await;
+        let others = checkpoint::read_all_pods::<MemoryAssignments>(&settings.pods_dir())
+            .into_iter()
+            .map(|blocks| blocks.0)
+            .collect();
         Some(Self { pool: Pool { capacity, others, own: Vec::new() }, _lock })
     }
 
     /// Fails if the whole machine has too little free memory.
-    pub fn hints(&self, steps: &[Step<'_>]) -> Result<Hints, String> {
-        let names: BTreeSet<_> = steps.iter().flat_map(|step| request(step.container).into_keys()).collect();
-        let peak = |name: &str| numa::peak(steps, |container| request(container).remove(name).unwrap_or(0));
+    pub fn hints(&self, entries: &[ContainerEntry<'_>]) -> Result<Hints, String> {
+        let names: BTreeSet<_> = entries.iter().flat_map(|entry| request(entry.container).into_keys()).collect();
+        let peak = |name: &str| numa::peak(entries, |container| request(container).remove(name).unwrap_or(0));
         let total = names.iter().map(|name| (name.clone(), peak(name))).collect();
-        if self.pool.has_room(&total, Mask::MAX) { Ok(self.pool.hints(&total)) } else { Err(NO_ROOM.to_owned()) }
+        if self.pool.has_room(&total, Mask::MAX) {
+            Ok(self.pool.hints(&total))
+        } else {
+            Err(INSUFFICIENT_MEMORY.to_owned())
+        }
     }
 
-    pub fn take(&mut self, step: Step<'_>, affinity: Mask) -> Result<(), String> {
-        let amounts = request(step.container);
-        let nodes = self.pool.choose(&amounts, affinity).ok_or(NO_ROOM)?;
-        self.pool.own.push(Block { container: step.container.name.clone(), nodes, amounts, is_init: step.is_init });
+    pub fn take(&mut self, entry: ContainerEntry<'_>, affinity: Mask) -> Result<(), String> {
+        let amounts = request(entry.container);
+        let nodes = self.pool.choose(&amounts, affinity).ok_or(INSUFFICIENT_MEMORY)?;
+        self.pool.own.push(Block { container: entry.container.name.clone(), nodes, amounts, is_init: entry.is_init });
         Ok(())
     }
 
     pub fn commit(self, pod_dir: &Path) -> Result<(), String> {
-        checkpoint::write(pod_dir, NAME, &Blocks(self.pool.own))
+        checkpoint::write(pod_dir, CHECKPOINT_NAME, &MemoryAssignments(self.pool.own))
     }
 }
 

@@ -29,10 +29,10 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_FIRST: Duration = Duration::from_millis(50);
 const RETRY_MAX: Duration = Duration::from_secs(120);
 /// How long startup waits for the existing plugins to register.
-const SETTLE: Duration = Duration::from_secs(2);
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Distinguishes a socket from an earlier one with the same path.
-type Identity = (u64, i64, i64);
+type SocketIdentity = (u64, i64, i64);
 
 pub struct Watcher {
     deps: Arc<dyn DraDeps>,
@@ -40,7 +40,7 @@ pub struct Watcher {
     inotify: Inotify,
     /// The same inotify descriptor, for async waits. The contents of the events are ignored.
     events: pipe::Receiver,
-    known: BTreeMap<PathBuf, (Identity, JoinHandle<()>)>,
+    known: BTreeMap<PathBuf, (SocketIdentity, JoinHandle<()>)>,
 }
 
 impl Watcher {
@@ -55,36 +55,40 @@ impl Watcher {
 
     /// Waits until registration was attempted for each existing plugin, so that the node is not reported without them.
     pub async fn register_existing(&mut self) {
-        let (asking, mut asked) = mpsc::channel(1);
-        self.scan(&asking).await;
-        drop(asking);
-        let _ = tokio::time::timeout(SETTLE, asked.recv()).await;
+        let (first_attempt, mut first_attempts_done) = mpsc::channel(1);
+        self.scan(&first_attempt).await;
+        drop(first_attempt);
+        let _ = tokio::time::timeout(STARTUP_TIMEOUT, first_attempts_done.recv()).await;
     }
 
     pub async fn run(mut self) {
-        let ((asking, _), mut said) = (mpsc::channel(1), vec![0; 4096]);
-        while self.events.read(&mut said).await.is_ok() {
-            self.scan(&asking).await;
+        let ((first_attempt, _), mut buffer) = (mpsc::channel(1), vec![0; 4096]);
+        while self.events.read(&mut buffer).await.is_ok() {
+            self.scan(&first_attempt).await;
         }
     }
 
-    async fn scan(&mut self, asking: &mpsc::Sender<()>) {
+    async fn scan(&mut self, first_attempt: &mpsc::Sender<()>) {
         let mut found = BTreeMap::new();
         self.sockets(&self.dir, &mut found);
         let gone = self.known.extract_if(.., |socket, (identity, _)| found.get(socket) != Some(identity));
         for (socket, (_, task)) in gone.collect::<Vec<_>>() {
             task.abort();
             let _ = task.await;
-            forget(&self.deps, &socket);
+            unregister(&self.deps, &socket);
         }
         for (socket, identity) in found {
-            let begin =
-                || (identity, tokio::spawn(register_with_retries(self.deps.clone(), socket.clone(), asking.clone())));
+            let begin = || {
+                (
+                    identity,
+                    tokio::spawn(register_with_retries(self.deps.clone(), socket.clone(), first_attempt.clone())),
+                )
+            };
             self.known.entry(socket.clone()).or_insert_with(begin);
         }
     }
 
-    fn sockets(&self, dir: &Path, found: &mut BTreeMap<PathBuf, Identity>) {
+    fn sockets(&self, dir: &Path, found: &mut BTreeMap<PathBuf, SocketIdentity>) {
         let changes = AddWatchFlags::IN_CREATE | AddWatchFlags::IN_DELETE | AddWatchFlags::IN_MOVE;
         if let Err(error) = self.inotify.add_watch(dir, changes) {
             tracing::warn!(%error, dir = %dir.display(), "failed to watch plugin registration directory");
@@ -102,9 +106,9 @@ impl Watcher {
     }
 }
 
-/// Registers the plugin at `socket`, with retries. `asking` is dropped after the first attempt.
-async fn register_with_retries(deps: Arc<dyn DraDeps>, socket: PathBuf, asking: mpsc::Sender<()>) {
-    let (mut asking, mut pause) = (Some(asking), RETRY_FIRST);
+/// Registers the plugin at `socket`, with retries. `first_attempt` is dropped after the first attempt.
+async fn register_with_retries(deps: Arc<dyn DraDeps>, socket: PathBuf, first_attempt: mpsc::Sender<()>) {
+    let (mut first_attempt, mut pause) = (Some(first_attempt), RETRY_FIRST);
     let mut client = RegistrationClient::new(cri::lazy_channel(&socket));
     let info = loop {
         match register(deps.plugins(), &socket, &mut client).await {
@@ -114,13 +118,13 @@ async fn register_with_retries(deps: Arc<dyn DraDeps>, socket: PathBuf, asking: 
             }
             Err(_) => {}
         }
-        asking.take();
+        first_attempt.take();
         tokio::time::sleep(pause).await;
         pause = (pause * 2).min(RETRY_MAX);
     };
     tracing::info!(kind = info.r#type, name = info.name, "plugin registered");
     deps.plugins().changed();
-    drop(asking);
+    drop(first_attempt);
     if info.r#type == "DevicePlugin" {
         device_plugin::follow(deps.settings(), deps.plugins(), &info.name, endpoint(&info, &socket)).await;
     } else if info.r#type == "DRAPlugin" {
@@ -138,9 +142,9 @@ async fn follow_dra_driver(deps: &Arc<dyn DraDeps>, socket: &Path, info: &Plugin
         };
         let error = tokio::select! { error = liveness::unreachable(endpoint) => error, never = health => never };
         tracing::warn!(%error, driver = info.name, "DRA driver is unreachable");
-        forget(deps, socket);
+        unregister(deps, socket);
         liveness::reachable(endpoint).await;
-        if let Err(error) = take(deps.plugins(), socket, info).await {
+        if let Err(error) = add_plugin(deps.plugins(), socket, info).await {
             return tracing::warn!(error, driver = info.name, "failed to register DRA driver again");
         }
         tracing::info!(driver = info.name, "DRA driver is reachable again");
@@ -158,44 +162,46 @@ async fn register(
     client: &mut RegistrationClient<tonic::transport::Channel>,
 ) -> Result<PluginInfo, String> {
     let info = call(CALL_TIMEOUT, client.get_info(InfoRequest {})).await?;
-    let taken = take(plugins, socket, &info).await;
+    let added = add_plugin(plugins, socket, &info).await;
     let status =
-        RegistrationStatus { plugin_registered: taken.is_ok(), error: taken.clone().err().unwrap_or_default() };
+        RegistrationStatus { plugin_registered: added.is_ok(), error: added.clone().err().unwrap_or_default() };
     if let Err(error) = call(CALL_TIMEOUT, client.notify_registration_status(status)).await {
         tracing::debug!(error, name = info.name, "failed to notify plugin of its registration status");
     }
-    taken.map(|()| info)
+    added.map(|()| info)
 }
 
-async fn take(plugins: &Plugins, socket: &Path, info: &PluginInfo) -> Result<(), String> {
-    let speaks = |wanted: &str, is: fn(&str) -> bool| match info.supported_versions.iter().any(|version| is(version)) {
-        true => Ok(()),
-        false => Err(format!(
-            "plugin {} supports versions {:?}, but the kubelet requires {wanted}",
-            info.name, info.supported_versions
-        )),
-    };
+async fn add_plugin(plugins: &Plugins, socket: &Path, info: &PluginInfo) -> Result<(), String> {
+    let check_version =
+        |wanted: &str, is: fn(&str) -> bool| match info.supported_versions.iter().any(|version| is(version)) {
+            true => Ok(()),
+            false => Err(format!(
+                "plugin {} supports versions {:?}, but the kubelet requires {wanted}",
+                info.name, info.supported_versions
+            )),
+        };
     // The name is validated because it is used as a directory name.
-    let is_named = || match api::names::dns_1123_subdomain(&info.name.to_lowercase()).first() {
+    let check_name = || match api::names::dns_1123_subdomain(&info.name.to_lowercase()).first() {
         Some(why) => Err(format!("invalid plugin name {:?}: {why}", info.name)),
         None => Ok(()),
     };
     let channel = cri::lazy_channel(endpoint(info, socket));
     match &*info.r#type {
         "CSIPlugin" => {
-            is_named().and(speaks("1.x", |version| version.trim_start_matches('v').starts_with("1.")))?;
+            check_name().and(check_version("1.x", |version| version.trim_start_matches('v').starts_with("1.")))?;
             plugins.csi.add(&info.name, socket, Arc::new(query_csi_driver(NodeClient::new(channel)).await?));
         }
         "DRAPlugin" if info.supported_versions.iter().any(|version| version == "v1.DRAPlugin") => {
-            is_named()?;
+            check_name()?;
             plugins.dra.add(&info.name, socket, Arc::new(DraDriver::new(channel)));
         }
         "DRAPlugin" => {
-            is_named().and(speaks("v1.DRAPlugin or v1beta1.DRAPlugin", |version| version == "v1beta1.DRAPlugin"))?;
+            check_name()
+                .and(check_version("v1.DRAPlugin or v1beta1.DRAPlugin", |version| version == "v1beta1.DRAPlugin"))?;
             plugins.dra_v1beta1.add(&info.name, socket, Arc::new(BetaDraDriver::new(channel)));
         }
         "DevicePlugin" => {
-            device_plugin::check_name(&info.name).and(speaks("v1beta1", |version| version == "v1beta1"))?
+            device_plugin::check_name(&info.name).and(check_version("v1beta1", |version| version == "v1beta1"))?
         }
         other => return Err(format!("no handler registered for plugin type: {other}")),
     }
@@ -207,17 +213,17 @@ async fn query_csi_driver(mut client: NodeClient<tonic::transport::Channel>) -> 
     if info.node_id.is_empty() {
         return Err("the CSI driver returned an empty node ID from NodeGetInfo".to_owned());
     }
-    let said = call(CALL_TIMEOUT, client.node_get_capabilities(NodeGetCapabilitiesRequest {})).await?;
-    let capabilities = said.capabilities.iter().filter_map(|ability| Some(ability.rpc?.r#type())).collect();
+    let response = call(CALL_TIMEOUT, client.node_get_capabilities(NodeGetCapabilitiesRequest {})).await?;
+    let capabilities = response.capabilities.iter().filter_map(|capability| Some(capability.rpc?.r#type())).collect();
     Ok(CsiDriver { client, info, capabilities })
 }
 
-fn forget(deps: &Arc<dyn DraDeps>, socket: &Path) {
+fn unregister(deps: &Arc<dyn DraDeps>, socket: &Path) {
     deps.plugins().csi.remove(socket);
     if let Some(name) = deps.plugins().dra.remove(socket).or_else(|| deps.plugins().dra_v1beta1.remove(socket)) {
         deps.plugins().dra_health.remove(socket);
         deps.plugins().health_changes.notify_one();
-        dra::driver_left(deps.clone(), name);
+        dra::driver_unregistered(deps.clone(), name);
     }
     deps.plugins().changed();
 }
@@ -265,15 +271,15 @@ mod tests {
             ..PluginInfo::default()
         };
         let (plugins, mut changes) = (deps.plugins(), deps.plugins().changes());
-        take(plugins, &socket, &info).await.map_err(anyhow::Error::msg)?;
+        add_plugin(plugins, &socket, &info).await.map_err(anyhow::Error::msg)?;
         let checks = async {
             changes.wait_for(|_| plugins.dra.get("gpu").is_none()).await?;
             let server = tokio::spawn(serve(socket.clone()));
             changes.wait_for(|_| plugins.dra.get("gpu").is_some()).await?;
-            plugins.dra_departures.lock().clear();
+            plugins.dra_unregistered_at.lock().clear();
             server.abort();
             changes.wait_for(|_| plugins.dra.get("gpu").is_none()).await?;
-            assert!(socket.exists() && plugins.dra_departures.lock().contains_key("gpu"));
+            assert!(socket.exists() && plugins.dra_unregistered_at.lock().contains_key("gpu"));
             anyhow::Ok(())
         };
         tokio::select! {

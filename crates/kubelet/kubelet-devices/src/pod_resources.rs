@@ -16,10 +16,10 @@ use crate::plugins::wire::pod_resources::{
 use crate::topology_manager::TopologyDeps;
 use crate::{cpu_manager, device_manager, dra, memory_manager};
 
-/// Answers the gRPC method at `path` from checkpoint files. `pods` are the admitted pods that have not terminated.
+/// Handles the gRPC method at `path` from checkpoint files. `pods` are the admitted pods that have not terminated.
 ///
 /// Fails on an unknown method, an undecodable request or an unknown pod.
-pub fn answer(deps: &dyn TopologyDeps, pods: &[Arc<Pod>], path: &str, request: &[u8]) -> tonic::Result<Vec<u8>> {
+pub fn handle(deps: &dyn TopologyDeps, pods: &[Arc<Pod>], path: &str, request: &[u8]) -> tonic::Result<Vec<u8>> {
     let version = if path.starts_with("/v1alpha1.") { "v1alpha1" } else { "v1" };
     deps.plugins().metrics.pod_resources.get_or_create(&[("server_api_version", version)]).inc();
     match path {
@@ -41,11 +41,11 @@ pub fn answer(deps: &dyn TopologyDeps, pods: &[Arc<Pod>], path: &str, request: &
 }
 
 fn of_pod(deps: &dyn TopologyDeps, pod: &Pod) -> PodResources {
-    let long_running = numa::steps(pod).into_iter().filter(|step| !step.is_init);
+    let long_running = numa::containers_in_start_order(pod).into_iter().filter(|entry| !entry.is_init);
     PodResources {
         name: spec::name(pod).to_owned(),
         namespace: spec::namespace(pod).to_owned(),
-        containers: long_running.map(|step| of_container(deps, pod, step.container)).collect(),
+        containers: long_running.map(|entry| of_container(deps, pod, entry.container)).collect(),
     }
 }
 

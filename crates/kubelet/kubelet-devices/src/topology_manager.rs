@@ -12,7 +12,7 @@ use crate::device_manager::{self, DeviceManagerDeps};
 use crate::memory_manager;
 use crate::metrics::Metrics;
 use crate::numa::hints::{self, Hints};
-use crate::numa::{self, Machine, Mask, Step, sysfs};
+use crate::numa::{self, ContainerEntry, Machine, Mask, sysfs};
 use crate::plugins::Plugins;
 
 dependencies! {
@@ -59,39 +59,44 @@ pub fn discover(settings: &Settings) -> anyhow::Result<Plugins> {
     Ok(Plugins { numa, ..Plugins::default() })
 }
 
-fn retry(why: String) -> Failure {
+fn retryable_failure(why: String) -> Failure {
     ("FailedAllocateDevices", format!("Allocate failed due to {why}"))
 }
 
 /// The resources that a pod still needs. They are locked in this order.
-struct Pending<'a> {
+struct PendingAllocation<'a> {
     devices: Option<device_manager::Transaction<'a>>,
     cpus: Option<cpu_manager::Transaction<'a>>,
     memory: Option<memory_manager::Transaction<'a>>,
 }
 
-impl Pending<'_> {
-    fn hints(&self, steps: &[Step<'_>], machine: &Machine) -> Result<Vec<Hints>, String> {
-        let mut all = self.devices.as_ref().map_or(Ok(Vec::new()), |devices| devices.hints(steps, machine.nodes))?;
-        all.extend(self.cpus.as_ref().map_or(Ok(None), |cpus| cpus.hints(steps))?);
-        all.extend(self.memory.as_ref().map(|memory| memory.hints(steps)).transpose()?);
+impl PendingAllocation<'_> {
+    fn hints(&self, entries: &[ContainerEntry<'_>], machine: &Machine) -> Result<Vec<Hints>, String> {
+        let mut all = self.devices.as_ref().map_or(Ok(Vec::new()), |devices| devices.hints(entries, machine.nodes))?;
+        all.extend(self.cpus.as_ref().map_or(Ok(None), |cpus| cpus.hints(entries))?);
+        all.extend(self.memory.as_ref().map(|memory| memory.hints(entries)).transpose()?);
         Ok(all)
     }
 
-    fn align(&self, steps: &[Step<'_>], policy: TopologyPolicy, machine: &Machine) -> Result<Mask, Failure> {
-        hints::merge(policy, &self.hints(steps, machine).map_err(retry)?, &|mask| machine.distance(mask))
+    fn align(
+        &self,
+        entries: &[ContainerEntry<'_>],
+        policy: TopologyPolicy,
+        machine: &Machine,
+    ) -> Result<Mask, Failure> {
+        hints::merge(policy, &self.hints(entries, machine).map_err(retryable_failure)?, &|mask| machine.distance(mask))
             .ok_or_else(|| (AFFINITY_ERROR, "Resources cannot be allocated with Topology locality".to_owned()))
     }
 
-    async fn take(&mut self, step: Step<'_>, affinity: Mask, metrics: &Metrics) -> Result<(), String> {
-        if let Some(cpus) = self.cpus.as_mut().filter(|_| cpu_manager::count(step.container) > 0) {
-            metrics.cpu.count(cpus.take(step, affinity))?;
+    async fn take(&mut self, entry: ContainerEntry<'_>, affinity: Mask, metrics: &Metrics) -> Result<(), String> {
+        if let Some(cpus) = self.cpus.as_mut().filter(|_| cpu_manager::count(entry.container) > 0) {
+            metrics.cpu.count(cpus.take(entry, affinity))?;
         }
         if let Some(memory) = &mut self.memory {
-            metrics.memory.count(memory.take(step, affinity))?;
+            metrics.memory.count(memory.take(entry, affinity))?;
         }
         if let Some(devices) = &mut self.devices {
-            devices.take(step, affinity).await?;
+            devices.take(entry, affinity).await?;
         }
         Ok(())
     }
@@ -104,46 +109,46 @@ impl Pending<'_> {
 }
 
 /// The NUMA nodes of the CPUs and memory that the containers already have. Unlike devices, these survive a reboot.
-fn pinned(deps: &dyn TopologyDeps, pod: &Pod, steps: &[Step<'_>]) -> Mask {
-    numa::union(steps.iter().flat_map(|step| {
-        let name = &step.container.name;
+fn pinned_numa_nodes(deps: &dyn TopologyDeps, pod: &Pod, entries: &[ContainerEntry<'_>]) -> Mask {
+    numa::union(entries.iter().flat_map(|entry| {
+        let name = &entry.container.name;
         let cpus = deps.cpu_manager().zip(cpu_manager::exclusive_cpus(deps.settings(), spec::uid(pod), name));
         let memory = memory_manager::assigned(deps.settings(), pod, name).map(|block| block.nodes);
-        cpus.into_iter().flat_map(|(manager, cpus)| manager.locations(&cpus)).chain(memory)
+        cpus.into_iter().flat_map(|(manager, cpus)| manager.numa_nodes(&cpus)).chain(memory)
     }))
 }
 
 /// Allocates everything that the pod lacks, or nothing. A pod with a running sandbox is never rejected.
 pub(crate) async fn allocate(deps: &dyn TopologyDeps, pod: &Pod, for_new_sandbox: bool) -> Result<(), Failure> {
     let (settings, machine, metrics) = (deps.settings(), &deps.plugins().numa, &deps.plugins().metrics);
-    let mut pending = Pending {
+    let mut pending = PendingAllocation {
         devices: device_manager::Transaction::begin(deps, pod).await,
         cpus: cpu_manager::Transaction::begin(deps, pod).await,
         memory: memory_manager::Transaction::begin(settings, deps.locks(), &machine.memory, pod).await,
     };
-    if let Pending { devices: None, cpus: None, memory: None } = pending {
+    if let PendingAllocation { devices: None, cpus: None, memory: None } = pending {
         return Ok(());
     }
-    let (steps, policy) = (numa::steps(pod), settings.config.topology_manager_policy);
+    let (entries, policy) = (numa::containers_in_start_order(pod), settings.config.topology_manager_policy);
     if let Some(cpus) = pending.cpus.as_ref().filter(|_| for_new_sandbox) {
-        cpus.check_full_cores(&steps).or_else(|why| metrics.cpu.count(Err((SMT_ERROR, why))))?;
+        cpus.check_full_cores(&entries).or_else(|why| metrics.cpu.count(Err((SMT_ERROR, why))))?;
     }
     let group_size = match settings.config.topology_manager_scope {
         TopologyScope::Container => 1,
         TopologyScope::Pod => usize::MAX,
     };
-    for group in steps.chunks(group_size) {
-        let affinity = match (policy, pinned(deps, pod, group)) {
+    for group in entries.chunks(group_size) {
+        let affinity = match (policy, pinned_numa_nodes(deps, pod, group)) {
             (TopologyPolicy::None, _) => 0,
             (_, 0) if for_new_sandbox => metrics.topology.count(pending.align(group, policy, machine))?,
             (_, 0) => pending.align(group, TopologyPolicy::BestEffort, machine)?,
             (_, nodes) => nodes,
         };
-        for step in group {
-            pending.take(*step, affinity, metrics).await.map_err(retry)?;
+        for entry in group {
+            pending.take(*entry, affinity, metrics).await.map_err(retryable_failure)?;
         }
     }
-    pending.commit(&settings.pod_dir(spec::uid(pod))).map_err(retry)?;
+    pending.commit(&settings.pod_dir(spec::uid(pod))).map_err(retryable_failure)?;
     cpu_manager::reconcile(deps).await;
     Ok(())
 }

@@ -12,7 +12,7 @@ use podsync::eviction::Signal;
 use podsync::quantity;
 use podsync::resources::HUGE_PAGES;
 
-type List = BTreeMap<String, Quantity>;
+type ResourceList = BTreeMap<String, Quantity>;
 
 fn disk_bytes(settings: &Settings) -> anyhow::Result<i64> {
     let stat = nix::sys::statvfs::statvfs(&settings.root_dir)
@@ -22,16 +22,17 @@ fn disk_bytes(settings: &Settings) -> anyhow::Result<i64> {
 
 pub fn machine(settings: &Settings) -> anyhow::Result<Machine> {
     // All online CPUs count, not this process's affinity, which is often restricted to a few.
-    let cpus = podsync::cpus::parse(&first_line("/sys/devices/system/cpu/online")).map_or(0, |online| online.len());
+    let cpus = podsync::cpus::parse(&read_trimmed("/sys/devices/system/cpu/online")).map_or(0, |online| online.len());
     ensure!(cpus > 0, "failed to read the CPU count from /sys/devices/system/cpu/online");
-    let by_cores = Some(settings.config.pods_per_core as usize * cpus).filter(|most| *most > 0).unwrap_or(usize::MAX);
+    let max_pods_by_cores =
+        Some(settings.config.pods_per_core as usize * cpus).filter(|limit| *limit > 0).unwrap_or(usize::MAX);
     let [memory_bytes] = meminfo(["MemTotal"]);
     ensure!(memory_bytes > 0, "no valid MemTotal in /proc/meminfo");
-    let mut capacity: List = [
+    let mut capacity: ResourceList = [
         ("cpu", quantity::from_milli(i64::try_from(cpus).unwrap_or(i64::MAX) * 1000)),
         ("memory", quantity::from_bytes(memory_bytes)),
         ("ephemeral-storage", quantity::from_bytes(disk_bytes(settings)?)),
-        ("pods", Quantity(by_cores.min(settings.config.max_pods as usize).to_string())),
+        ("pods", Quantity(max_pods_by_cores.min(settings.config.max_pods as usize).to_string())),
     ]
     .map(|(name, value)| (name.to_owned(), value))
     .into();
@@ -47,8 +48,8 @@ pub fn machine(settings: &Settings) -> anyhow::Result<Machine> {
     Ok(Machine { ips, capacity, enforced, allocatable, memory_bytes })
 }
 
-/// Capacity less what is reserved for the system and for Kubernetes.
-fn enforced(capacity: &List, settings: &Settings) -> anyhow::Result<List> {
+/// Returns the capacity minus `kubeReserved` and `systemReserved`.
+fn enforced(capacity: &ResourceList, settings: &Settings) -> anyhow::Result<ResourceList> {
     let reserved = |name: &str| -> i64 {
         [&settings.config.kube_reserved, &settings.config.system_reserved]
             .into_iter()
@@ -56,28 +57,28 @@ fn enforced(capacity: &List, settings: &Settings) -> anyhow::Result<List> {
             .map(|text| quantity::milli(&Quantity(text.clone())))
             .sum()
     };
-    less(capacity, reserved, "kubeReserved and systemReserved")
+    subtract(capacity, reserved, "kubeReserved and systemReserved")
 }
 
 /// Also subtracts the hard eviction thresholds, so that pods which use all of allocatable cause no node pressure.
-fn allocatable(enforced: &List, capacity: &List, settings: &Settings) -> anyhow::Result<List> {
-    let kept = |name: &str| -> i64 {
+fn allocatable(enforced: &ResourceList, capacity: &ResourceList, settings: &Settings) -> anyhow::Result<ResourceList> {
+    let threshold = |name: &str| -> i64 {
         let signal = match name {
             "memory" => Signal::MemoryAvailable,
             "ephemeral-storage" => Signal::NodefsAvailable,
             _ => return 0,
         };
         let whole = capacity.get(name).map_or(0, |total| quantity::value(total).unsigned_abs());
-        i64::try_from(settings.eviction.kept(signal, whole)).unwrap_or(i64::MAX).saturating_mul(1000)
+        i64::try_from(settings.eviction.hard_threshold(signal, whole)).unwrap_or(i64::MAX).saturating_mul(1000)
     };
     let huge: i64 =
         capacity.iter().filter(|(name, _)| name.starts_with(HUGE_PAGES)).map(|(_, all)| quantity::milli(all)).sum();
-    let kept = |name: &str| kept(name).saturating_add(if name == "memory" { huge } else { 0 });
-    less(enforced, kept, "kubeReserved, systemReserved, evictionHard and huge pages")
+    let threshold = |name: &str| threshold(name).saturating_add(if name == "memory" { huge } else { 0 });
+    subtract(enforced, threshold, "kubeReserved, systemReserved, evictionHard and huge pages")
 }
 
-fn less(list: &List, milli: impl Fn(&str) -> i64, what: &str) -> anyhow::Result<List> {
-    let mut left = List::new();
+fn subtract(list: &ResourceList, milli: impl Fn(&str) -> i64, what: &str) -> anyhow::Result<ResourceList> {
+    let mut left = ResourceList::new();
     for (name, total) in list {
         let taken = milli(name);
         let rest = quantity::milli(total).saturating_sub(taken);
@@ -100,12 +101,12 @@ fn default_ip(is_ipv6: bool) -> anyhow::Result<IpAddr> {
 fn huge_pages() -> impl Iterator<Item = (String, Quantity)> {
     std::fs::read_dir("/sys/kernel/mm/hugepages").into_iter().flatten().flatten().filter_map(|size| {
         let kib: i64 = size.file_name().to_str()?.strip_prefix("hugepages-")?.strip_suffix("kB")?.parse().ok()?;
-        let pages: i64 = first_line(size.path().join("nr_hugepages").to_str()?).parse().ok()?;
-        Some((format!("{HUGE_PAGES}{}", quantity::binary(kib << 10)), quantity::from_bytes(pages * (kib << 10))))
+        let pages: i64 = read_trimmed(size.path().join("nr_hugepages").to_str()?).parse().ok()?;
+        Some((format!("{HUGE_PAGES}{}", quantity::format_binary(kib << 10)), quantity::from_bytes(pages * (kib << 10))))
     })
 }
 
-fn first_line(path: &str) -> String {
+fn read_trimmed(path: &str) -> String {
     std::fs::read_to_string(path).unwrap_or_default().trim().to_owned()
 }
 
@@ -117,15 +118,15 @@ fn kubelet_version(emulated: features::Version) -> String {
 pub fn system_info(runtime_version: String) -> NodeSystemInfo {
     let os = daemon::text::read_lossy("/etc/os-release").unwrap_or_default();
     let pretty = os.lines().find_map(|line| line.strip_prefix("PRETTY_NAME=")).unwrap_or("Linux").trim_matches('"');
-    let uuid = first_line("/sys/class/dmi/id/product_uuid");
-    let machine_id = first_line("/etc/machine-id");
+    let uuid = read_trimmed("/sys/class/dmi/id/product_uuid");
+    let machine_id = read_trimmed("/etc/machine-id");
     let [swap_bytes] = meminfo(["SwapTotal"]);
     NodeSystemInfo {
         running_in_user_namespace: None,
         architecture: daemon::architecture().into(),
-        boot_id: first_line("/proc/sys/kernel/random/boot_id"),
+        boot_id: read_trimmed("/proc/sys/kernel/random/boot_id"),
         container_runtime_version: runtime_version,
-        kernel_version: first_line("/proc/sys/kernel/osrelease"),
+        kernel_version: read_trimmed("/proc/sys/kernel/osrelease"),
         kube_proxy_version: String::new(),
         kubelet_version: kubelet_version(daemon::emulation::reported()),
         operating_system: "linux".into(),

@@ -17,7 +17,7 @@ const PLUGINS: [&str; 3] = ["bridge", "host-local", "portmap"];
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Clone)]
-enum Support {
+enum PluginSupport {
     Versions(Vec<Value>),
     /// The file is not a program for this host.
     NotRunnable,
@@ -26,11 +26,11 @@ enum Support {
 }
 
 /// A file's modification time and size.
-type Stamp = (Option<SystemTime>, u64);
+type FileStamp = (Option<SystemTime>, u64);
 
-/// Remembers each plugin's answer until its file changes.
+/// Caches each plugin's supported versions until its file changes.
 #[derive(Default)]
-pub struct Plugins(Mutex<BTreeMap<PathBuf, (Stamp, Support)>>);
+pub struct Plugins(Mutex<BTreeMap<PathBuf, (FileStamp, PluginSupport)>>);
 
 impl Plugins {
     /// Describes why pods cannot get a network. `cni_config` is that entry of containerd's verbose status.
@@ -45,18 +45,18 @@ impl Plugins {
                 return Some(format!("CNI plugin {name} is missing from {}", dirs.join(", ")));
             };
             match self.support(&path).await {
-                Support::Versions(versions) if !versions.contains(version) => {
+                PluginSupport::Versions(versions) if !versions.contains(version) => {
                     return Some(format!("CNI plugin {} does not support cniVersion {version}", path.display()));
                 }
-                Support::NotRunnable => return Some(format!("CNI plugin {} cannot be executed", path.display())),
-                Support::Versions(_) | Support::Unknown => {}
+                PluginSupport::NotRunnable => return Some(format!("CNI plugin {} cannot be executed", path.display())),
+                PluginSupport::Versions(_) | PluginSupport::Unknown => {}
             }
         }
         None
     }
 
-    async fn support(&self, path: &Path) -> Support {
-        let Ok(file) = path.metadata() else { return Support::Unknown };
+    async fn support(&self, path: &Path) -> PluginSupport {
+        let Ok(file) = path.metadata() else { return PluginSupport::Unknown };
         let stamp = (file.modified().ok(), file.len());
         let known = self.0.lock().get(path).filter(|known| known.0 == stamp).cloned();
         if let Some((_, support)) = known {
@@ -68,16 +68,16 @@ impl Plugins {
     }
 }
 
-async fn probe(path: &Path) -> Support {
+async fn probe(path: &Path) -> PluginSupport {
     let mut command = tokio::process::Command::new(path);
     command.env("CNI_COMMAND", "VERSION").stdin(Stdio::null()).kill_on_drop(true);
     match tokio::time::timeout(PROBE_TIMEOUT, Box::pin(command.output())).await {
         Ok(Ok(output)) => {
             let answer: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
-            answer["supportedVersions"].as_array().cloned().map_or(Support::Unknown, Support::Versions)
+            answer["supportedVersions"].as_array().cloned().map_or(PluginSupport::Unknown, PluginSupport::Versions)
         }
-        Ok(Err(error)) if error.raw_os_error() == Some(nix::libc::ENOEXEC) => Support::NotRunnable,
-        Ok(Err(_)) | Err(_) => Support::Unknown,
+        Ok(Err(error)) if error.raw_os_error() == Some(nix::libc::ENOEXEC) => PluginSupport::NotRunnable,
+        Ok(Err(_)) | Err(_) => PluginSupport::Unknown,
     }
 }
 
@@ -102,7 +102,7 @@ mod tests {
             std::os::unix::fs::symlink("/bin/false", dir.path().join(name))?;
         }
         assert_eq!(problem(NETWORK, "1.0.0").await, "", "no answer is no fault");
-        plugins.0.lock().values_mut().for_each(|known| known.1 = Support::Versions(vec![json!("0.4.0")]));
+        plugins.0.lock().values_mut().for_each(|known| known.1 = PluginSupport::Versions(vec![json!("0.4.0")]));
         assert_eq!(problem(NETWORK, "0.4.0").await, "");
         assert!(problem(NETWORK, "1.0.0").await.contains("does not support cniVersion \"1.0.0\""));
         Ok(())

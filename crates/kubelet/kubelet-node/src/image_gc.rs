@@ -13,7 +13,7 @@ use kubelet_pods::manager::Pods;
 use kubelet_runtime::containerd;
 use kubelet_runtime::images::{HasImages, Images};
 use parking_lot::Mutex;
-use podsync::image_gc::{self, Ages, Image};
+use podsync::image_gc::{self, AgeLimits, Image};
 
 use crate::{pinned_images, pressure};
 
@@ -29,7 +29,7 @@ pub async fn run(deps: Arc<dyn ImageGcDeps>, pods: Arc<Pods>) {
     let config = &deps.settings().config;
     let (high, low) = (config.image_gc_high_threshold_percent, config.image_gc_low_threshold_percent);
     // Before the pods are known, the images of those that have not started yet would look unused.
-    pods.sources_become_ready().await;
+    pods.wait_for_sources().await;
     loop {
         // This runs even if nothing has to be freed, to record which images are in use.
         let level = pressure::image_disk(deps.cri()).await;
@@ -56,11 +56,11 @@ pub async fn collect(deps: &dyn ImageGcDeps, pods: &Pods, wanted: u64) -> u64 {
         }
     };
     let config = &deps.settings().config;
-    let ages = Ages { minimum: config.image_minimum_gc_age, maximum: config.image_maximum_gc_age };
+    let ages = AgeLimits { minimum: config.image_minimum_gc_age, maximum: config.image_maximum_gc_age };
     let chosen: Vec<Image> = {
-        let mut ledger = deps.images_used().lock();
-        ledger.observe(&images, &in_use, now);
-        ledger.choose(&images, wanted, ages, now).into_iter().cloned().collect()
+        let mut records = deps.images_used().lock();
+        records.observe(&images, &in_use, now);
+        records.choose(&images, wanted, ages, now).into_iter().cloned().collect()
     };
     let mut freed = 0;
     for image in chosen {
@@ -68,7 +68,7 @@ pub async fn collect(deps: &dyn ImageGcDeps, pods: &Pods, wanted: u64) -> u64 {
         match deps.cri().remove_image(RemoveImageRequest { image: Some(asked) }).await {
             Ok(_) => {
                 tracing::info!(image.id, image.bytes, "removed unused image");
-                deps.images().pulls.forget(&image.id);
+                deps.images().pulls.remove(&image.id);
                 freed += image.bytes;
             }
             Err(error) => tracing::warn!(%error, image.id, "failed to remove unused image"),
@@ -86,8 +86,8 @@ async fn list_images(cri: &cri::Client, images: &Images, pods: &Pods) -> cri::Re
         let volumes = pod.spec.as_ref().and_then(|s| s.volumes.as_deref()).unwrap_or_default();
         names.extend(volumes.iter().filter_map(|volume| volume.image.as_ref()?.reference.clone()));
         // The images of containers that have not been created yet are in use too.
-        let made_of = podsync::pod::init_and_regular_containers(&pod);
-        names.extend(made_of.filter_map(|container| container.image.clone()));
+        let containers = podsync::pod::init_and_regular_containers(&pod);
+        names.extend(containers.filter_map(|container| container.image.clone()));
     }
     names.extend(containerd::runtime_info(cri).await?.sandbox_image);
     names.extend(pinned_images::names().await);

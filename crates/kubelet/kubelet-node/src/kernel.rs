@@ -4,7 +4,7 @@
 use anyhow::ensure;
 
 /// Each sysctl with its minimum and maximum value.
-const EXPECTED: [(&str, i64, i64); 6] = [
+const EXPECTED_SYSCTLS: [(&str, i64, i64); 6] = [
     ("vm/overcommit_memory", 1, 1),
     ("vm/panic_on_oom", 0, 0),
     ("kernel/panic", 10, 10),
@@ -25,9 +25,10 @@ pub fn check() -> anyhow::Result<()> {
 
 /// Returns the expected setting of each sysctl that is out of range. Those that the kernel lacks are skipped.
 fn mismatches(read: impl Fn(&str) -> Option<i64>) -> Vec<String> {
-    let mismatches =
-        EXPECTED.iter().filter(|(key, least, most)| read(key).is_some_and(|value| !(*least..=*most).contains(&value)));
-    mismatches.map(|(key, least, _)| format!("{}={least}", key.replace('/', "."))).collect()
+    let mismatches = EXPECTED_SYSCTLS
+        .iter()
+        .filter(|(key, min, max)| read(key).is_some_and(|value| !(*min..=*max).contains(&value)));
+    mismatches.map(|(key, min, _)| format!("{}={min}", key.replace('/', "."))).collect()
 }
 
 #[cfg(test)]

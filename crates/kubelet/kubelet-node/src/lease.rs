@@ -28,15 +28,15 @@ pub async fn run(deps: Arc<dyn LeaseDeps>, client: kube::Client) {
     let api: Api<Lease> = Api::namespaced(client, NAMESPACE);
     let seconds = deps.settings().config.node_lease_duration_seconds;
     let period = Duration::from_secs(u64::from(seconds.unsigned_abs())) / 4;
-    let mut held: Option<Lease> = None;
+    let mut previous: Option<Lease> = None;
     let mut retry = RETRY_FIRST;
     loop {
         let renewed =
-            tokio::time::timeout(REQUEST_TIMEOUT, renew(deps.settings(), deps.node(), &api, held.take(), seconds))
+            tokio::time::timeout(REQUEST_TIMEOUT, renew(deps.settings(), deps.node(), &api, previous.take(), seconds))
                 .await;
-        match renewed.unwrap_or_else(|late| Err(kube::Error::Service(late.into()))) {
+        match renewed.unwrap_or_else(|elapsed| Err(kube::Error::Service(elapsed.into()))) {
             Ok(lease) => {
-                held = Some(lease);
+                previous = Some(lease);
                 retry = RETRY_FIRST;
                 tokio::time::sleep(period).await;
             }
@@ -53,15 +53,15 @@ async fn renew(
     settings: &Settings,
     node: &NodeCache,
     api: &Api<Lease>,
-    held: Option<Lease>,
+    previous: Option<Lease>,
     seconds: i32,
 ) -> kube::Result<Lease> {
     let name = &settings.node_name;
-    let found = match held {
+    let found = match previous {
         Some(lease) => Some(lease),
         None => api.get_opt(name).await?,
     };
-    let fresh = found.is_none();
+    let is_new = found.is_none();
     let mut lease = found.unwrap_or_default();
     lease.metadata.name = Some(name.clone());
     lease.metadata.namespace = Some(NAMESPACE.into());
@@ -73,7 +73,7 @@ async fn renew(
     spec.holder_identity = Some(name.clone());
     spec.lease_duration_seconds = Some(seconds);
     spec.renew_time = Some(MicroTime(Timestamp::now()));
-    if fresh {
+    if is_new {
         api.create(&PostParams::default(), &lease).await
     } else {
         api.replace(name, &PostParams::default(), &lease).await

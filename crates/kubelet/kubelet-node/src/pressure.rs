@@ -11,7 +11,7 @@ use kubelet_common::deps::{HasCri, HasPressure, HasSettings};
 use kubelet_common::machine;
 use kubelet_config::settings::Settings;
 use kubelet_runtime::cgroups::HasCgroups;
-use podsync::eviction::{Crossed, Level, Pressure, Signal};
+use podsync::eviction::{CrossedThreshold, Pressure, Signal, SignalLevel};
 
 dependencies! {
     /// Dependencies of node pressure detection.
@@ -19,7 +19,7 @@ dependencies! {
 }
 
 /// Observes the signals. Returns the node's pressure conditions, and the thresholds that require evictions.
-pub async fn look(deps: &dyn PressureDeps) -> (Vec<Pressure>, Vec<Crossed>) {
+pub async fn observe(deps: &dyn PressureDeps) -> (Vec<Pressure>, Vec<CrossedThreshold>) {
     let levels = levels(deps).await;
     let transition = deps.settings().config.eviction_pressure_transition_period;
     deps.pressure().lock().observe(&deps.settings().eviction, &levels, transition, Timestamp::now())
@@ -27,7 +27,7 @@ pub async fn look(deps: &dyn PressureDeps) -> (Vec<Pressure>, Vec<Crossed>) {
 
 /// The kinds of data on the filesystem that an eviction signal measures (KEP-4191).
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Consumers {
+pub(crate) struct DiskConsumers {
     /// Local volumes and container logs.
     pub volumes: bool,
     /// The writable layers of containers.
@@ -35,7 +35,7 @@ pub(crate) struct Consumers {
     pub images: bool,
 }
 
-impl Consumers {
+impl DiskConsumers {
     pub async fn find(settings: &Settings, cri: &cri::Client, signal: Signal) -> Self {
         let device = |path: &Path| path.metadata().ok().map(|found| found.dev());
         let is_disk = matches!(signal.resource(), "ephemeral-storage" | "inodes");
@@ -53,7 +53,7 @@ impl Consumers {
     }
 }
 
-async fn levels(deps: &dyn PressureDeps) -> BTreeMap<Signal, Level> {
+async fn levels(deps: &dyn PressureDeps) -> BTreeMap<Signal, SignalLevel> {
     let mut levels = BTreeMap::new();
     levels.extend(memory().map(|level| (Signal::MemoryAvailable, level)));
     levels.extend(pids().map(|level| (Signal::PidAvailable, level)));
@@ -74,34 +74,35 @@ async fn image_path(cri: &cri::Client) -> Option<PathBuf> {
 }
 
 /// Returns the available bytes and capacity of the image filesystem.
-pub async fn image_disk(cri: &cri::Client) -> Option<Level> {
+pub async fn image_disk(cri: &cri::Client) -> Option<SignalLevel> {
     let levels = disk(&image_path(cri).await?, Signal::ImagefsAvailable, Signal::ImagefsInodesFree);
     levels.first().map(|(_, level)| *level)
 }
 
-pub fn memory() -> Option<Level> {
+pub fn memory() -> Option<SignalLevel> {
     let text = std::fs::read_to_string("/proc/meminfo").ok()?;
     let kib = |name: &str| -> Option<u64> {
         let line = text.lines().find_map(|line| line.strip_prefix(name))?;
         line.trim().strip_suffix(" kB")?.trim().parse().ok()
     };
-    Some(Level { available: kib("MemAvailable:")? * 1024, capacity: kib("MemTotal:")? * 1024 })
+    Some(SignalLevel { available: kib("MemAvailable:")? * 1024, capacity: kib("MemTotal:")? * 1024 })
 }
 
-pub fn pids() -> Option<Level> {
+pub fn pids() -> Option<SignalLevel> {
     let max = machine::max_tasks(machine::sysctl)?.unsigned_abs();
     let load = std::fs::read_to_string("/proc/loadavg").ok()?;
     let threads: u64 = load.split(' ').nth(3)?.split_once('/')?.1.parse().ok()?;
-    Some(Level { available: max.saturating_sub(threads), capacity: max })
+    Some(SignalLevel { available: max.saturating_sub(threads), capacity: max })
 }
 
 /// Measures a file system. Omits inodes if it has no fixed number of them, and both signals if it cannot be read.
-fn disk(path: &Path, bytes: Signal, inodes: Signal) -> Vec<(Signal, Level)> {
+fn disk(path: &Path, bytes: Signal, inodes: Signal) -> Vec<(Signal, SignalLevel)> {
     let Ok(stat) = nix::sys::statvfs::statvfs(path) else { return Vec::new() };
     let size = stat.fragment_size();
-    let mut levels = vec![(bytes, Level { available: stat.blocks_available() * size, capacity: stat.blocks() * size })];
+    let mut levels =
+        vec![(bytes, SignalLevel { available: stat.blocks_available() * size, capacity: stat.blocks() * size })];
     if stat.files() > 0 {
-        levels.push((inodes, Level { available: stat.files_free(), capacity: stat.files() }));
+        levels.push((inodes, SignalLevel { available: stat.files_free(), capacity: stat.files() }));
     }
     levels
 }
@@ -112,7 +113,7 @@ mod tests {
 
     #[test]
     fn the_host_can_be_measured() {
-        let sound = |level: Level| level.available > 0 && level.available <= level.capacity;
+        let sound = |level: SignalLevel| level.available > 0 && level.available <= level.capacity;
         assert!(memory().is_some_and(sound) && pids().is_some_and(sound));
         let disk = disk(Path::new("/"), Signal::NodefsAvailable, Signal::NodefsInodesFree);
         assert!(!disk.is_empty() && disk.iter().all(|(_, level)| sound(*level)), "{disk:?}");
@@ -120,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn the_lower_bound_of_tasks_counts() {
+    fn the_smaller_of_pid_max_and_threads_max_applies() {
         assert_eq!(
             machine::max_tasks(|key| Some(if key == "kernel/pid_max" { 1 << 22 } else { 60_000 })),
             Some(60_000)
@@ -136,7 +137,7 @@ mod tests {
             (Some(1), Some(2), [true, true, false], [false, false, true]),
         ] {
             for (signal, expected) in [(Signal::NodefsAvailable, nodefs), (Signal::ImagefsInodesFree, imagefs)] {
-                let found = Consumers::on_devices(signal, Some(1), layers, images);
+                let found = DiskConsumers::on_devices(signal, Some(1), layers, images);
                 assert_eq!([found.volumes, found.layers, found.images], expected, "{signal:?} {layers:?} {images:?}");
             }
         }

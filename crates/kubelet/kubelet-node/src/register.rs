@@ -21,7 +21,7 @@ use serde_json::json;
 
 use crate::csi_node::{self, Drivers};
 use crate::pressure::{self, PressureDeps};
-use crate::status::{self, Observed};
+use crate::status::{self, ObservedState};
 use crate::{cni_plugins, host_addresses};
 
 dependencies! {
@@ -29,9 +29,9 @@ dependencies! {
     pub trait RegistrarDeps: PressureDeps + HasEvents + HasMachine + HasNode + HasPlugins + HasShutdown {}
 }
 
-const ATTACHED_BY_CONTROLLER: &str = "volumes.kubernetes.io/controller-managed-attach-detach";
-const PROVIDED_IP: &str = "alpha.kubernetes.io/provided-node-ip";
-const UNINITIALIZED: &str = "node.cloudprovider.kubernetes.io/uninitialized";
+const CONTROLLER_ATTACH_ANNOTATION: &str = "volumes.kubernetes.io/controller-managed-attach-detach";
+const PROVIDED_IP_ANNOTATION: &str = "alpha.kubernetes.io/provided-node-ip";
+const UNINITIALIZED_TAINT: &str = "node.cloudprovider.kubernetes.io/uninitialized";
 const RETRY: Duration = Duration::from_secs(1);
 /// How often the status is synced while the node is not Ready.
 const NOT_READY_INTERVAL: Duration = Duration::from_millis(500);
@@ -52,16 +52,16 @@ pub struct Registrar {
     deps: Arc<dyn RegistrarDeps>,
     api: Api<Node>,
     /// The CSI drivers that were last published, with the UID of the Node at that time.
-    published: Option<(Option<String>, Drivers)>,
+    published_drivers: Option<(Option<String>, Drivers)>,
     sent_pod_cidr: Option<String>,
-    reported: Option<Instant>,
+    last_reported: Option<Instant>,
     registration: Registration,
     /// The UID of the Node whose labels have been reconciled.
-    reconciled: Option<String>,
+    reconciled_uid: Option<String>,
     was_ready: bool,
     was_cordoned: bool,
     /// The time and result of the last successful observation of the runtime.
-    last_seen: Option<(Instant, Observed)>,
+    last_observed: Option<(Instant, ObservedState)>,
     cni_plugins: cni_plugins::Plugins,
 }
 
@@ -77,14 +77,14 @@ impl Registrar {
         Registrar {
             deps,
             api: Api::all(client),
-            published: None,
+            published_drivers: None,
             sent_pod_cidr: None,
-            reported: None,
+            last_reported: None,
             registration: Registration::New,
-            reconciled: None,
+            reconciled_uid: None,
             was_ready: false,
             was_cordoned: false,
-            last_seen: None,
+            last_observed: None,
             cni_plugins: cni_plugins::Plugins::default(),
         }
     }
@@ -99,7 +99,7 @@ impl Registrar {
                     client::backoff::jitter(RETRY)
                 }
             };
-            tokio::select! { () = tokio::time::sleep(pause) => {}, () = self.deps.node().report_is_due() => {} }
+            tokio::select! { () = tokio::time::sleep(pause) => {}, () = self.deps.node().status_sync_requested() => {} }
         }
     }
 
@@ -107,27 +107,28 @@ impl Registrar {
         let name = self.deps.settings().node_name.clone();
         let Some(node) = self.find(&name).await? else { return Ok(()) };
         self.registration = Registration::Registered;
-        self.reconciled.clone_from(&node.metadata.uid);
+        self.reconciled_uid.clone_from(&node.metadata.uid);
         // If the runtime hangs, it gets the pod CIDR at the next sync.
         let _ = tokio::time::timeout(RUNTIME_TIMEOUT / 6, self.send_pod_cidr(&node)).await;
-        let mut seen = self.observe_with_timeout().await;
+        let mut observed = self.observe_with_timeout().await;
         if self.deps.is_shutting_down().load(std::sync::atomic::Ordering::Relaxed) {
-            seen.not_ready.push("node is shutting down".to_owned());
+            observed.not_ready.push("node is shutting down".to_owned());
         }
         let port = self.deps.settings().config.port;
-        let mut new = status::build(self.deps.machine(), &name, port, Some(&node), &seen, Timestamp::now());
-        let has_some = node.status.iter().flat_map(|status| &status.addresses).any(|all| !all.is_empty());
-        new.addresses.take_if(|_| self.deps.settings().has_cloud && has_some);
-        let ready = seen.runtime_version.is_some() && seen.not_ready.is_empty();
+        let mut new = status::build(self.deps.machine(), &name, port, Some(&node), &observed, Timestamp::now());
+        let has_addresses = node.status.iter().flat_map(|status| &status.addresses).any(|all| !all.is_empty());
+        new.addresses.take_if(|_| self.deps.settings().has_cloud && has_addresses);
+        let ready = observed.runtime_version.is_some() && observed.not_ready.is_empty();
         let old = node.status.clone().unwrap_or_default();
-        let due =
-            self.reported.is_none_or(|at| at.elapsed() >= self.deps.settings().config.node_status_report_frequency);
+        let due = self
+            .last_reported
+            .is_none_or(|at| at.elapsed() >= self.deps.settings().config.node_status_report_frequency);
         let mut current = node;
         let removed = status::removed_resources(&old, &new);
         if due || !removed.is_empty() || differs_from(&old, &new) {
             current = Arc::new(self.write(&name, &new, &removed).await?);
             self.deps.node().update(current.clone());
-            self.reported = Some(Instant::now());
+            self.last_reported = Some(Instant::now());
             status::condition_events(&old, &new).into_iter().for_each(|reason| self.record_event(&name, reason));
             self.report_reboot(&name, &old);
         }
@@ -142,7 +143,7 @@ impl Registrar {
 
     async fn find(&mut self, name: &str) -> kube::Result<Option<Arc<Node>>> {
         let fetched = match self.deps.node().get() {
-            Some(node) if node.metadata.uid != self.reconciled || !has_platform_labels(&node) => {
+            Some(node) if node.metadata.uid != self.reconciled_uid || !has_platform_labels(&node) => {
                 return Ok(Some(self.reconcile(Node::clone(&node)).await?.into()));
             }
             Some(node) => return Ok(Some(node)),
@@ -165,10 +166,10 @@ impl Registrar {
     async fn publish_drivers(&mut self, node: &Node) -> kube::Result<()> {
         let drivers = self.deps.plugins().csi.all().into_iter().map(|(name, driver)| (name, driver.info.clone()));
         let now = (node.metadata.uid.clone(), drivers.collect());
-        if self.published.as_ref() != Some(&now) {
-            self.published = None;
+        if self.published_drivers.as_ref() != Some(&now) {
+            self.published_drivers = None;
             csi_node::publish(&self.api.clone().into_client(), node, &now.1).await?;
-            self.published = Some(now);
+            self.published_drivers = Some(now);
         }
         Ok(())
     }
@@ -203,7 +204,7 @@ impl Registrar {
         // The cache can hold a deleted Node, if the response to an earlier write arrived after the watch event of its
         // deletion.
         if matches!(&written, Err(kube::Error::Api(refusal)) if refusal.code == 404) {
-            self.deps.node().forget();
+            self.deps.node().clear();
         }
         written
     }
@@ -222,22 +223,22 @@ impl Registrar {
         let is_provided =
             self.deps.settings().has_cloud && self.deps.settings().node_ips.iter().any(|ip| !ip.is_unspecified());
         let provided = Vec::from_iter(self.deps.machine().ips.iter().map(ToString::to_string)).join(",");
-        [(ATTACHED_BY_CONTROLLER.to_owned(), "true".to_owned())]
+        [(CONTROLLER_ATTACH_ANNOTATION.to_owned(), "true".to_owned())]
             .into_iter()
-            .chain(is_provided.then(|| (PROVIDED_IP.to_owned(), provided)))
+            .chain(is_provided.then(|| (PROVIDED_IP_ANNOTATION.to_owned(), provided)))
             .collect()
     }
 
     fn taints(&self) -> Vec<Taint> {
-        let waits = Taint {
-            key: UNINITIALIZED.into(),
+        let uninitialized = Taint {
+            key: UNINITIALIZED_TAINT.into(),
             value: Some("true".into()),
             effect: "NoSchedule".into(),
             time_added: None,
         };
         let given = &self.deps.settings().taints;
-        let is_due = self.deps.settings().has_cloud && given.iter().all(|taint| taint.key != UNINITIALIZED);
-        given.iter().cloned().chain(is_due.then_some(waits)).collect()
+        let needs_taint = self.deps.settings().has_cloud && given.iter().all(|taint| taint.key != UNINITIALIZED_TAINT);
+        given.iter().cloned().chain(needs_taint.then_some(uninitialized)).collect()
     }
 
     async fn create(&self) -> kube::Result<Node> {
@@ -251,11 +252,11 @@ impl Registrar {
             provider_id: self.deps.settings().config.provider_id.clone(),
             ..NodeSpec::default()
         });
-        let seen = self.observe().await;
+        let observed = self.observe().await;
         let settings = self.deps.settings();
         let now = Timestamp::now();
         node.status =
-            Some(status::build(self.deps.machine(), &settings.node_name, settings.config.port, None, &seen, now));
+            Some(status::build(self.deps.machine(), &settings.node_name, settings.config.port, None, &observed, now));
         let node = self.api.create(&PostParams::default(), &node).await?;
         tracing::info!(node = settings.node_name, "node registered");
         Ok(node)
@@ -292,52 +293,58 @@ impl Registrar {
         }
     }
 
-    async fn observe_with_timeout(&mut self) -> Observed {
+    async fn observe_with_timeout(&mut self) -> ObservedState {
         // Without a timeout, a hung runtime would delay the status update, and the node would keep looking healthy.
-        let seen = tokio::time::timeout(RUNTIME_TIMEOUT / 2, self.observe()).await.unwrap_or_else(|_| Observed {
-            pressures: self.last_seen.as_ref().map(|(_, last)| last.pressures.clone()).unwrap_or_default(),
-            ..self.observe_plugins()
-        });
-        if seen.runtime_version.is_some() {
-            self.last_seen = Some((Instant::now(), seen.clone()));
-            return seen;
+        let observed =
+            tokio::time::timeout(RUNTIME_TIMEOUT / 2, self.observe()).await.unwrap_or_else(|_| ObservedState {
+                pressures: self.last_observed.as_ref().map(|(_, last)| last.pressures.clone()).unwrap_or_default(),
+                ..self.observe_plugins()
+            });
+        if observed.runtime_version.is_some() {
+            self.last_observed = Some((Instant::now(), observed.clone()));
+            return observed;
         }
-        match &self.last_seen {
-            Some((at, last)) if at.elapsed() < RUNTIME_TIMEOUT => Observed {
+        match &self.last_observed {
+            Some((at, last)) if at.elapsed() < RUNTIME_TIMEOUT => ObservedState {
                 runtime_version: last.runtime_version.clone(),
                 not_ready: last.not_ready.clone(),
                 images: last.images.clone(),
-                ..seen
+                ..observed
             },
-            _ => seen,
+            _ => observed,
         }
     }
 
-    fn observe_plugins(&self) -> Observed {
+    fn observe_plugins(&self) -> ObservedState {
         let volumes_in_use = csi::in_use(self.deps.settings()).into_iter().collect();
-        Observed { devices: self.deps.plugins().devices.counts(), volumes_in_use, ..Observed::default() }
+        ObservedState { devices: self.deps.plugins().devices.counts(), volumes_in_use, ..ObservedState::default() }
     }
 
-    async fn observe(&self) -> Observed {
-        let mut seen = Observed { pressures: pressure::look(&*self.deps).await.0, ..self.observe_plugins() };
-        let Ok(version) = self.deps.cri().version(VersionRequest { version: "v1".into() }).await else { return seen };
-        seen.runtime_version = Some(format!("{}://{}", version.runtime_name, version.runtime_version));
+    async fn observe(&self) -> ObservedState {
+        let mut observed =
+            ObservedState { pressures: pressure::observe(&*self.deps).await.0, ..self.observe_plugins() };
+        let Ok(version) = self.deps.cri().version(VersionRequest { version: "v1".into() }).await else {
+            return observed;
+        };
+        observed.runtime_version = Some(format!("{}://{}", version.runtime_name, version.runtime_version));
         match self.deps.cri().status(StatusRequest { verbose: true }).await {
             Ok(answer) => {
-                seen.not_ready = answer.status.map(|s| not_ready(&s.conditions)).unwrap_or_default();
+                observed.not_ready = answer.status.map(|s| not_ready(&s.conditions)).unwrap_or_default();
                 if let Some(config) = answer.info.get("cniconfig") {
-                    seen.not_ready.extend(self.cni_plugins.problem(config).await);
+                    observed.not_ready.extend(self.cni_plugins.problem(config).await);
                 }
-                (seen.handlers, seen.features) = (answer.runtime_handlers, answer.features);
+                (observed.handlers, observed.features) = (answer.runtime_handlers, answer.features);
             }
-            Err(error) => seen.not_ready.push(format!("container runtime status check failed: {error}")),
+            Err(error) => observed.not_ready.push(format!("container runtime status check failed: {error}")),
         }
-        seen.not_ready.extend(self.deps.cgroups().setup_error().await);
+        observed.not_ready.extend(self.deps.cgroups().setup_error().await);
         let images = self.deps.cri().list_images(ListImagesRequest::default()).await;
-        seen.images = images.map(|list| list.images).unwrap_or_default();
-        seen.images.sort_by(|a, b| (b.size, &a.id).cmp(&(a.size, &b.id)));
-        seen.images.truncate(usize::try_from(self.deps.settings().config.node_status_max_images).unwrap_or(usize::MAX));
-        seen
+        observed.images = images.map(|list| list.images).unwrap_or_default();
+        observed.images.sort_by(|a, b| (b.size, &a.id).cmp(&(a.size, &b.id)));
+        observed
+            .images
+            .truncate(usize::try_from(self.deps.settings().config.node_status_max_images).unwrap_or(usize::MAX));
+        observed
     }
 }
 
@@ -345,8 +352,8 @@ impl Registrar {
 fn differs_from(old: &NodeStatus, new: &NodeStatus) -> bool {
     let mut base = new.clone();
     let own = new.conditions.iter().flatten();
-    let told = own.filter_map(|own| old.conditions.iter().flatten().find(|told| told.type_ == own.type_));
-    base.conditions = Some(told.cloned().collect());
+    let stored = own.filter_map(|own| old.conditions.iter().flatten().find(|stored| stored.type_ == own.type_));
+    base.conditions = Some(stored.cloned().collect());
     base.addresses = base.addresses.and(Some(old.addresses.clone().unwrap_or_default()));
     for (base, old) in [(&mut base.capacity, &old.capacity), (&mut base.allocatable, &old.allocatable)] {
         for (name, amount) in base.iter_mut().flatten() {

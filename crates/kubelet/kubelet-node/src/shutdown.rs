@@ -26,7 +26,7 @@ dependencies! {
 const MIN_RETRY: Duration = Duration::from_secs(1);
 const MAX_RETRY: Duration = Duration::from_secs(30);
 /// The time for the pods' final statuses to reach the API server.
-const REPORT: Duration = Duration::from_secs(1);
+const STATUS_REPORT_TIME: Duration = Duration::from_secs(1);
 const DELAY_QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Handles shutdowns until it is dropped. On a host without logind, it warns once and keeps retrying.
@@ -53,12 +53,12 @@ async fn follow(deps: &dyn ShutdownDeps, pods: &Pods) -> anyhow::Result<Infallib
     let mut lock = None;
     loop {
         if deps.is_shutting_down().swap(is_shutting_down, Ordering::Relaxed) != is_shutting_down {
-            deps.node().report();
+            deps.node().request_status_sync();
         }
         if is_shutting_down {
             let delay = tokio::time::timeout(DELAY_QUERY_TIMEOUT, Box::pin(logind::delay_seconds(&logind))).await;
-            let periods = fit(&deps.settings().shutdown, delay.ok().and_then(Result::ok).unwrap_or(u64::MAX));
-            end_pods(deps.settings(), &periods, pods).await;
+            let periods = fit_to_delay(&deps.settings().shutdown, delay.ok().and_then(Result::ok).unwrap_or(u64::MAX));
+            terminate_pods(deps.settings(), &periods, pods).await;
             lock = None;
         } else if lock.is_none() {
             lock = Some(logind::lock(&logind).await?);
@@ -77,13 +77,13 @@ async fn follow(deps: &dyn ShutdownDeps, pods: &Pods) -> anyhow::Result<Infallib
 /// Shortens the periods to end before logind stops waiting, after `delay` seconds.
 ///
 /// Higher priorities are served first, but leave half of the remaining time to lower ones that need it.
-fn fit(periods: &[Period], delay: u64) -> Vec<Period> {
+fn fit_to_delay(periods: &[Period], delay: u64) -> Vec<Period> {
     let mut fitted = periods.to_vec();
     let mut wanted: u64 = periods.iter().map(|period| u64::from(period.shutdown_grace_period_seconds)).sum();
     if wanted <= delay {
         return fitted;
     }
-    let mut left = delay.saturating_sub(REPORT.as_secs());
+    let mut left = delay.saturating_sub(STATUS_REPORT_TIME.as_secs());
     for period in fitted.iter_mut().rev() {
         let seconds = &mut period.shutdown_grace_period_seconds;
         wanted -= u64::from(*seconds);
@@ -94,27 +94,29 @@ fn fit(periods: &[Period], delay: u64) -> Vec<Period> {
 }
 
 /// Terminates the pods of each period in turn. Static pods are in the last, because they may proxy the API server.
-async fn end_pods(settings: &Settings, periods: &[Period], pods: &Pods) {
-    for (turn, period) in periods.iter().enumerate() {
+async fn terminate_pods(settings: &Settings, periods: &[Period], pods: &Pods) {
+    for (index, period) in periods.iter().enumerate() {
         let (seconds, mut due) = (period.shutdown_grace_period_seconds, pods.active_except(""));
         due.retain(|pod| {
-            turn == if spec::is_static(pod) { periods.len() - 1 } else { shutdown::period_index(periods, pod) }
+            index == if spec::is_static(pod) { periods.len() - 1 } else { shutdown::period_index(periods, pod) }
         });
         tracing::info!(pods = due.len(), priority = period.priority, seconds, "terminating pods for node shutdown");
         let entries: Vec<_> =
             due.iter().filter_map(|pod| Some((pods.get(spec::uid(pod))?, spec::grace_period(pod)))).collect();
-        entries.iter().for_each(|(entry, own)| entry.evict(shutdown::ended(), i64::from(seconds).min(*own)));
+        entries
+            .iter()
+            .for_each(|(entry, own)| entry.evict(shutdown::termination_reason(), i64::from(seconds).min(*own)));
         let ended = async {
             // The period also waits for volumes and claims to be released, because their drivers' pods may be
             // terminated next.
-            let holds = |uid| csi::are_held(settings, uid) || dra::are_held(settings, uid);
-            while entries.iter().any(|(entry, _)| entry.view().runtime.any_running() || holds(&entry.uid)) {
+            let has_resources = |uid| csi::has_checkpoints(settings, uid) || dra::has_checkpoints(settings, uid);
+            while entries.iter().any(|(entry, _)| entry.view().runtime.any_running() || has_resources(&entry.uid)) {
                 tokio::time::sleep(Duration::from_millis(100)).await;
             }
         };
         let _ = tokio::time::timeout(Duration::from_secs(seconds.into()), ended).await;
     }
-    tokio::time::sleep(REPORT).await;
+    tokio::time::sleep(STATUS_REPORT_TIME).await;
 }
 
 #[cfg(test)]
@@ -134,7 +136,7 @@ mod tests {
         ] {
             let period = |seconds: &u32| Period { priority: 0, shutdown_grace_period_seconds: *seconds };
             let periods = |all: &[u32]| Vec::from_iter(all.iter().map(period));
-            assert_eq!(fit(&periods(configured), delay), periods(expected), "{configured:?} in {delay} s");
+            assert_eq!(fit_to_delay(&periods(configured), delay), periods(expected), "{configured:?} in {delay} s");
         }
     }
 }

@@ -27,7 +27,7 @@ const FEATURES: [&str; 4] = [
 
 /// The current state of the runtime and the host.
 #[derive(Debug, Clone, Default)]
-pub struct Observed {
+pub struct ObservedState {
     /// `None` when the runtime cannot be reached.
     pub runtime_version: Option<String>,
     /// Why the runtime, or its network, is not ready.
@@ -47,30 +47,30 @@ pub fn build(
     name: &str,
     port: u16,
     old: Option<&Node>,
-    seen: &Observed,
+    observed: &ObservedState,
     now: Timestamp,
 ) -> NodeStatus {
     let before = old.and_then(|n| n.status.as_ref());
-    let version = seen.runtime_version.clone();
+    let version = observed.runtime_version.clone();
     let known = before.and_then(|s| s.node_info.as_ref()).map(|i| i.container_runtime_version.clone());
     let mut addresses: Vec<NodeAddress> = machine.ips.iter().map(|ip| address("InternalIP", &ip.to_string())).collect();
     addresses.push(address("Hostname", name));
-    let (capacity, allocatable) = amounts(machine, before, seen);
+    let (capacity, allocatable) = amounts(machine, before, observed);
     NodeStatus {
         addresses: Some(addresses),
         capacity: Some(capacity),
         allocatable: Some(allocatable),
-        volumes_in_use: Some(seen.volumes_in_use.clone()),
-        conditions: Some(conditions(before, seen, now)),
+        volumes_in_use: Some(observed.volumes_in_use.clone()),
+        conditions: Some(conditions(before, observed, now)),
         daemon_endpoints: Some(NodeDaemonEndpoints {
             kubelet_endpoint: Some(DaemonEndpoint { port: i32::from(port) }),
         }),
         declared_features: Some(FEATURES.map(str::to_owned).to_vec()),
-        runtime_handlers: (!seen.handlers.is_empty()).then(|| seen.handlers.iter().map(handler).collect()),
-        features: seen
+        runtime_handlers: (!observed.handlers.is_empty()).then(|| observed.handlers.iter().map(handler).collect()),
+        features: observed
             .features
-            .map(|can| NodeFeatures { supplemental_groups_policy: Some(can.supplemental_groups_policy) }),
-        images: Some(images(&seen.images)),
+            .map(|features| NodeFeatures { supplemental_groups_policy: Some(features.supplemental_groups_policy) }),
+        images: Some(images(&observed.images)),
         node_info: Some(capacity::system_info(version.or(known).unwrap_or_default())),
         ..NodeStatus::default()
     }
@@ -80,12 +80,12 @@ type Amounts = BTreeMap<String, Quantity>;
 
 /// Returns capacity and allocatable. Extended resources that an administrator added to the capacity are fully
 /// allocatable.
-fn amounts(machine: &Machine, before: Option<&NodeStatus>, seen: &Observed) -> (Amounts, Amounts) {
+fn amounts(machine: &Machine, before: Option<&NodeStatus>, observed: &ObservedState) -> (Amounts, Amounts) {
     let (mut capacity, mut allocatable) = (machine.capacity.clone(), machine.allocatable.clone());
     let given = before.into_iter().flat_map(|status| status.capacity.iter().flatten());
-    let given = given.filter(|(name, _)| podsync::devices::is_extended(name));
+    let given = given.filter(|(name, _)| podsync::devices::is_extended_resource(name));
     allocatable.extend(given.map(|(name, amount)| (name.clone(), amount.clone())));
-    for (name, (all, healthy)) in &seen.devices {
+    for (name, (all, healthy)) in &observed.devices {
         capacity.insert(name.clone(), Quantity(all.to_string()));
         allocatable.insert(name.clone(), Quantity(healthy.to_string()));
     }
@@ -96,7 +96,7 @@ fn amounts(machine: &Machine, before: Option<&NodeStatus>, seen: &Observed) -> (
 pub(crate) fn removed_resources<'a>(old: &'a NodeStatus, new: &NodeStatus) -> Vec<&'a str> {
     let is_kept = |name: &str| new.allocatable.as_ref().is_some_and(|all| all.contains_key(name));
     let names = old.allocatable.iter().flatten().map(|(name, _)| name.as_str());
-    names.filter(|name| podsync::devices::is_extended(name) && !is_kept(name)).collect()
+    names.filter(|name| podsync::devices::is_extended_resource(name) && !is_kept(name)).collect()
 }
 
 /// Builds the status patch. Addresses are replaced as a whole, because they would merge by type, and two can have the
@@ -114,9 +114,9 @@ pub fn patch(status: &NodeStatus) -> serde_json::Value {
 }
 
 fn handler(of: &cri::v1::RuntimeHandler) -> NodeRuntimeHandler {
-    let features = of.features.map(|can| NodeRuntimeHandlerFeatures {
-        recursive_read_only_mounts: Some(can.recursive_read_only_mounts),
-        user_namespaces: Some(can.user_namespaces),
+    let features = of.features.map(|features| NodeRuntimeHandlerFeatures {
+        recursive_read_only_mounts: Some(features.recursive_read_only_mounts),
+        user_namespaces: Some(features.user_namespaces),
     });
     NodeRuntimeHandler { name: Some(of.name.clone()), features }
 }
@@ -140,16 +140,16 @@ fn images(all: &[cri::v1::Image]) -> Vec<ContainerImage> {
 }
 
 /// Returns only the kubelet's conditions. Copying those of other controllers could undo their concurrent updates.
-fn conditions(before: Option<&NodeStatus>, seen: &Observed, now: Timestamp) -> Vec<NodeCondition> {
+fn conditions(before: Option<&NodeStatus>, observed: &ObservedState, now: Timestamp) -> Vec<NodeCondition> {
     let old = before.and_then(|s| s.conditions.as_deref()).unwrap_or_default();
     let pressure = |of: Pressure, yes: (&str, &str), no: (&str, &str)| {
-        let bad = seen.pressures.contains(&of);
+        let bad = observed.pressures.contains(&of);
         let (reason, message) = if bad { yes } else { no };
         condition(old, of.condition_type(), bad, reason, message, now)
     };
-    let (ready, reason, message) = match (&seen.runtime_version, seen.not_ready.is_empty()) {
+    let (ready, reason, message) = match (&observed.runtime_version, observed.not_ready.is_empty()) {
         (None, _) => (false, "KubeletNotReady", "container runtime is down".to_owned()),
-        (_, false) => (false, "KubeletNotReady", seen.not_ready.join(", ")),
+        (_, false) => (false, "KubeletNotReady", observed.not_ready.join(", ")),
         _ => (true, "KubeletReady", "kubelet is posting ready status".to_owned()),
     };
     vec![
@@ -195,7 +195,7 @@ fn condition(
 /// Returns the event reasons for changes of the pressure and Ready conditions. For a new node, every condition is a
 /// change.
 pub fn condition_events(old: &NodeStatus, new: &NodeStatus) -> Vec<&'static str> {
-    let holds = |status: &NodeStatus, kind: &str| {
+    let condition_status = |status: &NodeStatus, kind: &str| {
         let found = status.conditions.iter().flatten().find(|c| c.type_ == kind);
         found.map(|c| c.status == "True")
     };
@@ -204,22 +204,22 @@ pub fn condition_events(old: &NodeStatus, new: &NodeStatus) -> Vec<&'static str>
         ("DiskPressure", "NodeHasDiskPressure", "NodeHasNoDiskPressure"),
         ("PIDPressure", "NodeHasInsufficientPID", "NodeHasSufficientPID"),
     ];
-    let changed = kinds.into_iter().filter(|(kind, ..)| holds(old, kind) != holds(new, kind));
-    let pressures = changed.map(|(kind, yes, no)| if holds(new, kind) == Some(true) { yes } else { no });
-    let [was_ready, is_ready] = [old, new].map(|status| holds(status, "Ready") == Some(true));
+    let changed = kinds.into_iter().filter(|(kind, ..)| condition_status(old, kind) != condition_status(new, kind));
+    let pressures = changed.map(|(kind, yes, no)| if condition_status(new, kind) == Some(true) { yes } else { no });
+    let [was_ready, is_ready] = [old, new].map(|status| condition_status(status, "Ready") == Some(true));
     pressures.chain((was_ready != is_ready).then_some(if is_ready { "NodeReady" } else { "NodeNotReady" })).collect()
 }
 
 /// Whether two statuses differ in more than their heartbeats.
 pub fn differs(one: &NodeStatus, other: &NodeStatus) -> bool {
-    let still = |status: &NodeStatus| {
+    let without_heartbeats = |status: &NodeStatus| {
         let mut status = status.clone();
         for condition in status.conditions.iter_mut().flatten() {
             condition.last_heartbeat_time = None;
         }
         status
     };
-    still(one) != still(other)
+    without_heartbeats(one) != without_heartbeats(other)
 }
 
 #[cfg(test)]
@@ -227,24 +227,29 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_replace_those_before() {
+    fn the_patch_replaces_all_addresses() {
         let status = NodeStatus { addresses: Some(vec![address("InternalIP", "::1")]), ..NodeStatus::default() };
         assert_eq!(patch(&status)["status"]["addresses"][1]["$patch"], "replace");
     }
 
     #[test]
-    fn ready_or_why_not() {
-        let check = |seen: Observed, status: &str, reason: &str, word: &str| {
-            let all = conditions(None, &seen, Timestamp::UNIX_EPOCH);
+    fn the_ready_condition_gives_the_reason() {
+        let check = |observed: ObservedState, status: &str, reason: &str, word: &str| {
+            let all = conditions(None, &observed, Timestamp::UNIX_EPOCH);
             let ready = all.iter().find(|c| c.type_ == "Ready").expect("a Ready condition");
             assert_eq!((ready.status.as_str(), ready.reason.as_deref()), (status, Some(reason)));
             assert!(ready.message.as_deref().is_some_and(|m| m.contains(word)), "{ready:?}");
         };
-        let up = Observed { runtime_version: Some("containerd://1".into()), ..Observed::default() };
+        let up = ObservedState { runtime_version: Some("containerd://1".into()), ..ObservedState::default() };
         check(up.clone(), "True", "KubeletReady", "posting ready status");
         let network = "container runtime network not ready: NetworkReady=false reason:NetworkPluginNotReady message:x";
-        check(Observed { not_ready: vec![network.into()], ..up }, "False", "KubeletNotReady", "NetworkPluginNotReady");
-        check(Observed::default(), "False", "KubeletNotReady", "runtime is down");
+        check(
+            ObservedState { not_ready: vec![network.into()], ..up },
+            "False",
+            "KubeletNotReady",
+            "NetworkPluginNotReady",
+        );
+        check(ObservedState::default(), "False", "KubeletNotReady", "runtime is down");
     }
 
     #[test]
@@ -286,15 +291,15 @@ mod tests {
             allocatable: Default::default(),
             memory_bytes: 1,
         };
-        let seen = Observed::default();
+        let observed = ObservedState::default();
         let at = |second| Timestamp::from_second(second).expect("in range");
-        let first = build(&machine, "n", 1, None, &seen, at(0));
+        let first = build(&machine, "n", 1, None, &observed, at(0));
         assert_eq!(first.declared_features.as_deref().unwrap_or_default(), FEATURES);
         assert!(FEATURES.is_sorted());
         let node = Node { status: Some(first.clone()), ..Node::default() };
-        let second = build(&machine, "n", 1, Some(&node), &seen, at(60));
+        let second = build(&machine, "n", 1, Some(&node), &observed, at(60));
         assert!(!differs(&first, &second));
-        let up = Observed { runtime_version: Some("v".into()), ..Observed::default() };
+        let up = ObservedState { runtime_version: Some("v".into()), ..ObservedState::default() };
         assert!(differs(&first, &build(&machine, "n", 1, Some(&node), &up, at(60))));
     }
 
@@ -304,10 +309,10 @@ mod tests {
     }
 
     #[test]
-    fn conditions_of_others_are_not_written() {
+    fn conditions_of_other_controllers_are_not_written() {
         let foreign = NodeCondition { type_: "NetworkUnavailable".into(), ..NodeCondition::default() };
         let before = NodeStatus { conditions: Some(vec![foreign.clone()]), ..NodeStatus::default() };
-        assert!(!conditions(Some(&before), &Observed::default(), Timestamp::UNIX_EPOCH).contains(&foreign));
+        assert!(!conditions(Some(&before), &ObservedState::default(), Timestamp::UNIX_EPOCH).contains(&foreign));
     }
 
     #[test]

@@ -32,7 +32,7 @@ const MAX_LOG_READERS: usize = 256;
 
 static CHANGES: LazyLock<watch::Sender<()>> = LazyLock::new(watch::Sender::default);
 
-/// Returns a receiver that is notified when a pod is added or forgotten, or its [`Entry::pod`] may have changed.
+/// Returns a receiver that is notified when a pod is added or forgotten, or its [`PodEntry::pod`] may have changed.
 pub fn changes() -> watch::Receiver<()> {
     CHANGES.subscribe()
 }
@@ -43,7 +43,7 @@ pub(crate) fn notify_change() {
 
 /// The latest version of the pod from its source: the API server or a static pod file.
 #[derive(Debug, Clone)]
-pub struct Desired {
+pub struct DesiredPod {
     pub pod: Arc<Pod>,
     /// Whether the source no longer has the pod.
     pub removed: bool,
@@ -53,20 +53,20 @@ pub struct Desired {
 
 /// The result of the worker's last sync.
 #[derive(Debug, Clone, Default)]
-pub struct View {
+pub struct SyncResult {
     pub runtime: PodRuntime,
     pub status: Option<PodStatus>,
 }
 
-pub struct Entry {
+pub struct PodEntry {
     pub uid: String,
-    desired: Mutex<Desired>,
+    desired: Mutex<DesiredPod>,
     /// The probe results by container ID.
     pub probes: Mutex<BTreeMap<String, ProbeResults>>,
     /// The number of probes by container, probe type and result.
-    pub probed: Mutex<BTreeMap<(String, &'static str, &'static str), u64>>,
-    view: Mutex<View>,
-    /// Cancelled when the worker sets the first view. Until then only the pod's initial status is known.
+    pub probe_counts: Mutex<BTreeMap<(String, &'static str, &'static str), u64>>,
+    view: Mutex<SyncResult>,
+    /// Cancelled after the worker's first sync. Until then only the pod's initial status is known.
     first_sync: CancellationToken,
     /// The last status that the API server accepted, and the pod's resource version after that write.
     pub written: Mutex<Option<(PodStatus, u64)>>,
@@ -76,7 +76,7 @@ pub struct Entry {
     pub(crate) sandbox: SandboxRecord,
     /// The pod's volumes, while they are set up.
     pub volumes: Mutex<Option<Volumes>>,
-    pub measured: UsageCache,
+    pub usage_cache: UsageCache,
     pub log_readers: Arc<Semaphore>,
     /// Whether the pod was admitted. `None` until admission has run.
     pub is_admitted: Mutex<Option<bool>>,
@@ -85,25 +85,25 @@ pub struct Entry {
     /// The reason and the grace period in seconds, if the pod is being evicted.
     eviction: Mutex<Option<(Reason, i64)>>,
     /// The pods that preempted this one and wait for it to stop, by UID.
-    preemptors: Mutex<BTreeMap<String, Weak<Entry>>>,
+    preemptors: Mutex<BTreeMap<String, Weak<PodEntry>>>,
     wake: Notify,
     updated: Notify,
 }
 
-impl Entry {
-    pub fn new(pod: Arc<Pod>) -> Entry {
-        let probes = Mutex::new(seed(pod.status.as_ref()));
-        let mut reported = Allocation::reported(&pod).put_into(Pod::clone(&pod));
-        podsync::resources::inherit(&mut reported);
+impl PodEntry {
+    pub fn new(pod: Arc<Pod>) -> PodEntry {
+        let probes = Mutex::new(initial_probe_results(pod.status.as_ref()));
+        let mut reported = Allocation::reported(&pod).apply_to(Pod::clone(&pod));
+        podsync::resources::inherit_pod_limits(&mut reported);
         let allocation = Mutex::new(Allocation::of(&reported));
-        let view = View { status: pod.status.clone(), ..View::default() };
+        let view = SyncResult { status: pod.status.clone(), ..SyncResult::default() };
         let checkpoints = Arc::<CheckpointWriter>::default();
-        Entry {
+        PodEntry {
             uid: podsync::pod::uid(&pod).to_owned(),
-            is_admitted: Mutex::new(pod.status.as_ref().and_then(|said| said.start_time.as_ref()).map(|_| true)),
-            desired: Mutex::new(Desired { pod, removed: false, mirror: None }),
+            is_admitted: Mutex::new(pod.status.as_ref().and_then(|current| current.start_time.as_ref()).map(|_| true)),
+            desired: Mutex::new(DesiredPod { pod, removed: false, mirror: None }),
             probes,
-            probed: Mutex::default(),
+            probe_counts: Mutex::default(),
             view: Mutex::new(view),
             first_sync: CancellationToken::new(),
             written: Mutex::default(),
@@ -111,7 +111,7 @@ impl Entry {
             sandbox: SandboxRecord::new(checkpoints.clone()),
             checkpoints,
             volumes: Mutex::default(),
-            measured: UsageCache::default(),
+            usage_cache: UsageCache::default(),
             log_readers: Arc::new(Semaphore::new(MAX_LOG_READERS)),
             allocation,
             eviction: Mutex::default(),
@@ -121,11 +121,11 @@ impl Entry {
         }
     }
 
-    pub fn desired(&self) -> Desired {
+    pub fn desired(&self) -> DesiredPod {
         self.desired.lock().clone()
     }
 
-    pub fn update(&self, change: impl FnOnce(&mut Desired)) {
+    pub fn update(&self, change: impl FnOnce(&mut DesiredPod)) {
         change(&mut self.desired.lock());
         self.updated.notify_one();
         notify_change();
@@ -139,10 +139,10 @@ impl Entry {
     /// Applies a checkpointed status. It is used if the pod has no other, or if it is terminal and the API server's is
     /// not.
     pub fn restore_status(&self, status: PodStatus) {
-        self.probes.lock().extend(seed(Some(&status)));
-        let said = &mut self.view.lock().status;
-        if said.as_ref().is_none_or(|said| has_terminal_phase(&status) && !has_terminal_phase(said)) {
-            *said = Some(status);
+        self.probes.lock().extend(initial_probe_results(Some(&status)));
+        let current = &mut self.view.lock().status;
+        if current.as_ref().is_none_or(|current| has_terminal_phase(&status) && !has_terminal_phase(current)) {
+            *current = Some(status);
         }
     }
 
@@ -164,21 +164,21 @@ impl Entry {
         self.updated.notified().await;
     }
 
-    pub fn view(&self) -> View {
+    pub fn view(&self) -> SyncResult {
         self.view.lock().clone()
     }
 
     /// Waits until the worker has read the pod's state from the runtime for the first time.
-    pub async fn seen(&self) {
+    pub async fn wait_for_first_sync(&self) {
         self.first_sync.cancelled().await;
     }
 
-    pub fn set_view(&self, view: View) {
-        let runs = view.runtime.any_running();
+    pub fn set_view(&self, view: SyncResult) {
+        let is_running = view.runtime.any_running();
         *self.view.lock() = view;
         self.first_sync.cancel();
         notify_change();
-        if !runs {
+        if !is_running {
             let preemptors = std::mem::take(&mut *self.preemptors.lock());
             preemptors.values().filter_map(Weak::upgrade).for_each(|preemptor| preemptor.wake());
         }
@@ -186,41 +186,41 @@ impl Entry {
 
     /// Returns whether a container of this pod runs, or its state is not known yet. `preemptor` is woken once none
     /// runs.
-    pub fn blocks(&self, preemptor: &Arc<Entry>) -> bool {
+    pub fn blocks(&self, preemptor: &Arc<PodEntry>) -> bool {
         self.preemptors.lock().insert(preemptor.uid.clone(), Arc::downgrade(preemptor));
         !self.first_sync.is_cancelled() || self.view.lock().runtime.any_running()
     }
 
-    /// Returns [`Entry::pod`] with its allocated resources, so a resize counts only once it is admitted.
+    /// Returns [`PodEntry::pod`] with its allocated resources, so a resize counts only once it is admitted.
     pub fn allocated_pod(&self) -> Pod {
         let pod = self.pod();
-        self.allocation.lock().put_into(pod)
+        self.allocation.lock().apply_to(pod)
     }
 
     /// Returns the source's pod with the kubelet's own status, and with pod-level limits copied to its containers.
     pub fn pod(&self) -> Pod {
         let mut pod = Pod::clone(&self.desired.lock().pod);
-        podsync::resources::inherit(&mut pod);
+        podsync::resources::inherit_pod_limits(&mut pod);
         let Some(mut own) = self.view.lock().status.clone() else { return pod };
-        let shown = pod.status.take().unwrap_or_default();
-        if has_terminal_phase(&shown) && !has_terminal_phase(&own) {
+        let stored = pod.status.take().unwrap_or_default();
+        if has_terminal_phase(&stored) && !has_terminal_phase(&own) {
             // A terminal phase is final, even if another client set it.
-            own = PodStatus { phase: shown.phase, reason: shown.reason, message: shown.message, ..own };
+            own = PodStatus { phase: stored.phase, reason: stored.reason, message: stored.message, ..own };
         }
-        let mut theirs = shown.conditions.unwrap_or_default();
+        let mut foreign = stored.conditions.unwrap_or_default();
         let conditions = own.conditions.get_or_insert_default();
-        theirs.retain(|their| conditions.iter().all(|known| known.type_ != their.type_));
+        foreign.retain(|condition| conditions.iter().all(|known| known.type_ != condition.type_));
         // Other controllers own the remaining conditions, such as readiness gates.
-        conditions.extend(theirs.into_iter().filter(|c| !OWN_CONDITIONS.contains(&c.type_.as_str())));
-        own.resource_claim_statuses = shown.resource_claim_statuses;
-        own.extended_resource_claim_status = shown.extended_resource_claim_status;
+        conditions.extend(foreign.into_iter().filter(|c| !OWN_CONDITIONS.contains(&c.type_.as_str())));
+        own.resource_claim_statuses = stored.resource_claim_statuses;
+        own.extended_resource_claim_status = stored.extended_resource_claim_status;
         pod.status = Some(own);
         pod
     }
 }
 
-/// A container reported as started before this kubelet began needs no second startup probe.
-fn seed(status: Option<&PodStatus>) -> BTreeMap<String, ProbeResults> {
+/// Marks the startup probe of each started container as passed, so that it is not repeated after a kubelet restart.
+fn initial_probe_results(status: Option<&PodStatus>) -> BTreeMap<String, ProbeResults> {
     let all =
         [status.and_then(|s| s.init_container_statuses.as_ref()), status.and_then(|s| s.container_statuses.as_ref())];
     let started = all.into_iter().flatten().flatten().filter(|s| s.started == Some(true));
@@ -234,30 +234,30 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_condition_is_there_twice() {
+    fn conditions_are_not_duplicated() {
         let pod = serde_json::json!({"metadata": {}, "status": {"conditions": [{"type": "gate", "status": "True"}]}});
-        let entry = Entry::new(Arc::new(serde_json::from_value(pod).expect("a pod")));
+        let entry = PodEntry::new(Arc::new(serde_json::from_value(pod).expect("a pod")));
         assert_eq!(entry.pod().status, entry.desired().pod.status);
     }
 
     #[test]
     fn a_victim_blocks_its_preemptor_until_its_first_sync() {
-        let [victim, preemptor] = [(); 2].map(|()| Arc::new(Entry::new(Arc::default())));
+        let [victim, preemptor] = [(); 2].map(|()| Arc::new(PodEntry::new(Arc::default())));
         assert!(victim.blocks(&preemptor));
-        victim.set_view(View::default());
+        victim.set_view(SyncResult::default());
         assert!(!victim.blocks(&preemptor));
     }
 
     #[test]
-    fn a_resize_takes_room_from_when_it_is_granted() {
+    fn a_resize_counts_once_it_is_admitted() {
         let cpu = |cpu: &str| serde_json::json!({"requests": {"cpu": cpu}});
         let asking = |asked: &str| -> Arc<Pod> {
-            let said = serde_json::json!({"name": "c", "image": "", "imageID": "", "ready": true, "restartCount": 0, "resources": cpu("100m")});
+            let current = serde_json::json!({"name": "c", "image": "", "imageID": "", "ready": true, "restartCount": 0, "resources": cpu("100m")});
             let spec = serde_json::json!({"containers": [{"name": "c", "resources": cpu(asked)}]});
-            let pod = serde_json::json!({"metadata": {}, "spec": spec, "status": {"containerStatuses": [said]}});
+            let pod = serde_json::json!({"metadata": {}, "spec": spec, "status": {"containerStatuses": [current]}});
             Arc::new(serde_json::from_value(pod).expect("a pod"))
         };
-        let entry = Entry::new(asking("1500m"));
+        let entry = PodEntry::new(asking("1500m"));
         let taken = || podsync::resources::pod_request_milli(&entry.allocated_pod(), "cpu");
         assert_eq!(taken(), 100);
         *entry.allocation.lock() = Allocation::of(&entry.pod());
@@ -269,7 +269,7 @@ mod tests {
     fn inherited_limits_are_allocated_although_the_status_omits_them() {
         let spec = serde_json::json!({"containers": [{"name": "c"}], "resources": {"limits": {"cpu": "1"}}});
         let pod = serde_json::json!({"spec": spec, "status": {"containerStatuses": [{"name": "c", "resources": {}}]}});
-        let entry = Entry::new(Arc::new(serde_json::from_value(pod).expect("a pod")));
+        let entry = PodEntry::new(Arc::new(serde_json::from_value(pod).expect("a pod")));
         assert_eq!(entry.allocated_pod(), entry.pod());
     }
 }

@@ -19,11 +19,12 @@ dependencies! {
 }
 
 /// The timeout of a hook request that has no time limit. It only catches a server that never responds.
-const LONGEST_REQUEST: Duration = Duration::from_secs(3600);
+const MAX_REQUEST_TIMEOUT: Duration = Duration::from_secs(3600);
 /// How often a hook that is still running checks on its container.
-const EXIT_CHECK: Duration = Duration::from_secs(1);
+const EXIT_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Errors are the text after upstream's "... hook failed: ". A zero `limit` means none.
+/// Runs a hook. An error is the text that follows "hook failed: " in upstream's messages. A zero `limit` means no
+/// timeout.
 ///
 /// A hook ends when its container exits, because there is no start or stop left to delay.
 pub async fn run(
@@ -47,7 +48,7 @@ pub async fn run(
                 }
             };
         }
-        let timeout = if limit.is_zero() { LONGEST_REQUEST } else { limit };
+        let timeout = if limit.is_zero() { MAX_REQUEST_TIMEOUT } else { limit };
         // Upstream accepts `tcpSocket` in a hook, but always fails it.
         if let Some(tcp) = &handler.tcp_socket {
             let host = tcp.host.as_deref().filter(|host| !host.is_empty()).or(pod_ip).unwrap_or_default();
@@ -55,8 +56,8 @@ pub async fn run(
         }
         if let Some(action) = &handler.http_get {
             let target = http::Target::of(container, action, pod_ip.unwrap_or_default())?;
-            let asking = http::RequestOptions { action, user_agent: &http::hook_agent(), timeout };
-            if http_get(&target, &asking).await? == Transport::WithoutTls {
+            let options = http::RequestOptions { action, user_agent: &http::hook_agent(), timeout };
+            if http_get(&target, &options).await? == Transport::WithoutTls {
                 let host = target.authority();
                 let text =
                     format!("request to HTTPS lifecycle hook {host} got HTTP response, retry with HTTP succeeded");
@@ -72,12 +73,12 @@ pub async fn run(
     };
     clock::select! {
         outcome = Box::pin(run_handler) => outcome,
-        () = exited(deps.cri(), id) => Ok(()),
+        () = wait_for_exit(deps.cri(), id) => Ok(()),
     }
 }
 
 /// Returns the rest of a hook that began at `began_at`. A sleep continues; other handlers start over.
-pub(crate) fn remainder(handler: &LifecycleHandler, began_at: Timestamp) -> LifecycleHandler {
+pub(crate) fn remaining_handler(handler: &LifecycleHandler, began_at: Timestamp) -> LifecycleHandler {
     let mut handler = handler.clone();
     if let Some(sleep) = &mut handler.sleep {
         sleep.seconds = sleep.seconds.saturating_sub(clock::now().duration_since(began_at).as_secs().max(0));
@@ -85,9 +86,9 @@ pub(crate) fn remainder(handler: &LifecycleHandler, began_at: Timestamp) -> Life
     handler
 }
 
-async fn exited(cri: &cri::Client, id: &str) {
+async fn wait_for_exit(cri: &cri::Client, id: &str) {
     loop {
-        tokio::time::sleep(EXIT_CHECK).await;
+        tokio::time::sleep(EXIT_CHECK_INTERVAL).await;
         match container_state(cri, id).await {
             Ok(Some(ContainerState::ContainerExited)) => return,
             Err(error) if error.is_not_found() => return,
@@ -98,19 +99,19 @@ async fn exited(cri: &cri::Client, id: &str) {
 
 #[derive(Debug, PartialEq, Eq)]
 enum Transport {
-    AsAsked,
+    AsRequested,
     WithoutTls,
 }
 
 /// Sends a hook's request. Any response counts as success. If an HTTPS request reaches a plain HTTP server, it is
 /// repeated without TLS, because hooks relied on that before Kubernetes honored `scheme`.
-async fn http_get(target: &http::Target, asking: &http::RequestOptions<'_>) -> Result<Transport, String> {
-    match http::get(target, asking).await {
-        Ok(_) => Ok(Transport::AsAsked),
+async fn http_get(target: &http::Target, options: &http::RequestOptions<'_>) -> Result<Transport, String> {
+    match http::get(target, options).await {
+        Ok(_) => Ok(Transport::AsRequested),
         Err(error) if error.contains(tls::PLAIN_HTTP) => {
-            let action = without_credentials(asking.action);
+            let action = without_credentials(options.action);
             let plain =
-                http::RequestOptions { action: &action, user_agent: asking.user_agent, timeout: asking.timeout };
+                http::RequestOptions { action: &action, user_agent: options.user_agent, timeout: options.timeout };
             // The first error is more informative than that of the fallback.
             http::get(&target.without_tls(), &plain).await.map(|_| Transport::WithoutTls).map_err(|_| error)
         }
@@ -139,22 +140,22 @@ mod tests {
                 ..HTTPGetAction::default()
             };
             let target = http::Target::of(&Container::default(), &action, "127.0.0.1").expect("a target");
-            let asking = http::RequestOptions {
+            let options = http::RequestOptions {
                 action: &action,
                 user_agent: "kube-lifecycle/1.36",
                 timeout: Duration::from_secs(30),
             };
-            assert_eq!(http_get(&target, &asking).await.ok(), expected, "{scheme} {answer:?}");
+            assert_eq!(http_get(&target, &options).await.ok(), expected, "{scheme} {answer:?}");
         };
-        check("HTTP", "HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n", Some(Transport::AsAsked)).await;
-        check("HTTP", "HTTP/1.1 500 Oops\r\ncontent-length: 0\r\n\r\n", Some(Transport::AsAsked)).await;
+        check("HTTP", "HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n", Some(Transport::AsRequested)).await;
+        check("HTTP", "HTTP/1.1 500 Oops\r\ncontent-length: 0\r\n\r\n", Some(Transport::AsRequested)).await;
         check("HTTPS", "HTTP/1.1 404 No\r\ncontent-length: 0\r\n\r\n", Some(Transport::WithoutTls)).await;
         check("HTTP", "", None).await;
         check("HTTPS", "rubbish", None).await;
     }
 
     #[test]
-    fn credentials_meant_for_tls_are_not_sent_without() {
+    fn the_http_fallback_sends_no_authorization_header() {
         let with = |names: &[&str]| -> HTTPGetAction {
             let headers = Vec::from_iter(names.iter().map(|name| serde_json::json!({"name": name, "value": "v"})));
             serde_json::from_value(serde_json::json!({"port": 1, "httpHeaders": headers})).expect("an action")

@@ -32,7 +32,7 @@ dependencies! {
 const ORPHAN_GRACE_SECONDS: i64 = 30;
 
 /// Removes the containers and sandboxes that the plan lists, with their logs and termination messages.
-pub async fn collect(
+pub async fn collect_garbage(
     settings: &Settings,
     cri: &cri::Client,
     pod: &Pod,
@@ -57,11 +57,12 @@ pub async fn sweep(deps: &dyn HousekeepingDeps, pods: &Pods, running: impl Itera
     let orphans: BTreeSet<String> = found.filter(|uid| pods.get(uid).is_none()).collect();
     // They are removed concurrently, so that one whose driver hangs does not delay releasing the others' devices and
     // CPUs.
-    let ends = orphans.iter().map(|uid| async move { (!clear(deps, pods, uid).await).then_some(uid.as_str()) });
-    let stuck = futures::future::join_all(ends).await;
+    let removals =
+        orphans.iter().map(|uid| async move { (!remove_orphan(deps, pods, uid).await).then_some(uid.as_str()) });
+    let stuck = futures::future::join_all(removals).await;
     if !orphans.is_empty() {
         cpu_manager::reconcile(deps).await;
-        pods.mark_waiting();
+        pods.retry_non_running();
     }
     let gone = |uid: &str| pods.get(uid).is_none() && !stuck.contains(&Some(uid));
     pod_state::sweep(deps.settings(), gone);
@@ -80,7 +81,7 @@ pub async fn sweep(deps: &dyn HousekeepingDeps, pods: &Pods, running: impl Itera
 }
 
 /// Removes an orphan. Returns whether its containers and sandboxes are gone.
-async fn clear(deps: &dyn HousekeepingDeps, pods: &Pods, uid: &str) -> bool {
+async fn remove_orphan(deps: &dyn HousekeepingDeps, pods: &Pods, uid: &str) -> bool {
     if let Err(error) = remove_runtime(deps.cri(), deps.locks(), uid, ORPHAN_GRACE_SECONDS).await {
         tracing::warn!(%error, pod = uid, "failed to remove orphaned pod");
         return false;
@@ -96,7 +97,7 @@ async fn clear(deps: &dyn HousekeepingDeps, pods: &Pods, uid: &str) -> bool {
 
 /// Stops the previous version of a static pod whose manifest changed while the kubelet was down. This does not wait for
 /// the API server, which may be this very pod.
-pub async fn end_predecessors(
+pub async fn stop_predecessors(
     cri: &cri::Client,
     locks: &KeyedMutex,
     pods: &Pods,
@@ -105,8 +106,8 @@ pub async fn end_predecessors(
 ) -> cri::Result<()> {
     let name = [(labels::POD_NAMESPACE, podsync::pod::namespace(pod)), (labels::POD_NAME, podsync::pod::name(pod))];
     for sandbox in of_static_pods {
-        let has_its_name = name.iter().all(|(key, value)| sandbox.labels.get(*key).is_some_and(|own| own == value));
-        if let Some(uid) = sandbox.labels.get(labels::POD_UID).filter(|uid| has_its_name && pods.get(uid).is_none()) {
+        let has_same_name = name.iter().all(|(key, value)| sandbox.labels.get(*key).is_some_and(|own| own == value));
+        if let Some(uid) = sandbox.labels.get(labels::POD_UID).filter(|uid| has_same_name && pods.get(uid).is_none()) {
             remove_runtime(cri, locks, uid, podsync::pod::grace_period(pod)).await?;
         }
     }
@@ -116,7 +117,7 @@ pub async fn end_predecessors(
 /// Stops and removes a pod's containers and sandboxes. Each container gets its own grace period, up to `grace_seconds`.
 async fn remove_runtime(cri: &cri::Client, locks: &KeyedMutex, uid: &str, grace_seconds: i64) -> cri::Result<()> {
     // The lock keeps a second caller from shortening the grace period that the first has given.
-    let _guard = locks.take(uid).await;
+    let _guard = locks.lock(uid).await;
     let containers = list_containers(cri, uid).await?;
     let unless_gone = |error: cri::Error| if error.is_not_found() { Ok(()) } else { Err(error) };
     let stops = containers.iter().map(|container| {
@@ -136,7 +137,7 @@ async fn remove_runtime(cri: &cri::Client, locks: &KeyedMutex, uid: &str, grace_
 }
 
 /// Removes the containers, sandboxes, logs and cgroups of a terminated pod. Returns whether all are gone.
-pub async fn remove_remains(
+pub async fn remove_runtime_state(
     settings: &Settings,
     cri: &cri::Client,
     cgroups: &Cgroups,

@@ -12,7 +12,7 @@ use kubelet_common::deps::HasSettings;
 use kubelet_config::settings::Settings;
 use kubelet_runtime::disk_reserve;
 use podsync::Kill;
-use podsync::Part;
+use podsync::KillSteps;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -65,7 +65,7 @@ impl GracePeriod {
     }
 
     /// Runs `wait` with the seconds that are left, and restarts it whenever the period is shortened.
-    async fn bound<F: Future>(&self, wait: impl Fn(i64) -> F) -> F::Output {
+    async fn run_with_remaining<F: Future>(&self, wait: impl Fn(i64) -> F) -> F::Output {
         let mut changes = self.seconds.subscribe();
         loop {
             clock::select! {
@@ -88,10 +88,10 @@ pub(crate) async fn run(
 ) -> cri::Result<()> {
     let now = clock::now();
     let earlier = lifecycle.get().stops.remove(&kill.id);
-    let first_step = if kill.part == Part::Signal { Step::Signal } else { Step::PreStop };
+    let first_step = if kill.steps == KillSteps::Signal { Step::Signal } else { Step::PreStop };
     let (step, began_at, was_deferred) =
         earlier.map_or((first_step, now, true), |it| (it.step, it.began_at, it.is_deferred));
-    let is_deferred = was_deferred && kill.part == Part::Hook;
+    let is_deferred = was_deferred && kill.steps == KillSteps::Hook;
     let stop = Stop { step, is_deferred, began_at, seconds: grace.left(), counted_at: now };
     lifecycle.update(|saved| saved.stops.insert(kill.id.clone(), stop));
     if was_deferred && !is_deferred {
@@ -101,16 +101,16 @@ pub(crate) async fn run(
     if step == Step::PreStop && grace.left() > 0 {
         has_hook_failed = clock::select! {
             succeeded = pre_stop(deps, pod, kill, pod_ip, grace, began_at) => !succeeded,
-            never = track(lifecycle, &kill.id, grace, Step::PreStop) => match never {},
+            never = checkpoint_progress(lifecycle, &kill.id, grace, Step::PreStop) => match never {},
         };
         lifecycle.update_stop(&kill.id, |stop| (stop.step, stop.seconds) = (Step::Signal, grace.left()));
     }
-    if kill.part == Part::Hook {
+    if kill.steps == KillSteps::Hook {
         return Ok(());
     }
     let outcome = clock::select! {
         outcome = signal(deps, kill, grace) => outcome,
-        never = track(lifecycle, &kill.id, grace, Step::Wait) => match never {},
+        never = checkpoint_progress(lifecycle, &kill.id, grace, Step::Wait) => match never {},
     };
     if outcome.is_err() && has_hook_failed {
         // The runtime is probably down, so the hook gets another attempt.
@@ -124,7 +124,7 @@ pub(crate) async fn run(
 }
 
 /// Checkpoints the remaining grace for as long as `step` lasts.
-async fn track(lifecycle: &LifecycleStore, id: &str, grace: &GracePeriod, step: Step) -> Infallible {
+async fn checkpoint_progress(lifecycle: &LifecycleStore, id: &str, grace: &GracePeriod, step: Step) -> Infallible {
     loop {
         tokio::time::sleep(PROGRESS_INTERVAL).await;
         lifecycle
@@ -133,7 +133,10 @@ async fn track(lifecycle: &LifecycleStore, id: &str, grace: &GracePeriod, step: 
 }
 
 async fn signal(deps: &dyn KillerDeps, kill: &Kill, grace: &GracePeriod) -> cri::Result<()> {
-    match grace.bound(|left| stop(deps.settings(), deps.cri(), &kill.id, left.max(MINIMUM_GRACE_SECONDS))).await {
+    match grace
+        .run_with_remaining(|left| stop(deps.settings(), deps.cri(), &kill.id, left.max(MINIMUM_GRACE_SECONDS)))
+        .await
+    {
         Err(error) if error.is_not_found() => Ok(()),
         Ok(()) if matches!(container_state(deps.cri(), &kill.id).await, Ok(Some(ContainerState::ContainerRunning))) => {
             tracing::warn!(
@@ -153,11 +156,11 @@ async fn signal(deps: &dyn KillerDeps, kill: &Kill, grace: &GracePeriod) -> cri:
 async fn stop(settings: &Settings, cri: &cri::Client, id: &str, grace_seconds: i64) -> cri::Result<()> {
     let mut stopping = std::pin::pin!(cri.stop_container(id, grace_seconds));
     let overdue = Duration::from_secs(grace_seconds.unsigned_abs().saturating_add(1));
-    let in_time = tokio::time::timeout(overdue, &mut stopping).await;
-    if !matches!(in_time, Ok(Ok(()))) {
+    let timed = tokio::time::timeout(overdue, &mut stopping).await;
+    if !matches!(timed, Ok(Ok(()))) {
         disk_reserve::release_if_full(&settings.root_dir);
     }
-    match in_time {
+    match timed {
         Ok(answer) => answer,
         Err(_) => stopping.await,
     }
@@ -174,10 +177,10 @@ async fn pre_stop(
 ) -> bool {
     let Some(container) = podsync::pod::container(pod, &kill.name) else { return true };
     let Some(handler) = container.lifecycle.as_ref().and_then(|l| l.pre_stop.as_ref()) else { return true };
-    let handler = &hooks::remainder(handler, began_at);
+    let handler = &hooks::remaining_handler(handler, began_at);
     let limit = Duration::from_secs(grace.left().unsigned_abs());
     let hook = hooks::run(deps, pod, &container, &kill.id, pod_ip, handler, limit);
-    let expired = grace.bound(|left| tokio::time::sleep(Duration::from_secs(left.unsigned_abs())));
+    let expired = grace.run_with_remaining(|left| tokio::time::sleep(Duration::from_secs(left.unsigned_abs())));
     let outcome = clock::select! {
         outcome = hook => outcome,
         () = expired => Err("context deadline exceeded".into()),
@@ -202,7 +205,7 @@ mod tests {
                 sleep(50).await;
                 grace.shorten(second);
             };
-            tokio::join!(grace.bound(sleep), later);
+            tokio::join!(grace.run_with_remaining(sleep), later);
             assert_eq!(grace.began.elapsed().as_secs(), expected, "{first} {second}");
         }
     }

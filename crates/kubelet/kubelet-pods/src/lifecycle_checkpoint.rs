@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use crate::checkpoint_writer::CheckpointWriter;
 use crate::clock;
 
-const NAME: &str = "pod";
+const CHECKPOINT_NAME: &str = "pod";
 
 #[derive(Clone, Default, PartialEq, Deserialize, Serialize)]
 #[serde(default)]
@@ -85,7 +85,7 @@ pub(crate) struct LifecycleStore {
 
 impl LifecycleStore {
     pub fn open(pod_dir: PathBuf, writer: Arc<CheckpointWriter>) -> Self {
-        let mut state: LifecycleCheckpoint = checkpoint::read(&pod_dir, NAME).unwrap_or_default();
+        let mut state: LifecycleCheckpoint = checkpoint::read(&pod_dir, CHECKPOINT_NAME).unwrap_or_default();
         // Sidecars that wait for their signal lose no grace to the outage either.
         if let Some((since, _)) = &mut state.grace_period {
             *since = since.checked_add(clock::now().duration_since(state.saved_at)).unwrap_or(*since);
@@ -105,7 +105,8 @@ impl LifecycleStore {
         if *state != before {
             let (dir, record) = (self.pod_dir.clone(), LifecycleCheckpoint { saved_at: clock::now(), ..state.clone() });
             // Hooks and stops do not outlive a power loss, so the write is not synced.
-            self.writer.write(LifecycleCheckpoint::FOLDER, move || checkpoint::write_unsynced(&dir, NAME, &record));
+            self.writer
+                .write(LifecycleCheckpoint::FOLDER, move || checkpoint::write_unsynced(&dir, CHECKPOINT_NAME, &record));
         }
         output
     }

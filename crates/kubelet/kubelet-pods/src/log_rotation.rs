@@ -24,8 +24,8 @@ use crate::manager::Pods;
 
 const MIN_MONITOR_INTERVAL: Duration = Duration::from_secs(1);
 /// How often sizes are read in one monitor interval, normally and after a log has grown fast.
-const CHECKS: u32 = 10;
-const FAST_CHECKS: u32 = 100;
+const CHECKS_PER_INTERVAL: u32 = 10;
+const FAST_CHECKS_PER_INTERVAL: u32 = 100;
 /// A log grows fast if it gains this fraction of its limit between two checks.
 const FAST_GROWTH_DIVISOR: u64 = 10;
 /// The maximum number of logs that wait for compression. A log that is not queued is compressed after its next
@@ -60,10 +60,13 @@ async fn monitor(settings: &Settings, cri: &cri::Client, pods: &Pods, rotated: m
     let (mut changes, mut logs) = (entry::changes(), BTreeMap::new());
     let (mut next_repair, mut fast_until) = (Instant::now() + interval, Instant::now());
     loop {
-        tokio::time::sleep(interval / if Instant::now() < fast_until { FAST_CHECKS } else { CHECKS }).await;
+        tokio::time::sleep(
+            interval / if Instant::now() < fast_until { FAST_CHECKS_PER_INTERVAL } else { CHECKS_PER_INTERVAL },
+        )
+        .await;
         let is_repair_due = Instant::now() >= next_repair;
         if is_repair_due || changes.borrow_and_update().has_changed() {
-            logs = running(settings, pods, &logs);
+            logs = running_logs(settings, pods, &logs);
         }
         if is_repair_due {
             repair(settings, cri, &logs).await;
@@ -94,7 +97,7 @@ async fn monitor(settings: &Settings, cri: &cri::Client, pods: &Pods, rotated: m
 }
 
 /// Lists the logs of running containers, with the sizes that are `known`.
-fn running(settings: &Settings, pods: &Pods, known: &BTreeMap<PathBuf, Log>) -> BTreeMap<PathBuf, Log> {
+fn running_logs(settings: &Settings, pods: &Pods, known: &BTreeMap<PathBuf, Log>) -> BTreeMap<PathBuf, Log> {
     let mut logs = BTreeMap::new();
     for entry in pods.all() {
         let pod = entry.desired().pod;
@@ -111,7 +114,7 @@ fn running(settings: &Settings, pods: &Pods, known: &BTreeMap<PathBuf, Log>) -> 
 
 /// Restores the links to logs, and logs that were deleted.
 async fn repair(settings: &Settings, cri: &cri::Client, logs: &BTreeMap<PathBuf, Log>) {
-    log_links::sweep(settings);
+    log_links::remove_dangling(settings);
     for (path, log) in logs {
         if path.exists() {
             log_links::ensure(settings, &log.pod, &log.container, &log.id, log.restart_count);
@@ -125,11 +128,11 @@ async fn repair(settings: &Settings, cri: &cri::Client, logs: &BTreeMap<PathBuf,
 async fn rotate(settings: &Settings, cri: &cri::Client, path: &Path, id: &str) -> anyhow::Result<()> {
     // The limit includes the log that is rotated now, and its successor.
     remove_oldest(path, settings.config.container_log_max_files.saturating_sub(2) as usize)?;
-    let aside = path.with_added_extension(jiff::Timestamp::now().strftime("%Y%m%d-%H%M%S%3f").to_string());
-    std::fs::rename(path, &aside)?;
+    let rotated_path = path.with_added_extension(jiff::Timestamp::now().strftime("%Y%m%d-%H%M%S%3f").to_string());
+    std::fs::rename(path, &rotated_path)?;
     if let Err(error) = cri.reopen_container_log(ReopenContainerLogRequest { container_id: id.to_owned() }).await {
         // The runtime still writes to the old file, so the rename is undone.
-        std::fs::rename(&aside, path)?;
+        std::fs::rename(&rotated_path, path)?;
         return Err(error.into());
     }
     Ok(())
@@ -156,7 +159,7 @@ fn remove_oldest(path: &Path, keep: usize) -> std::io::Result<()> {
     Ok(())
 }
 
-/// Leaves the newest rotated file as it is, because followers are still at its end.
+/// Leaves the newest rotated file uncompressed, because clients that follow the log may still be reading it.
 fn compress_older(path: &Path) -> std::io::Result<()> {
     let compress_all =
         |old: BTreeSet<PathBuf>| old.iter().rev().skip(1).try_for_each(|old| ignore_not_found(compress(old)));
@@ -164,14 +167,14 @@ fn compress_older(path: &Path) -> std::io::Result<()> {
 }
 
 fn compress(path: &Path) -> std::io::Result<()> {
-    let (packed, unfinished) = (path.with_added_extension("gz"), path.with_added_extension("gz.tmp"));
+    let (compressed, unfinished) = (path.with_added_extension("gz"), path.with_added_extension("gz.tmp"));
     let mut plain = std::fs::File::open(path)?;
     let file = std::fs::File::create(&unfinished)?;
     file.set_permissions(plain.metadata()?.permissions())?;
     let mut encoder = GzEncoder::new(file, Compression::default());
     std::io::copy(&mut plain, &mut encoder)?;
     encoder.finish()?.flush()?;
-    std::fs::rename(&unfinished, &packed)?;
+    std::fs::rename(&unfinished, &compressed)?;
     std::fs::remove_file(path)
 }
 
@@ -191,13 +194,13 @@ mod tests {
         let names = BTreeSet::from_iter(dir.path().read_dir().expect("readable").flatten().map(|it| it.file_name()));
         assert_eq!(Vec::from_iter(names), ["0.log", "0.log.1.gz", "0.log.2", "1.log"]);
         let mut text = String::new();
-        let packed = std::fs::File::open(dir.path().join("0.log.1.gz")).expect("there");
-        std::io::Read::read_to_string(&mut flate2::read::GzDecoder::new(packed), &mut text).expect("gzip");
+        let compressed = std::fs::File::open(dir.path().join("0.log.1.gz")).expect("there");
+        std::io::Read::read_to_string(&mut flate2::read::GzDecoder::new(compressed), &mut text).expect("gzip");
         assert_eq!(text, "0.log.1");
     }
 
     #[test]
-    fn a_packed_log_has_no_more_readers() {
+    fn a_compressed_log_keeps_its_permissions() {
         use std::os::unix::fs::PermissionsExt as _;
         let dir = tempfile::tempdir().expect("a temporary directory");
         let path = dir.path().join("0.log.1");

@@ -12,17 +12,17 @@ use parking_lot::Mutex;
 use podsync::pod as spec;
 use podsync::resize::ResizeRequest;
 
-use crate::entry::Entry;
+use crate::entry::PodEntry;
 use crate::mirror;
 use crate::references::references;
 
 #[derive(Default)]
 pub(crate) struct Table {
-    pub(crate) entries: BTreeMap<String, Arc<Entry>>,
+    pub(crate) entries: BTreeMap<String, Arc<PodEntry>>,
     /// Mirror pods by namespace and name.
     pub(crate) mirrors: BTreeMap<(String, String), Arc<Pod>>,
     /// The UIDs of the pods whose volumes need a refresh, because a referenced object changed.
-    pub(crate) stale: BTreeSet<String>,
+    pub(crate) needs_refresh: BTreeSet<String>,
     /// The static pods in the static pod path, with unique names.
     pub(crate) manifests: Vec<Arc<Pod>>,
     /// The UIDs of the pods that were removed from their source and have no running containers.
@@ -38,7 +38,7 @@ pub(crate) type Audit = Result<Arc<BTreeSet<String>>, String>;
 #[derive(Default)]
 pub(crate) struct NetworkState {
     cni_conf_dir: tokio::sync::OnceCell<PathBuf>,
-    /// How many audits have begun.
+    /// How many audits have begun. An audit lists the node's pods in the API to find sandboxes that it has lost.
     pub(crate) audits: AtomicU64,
     /// The number and outcome of the last audit. It is locked during an audit.
     pub(crate) last_audit: tokio::sync::Mutex<Option<(u64, Audit)>>,
@@ -51,9 +51,9 @@ pub struct Pods {
     pub(crate) network: NetworkState,
     pub(crate) table: Mutex<Table>,
     /// Held while workers are started.
-    pub(crate) starting: Mutex<()>,
+    pub(crate) start_lock: Mutex<()>,
     /// Held during the admission of a pod or a resize.
-    pub(crate) admitting: Mutex<AdmissionState>,
+    pub(crate) admission_lock: Mutex<AdmissionState>,
     /// Whether every pod source has synced at least once.
     sources_ready: tokio::sync::watch::Sender<bool>,
 }
@@ -71,12 +71,12 @@ pub(crate) fn is_same(manifest: &Pod, running: &Pod) -> bool {
 impl Pods {
     /// Returns the kind of IPAM in the node's CNI configuration, if it has one.
     pub(crate) async fn ipam(&self, cri: &cri::Client) -> cri::Result<Option<Ipam>> {
-        Ok(ipam::of_conf_dir(self.network.cni_conf_dir.get_or_try_init(|| ipam::conf_dir(cri)).await?))
+        Ok(ipam::from_conf_dir(self.network.cni_conf_dir.get_or_try_init(|| ipam::conf_dir(cri)).await?))
     }
 
     /// Marks running static pods as admitted before their workers have run admission, unless they were rejected.
     pub fn count_as_admitted<'a>(&self, uids: impl Iterator<Item = &'a String>) {
-        let _all_have_entries = self.starting.lock();
+        let _guard = self.start_lock.lock();
         for entry in uids.filter_map(|uid| self.get(uid)) {
             entry.is_admitted.lock().get_or_insert(true);
         }
@@ -84,7 +84,7 @@ impl Pods {
 
     /// Returns whether this removed pod blocks a manifest with the same UID, which cannot start until the entry is
     /// forgotten.
-    pub fn is_awaited(&self, entry: &Entry) -> bool {
+    pub fn blocks_successor(&self, entry: &PodEntry) -> bool {
         entry.desired().removed && self.table.lock().manifests.iter().any(|pod| spec::uid(pod) == entry.uid)
     }
 
@@ -92,7 +92,7 @@ impl Pods {
         *self.sources_ready.borrow()
     }
 
-    pub async fn sources_become_ready(&self) {
+    pub async fn wait_for_sources(&self) {
         // This cannot fail, because `self` owns the sender.
         let _ = self.sources_ready.subscribe().wait_for(|ready| *ready).await;
     }
@@ -101,13 +101,13 @@ impl Pods {
         self.sources_ready.send_replace(true);
     }
 
-    pub fn get(&self, uid: &str) -> Option<Arc<Entry>> {
+    pub fn get(&self, uid: &str) -> Option<Arc<PodEntry>> {
         self.table.lock().entries.get(uid).cloned()
     }
 
     /// Finds a pod by name. If two have the name, prefers the one that was not removed.
-    pub fn find(&self, namespace: &str, name: &str, uid: Option<&str>) -> Option<Arc<Entry>> {
-        let mut found: Vec<Arc<Entry>> = self.all();
+    pub fn find(&self, namespace: &str, name: &str, uid: Option<&str>) -> Option<Arc<PodEntry>> {
+        let mut found: Vec<Arc<PodEntry>> = self.all();
         found.retain(|entry| {
             let desired = entry.desired();
             // Clients know a static pod by the UID of its mirror pod.
@@ -118,7 +118,7 @@ impl Pods {
         found.into_iter().min_by_key(|entry| entry.desired().removed)
     }
 
-    pub fn all(&self) -> Vec<Arc<Entry>> {
+    pub fn all(&self) -> Vec<Arc<PodEntry>> {
         self.table.lock().entries.values().cloned().collect()
     }
 
@@ -147,11 +147,11 @@ impl Pods {
     /// Force-deleted pods are left out even while they stop, because the scheduler has already reused their resources,
     /// and a rejection is final.
     pub fn competing_with_admission(&self, pod: &Pod) -> [Vec<Arc<Pod>>; 2] {
-        let stays = |entry: &Entry| entry.uid != spec::uid(pod) && !entry.desired().removed;
-        [Some(true), None].map(|verdict| self.active(|entry| stays(entry) && *entry.is_admitted.lock() == verdict))
+        let stays = |entry: &PodEntry| entry.uid != spec::uid(pod) && !entry.desired().removed;
+        [Some(true), None].map(|state| self.active(|entry| stays(entry) && *entry.is_admitted.lock() == state))
     }
 
-    fn active(&self, counts: impl Fn(&Arc<Entry>) -> bool) -> Vec<Arc<Pod>> {
+    fn active(&self, counts: impl Fn(&Arc<PodEntry>) -> bool) -> Vec<Arc<Pod>> {
         let others = self.all().into_iter().filter(counts);
         others.map(|entry| Arc::new(entry.allocated_pod())).filter(|pod| !spec::is_terminal(pod)).collect()
     }
@@ -167,40 +167,40 @@ impl Pods {
     }
 
     /// Makes the pods that reference a changed object refresh their volumes, and retry starts that failed without it.
-    pub fn mark_stale(&self, changed: &Reference) {
+    pub fn refresh_users_of(&self, changed: &Reference) {
         for entry in self.all() {
             if references(&entry.desired().pod).contains(changed) {
-                self.mark(&entry);
+                self.request_refresh(&entry);
             }
         }
     }
 
     /// Makes one pod refresh its volumes.
-    pub fn mark_pod_stale(&self, uid: &str) {
+    pub fn refresh_pod(&self, uid: &str) {
         if let Some(entry) = self.get(uid) {
-            self.mark(&entry);
+            self.request_refresh(&entry);
         }
     }
 
-    pub(crate) fn mark(&self, entry: &Entry) {
-        self.table.lock().stale.insert(entry.uid.clone());
+    pub(crate) fn request_refresh(&self, entry: &PodEntry) {
+        self.table.lock().needs_refresh.insert(entry.uid.clone());
         entry.wake();
     }
 
     /// Makes all pods that are not running retry their start or cleanup, for example after a driver has registered.
-    pub fn mark_waiting(&self) {
+    pub fn retry_non_running(&self) {
         let is_running =
-            |entry: &Entry| entry.view().status.is_some_and(|status| status.phase.as_deref() == Some("Running"));
-        self.all().iter().filter(|entry| !is_running(entry)).for_each(|entry| self.mark(entry));
+            |entry: &PodEntry| entry.view().status.is_some_and(|status| status.phase.as_deref() == Some("Running"));
+        self.all().iter().filter(|entry| !is_running(entry)).for_each(|entry| self.request_refresh(entry));
     }
 
     /// Makes every pod refresh its volumes. Used when object changes were missed.
-    pub fn mark_all_stale(&self) {
-        self.all().iter().for_each(|entry| self.mark(entry));
+    pub fn refresh_all(&self) {
+        self.all().iter().for_each(|entry| self.request_refresh(entry));
     }
 
-    pub fn take_stale(&self, uid: &str) -> bool {
-        self.table.lock().stale.remove(uid)
+    pub fn take_refresh_request(&self, uid: &str) -> bool {
+        self.table.lock().needs_refresh.remove(uid)
     }
 }
 
@@ -223,12 +223,12 @@ mod tests {
     }
 
     #[test]
-    fn a_manifest_that_is_back_awaits_its_pod() {
-        let (pods, entry) = (Pods::default(), Entry::new(manifest("a")));
+    fn a_restored_manifest_waits_for_its_removed_pod() {
+        let (pods, entry) = (Pods::default(), PodEntry::new(manifest("a")));
         entry.update(|desired| desired.removed = true);
-        assert!(!pods.is_awaited(&entry));
+        assert!(!pods.blocks_successor(&entry));
         pods.table.lock().manifests.push(manifest("a"));
-        assert!(pods.is_awaited(&entry));
+        assert!(pods.blocks_successor(&entry));
     }
 
     #[test]

@@ -14,12 +14,12 @@ use kubelet_runtime::cgroups::Cgroups;
 use podsync::memory_qos::Policy;
 use podsync::resources::container_limits;
 
-use crate::entry::Entry;
+use crate::entry::PodEntry;
 use crate::manager::Pods;
 use crate::resizer::ResizerDeps;
 
 const MAX_ATTEMPTS: usize = 10;
-const RETRY: Duration = Duration::from_secs(30);
+const RETRY_DELAY: Duration = Duration::from_secs(30);
 
 fn marker(settings: &Settings) -> PathBuf {
     settings.root_dir.join("memory_qos_applied")
@@ -45,23 +45,23 @@ pub fn configure(cgroups: Cgroups, settings: &Settings, allocatable: i64) -> any
 /// Updates the pods that an earlier kubelet started, then returns.
 pub async fn reconcile(deps: Arc<dyn ResizerDeps>, pods: Arc<Pods>) {
     let Some(policy) = deps.cgroups().memory_qos() else { return };
-    pods.sources_become_ready().await;
+    pods.wait_for_sources().await;
     for _ in 0..MAX_ATTEMPTS {
         let Err(error) = update_all(&*deps, &pods).await else {
             if policy == Policy::default() {
-                // If it stays, the next kubelet only resets the files again.
+                // If the marker cannot be removed, the next kubelet only resets the files again.
                 let _ = std::fs::remove_file(marker(deps.settings()));
             }
             return;
         };
         tracing::warn!(error = format!("{error:#}"), "failed to apply memory QoS to running pods");
-        tokio::time::sleep(RETRY).await;
+        tokio::time::sleep(RETRY_DELAY).await;
     }
 }
 
 async fn update_all(deps: &dyn ResizerDeps, pods: &Pods) -> anyhow::Result<()> {
     for entry in pods.all() {
-        entry.seen().await;
+        entry.wait_for_first_sync().await;
     }
     deps.cgroups().set_burstable_shares(&pods.active_except(""));
     deps.cgroups().sync_qos_cgroups().await?;
@@ -72,7 +72,7 @@ async fn update_all(deps: &dyn ResizerDeps, pods: &Pods) -> anyhow::Result<()> {
     outcome
 }
 
-async fn update(deps: &dyn ResizerDeps, entry: &Entry) -> anyhow::Result<()> {
+async fn update(deps: &dyn ResizerDeps, entry: &PodEntry) -> anyhow::Result<()> {
     let pod = entry.allocated_pod();
     if deps.cgroups().read_pod(&pod, "memory", "memory.min").is_some() {
         deps.cgroups().apply_memory_qos(&pod).await?;

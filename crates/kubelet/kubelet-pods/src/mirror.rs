@@ -11,7 +11,7 @@ use kubelet_common::dependencies;
 use kubelet_common::deps::{HasApi, HasNode};
 use podsync::{labels, pod as spec};
 
-use crate::entry::Entry;
+use crate::entry::PodEntry;
 use crate::status_manager;
 
 dependencies! {
@@ -42,7 +42,7 @@ fn mirror_of(pod: &Pod, node: Option<&k8s_openapi::api::core::v1::Node>) -> Pod 
 }
 
 /// In the background, creates the mirror pod if it is missing, or replaces it if its hash is outdated.
-pub fn ensure(deps: Arc<dyn MirrorDeps>, entry: &Arc<Entry>) {
+pub fn ensure(deps: Arc<dyn MirrorDeps>, entry: &Arc<PodEntry>) {
     let Some(client) = deps.api().cloned() else { return };
     let entry = entry.clone();
     tokio::spawn(async move {

@@ -29,25 +29,25 @@ dependencies! {
     pub trait PlegDeps: HousekeepingDeps + HasMetrics {}
 }
 
-const RELIST: Duration = Duration::from_secs(30);
-const RELIST_WITHOUT_EVENTS: Duration = Duration::from_secs(1);
+const RELIST_INTERVAL: Duration = Duration::from_secs(30);
+const RELIST_INTERVAL_WITHOUT_EVENTS: Duration = Duration::from_secs(1);
 /// The time without a relist after which the health check fails. A hung runtime delays one relist for less than that.
-const STALLED: Duration = Duration::from_secs(300);
-const REFUSAL: Duration = Duration::from_millis(500);
-const RECONNECT: Duration = Duration::from_secs(1);
+const STALL_TIMEOUT: Duration = Duration::from_secs(300);
+const SUBSCRIBE_TIMEOUT: Duration = Duration::from_millis(500);
+const RECONNECT_DELAY: Duration = Duration::from_secs(1);
 /// The first delay when polling an exited container. containerd's event arrives before CRI shows the exit.
-const SETTLE_FIRST: Duration = Duration::from_millis(2);
-const SETTLE_TRIES: u32 = 10;
+const EXIT_POLL_FIRST_DELAY: Duration = Duration::from_millis(2);
+const EXIT_POLL_ATTEMPTS: u32 = 10;
 
 pub async fn run(deps: Arc<dyn PlegDeps>, pods: Arc<Pods>, health: Health) {
-    let (turned, last_turn) = watch::channel(Instant::now());
-    register_health_check(&health, last_turn);
+    let (relisted, last_relist) = watch::channel(Instant::now());
+    register_health_check(&health, last_relist);
     let streams = watch::Sender::new(0);
     clock::select! {
         () = follow_events(&deps, &pods, Source::Cri, &streams) => {}
         () = follow_events(&deps, &pods, Source::Containerd, &streams) => {}
         () = relist_without_events(deps.cri(), deps.metrics(), &pods, streams.subscribe()) => {}
-        () = relist(&deps, &pods, &turned) => {}
+        () = relist(&deps, &pods, &relisted) => {}
         () = Box::pin(pvc::reclaim(&*deps)) => {}
         () = sweep(&*deps, &pods) => {}
         () = unstage(&*deps) => {}
@@ -59,7 +59,7 @@ pub async fn run(deps: Arc<dyn PlegDeps>, pods: Arc<Pods>, health: Health) {
 fn register_health_check(health: &Health, last: watch::Receiver<Instant>) {
     health.live("syncloop", move || {
         let since = last.borrow().elapsed();
-        if since < STALLED {
+        if since < STALL_TIMEOUT {
             Ok(())
         } else {
             Err(format!("sync loop is stalled: pods were last checked {} s ago", since.as_secs()))
@@ -68,11 +68,11 @@ fn register_health_check(health: &Health, last: watch::Receiver<Instant>) {
 }
 
 /// Keeps one event stream subscribed. `streams` counts the open ones. A runtime responds only with its first event but
-/// refuses immediately, so a subscription counts as open if it has not failed within [`REFUSAL`].
+/// refuses immediately, so a subscription counts as open if it has not failed within [`SUBSCRIBE_TIMEOUT`].
 async fn follow_events(deps: &Arc<dyn PlegDeps>, pods: &Arc<Pods>, source: Source, streams: &watch::Sender<u8>) {
     loop {
         let mut listening = std::pin::pin!(listen(deps, pods, source));
-        let pause = match tokio::time::timeout(REFUSAL, &mut listening).await {
+        let pause = match tokio::time::timeout(SUBSCRIBE_TIMEOUT, &mut listening).await {
             Ok(pause) => pause,
             Err(_) => {
                 streams.send_modify(|open| *open += 1);
@@ -81,12 +81,12 @@ async fn follow_events(deps: &Arc<dyn PlegDeps>, pods: &Arc<Pods>, source: Sourc
                 let pause = listening.await;
                 streams.send_modify(|open| *open -= 1);
                 tracing::warn!(?source, "container runtime event stream closed");
-                deps.cgroups().forget_driver().await;
+                deps.cgroups().invalidate_driver().await;
                 pause
             }
         };
         tokio::time::sleep(pause).await;
-        if pause == RELIST {
+        if pause == RELIST_INTERVAL {
             // The runtime lacks this stream, and logs an error on every attempt. It has not been replaced as long as
             // its other stream stays open.
             streams.subscribe().wait_for(|open| *open == 0).await.map(drop).unwrap_or_default();
@@ -100,23 +100,23 @@ async fn listen(deps: &Arc<dyn PlegDeps>, pods: &Arc<Pods>, source: Source) -> D
         Ok(stream) => stream,
         Err(error) => {
             tracing::debug!(%error, ?source, "failed to subscribe to container runtime events");
-            return if error.code() == tonic::Code::Unimplemented { RELIST } else { RECONNECT };
+            return if error.code() == tonic::Code::Unimplemented { RELIST_INTERVAL } else { RECONNECT_DELAY };
         }
     };
     tracing::info!(?source, "subscribed to container runtime events");
     // A runtime with events disabled closes the CRI stream without sending any.
-    let mut has_spoken = source == Source::Containerd;
+    let mut has_sent_event = source == Source::Containerd;
     while let Some(event) = stream.next().await {
-        has_spoken = true;
+        has_sent_event = true;
         tokio::spawn(wake_after_exit(deps.clone(), pods.clone(), event));
     }
-    if has_spoken { RECONNECT } else { RELIST }
+    if has_sent_event { RECONNECT_DELAY } else { RELIST_INTERVAL }
 }
 
 async fn relist_without_events(cri: &cri::Client, metrics: &Metrics, pods: &Pods, mut streams: watch::Receiver<u8>) {
     let mut last = Snapshot::new();
     while streams.wait_for(|open| *open == 0).await.is_ok() {
-        tokio::time::sleep(RELIST_WITHOUT_EVENTS).await;
+        tokio::time::sleep(RELIST_INTERVAL_WITHOUT_EVENTS).await;
         if *streams.borrow() == 0 {
             wake_changed(cri, metrics, pods, &mut last).await.unwrap_or_default();
         }
@@ -129,9 +129,9 @@ async fn wake_after_exit(deps: Arc<dyn PlegDeps>, pods: Arc<Pods>, event: Event)
     if matches!(event, Event::OutOfMemory { .. }) {
         log_oom_kill(&*deps, &pods, id);
     }
-    let mut pause = SETTLE_FIRST;
-    for _ in 0..SETTLE_TRIES {
-        match ended(deps.cri(), id).await {
+    let mut pause = EXIT_POLL_FIRST_DELAY;
+    for _ in 0..EXIT_POLL_ATTEMPTS {
+        match exit_state(deps.cri(), id).await {
             Some((uid, true)) => return pods.wake(&uid),
             Some((uid, false)) if matches!(event, Event::OutOfMemory { .. }) => return pods.wake(&uid),
             Some(_) => tokio::time::sleep(pause).await,
@@ -157,7 +157,7 @@ fn log_oom_kill(deps: &dyn PlegDeps, pods: &Pods, id: &str) {
 
 /// Returns the pod's UID, and whether CRI reports the container or sandbox as exited. A short-lived container can exit
 /// while CRI still reports it as created.
-async fn ended(cri: &cri::Client, id: &str) -> Option<(String, bool)> {
+async fn exit_state(cri: &cri::Client, id: &str) -> Option<(String, bool)> {
     let request = ContainerStatusRequest { container_id: id.to_owned(), verbose: false };
     if let Ok(answer) = cri.container_status(request).await {
         let status = answer.status?;
@@ -174,18 +174,18 @@ async fn ended(cri: &cri::Client, id: &str) -> Option<(String, bool)> {
 async fn wake_changed(cri: &cri::Client, metrics: &Metrics, pods: &Pods, last: &mut Snapshot) -> cri::Result<()> {
     let began = Instant::now();
     let now = snapshot(cri).await;
-    metrics.relisted(began);
+    metrics.record_relist(began);
     let now = now?;
     now.keys().chain(last.keys()).filter(|uid| now.get(*uid) != last.get(*uid)).for_each(|uid| pods.wake(uid));
     *last = now;
     Ok(())
 }
 
-async fn relist(deps: &Arc<dyn PlegDeps>, pods: &Arc<Pods>, turned: &watch::Sender<Instant>) {
+async fn relist(deps: &Arc<dyn PlegDeps>, pods: &Arc<Pods>, relisted: &watch::Sender<Instant>) {
     let mut last = Snapshot::new();
     loop {
-        tokio::time::sleep(RELIST).await;
-        turned.send_replace(Instant::now());
+        tokio::time::sleep(RELIST_INTERVAL).await;
+        relisted.send_replace(Instant::now());
         if wake_changed(deps.cri(), deps.metrics(), pods, &mut last).await.is_err() {
             continue;
         }
@@ -201,23 +201,23 @@ async fn relist(deps: &Arc<dyn PlegDeps>, pods: &Arc<Pods>, turned: &watch::Send
 async fn unstage(deps: &dyn PlegDeps) {
     let mut drivers = deps.plugins().changes();
     loop {
-        let _ = tokio::time::timeout(RELIST, drivers.changed()).await;
+        let _ = tokio::time::timeout(RELIST_INTERVAL, drivers.changed()).await;
         Box::pin(csi::retry_unstaging(deps)).await;
     }
 }
 
 /// Runs housekeeping. It is separate from the relist, because it waits for drivers.
 async fn sweep(deps: &dyn PlegDeps, pods: &Pods) {
-    pods.sources_become_ready().await;
+    pods.wait_for_sources().await;
     loop {
         if let Ok(running) = snapshot(deps.cri()).await {
             housekeeping::sweep(deps, pods, running.keys()).await;
         }
-        tokio::time::sleep(RELIST).await;
+        tokio::time::sleep(RELIST_INTERVAL).await;
     }
 }
 
-/// Per pod: the ids and states of its sandboxes and containers.
+/// The IDs and states of the sandboxes and containers of each pod, by UID.
 type Snapshot = BTreeMap<String, Vec<(String, i32)>>;
 
 async fn snapshot(cri: &cri::Client) -> cri::Result<Snapshot> {
@@ -236,7 +236,7 @@ async fn snapshot(cri: &cri::Client) -> cri::Result<Snapshot> {
     Ok(all)
 }
 
-/// The uid in a sandbox's or container's labels.
+/// Returns the pod UID in the labels of a sandbox or container.
 fn uid_of(labels: &std::collections::HashMap<String, String>) -> Option<String> {
     labels.get(podsync::labels::POD_UID).cloned()
 }

@@ -13,7 +13,7 @@ use podsync::pod::RestartPolicy;
 use podsync::{Container, Reason, pod as spec, restart};
 use serde::{Deserialize, Serialize};
 
-use crate::entry::Entry;
+use crate::entry::PodEntry;
 
 /// The newest instance of a container, by its name.
 #[derive(Deserialize, Serialize)]
@@ -50,18 +50,18 @@ impl Checkpoint for Termination {
     const FOLDER: &str = "pods";
 }
 
-const PROGRESS: &str = "pod";
+const CHECKPOINT_NAME: &str = "pod";
 
 fn terminations(settings: &Settings) -> PathBuf {
     settings.root_dir.join("terminating")
 }
 
-fn save<R: Checkpoint + Send + 'static>(settings: &Settings, entry: &Entry, name: &str, record: R) {
+fn save<R: Checkpoint + Send + 'static>(settings: &Settings, entry: &PodEntry, name: &str, record: R) {
     let (dir, name) = (settings.pod_dir(&entry.uid), name.to_owned());
     entry.checkpoints.write(&format!("{}/{name}", R::FOLDER), move || checkpoint::write_unsynced(&dir, &name, &record));
 }
 
-fn save_termination(settings: &Settings, entry: &Entry, record: Termination) {
+fn save_termination(settings: &Settings, entry: &PodEntry, record: Termination) {
     let (dir, uid) = (terminations(settings), entry.uid.clone());
     entry.checkpoints.write(Termination::FOLDER, move || {
         // A static pod's spec can contain credentials.
@@ -71,23 +71,23 @@ fn save_termination(settings: &Settings, entry: &Entry, record: Termination) {
     });
 }
 
-/// Reads the checkpointed instances for [`podsync::SyncState::seen`].
+/// Reads the checkpointed instances for [`podsync::SyncState::last_instances`].
 pub fn instances(settings: &Settings, uid: &str) -> BTreeMap<String, Container> {
-    checkpoint::of_pod(&settings.pod_dir(uid))
+    checkpoint::read_all(&settings.pod_dir(uid))
         .into_iter()
         .map(|(name, LastInstance(instance))| (name, instance))
         .collect()
 }
 
-pub fn save_instances(settings: &Settings, entry: &Entry, news: Vec<Container>) {
-    news.into_iter().for_each(|instance| save(settings, entry, &instance.name.clone(), LastInstance(instance)));
+pub fn save_instances(settings: &Settings, entry: &PodEntry, changed: Vec<Container>) {
+    changed.into_iter().for_each(|instance| save(settings, entry, &instance.name.clone(), LastInstance(instance)));
 }
 
 /// Records an eviction before the first signal. The next kubelet starts an evicted static pod again.
-pub fn save_eviction(settings: &Settings, entry: &Entry, why: &Reason, grace_seconds: i64) {
+pub fn save_eviction(settings: &Settings, entry: &PodEntry, why: &Reason, grace_seconds: i64) {
     let pod = entry.desired().pod;
     if !spec::is_static(&pod) {
-        save(settings, entry, PROGRESS, PodState::Evicted(why.clone(), grace_seconds));
+        save(settings, entry, CHECKPOINT_NAME, PodState::Evicted(why.clone(), grace_seconds));
         save_termination(settings, entry, Termination::Evicted(why.clone(), grace_seconds));
     } else if spec::containers(&pod).iter().any(|main| restart::policy(&pod, main) != RestartPolicy::Always) {
         // Its stopped containers would otherwise count as finished.
@@ -96,7 +96,7 @@ pub fn save_eviction(settings: &Settings, entry: &Entry, why: &Reason, grace_sec
 }
 
 /// Records that a static pod is being removed.
-pub fn save_removal(settings: &Settings, entry: &Entry) {
+pub fn save_removal(settings: &Settings, entry: &PodEntry) {
     let pod = codec::to_value(&*entry.desired().pod).unwrap_or_default().to_string();
     save_termination(settings, entry, Termination::Removed(pod));
 }
@@ -107,28 +107,28 @@ pub fn unfinished_removals(settings: &Settings) -> Vec<Pod> {
         Termination::Removed(pod) => pod_manifest::decode(&pod).ok(),
         Termination::Evicted(..) => None,
     };
-    checkpoint::of_pod(&terminations(settings)).into_iter().filter_map(pod).collect()
+    checkpoint::read_all(&terminations(settings)).into_iter().filter_map(pod).collect()
 }
 
 /// Records the status of a running static pod, which has no API status to fall back on.
-pub fn save_progress(settings: &Settings, entry: &Entry, status: &PodStatus) {
+pub fn save_progress(settings: &Settings, entry: &PodEntry, status: &PodStatus) {
     if spec::is_static(&entry.desired().pod) && !spec::has_terminal_phase(status) {
-        save(settings, entry, PROGRESS, PodState::Reached(Box::new(status.clone())));
+        save(settings, entry, CHECKPOINT_NAME, PodState::Reached(Box::new(status.clone())));
     }
 }
 
 /// Records the final status after the pod's directory was emptied, except for a rejected or evicted static pod.
-pub fn save_outcome(settings: &Settings, entry: &Entry, status: &PodStatus) {
+pub fn save_outcome(settings: &Settings, entry: &PodEntry, status: &PodStatus) {
     let desired = entry.desired();
     let was_allowed_to_run = *entry.is_admitted.lock() != Some(false) && entry.eviction().is_none();
     if !desired.removed && (was_allowed_to_run || !spec::is_static(&desired.pod)) {
-        save(settings, entry, PROGRESS, PodState::Reached(Box::new(status.clone())));
+        save(settings, entry, CHECKPOINT_NAME, PodState::Reached(Box::new(status.clone())));
     }
 }
 
 /// Applies the checkpoints to `entry` before its worker starts.
-pub fn resume(settings: &Settings, entry: &Entry) {
-    match checkpoint::read(&settings.pod_dir(&entry.uid), PROGRESS) {
+pub fn resume(settings: &Settings, entry: &PodEntry) {
+    match checkpoint::read(&settings.pod_dir(&entry.uid), CHECKPOINT_NAME) {
         Some(PodState::Evicted(why, grace_seconds)) => entry.evict(why, grace_seconds),
         Some(PodState::Reached(status)) => entry.restore_status(*status),
         None => {
@@ -149,7 +149,7 @@ pub fn discard(settings: &Settings, uid: &str) {
 
 /// Removes the termination records of pods that are gone.
 pub fn sweep(settings: &Settings, is_gone: impl Fn(&str) -> bool) {
-    let records = checkpoint::of_pod::<Termination>(&terminations(settings));
+    let records = checkpoint::read_all::<Termination>(&terminations(settings));
     records.iter().filter(|(uid, _)| is_gone(uid)).for_each(|(uid, _)| discard_termination(settings, uid));
 }
 

@@ -22,7 +22,7 @@ pub const RETRY: Duration = Duration::from_secs(5);
 
 /// The checkpoint of a resized container, by name. The runtime remembers only the resources that it was created with.
 #[derive(serde::Serialize, serde::Deserialize)]
-pub struct Resized {
+pub struct ResizeCheckpoint {
     pub id: String,
     pub resources: ResourceRequirements,
     /// Whether an update to other resources has begun and is not known to have finished.
@@ -30,7 +30,7 @@ pub struct Resized {
     pub is_changing: bool,
 }
 
-impl Checkpoint for Resized {
+impl Checkpoint for ResizeCheckpoint {
     const FOLDER: &str = "resized";
 }
 
@@ -46,11 +46,11 @@ pub async fn run(
     // This can fail while the pod's cgroup has to shrink. It is repeated afterwards.
     let _ = deps.cgroups().create_pod(pod).await;
     // Memory is freed before it is given to other containers.
-    resizes.sort_by_key(|resize| !resize.shrinks);
+    resizes.sort_by_key(|resize| !resize.shrinks_memory);
     let mut done = Vec::new();
     let mut failure = None;
     for resize in resizes {
-        match one(deps, pod, &resize).await {
+        match resize_container(deps, pod, &resize).await {
             Ok(()) => done.push(resize),
             Err(message) => {
                 tracing::warn!(message, container = resize.id, "failed to resize container");
@@ -59,18 +59,18 @@ pub async fn run(
             }
         }
     }
-    let grouped = deps.cgroups().create_pod(pod).await;
-    if let Err(error) = &grouped {
+    let pod_cgroup_result = deps.cgroups().create_pod(pod).await;
+    if let Err(error) = &pod_cgroup_result {
         tracing::warn!(error = format!("{error:#}"), pod = podsync::pod::uid(pod), "failed to resize pod cgroup");
         deps.events().pod(pod, Type::Warning, "ResizeError", &format!("{error:#}"));
         failure = failure.or_else(|| Some(format!("{error:#}")));
     }
-    (done, grouped.ok().map(|()| PodCgroup::of(pod)), failure)
+    (done, pod_cgroup_result.ok().map(|()| PodCgroup::of(pod)), failure)
 }
 
-async fn one(deps: &dyn ResizerDeps, pod: &Pod, resize: &Resize) -> Result<(), String> {
-    if resize.shrinks {
-        leaves_room(deps.cri(), resize).await?;
+async fn resize_container(deps: &dyn ResizerDeps, pod: &Pod, resize: &Resize) -> Result<(), String> {
+    if resize.shrinks_memory {
+        check_memory_limit(deps.cri(), resize).await?;
     }
     let mut limits = resize.limits;
     if deps.cpu_manager().is_some()
@@ -79,19 +79,19 @@ async fn one(deps: &dyn ResizerDeps, pod: &Pod, resize: &Resize) -> Result<(), S
         limits.cpu_quota = NO_QUOTA;
     }
     let container = podsync::pod::container(pod, &resize.name).unwrap_or_default();
-    let linux = deps.cgroups().for_container(pod, &container, limits);
+    let linux = deps.cgroups().container_resources(pod, &container, limits);
     let request = UpdateContainerResourcesRequest { container_id: resize.id.clone(), linux: Some(linux) };
-    let note = |resources: &ResourceRequirements, is_changing| {
-        let record = Resized { id: resize.id.clone(), resources: resources.clone(), is_changing };
+    let write_checkpoint = |resources: &ResourceRequirements, is_changing| {
+        let record = ResizeCheckpoint { id: resize.id.clone(), resources: resources.clone(), is_changing };
         checkpoint::write(&deps.settings().pod_dir(podsync::pod::uid(pod)), &resize.name, &record)
     };
-    note(&resize.before, true)?;
+    write_checkpoint(&resize.before, true)?;
     deps.cri().update_container_resources(request).await.map_err(|error| error.to_string())?;
-    note(&resize.resources, false)
+    write_checkpoint(&resize.resources, false)
 }
 
 /// Fails if the container uses more memory than its new limit, because the kernel would kill it.
-async fn leaves_room(cri: &cri::Client, resize: &Resize) -> Result<(), String> {
+async fn check_memory_limit(cri: &cri::Client, resize: &Resize) -> Result<(), String> {
     let request = ContainerStatsRequest { container_id: resize.id.clone() };
     let stats = cri.container_stats(request).await.map_err(|error| error.to_string())?.stats;
     let used = stats.and_then(|s| s.memory).and_then(|m| m.working_set_bytes).map_or(0, |bytes| bytes.value);

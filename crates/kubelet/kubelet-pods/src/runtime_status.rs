@@ -19,7 +19,7 @@ use kubelet_runtime::pod_cidrs;
 use podsync::{Container, Exit, PodRuntime, Sandbox, State, labels};
 
 use crate::container::config::termination_file;
-use crate::resizer::Resized;
+use crate::resizer::ResizeCheckpoint;
 
 dependencies! {
     /// Dependencies of [`Observer`].
@@ -34,7 +34,7 @@ const MAX_LOG_MESSAGE_LINES: usize = 80;
 /// Reads a pod's state from the runtime, and caches the parts that can no longer change.
 #[derive(Default)]
 pub struct Observer {
-    /// The last observation, until [`Observer::forget`] invalidates it.
+    /// The last observation, until [`Observer::invalidate`] invalidates it.
     last: Option<PodRuntime>,
     runtime_name: String,
     exited: BTreeMap<String, Container>,
@@ -67,7 +67,7 @@ pub(crate) async fn container_state(cri: &cri::Client, id: &str) -> cri::Result<
 }
 
 impl Observer {
-    pub fn forget(&mut self) {
+    pub fn invalidate(&mut self) {
         self.last = None;
     }
 
@@ -127,9 +127,9 @@ impl Observer {
             None => Vec::new(),
         };
         // A sandbox with addresses from a former pod CIDR is reported without them, so that it is recreated.
-        let had = found.annotations.get(pod_cidrs::ANNOTATION);
-        let is_lost =
-            had.is_some_and(|had| pod_cidrs::is_from_former_cidr(&ips, had, &pod_cidrs::of_node(deps.node())));
+        let old_cidrs = found.annotations.get(pod_cidrs::ANNOTATION);
+        let is_lost = old_cidrs
+            .is_some_and(|old_cidrs| pod_cidrs::is_from_former_cidr(&ips, old_cidrs, &pod_cidrs::of_node(deps.node())));
         let ips = if is_lost { Vec::new() } else { ips };
         Ok(Some(Sandbox {
             attempt: found.metadata.map_or(0, |m| m.attempt),
@@ -182,9 +182,9 @@ pub(crate) async fn sandbox_ips(cri: &cri::Client, id: &str) -> cri::Result<Vec<
 }
 
 fn convert(settings: &Settings, uid: &str, sandbox: &str, status: ContainerStatus) -> Container {
-    let note = |key: &str| status.annotations.get(key).cloned().unwrap_or_default();
+    let annotation = |key: &str| status.annotations.get(key).cloned().unwrap_or_default();
     let metadata = status.metadata.clone().unwrap_or_default();
-    let restart_count = note(labels::RESTART_COUNT).parse().unwrap_or(metadata.attempt);
+    let restart_count = annotation(labels::RESTART_COUNT).parse().unwrap_or(metadata.attempt);
     let name = status.labels.get(labels::CONTAINER_NAME).cloned().unwrap_or(metadata.name);
     let state = match status.state() {
         ContainerState::ContainerCreated => State::Created,
@@ -200,15 +200,15 @@ fn convert(settings: &Settings, uid: &str, sandbox: &str, status: ContainerStatu
             finished_at: timestamp(status.finished_at),
         }),
     };
-    let resized = checkpoint::read::<Resized>(&settings.pod_dir(uid), &name).filter(|to| to.id == status.id);
+    let resized = checkpoint::read::<ResizeCheckpoint>(&settings.pod_dir(uid), &name).filter(|to| to.id == status.id);
     Container {
-        hash: note(labels::CONTAINER_HASH),
+        hash: annotation(labels::CONTAINER_HASH),
         is_being_resized: resized.as_ref().is_some_and(|to| to.is_changing),
         resources: resized
             .map(|to| to.resources)
-            .or_else(|| serde_json::from_str(&note(labels::CONTAINER_RESOURCES)).ok()),
+            .or_else(|| serde_json::from_str(&annotation(labels::CONTAINER_RESOURCES)).ok()),
         created_at: timestamp(status.created_at).unwrap_or_default(),
-        round: note(labels::CONTAINER_ROUND).parse().ok(),
+        round: annotation(labels::CONTAINER_ROUND).parse().ok(),
         image: status.image.map(|i| i.image).unwrap_or_default(),
         image_id: status.image_ref,
         user: status.user.and_then(user),
@@ -222,8 +222,8 @@ fn convert(settings: &Settings, uid: &str, sandbox: &str, status: ContainerStatu
 
 /// Converts the container's user. Drops it if an ID is out of range, since the API server would reject the whole
 /// status.
-fn user(told: cri::v1::ContainerUser) -> Option<LinuxContainerUser> {
-    let cri::v1::LinuxContainerUser { uid, gid, supplemental_groups } = told.linux?;
+fn user(reported: cri::v1::ContainerUser) -> Option<LinuxContainerUser> {
+    let cri::v1::LinuxContainerUser { uid, gid, supplemental_groups } = reported.linux?;
     let is_valid = supplemental_groups.iter().chain([&uid, &gid]).all(|id| (0..=i64::from(i32::MAX)).contains(id));
     let supplemental_groups = Some(supplemental_groups).filter(|groups| !groups.is_empty());
     is_valid.then_some(LinuxContainerUser { uid, gid, supplemental_groups })
@@ -235,17 +235,17 @@ fn termination_message(pod_dir: &Path, name: &str, restart_count: u32, status: &
     let mut paths = status.mounts.iter().map(|mount| PathBuf::from(&mount.host_path));
     let mounted = paths.rfind(|path| path.parent() == Some(&pod_dir.join("containers").join(name)));
     let written =
-        end_of(&mounted.unwrap_or_else(|| termination_file(pod_dir, name, restart_count))).unwrap_or_default();
+        read_end(&mounted.unwrap_or_else(|| termination_file(pod_dir, name, restart_count))).unwrap_or_default();
     let policy = status.annotations.get(labels::TERMINATION_MESSAGE_POLICY).map(String::as_str);
     let own = match written.is_empty() && policy == Some("FallbackToLogsOnError") && status.exit_code != 0 {
         true => tail(Path::new(&status.log_path), MAX_LOG_MESSAGE_LINES, MAX_LOG_MESSAGE_BYTES),
         false => String::from_utf8_lossy(&written).into_owned(),
     };
-    Vec::from_iter([&*status.message, &own].into_iter().filter(|words| !words.is_empty())).join(": ")
+    Vec::from_iter([&*status.message, &own].into_iter().filter(|text| !text.is_empty())).join(": ")
 }
 
 /// Reads only the end of the file, because a container can make it arbitrarily large at no cost.
-fn end_of(path: &Path) -> io::Result<Vec<u8>> {
+fn read_end(path: &Path) -> io::Result<Vec<u8>> {
     let (mut file, mut end) = (open_nonblocking(path)?, Vec::new());
     file.seek(io::SeekFrom::Start(file.metadata()?.len().saturating_sub(MAX_MESSAGE_BYTES)))?;
     file.take(MAX_MESSAGE_BYTES).read_to_end(&mut end)?;
@@ -260,7 +260,7 @@ mod tests {
     fn only_the_end_of_a_huge_message_file_is_read() {
         let file = tempfile::NamedTempFile::new().expect("a file");
         file.as_file().write_all_at(b"bye", 1 << 40).expect("a sparse file");
-        let end = super::end_of(file.path()).expect("read");
+        let end = super::read_end(file.path()).expect("read");
         assert!(end.len() == 4096 && end.ends_with(b"bye"));
     }
 }

@@ -37,9 +37,9 @@ pub(crate) async fn check(
         // Static pods start without an API server. A plugin that needs one fails by itself.
         return Ok(());
     }
-    pods.sources_become_ready().await;
+    pods.wait_for_sources().await;
     for entry in pods.all() {
-        entry.seen().await;
+        entry.wait_for_first_sync().await;
     }
     match audit(api, node, pods).await {
         Err(_) if spec::is_static(pod) => {}
@@ -52,7 +52,7 @@ pub(crate) async fn check(
     let stale = pods.all().into_iter().find(|entry| entry.sandbox.is_stale());
     let blocker = match stale {
         Some(entry) => Some(spec::name(&entry.desired().pod).to_owned()),
-        None => orphan(cri, pods).await.map_err(|error| error.to_string())?,
+        None => find_orphan(cri, pods).await.map_err(|error| error.to_string())?,
     };
     // The name stays out of the event, which users of another namespace can read.
     blocker.map_or(Ok(()), |blocker| {
@@ -95,7 +95,7 @@ async fn list(api: &kube::Client, node: &str) -> Result<BTreeMap<(String, String
 }
 
 /// Returns the ID of a ready sandbox that has an address but no pod. Housekeeping removes those.
-async fn orphan(cri: &cri::Client, pods: &Pods) -> cri::Result<Option<String>> {
+async fn find_orphan(cri: &cri::Client, pods: &Pods) -> cri::Result<Option<String>> {
     let mut orphans = cri.list_pod_sandbox(ListPodSandboxRequest::default()).await?.items;
     orphans.retain(|sandbox| {
         let is_unknown = sandbox.labels.get(labels::POD_UID).is_some_and(|uid| pods.get(uid).is_none());

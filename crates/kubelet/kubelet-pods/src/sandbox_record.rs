@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use crate::checkpoint_writer::CheckpointWriter;
 use crate::clock;
 
-const NAME: &str = "pod";
+const CHECKPOINT_NAME: &str = "pod";
 
 #[derive(Clone, Copy, Debug, PartialEq, Deserialize, Serialize)]
 enum State {
@@ -28,25 +28,25 @@ enum State {
 }
 
 #[derive(Clone, Debug, Deserialize, Serialize)]
-struct Saved {
+struct SandboxCheckpoint {
     id: String,
     ipam: Ipam,
     state: State,
 }
 
-impl Checkpoint for Saved {
+impl Checkpoint for SandboxCheckpoint {
     const FOLDER: &str = "sandbox";
 }
 
 /// A ready sandbox and its state at one moment.
 #[derive(Clone, Debug)]
-pub(crate) struct Tracked {
+pub(crate) struct TrackedSandbox {
     sandbox: Sandbox,
-    saved: Saved,
+    saved: SandboxCheckpoint,
     pod_dir: PathBuf,
 }
 
-impl Tracked {
+impl TrackedSandbox {
     /// Whether the API has lost the sandbox. `stored` is the pod or its mirror, read after `self` was taken.
     pub fn is_lost(&self, pod: &Pod, stored: Option<&Pod>) -> bool {
         let (is_reported, sandbox) = (self.saved.state == State::Reported, &self.sandbox);
@@ -66,7 +66,7 @@ impl Tracked {
 
 /// The tracked sandbox of one pod, if it has one.
 pub(crate) struct SandboxRecord {
-    current: Mutex<Option<Tracked>>,
+    current: Mutex<Option<TrackedSandbox>>,
     writer: Arc<CheckpointWriter>,
 }
 
@@ -75,7 +75,7 @@ impl SandboxRecord {
         Self { current: Mutex::default(), writer }
     }
 
-    pub fn get(&self) -> Option<Tracked> {
+    pub fn get(&self) -> Option<TrackedSandbox> {
         self.current.lock().clone()
     }
 
@@ -83,11 +83,13 @@ impl SandboxRecord {
     /// CNI configuration. Returns false if neither tells which kind of IPAM the sandbox has.
     pub fn track(&self, sandbox: &Sandbox, ipam: Option<Ipam>, pod_dir: PathBuf) -> bool {
         let mut current = self.current.lock();
-        let saved = checkpoint::read::<Saved>(&pod_dir, NAME).filter(|saved| saved.id == sandbox.id);
-        let saved = saved.or_else(|| Some(Saved { id: sandbox.id.clone(), ipam: ipam?, state: State::Unreported }));
+        let saved =
+            checkpoint::read::<SandboxCheckpoint>(&pod_dir, CHECKPOINT_NAME).filter(|saved| saved.id == sandbox.id);
+        let saved =
+            saved.or_else(|| Some(SandboxCheckpoint { id: sandbox.id.clone(), ipam: ipam?, state: State::Unreported }));
         let is_classified = saved.is_some();
         let saved = saved.filter(|saved| saved.ipam != Ipam::Local);
-        *current = saved.map(|saved| Tracked { sandbox: sandbox.clone(), saved, pod_dir });
+        *current = saved.map(|saved| TrackedSandbox { sandbox: sandbox.clone(), saved, pod_dir });
         is_classified
     }
 
@@ -101,7 +103,7 @@ impl SandboxRecord {
     }
 
     /// Has no effect if the sandbox of `seen` was replaced meanwhile.
-    pub fn set_stale(&self, seen: &Tracked) {
+    pub fn set_stale(&self, seen: &TrackedSandbox) {
         self.update(|it| (it.sandbox.id == seen.sandbox.id).then_some(State::Stale));
     }
 
@@ -109,7 +111,8 @@ impl SandboxRecord {
     pub fn confirm(&self, stored: &Pod) {
         let is_leaving_mirror = spec::is_mirror(stored) && stored.metadata.deletion_timestamp.is_some();
         let status = stored.status.as_ref().filter(|_| !is_leaving_mirror);
-        let is_described = |it: &Tracked| status.is_some_and(|status| restore::describes(status, &it.sandbox));
+        let is_described =
+            |it: &TrackedSandbox| status.is_some_and(|status| restore::describes_sandbox(status, &it.sandbox));
         self.update(|it| Some(if is_described(it) { State::Reported } else { State::Unreported }));
     }
 
@@ -118,13 +121,13 @@ impl SandboxRecord {
         self.update(|_| Some(State::Unreported));
     }
 
-    fn update(&self, next: impl FnOnce(&Tracked) -> Option<State>) {
+    fn update(&self, next: impl FnOnce(&TrackedSandbox) -> Option<State>) {
         let mut current = self.current.lock();
         let Some(tracked) = current.as_mut().filter(|it| it.saved.state != State::Stale) else { return };
         let Some(state) = next(tracked).filter(|state| *state != tracked.saved.state) else { return };
         tracked.saved.state = state;
         let (dir, saved) = (tracked.pod_dir.clone(), tracked.saved.clone());
         // Sandboxes do not outlive a power loss, so the write is not synced.
-        self.writer.write(Saved::FOLDER, move || checkpoint::write_unsynced(&dir, NAME, &saved));
+        self.writer.write(SandboxCheckpoint::FOLDER, move || checkpoint::write_unsynced(&dir, CHECKPOINT_NAME, &saved));
     }
 }

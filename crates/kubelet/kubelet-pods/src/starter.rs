@@ -1,4 +1,4 @@
-//! Carries out one job of a pod: volumes, devices, cgroup, sandbox, then its containers one after another.
+//! Runs one start job of a pod: volumes, devices, cgroup, sandbox, then its containers one after another.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ use kubelet_runtime::{dns, images, log_links, logs, sandbox};
 use kubelet_volumes::csi;
 use kubelet_volumes::volume::Volumes;
 use kubelet_volumes::volume_manager::{self, VolumeDeps};
-use podsync::{Job, Reason, Start, labels, pod as spec};
+use podsync::{ContainerStart, Reason, StartJob, labels, pod as spec};
 use tokio::sync::mpsc;
 
 use crate::container::config::{self, ContainerDeps};
@@ -42,19 +42,19 @@ dependencies! {
 const MOUNT_DRAIN_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(130);
 
 /// How often a pod checks whether its predecessor has stopped.
-const PREDECESSOR_CHECK: std::time::Duration = std::time::Duration::from_millis(500);
+const PREDECESSOR_CHECK_INTERVAL: std::time::Duration = std::time::Duration::from_millis(500);
 
 /// The reason of a pod that fails because the node cannot attach another volume.
 const ATTACHMENT_LIMIT_EXCEEDED: &str = "VolumeAttachmentLimitExceeded";
 
-const CLASS: &str = "class";
+const CHECKPOINT_NAME: &str = "class";
 
 /// The handler of the pod's RuntimeClass. It is checkpointed so that container restarts need no API server. The pod
 /// therefore keeps its handler if the class is deleted.
 #[derive(serde::Deserialize, serde::Serialize)]
-struct Handler(String);
+struct RuntimeHandler(String);
 
-impl Checkpoint for Handler {
+impl Checkpoint for RuntimeHandler {
     const FOLDER: &str = "runtime";
 }
 
@@ -62,7 +62,7 @@ impl Checkpoint for Handler {
 #[derive(Debug)]
 pub enum Progress {
     Volumes(Volumes),
-    Launching(Start),
+    Launching(ContainerStart),
     /// The container is running, and its postStart hook is next.
     Running,
     /// The container is running, and its postStart hook has finished.
@@ -75,7 +75,7 @@ pub enum Progress {
 pub struct Starter {
     pub deps: Arc<dyn StarterDeps>,
     pub pod: Arc<Pod>,
-    pub job: Job,
+    pub job: StartJob,
     /// The ID, IP addresses and attempt number of the current sandbox, unless the job creates one.
     pub sandbox: Option<(String, Vec<String>, u32)>,
     /// The pod's volumes as they were set up last.
@@ -89,9 +89,9 @@ pub struct Starter {
 }
 
 impl Starter {
-    /// Runs the job. Gives up image pulls, volume waits and further steps once `obsolete` is cancelled.
-    /// `obsolete` must be a child token of `cancel`, which also terminates postStart hooks. No sandbox is created
-    /// while one of `pods` has a stale one.
+    /// Runs the job. Abandons image pulls, volume waits and further steps once `obsolete` is cancelled. `obsolete` must
+    /// be a child token of `cancel`, which also terminates postStart hooks. No sandbox is created while one of `pods`
+    /// has a sandbox that the API has lost.
     pub(crate) async fn run(self, obsolete: CancellationToken, lifecycle: Arc<LifecycleStore>, pods: Arc<Pods>) {
         interrupt::scope(obsolete, self.run_steps(&lifecycle, &pods)).await;
     }
@@ -120,7 +120,7 @@ impl Starter {
     ) -> Result<(), Reason> {
         let (deps, pod, name) = (&*self.deps, &self.pod, &container.name);
         let handler = container.lifecycle.as_ref().and_then(|hooks| hooks.post_start.as_ref());
-        let outcome = match handler.map(|handler| hooks::remainder(handler, began_at)) {
+        let outcome = match handler.map(|handler| hooks::remaining_handler(handler, began_at)) {
             None => Ok(()),
             Some(handler) => clock::select! {
                 outcome = hooks::run(deps, pod, container, id, ip, &handler, std::time::Duration::ZERO) => outcome,
@@ -140,7 +140,7 @@ impl Starter {
             name: name.clone(),
             message: "FailedPostStartHook".into(),
             grace_seconds: spec::grace_period(pod),
-            part: podsync::Part::Whole,
+            steps: podsync::KillSteps::HookAndSignal,
         };
         // The worker completes a stop that it has begun, or that fails here.
         if !lifecycle.get().stops.contains_key(id) {
@@ -172,13 +172,13 @@ impl Starter {
                 }
                 _ => {}
             }
-            tokio::time::sleep(PREDECESSOR_CHECK).await;
+            tokio::time::sleep(PREDECESSOR_CHECK_INTERVAL).await;
         }
     }
 
     async fn run_steps(&self, lifecycle: &LifecycleStore, pods: &Pods) {
-        let is_new_writer = self.job.create_sandbox.is_some() && is_stateful(&self.pod);
-        if is_new_writer && interruptible(self.await_predecessor()).await.is_err() {
+        let must_wait = self.job.create_sandbox.is_some() && is_stateful(&self.pod);
+        if must_wait && interruptible(self.await_predecessor()).await.is_err() {
             return;
         }
         let known_ips = self.sandbox.as_ref().map(|(_, ips, _)| ips.clone()).unwrap_or_default();
@@ -187,27 +187,27 @@ impl Starter {
             volumes = volume_manager::setup(&*self.deps, &self.pod, &before, self.volumes.as_ref()) => volumes,
             () = self.cancel.cancelled().then(|()| tokio::time::sleep(MOUNT_DRAIN_TIMEOUT)) => return,
         };
-        let (outcome, shown) = match volumes {
+        let (outcome, waiting_reason) = match volumes {
             _ if is_obsolete() => return,
             Ok(volumes) => {
-                let outcome = self.try_run(volumes, lifecycle, pods).await;
+                let outcome = self.start_sandbox_and_containers(volumes, lifecycle, pods).await;
                 let host_users = self.pod.spec.as_ref().and_then(|spec| spec.host_users);
                 if self.job.create_sandbox.is_some() && host_users == Some(false) {
                     metrics::user_namespaced_pod_started(outcome == Ok(0));
                 }
                 (outcome, None)
             }
-            Err(lack) if lack.message.ends_with(csi::ATTACHMENT_LIMIT) && self.job.create_sandbox.is_some() => {
-                (Err((ATTACHMENT_LIMIT_EXCEEDED, lack.message)), None)
+            Err(error) if error.message.ends_with(csi::ATTACHMENT_LIMIT) && self.job.create_sandbox.is_some() => {
+                (Err((ATTACHMENT_LIMIT_EXCEEDED, error.message)), None)
             }
-            Err(lack) => (Err(("FailedMount", lack.message)), lack.of_image),
+            Err(error) => (Err(("FailedMount", error.message)), error.image_pull_failure),
         };
         if let Err((reason, message)) = outcome
             && !is_obsolete()
         {
             self.deps.events().pod(&self.pod, Type::Warning, reason, &message);
             let rejection = is_rejection(reason).then(|| Reason::new(reason, message));
-            self.report(Progress::Blocked(rejection.or(shown))).await;
+            self.report(Progress::Blocked(rejection.or(waiting_reason))).await;
         }
     }
 
@@ -217,14 +217,14 @@ impl Starter {
     }
 
     /// Returns the number of containers that failed to start.
-    async fn try_run(
+    async fn start_sandbox_and_containers(
         &self,
         mut volumes: Volumes,
         lifecycle: &LifecycleStore,
         pods: &Pods,
     ) -> Result<usize, (&'static str, String)> {
         Box::pin(allocation::prepare(&*self.deps, &self.pod, self.job.create_sandbox.is_some())).await?;
-        self.group().await.map_err(|e| ("FailedCreatePodContainer", format!("{e:#}")))?;
+        self.create_cgroup().await.map_err(|e| ("FailedCreatePodContainer", format!("{e:#}")))?;
         let failed = |why: String| ("FailedCreatePodSandBox", format!("Failed to create pod sandbox: {why}"));
         let isolation = self.isolation().await.map_err(failed)?;
         let (id, ips, attempt) = match (&self.sandbox, self.job.create_sandbox) {
@@ -239,33 +239,33 @@ impl Starter {
                     let checked = interruptible(sandbox_gate::check(api, self.deps.cri(), node, pods, &self.pod)).await;
                     checked.and_then(|outcome| outcome).map_err(failed)?;
                 }
-                let made = self.create_sandbox(attempt.unwrap_or(0), handler.clone(), &isolation).await;
-                let made = made.map_err(|e| failed(e.to_string()))?;
+                let created = self.create_sandbox(attempt.unwrap_or(0), handler.clone(), &isolation).await;
+                let created = created.map_err(|e| failed(e.to_string()))?;
                 if !handler.is_empty() {
                     // The handler is recorded only once it has worked, because a RuntimeClass with a wrong one may be
                     // recreated.
                     let dir = self.deps.settings().pod_dir(spec::uid(&self.pod));
-                    checkpoint::write_unsynced(&dir, CLASS, &Handler(handler)).map_err(failed)?;
+                    checkpoint::write_unsynced(&dir, CHECKPOINT_NAME, &RuntimeHandler(handler)).map_err(failed)?;
                 }
                 // Downward API files that contain the pod's IP address can be written only now.
-                let downward = config::downward_values(&*self.deps, &made.1);
-                let again = volume_manager::setup(&*self.deps, &self.pod, &downward, Some(&volumes)).await;
-                volumes = again.map_err(|lack| ("FailedMount", lack.message))?;
-                made
+                let downward = config::downward_values(&*self.deps, &created.1);
+                let refreshed = volume_manager::setup(&*self.deps, &self.pod, &downward, Some(&volumes)).await;
+                volumes = refreshed.map_err(|error| ("FailedMount", error.message))?;
+                created
             }
         };
         self.report(Progress::Volumes(volumes.clone())).await;
         let mut sandbox = sandbox::config(&*self.deps, &self.pod, attempt);
-        isolation.confine_sandbox(&mut sandbox);
+        isolation.apply_to_sandbox(&mut sandbox);
         let mut failures = 0;
         for start in &self.job.start {
             if is_obsolete() {
                 break;
             }
             let Some(container) = spec::container(&self.pod, &start.name) else { continue };
-            let start = &self.counted(start);
+            let start = &self.with_restart_count_from_logs(start);
             self.report(Progress::Launching(start.clone())).await;
-            let launch = Launch {
+            let launch = ContainerLaunch {
                 starter: self,
                 container: &container,
                 start,
@@ -288,10 +288,10 @@ impl Starter {
 
     /// Raises a static pod's restart count above that of its existing log files, so that they are not appended to. It
     /// has no API status that would record instances which the runtime has lost.
-    fn counted(&self, start: &Start) -> Start {
+    fn with_restart_count_from_logs(&self, start: &ContainerStart) -> ContainerStart {
         let logs = sandbox::log_dir(self.deps.settings(), &self.pod).join(&start.name);
-        let logged = if spec::is_static(&self.pod) { logs::instances(&logs) } else { 0 };
-        Start { restart_count: start.restart_count.max(logged), ..start.clone() }
+        let logged = if spec::is_static(&self.pod) { logs::instance_count(&logs) } else { 0 };
+        ContainerStart { restart_count: start.restart_count.max(logged), ..start.clone() }
     }
 
     /// Fails if the runtime's network is not ready. containerd 1.6 would otherwise leave a partial sandbox, which it
@@ -304,16 +304,16 @@ impl Starter {
             self.deps.cri().status(StatusRequest { verbose: false }).await.ok().and_then(|answer| answer.status);
         let mut conditions = status.map(|status| status.conditions).unwrap_or_default();
         conditions.retain(|condition| condition.r#type == "NetworkReady");
-        let lack = not_ready(&conditions).pop();
-        lack.map_or(Ok(()), |why| Err(format!("network is not ready: {why}")))
+        let error = not_ready(&conditions).pop();
+        error.map_or(Ok(()), |why| Err(format!("network is not ready: {why}")))
     }
 
     /// Creates the pod's cgroup. If the sandbox already runs, the cgroup exists, and a failure to apply its limits is
     /// left to the resizer so that it does not block container restarts.
-    async fn group(&self) -> anyhow::Result<()> {
+    async fn create_cgroup(&self) -> anyhow::Result<()> {
         self.deps.cgroups().sync_qos_cgroups().await?;
-        let made = self.deps.cgroups().create_pod(&self.pod).await;
-        if self.sandbox.is_some() && self.job.create_sandbox.is_none() { Ok(()) } else { made }
+        let created = self.deps.cgroups().create_pod(&self.pod).await;
+        if self.sandbox.is_some() && self.job.create_sandbox.is_none() { Ok(()) } else { created }
     }
 
     async fn isolation(&self) -> Result<Isolation, String> {
@@ -330,7 +330,7 @@ impl Starter {
             return Ok(String::new());
         }
         let dir = self.deps.settings().pod_dir(spec::uid(&self.pod));
-        if let Some(Handler(known)) = checkpoint::read(&dir, CLASS) {
+        if let Some(RuntimeHandler(known)) = checkpoint::read(&dir, CHECKPOINT_NAME) {
             return Ok(known);
         }
         let unknown = |why: &str| format!("failed to get runtime handler for pod: RuntimeClass {name:?}: {why}");
@@ -344,10 +344,10 @@ impl Starter {
     }
 
     fn report_dns_warnings(&self) {
-        for warning in sandbox::resolver(self.deps.settings(), &self.pod).1 {
+        for warning in sandbox::dns_config(self.deps.settings(), &self.pod).1 {
             self.deps.events().pod(&self.pod, Type::Warning, "DNSConfigForming", &warning);
         }
-        if let Some(text) = dns::missing(&self.pod, &self.deps.settings().config) {
+        if let Some(text) = dns::missing_cluster_dns_warning(&self.pod, &self.deps.settings().config) {
             self.deps.events().node(&self.deps.settings().node_name, Type::Warning, "MissingClusterDNS", text);
             let text = format!("pod: {:?}. {text}", spec::full_name(&self.pod));
             self.deps.events().pod(&self.pod, Type::Warning, "MissingClusterDNS", &text);
@@ -366,7 +366,7 @@ impl Starter {
         }
         self.report_dns_warnings();
         let mut config = sandbox::config(&*self.deps, &self.pod, attempt);
-        isolation.confine_sandbox(&mut config);
+        isolation.apply_to_sandbox(&mut config);
         let request = RunPodSandboxRequest { config: Some(config), runtime_handler: handler };
         let id = self.deps.cri().run_pod_sandbox(request).await?.pod_sandbox_id;
         let mut ips = sandbox_ips(self.deps.cri(), &id).await?;
@@ -397,28 +397,28 @@ fn is_obsolete() -> bool {
     interrupt::token().is_cancelled()
 }
 
-struct Launch<'a> {
+struct ContainerLaunch<'a> {
     starter: &'a Starter,
     container: &'a Container,
-    start: &'a Start,
+    start: &'a ContainerStart,
     volumes: &'a Volumes,
     ips: &'a [String],
     isolation: &'a Isolation,
     lifecycle: &'a LifecycleStore,
 }
 
-impl Launch<'_> {
+impl ContainerLaunch<'_> {
     async fn run(&self, sandbox_id: &str, sandbox: &PodSandboxConfig) -> Result<(), Reason> {
         let (deps, pod) = (&*self.starter.deps, &self.starter.pod);
-        let wanted = images::ImageRequest {
+        let request = images::ImageRequest {
             pod,
             container: Some(&self.container.name),
             image: self.container.image.as_deref().unwrap_or_default(),
             policy: self.container.image_pull_policy.as_deref(),
         };
-        let image = interruptible(deps.images().ensure(&wanted, sandbox)).await.map_err(|_| cancelled())??;
+        let image = interruptible(deps.images().ensure(&request, sandbox)).await.map_err(|_| cancelled())??;
         let target_id = self.target_id().map_err(|message| self.fail("CreateContainerConfigError", message))?;
-        let wanted = config::ContainerRequest {
+        let request = config::ContainerRequest {
             pod,
             target_id,
             container: self.container,
@@ -427,9 +427,10 @@ impl Launch<'_> {
             volumes: self.volumes,
             pod_ips: self.ips,
         };
-        let config = config::build(deps, &wanted).await;
+        let config = config::build(deps, &request).await;
         interrupt::check().map_err(|_| cancelled())?;
-        let config = config.and_then(|mut config| self.isolation.confine(self.container, &mut config).map(|()| config));
+        let config = config
+            .and_then(|mut config| self.isolation.apply_to_container(self.container, &mut config).map(|()| config));
         let mut config = config.map_err(|message| self.fail("CreateContainerConfigError", message))?;
         config.annotations.extend(self.start.round.map(|at| (labels::CONTAINER_ROUND.into(), at.to_string())));
         let logs = sandbox::log_dir(deps.settings(), pod).join(&self.container.name);
@@ -447,8 +448,9 @@ impl Launch<'_> {
             self.lifecycle.update(|saved| saved.post_starts.insert(self.container.name.clone(), id.clone()));
         }
         let started = deps.cri().start_container(StartContainerRequest { container_id: id.clone() }).await;
-        started
-            .map_err(|e| self.fail("RunContainerError", podsync::expand::unexpanded(self.container, &e.message())))?;
+        started.map_err(|e| {
+            self.fail("RunContainerError", podsync::expand::redact_exec_error(self.container, &e.message()))
+        })?;
         log_links::ensure(deps.settings(), pod, &self.container.name, &id, self.start.restart_count);
         self.event(Type::Normal, "Started", &format!("Started container {}", self.container.name));
         if has_hook {
@@ -461,7 +463,7 @@ impl Launch<'_> {
     }
 
     fn target_id(&self) -> Result<Option<&str>, String> {
-        let Some(name) = spec::target(&self.starter.pod, &self.container.name) else { return Ok(None) };
+        let Some(name) = spec::target_container(&self.starter.pod, &self.container.name) else { return Ok(None) };
         let id = self.starter.instances.get(name);
         id.map(|id| Some(id.as_str())).ok_or_else(|| format!("unable to find target container {name}"))
     }

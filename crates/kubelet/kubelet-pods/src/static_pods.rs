@@ -18,7 +18,7 @@ use crate::worker::WorkerDeps;
 /// The polling interval while the directory cannot be watched.
 const RETRY: Duration = Duration::from_secs(5);
 /// The polling interval for symlinked manifests, whose changes inotify does not report.
-const FOLLOW_LINKS: Duration = Duration::from_secs(20);
+const SYMLINK_POLL_INTERVAL: Duration = Duration::from_secs(20);
 
 /// Reads the directory once, and returns a future that watches it. Static pods that are unknown after this call are
 /// orphans.
@@ -38,9 +38,12 @@ async fn follow(dir: PathBuf, mut apply: impl FnMut()) {
         match std::fs::create_dir_all(watched).and_then(|()| Watch::new([watched])) {
             Ok(mut watch) => loop {
                 apply();
-                let patience =
-                    if manifests(&dir).iter().any(|path| path.is_symlink()) { FOLLOW_LINKS } else { Duration::MAX };
-                if let Ok(Err(_)) = tokio::time::timeout(patience, watch.changed()).await {
+                let timeout = if manifests(&dir).iter().any(|path| path.is_symlink()) {
+                    SYMLINK_POLL_INTERVAL
+                } else {
+                    Duration::MAX
+                };
+                if let Ok(Err(_)) = tokio::time::timeout(timeout, watch.changed()).await {
                     break;
                 }
             },
@@ -102,15 +105,15 @@ fn read(dir: &Path, node: &str, known: &mut BTreeMap<PathBuf, Pod>) -> Vec<Pod> 
 /// adds a toleration for node taints.
 fn parse(text: &str, path: &Path, node: &str) -> anyhow::Result<Pod> {
     let mut pod = pod_manifest::decode(text).context("failed to parse the manifest")?;
-    let meaning = serde_json::to_string(&pod)?;
+    let identity = serde_json::to_string(&pod)?;
     ensure!(references(&pod).is_empty(), "static pods may not reference Secrets or ConfigMaps");
     let spec = pod.spec.as_mut().context("spec is required")?;
     ensure!(!spec.containers.is_empty(), "spec.containers must not be empty");
-    if let Some(what) = needed_objects(spec) {
+    if let Some(what) = referenced_object_kind(spec) {
         bail!("static pods may not reference {what}");
     }
     check_names(spec)?;
-    default(spec);
+    apply_defaults(spec);
     spec.node_name = Some(node.to_owned());
     let all = k8s_openapi::api::core::v1::Toleration {
         operator: Some("Exists".into()),
@@ -131,16 +134,16 @@ fn parse(text: &str, path: &Path, node: &str) -> anyhow::Result<Pod> {
         "invalid namespace {namespace:?}: must be a lowercase RFC 1123 label"
     );
     meta.namespace = Some(namespace);
-    let hash = hex::encode(Sha256::digest(format!("{node}\n{}\n{meaning}", path.display())));
+    let hash = hex::encode(Sha256::digest(format!("{node}\n{}\n{identity}", path.display())));
     let uid = meta.uid.clone().filter(|uid| !uid.is_empty()).unwrap_or_else(|| hash[..32].to_owned());
     ensure!(
         uid.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-'),
         "invalid pod UID {uid:?}: must contain only letters, digits and '-'"
     );
-    let notes = meta.annotations.get_or_insert_default();
-    notes.insert(labels::CONFIG_HASH.into(), hash[..32].to_owned());
-    notes.insert(labels::CONFIG_SOURCE.into(), "file".into());
-    notes.insert(labels::CONFIG_SEEN.into(), jiff::Timestamp::now().to_string());
+    let annotations = meta.annotations.get_or_insert_default();
+    annotations.insert(labels::CONFIG_HASH.into(), hash[..32].to_owned());
+    annotations.insert(labels::CONFIG_SOURCE.into(), "file".into());
+    annotations.insert(labels::CONFIG_SEEN.into(), jiff::Timestamp::now().to_string());
     meta.uid = Some(uid);
     pod.status = None;
     Ok(pod)
@@ -164,7 +167,7 @@ fn check_names(spec: &PodSpec) -> anyhow::Result<()> {
 
 /// Returns a kind of API object that the pod references, other than Secrets and ConfigMaps. The API server would reject
 /// its mirror pod, so it would run without being visible.
-fn needed_objects(spec: &PodSpec) -> Option<&'static str> {
+fn referenced_object_kind(spec: &PodSpec) -> Option<&'static str> {
     let volumes = || spec.volumes.iter().flatten();
     let sources = || volumes().filter_map(|volume| volume.projected.as_ref()?.sources.as_ref()).flatten();
     let has_account = spec.service_account_name.iter().chain(&spec.service_account).any(|name| !name.is_empty());
@@ -180,7 +183,7 @@ fn needed_objects(spec: &PodSpec) -> Option<&'static str> {
 }
 
 /// Applies the API server's defaults that the kubelet does not assume by itself.
-fn default(spec: &mut PodSpec) {
+fn apply_defaults(spec: &mut PodSpec) {
     for volume in spec.volumes.iter_mut().flatten() {
         if *volume == (Volume { name: volume.name.clone(), ..Volume::default() }) {
             volume.empty_dir = Some(Default::default());
@@ -256,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn of_two_with_one_name_or_uid_the_first_counts() {
+    fn the_first_manifest_with_a_name_or_uid_wins() {
         let dir = tempfile::tempdir().expect("a directory");
         for (file, meta) in [("a", "a, uid: u"), ("b", "b, uid: u"), ("c", "a, uid: v"), ("d", "b, uid: v")] {
             let text = format!("metadata: {{name: {meta}}}\nspec: {{containers: [{{name: c, image: i}}]}}\n");

@@ -13,16 +13,16 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::clock;
-use crate::entry::{Entry, OWN_CONDITIONS};
+use crate::entry::{OWN_CONDITIONS, PodEntry};
 
 const RETRY_FIRST: Duration = Duration::from_millis(200);
 const RETRY_MAX: Duration = Duration::from_secs(10);
 /// How long after a spec change a loss of readiness is held back. A container that is replaced faster leaves its pod
 /// Ready, as clients of upstream's kubelet expect.
-const REPLACEMENT_TIME: Duration = Duration::from_secs(1);
+const UNREADY_DELAY: Duration = Duration::from_secs(1);
 
 /// Returns the pod's API object: the pod itself, or its mirror pod if it has one.
-pub fn api_object(entry: &Entry) -> Option<Arc<Pod>> {
+pub fn api_object(entry: &PodEntry) -> Option<Arc<Pod>> {
     let desired = entry.desired();
     if spec::is_static(&desired.pod) { desired.mirror } else { Some(desired.pod) }
 }
@@ -40,7 +40,7 @@ impl ReadinessDelay {
     fn delay(&mut self, status: &PodStatus, now: Instant) -> Option<Instant> {
         let is_ready = status.conditions.iter().flatten().any(|it| it.type_ == "Ready" && it.status == "True");
         if self.ready_at.is_some_and(|old| status.observed_generation > Some(old)) {
-            self.deadline = Some(now + REPLACEMENT_TIME);
+            self.deadline = Some(now + UNREADY_DELAY);
         }
         self.ready_at = status.observed_generation.filter(|_| is_ready);
         self.deadline.filter(|deadline| !is_ready && *deadline > now && status.phase.as_deref() == Some("Running"))
@@ -48,7 +48,7 @@ impl ReadinessDelay {
 }
 
 /// Writes each new status, and retries until it is stored or replaced. Runs as long as the sender lives.
-pub async fn run(deps: Arc<dyn HasApi>, entry: Arc<Entry>, mut states: watch::Receiver<Option<PodStatus>>) {
+pub async fn run(deps: Arc<dyn HasApi>, entry: Arc<PodEntry>, mut states: watch::Receiver<Option<PodStatus>>) {
     let (mut pause, mut readiness_delay) = (RETRY_FIRST, ReadinessDelay::default());
     while states.changed().await.is_ok() {
         loop {
@@ -76,8 +76,8 @@ pub async fn run(deps: Arc<dyn HasApi>, entry: Arc<Entry>, mut states: watch::Re
 }
 
 /// Writes the status, unless the pod was deleted or replaced by one with the same name.
-pub async fn write(api: Option<&kube::Client>, entry: &Entry, status: &PodStatus) -> kube::Result<()> {
-    let _in_order = entry.status_write.lock().await;
+pub async fn write(api: Option<&kube::Client>, entry: &PodEntry, status: &PodStatus) -> kube::Result<()> {
+    let _guard = entry.status_write.lock().await;
     let (Some(client), Some(pod)) = (api, api_object(entry)) else { return Ok(()) };
     // If a deleted pod exists again after a store restore, this status does not describe it.
     if entry.desired().removed && !spec::is_static(&pod) {
@@ -96,7 +96,7 @@ pub async fn write(api: Option<&kube::Client>, entry: &Entry, status: &PodStatus
     }
     let first = {
         let written = entry.written.lock();
-        let newer = written.as_ref().filter(|(_, at)| *at > version(&pod)).map(|(status, _)| status);
+        let newer = written.as_ref().filter(|(_, at)| *at > resource_version(&pod)).map(|(status, _)| status);
         newer.or(pod.status.as_ref()).and_then(|stored| podsync::status::with_unreported_exits(&pod, stored, status))
     };
     if let Some(first) = first.map(Box::new) {
@@ -105,15 +105,15 @@ pub async fn write(api: Option<&kube::Client>, entry: &Entry, status: &PodStatus
     send(&api, entry, &pod, status).await
 }
 
-async fn send(api: &Api<Pod>, entry: &Entry, pod: &Pod, status: &PodStatus) -> kube::Result<()> {
+async fn send(api: &Api<Pod>, entry: &PodEntry, pod: &Pod, status: &PodStatus) -> kube::Result<()> {
     let patch = Patch::Strategic(patch(pod, status));
     match api.patch_status(spec::name(pod), &PatchParams::default(), &patch).await {
-        Ok(taken) => {
-            entry.sandbox.confirm(&taken);
+        Ok(stored) => {
+            entry.sandbox.confirm(&stored);
             // If the server changed the status while storing it, it is not treated as overwritten, which would repeat
             // the write forever.
-            let kept = !status_differs(&taken, status);
-            *entry.written.lock() = kept.then(|| (status.clone(), version(&taken)));
+            let is_unchanged = !status_differs(&stored, status);
+            *entry.written.lock() = is_unchanged.then(|| (status.clone(), resource_version(&stored)));
             Ok(())
         }
         // The same status would be refused again.
@@ -129,13 +129,13 @@ async fn send(api: &Api<Pod>, entry: &Entry, pod: &Pod, status: &PodStatus) -> k
     }
 }
 
-fn version(pod: &Pod) -> u64 {
+fn resource_version(pod: &Pod) -> u64 {
     pod.metadata.resource_version.as_deref().and_then(|v| v.parse().ok()).unwrap_or_default()
 }
 
 /// Lets [`was_overwritten`] notice a store restore, which takes a pod from version `old` back to the older `new`.
-pub(crate) fn follow_restore(entry: &Entry, old: &Pod, new: &Pod) {
-    if version(new) < version(old)
+pub(crate) fn follow_restore(entry: &PodEntry, old: &Pod, new: &Pod) {
+    if resource_version(new) < resource_version(old)
         && let Some((_, written_at)) = &mut *entry.written.lock()
     {
         *written_at = 0;
@@ -143,18 +143,18 @@ pub(crate) fn follow_restore(entry: &Entry, old: &Pod, new: &Pod) {
 }
 
 /// Returns whether another client has changed the status that the kubelet wrote.
-pub fn was_overwritten(entry: &Entry, status: &PodStatus) -> bool {
-    let Some(shown) = api_object(entry) else { return false };
+pub fn was_overwritten(entry: &PodEntry, status: &PodStatus) -> bool {
+    let Some(stored) = api_object(entry) else { return false };
     let written = entry.written.lock();
     // If the cached object is not newer than our write, the informer just has not seen that write yet.
-    let known = written.as_ref().is_some_and(|(last, at)| last == status && version(&shown) > *at);
-    known && status_differs(&shown, status)
+    let known = written.as_ref().is_some_and(|(last, at)| last == status && resource_version(&stored) > *at);
+    known && status_differs(&stored, status)
 }
 
 /// Returns whether the stored status differs in the fields that the kubelet owns. Other clients add their own
 /// conditions.
-fn status_differs(shown: &Pod, status: &PodStatus) -> bool {
-    let theirs = shown.status.clone().unwrap_or_default();
+fn status_differs(stored: &Pod, status: &PodStatus) -> bool {
+    let stored_status = stored.status.clone().unwrap_or_default();
     let conditions = |status: &PodStatus| -> Vec<(String, String)> {
         let all = status.conditions.iter().flatten();
         let mut own: Vec<_> = all
@@ -165,7 +165,7 @@ fn status_differs(shown: &Pod, status: &PodStatus) -> bool {
         own
     };
     let rest = |status: &PodStatus| {
-        let told = PodStatus {
+        let owned = PodStatus {
             phase: status.phase.clone(),
             reason: status.reason.clone(),
             message: status.message.clone(),
@@ -176,9 +176,9 @@ fn status_differs(shown: &Pod, status: &PodStatus) -> bool {
             init_container_statuses: status.init_container_statuses.clone(),
             ..PodStatus::default()
         };
-        normalized(serde_json::to_value(told).unwrap_or_default())
+        normalized(serde_json::to_value(owned).unwrap_or_default())
     };
-    conditions(&theirs) != conditions(status) || rest(&theirs) != rest(status)
+    conditions(&stored_status) != conditions(status) || rest(&stored_status) != rest(status)
 }
 
 /// Normalizes a value as the API server does: empty fields are dropped, and times have whole seconds.
@@ -201,7 +201,7 @@ fn normalized(value: Value) -> Value {
     }
 }
 
-fn has(status: &PodStatus, condition: &str) -> bool {
+fn has_condition(status: &PodStatus, condition: &str) -> bool {
     status.conditions.iter().flatten().any(|c| c.type_ == condition)
 }
 
@@ -222,10 +222,10 @@ fn patch(pod: &Pod, status: &PodStatus) -> Value {
         }
     }
     // They are deleted even if the cached pod lacks them, because the informer may not have seen the last write yet.
-    let over = RESIZE_CONDITIONS.iter().filter(|passing| !has(status, passing));
-    let over = over.map(|passing| json!({"$patch": "delete", "type": passing}));
+    let finished = RESIZE_CONDITIONS.iter().filter(|condition| !has_condition(status, condition));
+    let finished = finished.map(|condition| json!({"$patch": "delete", "type": condition}));
     if let Some(conditions) = body["conditions"].as_array_mut() {
-        conditions.extend(over);
+        conditions.extend(finished);
     }
     for field in ["podIPs", "hostIPs"] {
         if let Some(list) = body.get_mut(field).and_then(Value::as_array_mut) {
@@ -270,7 +270,7 @@ mod tests {
             status["containerStatuses"][0]["state"]["running"]["startedAt"] = "2026-01-02T03:04:05Z".into();
             change(&mut status);
             let pod = json!({"metadata": {"name": "p", "uid": "u", "resourceVersion": version}, "status": status});
-            let entry = Entry::new(Arc::new(serde_json::from_value(pod).expect("a pod")));
+            let entry = PodEntry::new(Arc::new(serde_json::from_value(pod).expect("a pod")));
             *entry.written.lock() = Some((own.clone(), 7));
             entry
         };
@@ -298,8 +298,8 @@ mod tests {
         assert_eq!(body["status"]["podIPs"], json!([{"ip": "10.0.0.2"}, {"$patch": "replace"}]));
         assert_eq!(body["status"]["hostIPs"], json!([{"ip": "10.1.0.2"}, {"$patch": "replace"}]));
         assert_eq!(body["status"]["conditions"][0]["reason"], Value::Null);
-        let over = json!({"$patch": "delete", "type": "PodResizeInProgress"});
-        assert!(body["status"]["conditions"].as_array().is_some_and(|all| all.contains(&over)), "{body}");
+        let finished = json!({"$patch": "delete", "type": "PodResizeInProgress"});
+        assert!(body["status"]["conditions"].as_array().is_some_and(|all| all.contains(&finished)), "{body}");
         assert!(body["status"].as_object().is_some_and(|s| s.get("reason").is_some_and(Value::is_null)));
     }
 

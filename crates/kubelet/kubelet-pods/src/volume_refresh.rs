@@ -13,27 +13,27 @@ use kubelet_volumes::{pvc, volume, volume_manager};
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 
-use crate::entry::Entry;
+use crate::entry::PodEntry;
 
 const INTERVAL: Duration = Duration::from_secs(60);
 
 #[derive(Default)]
 pub struct VolumeRefresher {
     task: Option<JoinHandle<()>>,
-    asked: Arc<Notify>,
+    trigger: Arc<Notify>,
     cancel: CancellationToken,
 }
 
 impl VolumeRefresher {
     /// Starts the task if the pod may have such volumes. `is_urgent` triggers the next round immediately.
-    pub fn start(&mut self, deps: Arc<dyn CsiDeps>, entry: &Arc<Entry>, is_urgent: bool) {
+    pub fn start(&mut self, deps: Arc<dyn CsiDeps>, entry: &Arc<PodEntry>, is_urgent: bool) {
         let may_have =
             || volume::list(&entry.desired().pod).iter().any(|one| pvc::is_pvc(one) || volume::is_inline_csi(one));
         if self.task.is_none() && may_have() {
-            self.task = Some(tokio::spawn(run(deps, entry.clone(), self.asked.clone(), self.cancel.clone())));
+            self.task = Some(tokio::spawn(run(deps, entry.clone(), self.trigger.clone(), self.cancel.clone())));
         }
         if is_urgent {
-            self.asked.notify_one();
+            self.trigger.notify_one();
         }
     }
 
@@ -49,9 +49,9 @@ impl VolumeRefresher {
     }
 }
 
-async fn run(deps: Arc<dyn CsiDeps>, entry: Arc<Entry>, asked: Arc<Notify>, cancel: CancellationToken) {
+async fn run(deps: Arc<dyn CsiDeps>, entry: Arc<PodEntry>, trigger: Arc<Notify>, cancel: CancellationToken) {
     let dir = deps.settings().pod_dir(&entry.uid);
-    while cancel.run_until_cancelled(tokio::time::timeout(INTERVAL, asked.notified())).await.is_some() {
+    while cancel.run_until_cancelled(tokio::time::timeout(INTERVAL, trigger.notified())).await.is_some() {
         let desired = entry.desired();
         for volume in volume::list(&desired.pod) {
             if !desired.removed && !cancel.is_cancelled() {

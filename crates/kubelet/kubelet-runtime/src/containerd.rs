@@ -6,7 +6,7 @@ use kubelet_config::fields::Driver;
 use serde_json::Value;
 
 /// containerd's default snapshotter.
-const SNAPSHOTTER: &str = "overlayfs";
+const DEFAULT_SNAPSHOTTER: &str = "overlayfs";
 
 #[derive(Debug, Clone, PartialEq)]
 pub struct RuntimeInfo {
@@ -18,18 +18,18 @@ pub struct RuntimeInfo {
 /// Queries the runtime's configuration. Errors are not replaced by defaults, because image garbage collection must know
 /// the pause image.
 pub async fn runtime_info(cri: &cri::Client) -> cri::Result<RuntimeInfo> {
-    Ok(read(&config(cri).await?))
+    Ok(parse_runtime_info(&config(cri).await?))
 }
 
 /// Returns containerd's configuration of its CRI plugin, or null for another runtime.
 pub async fn config(cri: &cri::Client) -> cri::Result<Value> {
-    Ok(parsed(cri.status(StatusRequest { verbose: true }).await?.info.get("config")))
+    Ok(parse_json(cri.status(StatusRequest { verbose: true }).await?.info.get("config")))
 }
 
-fn read(config: &Value) -> RuntimeInfo {
+fn parse_runtime_info(config: &Value) -> RuntimeInfo {
     let text = |value: &Value| value.as_str().filter(|text| !text.is_empty()).map(str::to_owned);
     RuntimeInfo {
-        snapshotter: text(&config["containerd"]["snapshotter"]).unwrap_or_else(|| SNAPSHOTTER.to_owned()),
+        snapshotter: text(&config["containerd"]["snapshotter"]).unwrap_or_else(|| DEFAULT_SNAPSHOTTER.to_owned()),
         sandbox_image: text(&config["sandboxImage"]),
     }
 }
@@ -50,22 +50,22 @@ fn uses_systemd(config: &Value) -> Option<bool> {
     Some(own["runtimes"].get(own["defaultRuntimeName"].as_str()?)?["options"]["SystemdCgroup"] == true)
 }
 
-fn parsed(text: Option<&String>) -> Value {
+fn parse_json(text: Option<&String>) -> Value {
     text.and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default()
 }
 
 /// Returns whether a runtime can mount image volumes, which CRI cannot tell. containerd can from 2.2 on; 2.1 ignores
 /// `subPath`.
-pub fn mounts_images(runtime: &str, version: &str) -> bool {
+pub fn supports_image_volumes(runtime: &str, version: &str) -> bool {
     let numbers = version.trim_start_matches('v').split('.').map_while(|number| number.parse::<u32>().ok());
     runtime != "containerd" || numbers.ge([2, 2])
 }
 
-/// The chain id of an image's layers.
-pub async fn layers(cri: &cri::Client, image: &str) -> Result<String, String> {
+/// Returns the chain ID of an image's layers, which names their snapshot in containerd.
+pub async fn chain_id(cri: &cri::Client, image: &str) -> Result<String, String> {
     let asked = ImageSpec { image: image.to_owned(), ..ImageSpec::default() };
     let answer = cri.image_status(ImageStatusRequest { image: Some(asked), verbose: true }).await;
-    let info = parsed(answer.map_err(|error| error.to_string())?.info.get("info"));
+    let info = parse_json(answer.map_err(|error| error.to_string())?.info.get("info"));
     let chain = info["chainID"].as_str().filter(|id| !id.is_empty());
     chain
         .map(str::to_owned)
@@ -82,15 +82,21 @@ mod tests {
     fn missing_settings_have_defaults() {
         let told = json!({"containerd": {"snapshotter": "native"}, "sandboxImage": "registry.k8s.io/pause:3.10"});
         let sandbox_image = Some("registry.k8s.io/pause:3.10".to_owned());
-        assert_eq!(read(&told), RuntimeInfo { snapshotter: "native".into(), sandbox_image });
-        assert_eq!(read(&Value::Null), RuntimeInfo { snapshotter: SNAPSHOTTER.into(), sandbox_image: None });
+        assert_eq!(parse_runtime_info(&told), RuntimeInfo { snapshotter: "native".into(), sandbox_image });
+        assert_eq!(
+            parse_runtime_info(&Value::Null),
+            RuntimeInfo { snapshotter: DEFAULT_SNAPSHOTTER.into(), sandbox_image: None }
+        );
     }
 
     #[test]
-    fn only_an_old_containerd_needs_help_with_images() {
+    fn only_an_old_containerd_lacks_image_volumes() {
         let versions = ["1.6.20~ds1", "2.1.9+unknown", "", "v2.2.0", "v2.10.0"];
-        assert_eq!(versions.map(|version| mounts_images("containerd", version)), [false, false, false, true, true]);
-        assert!(mounts_images("cri-o", "1.33.0"));
+        assert_eq!(
+            versions.map(|version| supports_image_volumes("containerd", version)),
+            [false, false, false, true, true]
+        );
+        assert!(supports_image_volumes("cri-o", "1.33.0"));
     }
 
     #[test]

@@ -11,9 +11,9 @@ const FILE_NAME: &str = "disk-reserve";
 const BYTES: u32 = 4 << 20;
 
 /// Creates the reserve, unless it exists or the disk is nearly full.
-pub fn hold(root_dir: &Path) {
+pub fn ensure(root_dir: &Path) {
     let path = root_dir.join(FILE_NAME);
-    if path.metadata().is_ok_and(|held| held.len() > 0) || has_less(root_dir, 4 * BYTES) {
+    if path.metadata().is_ok_and(|file| file.len() > 0) || has_less_free_than(root_dir, 4 * BYTES) {
         return;
     }
     if let Err(error) = File::create(&path).and_then(|file| Ok(nix::fcntl::posix_fallocate(&file, 0, BYTES.into())?)) {
@@ -24,11 +24,11 @@ pub fn hold(root_dir: &Path) {
 /// Deletes the reserve if the disk is full. Call it only after the container was killed, which would otherwise use the
 /// space.
 pub fn release_if_full(root_dir: &Path) {
-    if has_less(root_dir, BYTES) && fs::remove_file(root_dir.join(FILE_NAME)).is_ok() {
+    if has_less_free_than(root_dir, BYTES) && fs::remove_file(root_dir.join(FILE_NAME)).is_ok() {
         tracing::warn!("disk is full; deleted the disk reserve file to free space for the container runtime");
     }
 }
 
-fn has_less(dir: &Path, bytes: u32) -> bool {
+fn has_less_free_than(dir: &Path, bytes: u32) -> bool {
     nix::sys::statvfs::statvfs(dir).is_ok_and(|disk| disk.blocks_available() * disk.fragment_size() < bytes.into())
 }

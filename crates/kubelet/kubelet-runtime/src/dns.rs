@@ -25,7 +25,7 @@ fn parse(resolv_conf: &str) -> DnsConfig {
     dns
 }
 
-fn cluster(config: &KubeletConfiguration, namespace: &str, host: DnsConfig) -> DnsConfig {
+fn cluster_config(config: &KubeletConfiguration, namespace: &str, host: DnsConfig) -> DnsConfig {
     let domain = &config.cluster_domain;
     let mut searches = Vec::new();
     if !domain.is_empty() {
@@ -39,22 +39,22 @@ fn policy(pod: &Pod) -> &str {
     pod.spec.as_ref().and_then(|s| s.dns_policy.as_deref()).unwrap_or("ClusterFirst")
 }
 
-fn is_clusterwide(pod: &Pod) -> bool {
+fn uses_cluster_dns(pod: &Pod) -> bool {
     policy(pod) == "ClusterFirstWithHostNet" || (policy(pod) == "ClusterFirst" && !podsync::pod::host_network(pod))
 }
 
 /// Returns the warning for a pod that wants cluster DNS but gets the host's, because `clusterDNS` is not set.
-pub fn missing(pod: &Pod, config: &KubeletConfiguration) -> Option<&'static str> {
+pub fn missing_cluster_dns_warning(pod: &Pod, config: &KubeletConfiguration) -> Option<&'static str> {
     let text = "kubelet does not have ClusterDNS IP configured and cannot create Pod using \"ClusterFirst\" policy. \
         Falling back to \"Default\" policy.";
-    (is_clusterwide(pod) && config.cluster_dns.is_empty()).then_some(text)
+    (uses_cluster_dns(pod) && config.cluster_dns.is_empty()).then_some(text)
 }
 
 fn by_policy(pod: &Pod, config: &KubeletConfiguration, host: DnsConfig) -> DnsConfig {
     if policy(pod) == "None" {
         DnsConfig::default()
-    } else if is_clusterwide(pod) && !config.cluster_dns.is_empty() {
-        cluster(config, podsync::pod::namespace(pod), host)
+    } else if uses_cluster_dns(pod) && !config.cluster_dns.is_empty() {
+        cluster_config(config, podsync::pod::namespace(pod), host)
     } else {
         host
     }
@@ -82,11 +82,11 @@ pub fn config(pod: &Pod, config: &KubeletConfiguration, host: &str) -> (DnsConfi
             );
         }
     }
-    let warnings = limit(&mut dns);
+    let warnings = truncate_to_limits(&mut dns);
     (dns, warnings)
 }
 
-fn limit(DnsConfig { servers, searches, .. }: &mut DnsConfig) -> Vec<String> {
+fn truncate_to_limits(DnsConfig { servers, searches, .. }: &mut DnsConfig) -> Vec<String> {
     let (had_servers, had_searches) = (servers.len(), searches.len());
     servers.truncate(MAX_NAMESERVERS);
     searches.truncate(MAX_SEARCHES);
@@ -97,8 +97,8 @@ fn limit(DnsConfig { servers, searches, .. }: &mut DnsConfig) -> Vec<String> {
         ("Nameserver", "nameservers", "nameserver", servers, had_servers),
         ("Search Line", "search paths", "search", searches, had_searches),
     ];
-    let cut = both.into_iter().filter(|(.., left, had)| left.len() < *had);
-    Vec::from_iter(cut.map(|(limit, what, line, left, _)| {
+    let truncated = both.into_iter().filter(|(.., left, had)| left.len() < *had);
+    Vec::from_iter(truncated.map(|(limit, what, line, left, _)| {
         let left = left.join(" ");
         format!("{limit} limits were exceeded, some {what} have been omitted, the applied {line} line is: {left}")
     }))
@@ -150,8 +150,8 @@ mod tests {
     #[test]
     fn missing_cluster_dns_causes_a_warning() {
         let mut settings = KubeletConfiguration::default();
-        assert!(missing(&Pod::default(), &settings).is_some());
+        assert!(missing_cluster_dns_warning(&Pod::default(), &settings).is_some());
         settings.cluster_dns.push("10.96.0.10".into());
-        assert!(missing(&Pod::default(), &settings).is_none());
+        assert!(missing_cluster_dns_warning(&Pod::default(), &settings).is_none());
     }
 }

@@ -15,13 +15,13 @@ pub struct DownwardValues {
     pub allocatable: BTreeMap<String, Quantity>,
 }
 
-/// `metadata.labels['x']` and `metadata.annotations['x']`.
+/// Returns the key in a path such as `metadata.labels['x']`.
 fn subscript<'a>(path: &'a str, field: &str) -> Option<&'a str> {
     path.strip_prefix(field)?.strip_prefix("['")?.strip_suffix("']")
 }
 
 /// One `key="value"` line each, values quoted as Go does.
-fn lines(map: Option<&BTreeMap<String, String>>) -> String {
+fn format_map(map: Option<&BTreeMap<String, String>>) -> String {
     let quoted =
         |(key, value): (&String, &String)| format!("{key}=\"{}\"", value.chars().map(escaped).collect::<String>());
     map.into_iter().flatten().map(quoted).collect::<Vec<_>>().join("\n")
@@ -52,8 +52,8 @@ pub fn field(pod: &Pod, path: &str, downward: &DownwardValues) -> Result<String,
         "metadata.name" => meta.name.clone().unwrap_or_default(),
         "metadata.namespace" => meta.namespace.clone().unwrap_or_default(),
         "metadata.uid" => meta.uid.clone().unwrap_or_default(),
-        "metadata.labels" => lines(meta.labels.as_ref()),
-        "metadata.annotations" => lines(meta.annotations.as_ref()),
+        "metadata.labels" => format_map(meta.labels.as_ref()),
+        "metadata.annotations" => format_map(meta.annotations.as_ref()),
         "spec.nodeName" | "spec.host" => downward.node_name.clone(),
         "spec.serviceAccountName" => account.unwrap_or_default(),
         "status.hostIP" => downward.host_ips.first().cloned().unwrap_or_default(),
@@ -67,11 +67,11 @@ pub fn field(pod: &Pod, path: &str, downward: &DownwardValues) -> Result<String,
 /// A container's request or limit, in units of the divisor, rounded up.
 pub fn resource(
     pod: &Pod,
-    own: &str,
+    default_container: &str,
     selector: &ResourceFieldSelector,
     downward: &DownwardValues,
 ) -> Result<String, String> {
-    let name = selector.container_name.as_deref().filter(|n| !n.is_empty()).unwrap_or(own);
+    let name = selector.container_name.as_deref().filter(|n| !n.is_empty()).unwrap_or(default_container);
     let container = podsync::pod::container(pod, name).ok_or_else(|| format!("container {name} not found"))?;
     let value = match selector.resource.split_once('.') {
         Some(("limits", name)) => resources::effective_limit(&container, name, &downward.allocatable),
@@ -118,6 +118,6 @@ mod tests {
 
     #[test]
     fn values_are_quoted_so_that_go_reads_them() {
-        assert_eq!(lines(Some(&[("k".into(), "\x1b\n\"'e\u{301}".into())].into())), "k=\"\\x1b\\n\\\"'e\u{301}\"");
+        assert_eq!(format_map(Some(&[("k".into(), "\x1b\n\"'e\u{301}".into())].into())), "k=\"\\x1b\\n\\\"'e\u{301}\"");
     }
 }

@@ -13,7 +13,7 @@ pub fn leased(path: &Path) -> std::process::ChildStdin {
     let mut holder =
         perl.args(["-e", HOLD]).arg(path).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("perl");
     holder.stdout.take().expect("piped").read_exact(&mut [0]).expect("it has the lease");
-    let leash = holder.stdin.take().expect("piped");
+    let stdin = holder.stdin.take().expect("piped");
     std::thread::spawn(move || holder.wait());
-    leash
+    stdin
 }

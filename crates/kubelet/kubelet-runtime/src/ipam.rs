@@ -30,7 +30,7 @@ pub async fn conf_dir(cri: &cri::Client) -> cri::Result<PathBuf> {
 }
 
 /// Classifies the default network in `dir`, or returns `None` if there is none yet.
-pub fn of_conf_dir(dir: &Path) -> Option<Ipam> {
+pub fn from_conf_dir(dir: &Path) -> Option<Ipam> {
     let mut files = Vec::from_iter(std::fs::read_dir(dir).ok()?.flatten().map(|entry| entry.path()));
     files.retain(|path| path.extension().is_some_and(|it| it == "conf" || it == "conflist" || it == "json"));
     files.sort();
@@ -83,7 +83,7 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let after_writing = |name: &str, config: Value| {
             std::fs::write(dir.path().join(name), config.to_string()).expect("written");
-            of_conf_dir(dir.path())
+            from_conf_dir(dir.path())
         };
         assert_eq!(after_writing("00-multus.conf", json!({"type": "multus-shim"})), None);
         assert_eq!(after_writing("05-old.conflist.bak", calico("calico-ipam")), None);

@@ -24,27 +24,27 @@ dependencies! {
     pub trait IsolationDeps: HasCri + HasLocks + HasSettings {}
 }
 
-const NAME: &str = "range";
+const CHECKPOINT_NAME: &str = "range";
 
 /// The first host ID of a pod's user namespace (KEP-127).
 #[derive(Serialize, Deserialize)]
-struct Range(u32);
+struct IdRange(u32);
 
-impl Checkpoint for Range {
+impl Checkpoint for IdRange {
     const FOLDER: &str = "users";
 }
 
 #[derive(Clone, Debug, Default)]
 pub struct Isolation {
-    users: Option<IdMapping>,
-    can_read_only_below: bool,
+    id_mapping: Option<IdMapping>,
+    supports_recursive_read_only: bool,
 }
 
 fn mounts(container: &Container) -> impl Iterator<Item = &VolumeMount> {
     container.volume_mounts.iter().flatten()
 }
 
-fn wants_read_only_below(mount: &VolumeMount) -> bool {
+fn wants_recursive_read_only(mount: &VolumeMount) -> bool {
     matches!(mount.recursive_read_only.as_deref(), Some("Enabled" | "IfPossible"))
 }
 
@@ -56,32 +56,36 @@ pub fn has_strict_groups(pod: &Pod) -> bool {
 impl Isolation {
     /// Returns whether the pod uses any of these features.
     pub fn is_requested(pod: &Pod) -> bool {
-        let debuggers = spec::ephemeral_containers(pod);
-        let mut all = spec::init_and_regular_containers(pod).chain(&debuggers);
-        has_own_users(pod)
+        let ephemeral = spec::ephemeral_containers(pod);
+        let mut all = spec::init_and_regular_containers(pod).chain(&ephemeral);
+        uses_user_namespace(pod)
             || has_strict_groups(pod)
-            || all.any(|container| mounts(container).any(wants_read_only_below))
+            || all.any(|container| mounts(container).any(wants_recursive_read_only))
     }
 
     pub async fn new(deps: &dyn IsolationDeps, pod: &Pod, handler: &str) -> Result<Self, String> {
-        let said = deps.cri().status(StatusRequest { verbose: false }).await.map_err(|error| error.to_string())?;
-        let own = said.runtime_handlers.iter().find(|of| of.name == handler).and_then(|of| of.features);
-        let RuntimeHandlerFeatures { recursive_read_only_mounts, user_namespaces } = own.unwrap_or_default();
-        if has_strict_groups(pod) && !said.features.is_some_and(|can| can.supplemental_groups_policy) {
+        let status = deps.cri().status(StatusRequest { verbose: false }).await.map_err(|error| error.to_string())?;
+        let features = status.runtime_handlers.iter().find(|of| of.name == handler).and_then(|of| of.features);
+        let RuntimeHandlerFeatures { recursive_read_only_mounts, user_namespaces } = features.unwrap_or_default();
+        if has_strict_groups(pod) && !status.features.is_some_and(|features| features.supplemental_groups_policy) {
             return Err("SupplementalGroupsPolicy=Strict is not supported in this node".to_owned());
         }
-        if has_own_users(pod) && !user_namespaces {
+        if uses_user_namespace(pod) && !user_namespaces {
             return Err(format!("RuntimeClass handler {handler:?} does not support user namespaces"));
         }
-        let users = if has_own_users(pod) { Some(range(deps.settings(), deps.locks(), pod).await?) } else { None };
-        Ok(Self { users, can_read_only_below: recursive_read_only_mounts })
+        let id_mapping = if uses_user_namespace(pod) {
+            Some(allocate_range(deps.settings(), deps.locks(), pod).await?)
+        } else {
+            None
+        };
+        Ok(Self { id_mapping, supports_recursive_read_only: recursive_read_only_mounts })
     }
 
     fn namespace(&self) -> Option<UserNamespace> {
-        self.users.map(|ids| UserNamespace { mode: NamespaceMode::Pod.into(), uids: vec![ids], gids: vec![ids] })
+        self.id_mapping.map(|ids| UserNamespace { mode: NamespaceMode::Pod.into(), uids: vec![ids], gids: vec![ids] })
     }
 
-    pub fn confine_sandbox(&self, config: &mut PodSandboxConfig) {
+    pub fn apply_to_sandbox(&self, config: &mut PodSandboxConfig) {
         let context = config.linux.as_mut().and_then(|linux| linux.security_context.as_mut());
         if let Some(options) = context.and_then(|context| context.namespace_options.as_mut()) {
             options.userns_options = self.namespace();
@@ -90,30 +94,32 @@ impl Isolation {
 
     /// Applies the features to a container's configuration, whose first mounts must be the container's own, in their
     /// order.
-    pub fn confine(&self, container: &Container, config: &mut ContainerConfig) -> Result<(), String> {
+    pub fn apply_to_container(&self, container: &Container, config: &mut ContainerConfig) -> Result<(), String> {
         let context = config.linux.as_mut().and_then(|linux| linux.security_context.as_mut());
         if let Some(options) = context.and_then(|context| context.namespace_options.as_mut()) {
             options.userns_options = self.namespace();
         }
         for mount in &mut config.mounts {
-            (mount.uid_mappings, mount.gid_mappings) = (Vec::from_iter(self.users), Vec::from_iter(self.users));
+            (mount.uid_mappings, mount.gid_mappings) =
+                (Vec::from_iter(self.id_mapping), Vec::from_iter(self.id_mapping));
         }
-        for (asked, mount) in
-            mounts(container).zip(&mut config.mounts).filter(|(asked, _)| wants_read_only_below(asked))
+        for (volume_mount, mount) in mounts(container)
+            .zip(&mut config.mounts)
+            .filter(|(volume_mount, _)| wants_recursive_read_only(volume_mount))
         {
-            if !self.can_read_only_below && asked.recursive_read_only.as_deref() == Some("Enabled") {
-                let name = &asked.name;
+            if !self.supports_recursive_read_only && volume_mount.recursive_read_only.as_deref() == Some("Enabled") {
+                let name = &volume_mount.name;
                 return Err(format!(
                     "volume {name:?} requested recursive read-only mode, but it is not supported by the runtime"
                 ));
             }
-            mount.recursive_read_only = self.can_read_only_below;
+            mount.recursive_read_only = self.supports_recursive_read_only;
         }
         Ok(())
     }
 }
 
-fn has_own_users(pod: &Pod) -> bool {
+fn uses_user_namespace(pod: &Pod) -> bool {
     pod.spec.as_ref().is_some_and(|spec| spec.host_users == Some(false))
 }
 
@@ -125,16 +131,16 @@ fn candidate_ranges(uid: &str, blocks: std::ops::Range<u32>) -> impl Iterator<It
     (start..start + count).map(move |nth| (nth % count + blocks.start) * BLOCK_SIZE)
 }
 
-async fn range(settings: &Settings, locks: &KeyedMutex, pod: &Pod) -> Result<IdMapping, String> {
-    let (dir, _guard) = (settings.pod_dir(spec::uid(pod)), locks.take(Range::FOLDER).await);
-    let first = match checkpoint::read(&dir, NAME) {
-        Some(Range(first)) => first,
+async fn allocate_range(settings: &Settings, locks: &KeyedMutex, pod: &Pod) -> Result<IdMapping, String> {
+    let (dir, _guard) = (settings.pod_dir(spec::uid(pod)), locks.lock(IdRange::FOLDER).await);
+    let first = match checkpoint::read(&dir, CHECKPOINT_NAME) {
+        Some(IdRange(first)) => first,
         None => {
-            let taken = checkpoint::of_node::<Range>(&settings.pods_dir());
+            let taken = checkpoint::read_all_pods::<IdRange>(&settings.pods_dir());
             let free = candidate_ranges(spec::uid(pod), subids::read()?)
                 .find(|first| taken.iter().all(|range| range.0 != *first));
             let first = free.ok_or("no free UID/GID range is left on this node for the pod's user namespace")?;
-            checkpoint::write(&dir, NAME, &Range(first))?;
+            checkpoint::write(&dir, CHECKPOINT_NAME, &IdRange(first))?;
             first
         }
     };
@@ -158,11 +164,12 @@ mod tests {
 
     #[test]
     fn recursive_read_only_needs_runtime_support_unless_if_possible() {
-        let confined = |mode: &str, can_read_only_below: bool| {
+        let confined = |mode: &str, supports_recursive_read_only: bool| {
             let mounts = json!([{"name": "v", "mountPath": "/v", "recursiveReadOnly": mode}]);
             let container = serde_json::from_value(json!({"name": "c", "volumeMounts": mounts})).expect("a container");
             let mut config = ContainerConfig { mounts: vec![Default::default()], ..ContainerConfig::default() };
-            let done = Isolation { users: None, can_read_only_below }.confine(&container, &mut config);
+            let done = Isolation { id_mapping: None, supports_recursive_read_only }
+                .apply_to_container(&container, &mut config);
             done.ok().map(|()| config.mounts[0].recursive_read_only)
         };
         assert_eq!([confined("Enabled", true), confined("Enabled", false)], [Some(true), None]);

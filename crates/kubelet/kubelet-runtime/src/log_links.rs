@@ -29,7 +29,7 @@ pub fn ensure(settings: &Settings, pod: &Pod, container: &str, id: &str, restart
 }
 
 /// Removes the links whose log is gone. It must not run while a log is being rotated.
-pub fn sweep(settings: &Settings) {
+pub fn remove_dangling(settings: &Settings) {
     for link in std::fs::read_dir(&settings.config.container_log_links_dir).into_iter().flatten().flatten() {
         if link.path().read_link().is_ok_and(|log| log.starts_with(&settings.config.pod_logs_dir) && !log.exists()) {
             let _ = std::fs::remove_file(link.path());

@@ -10,10 +10,10 @@ use jiff::Timestamp;
 
 use crate::rotated_logs::{self, Content, Rotated};
 
-const READ: usize = 64 << 10;
+const READ_BUFFER_BYTES: usize = 64 << 10;
 
 /// A line without a newline is returned in pieces of this size.
-const MAX_LINE: usize = 1 << 20;
+const MAX_LINE_BYTES: usize = 1 << 20;
 
 /// One line: `2026-01-02T03:04:05.000000006Z stdout F text`. `P` marks a part of a longer line.
 #[derive(Debug, PartialEq, Eq)]
@@ -43,11 +43,11 @@ pub struct Options {
     pub stream: Option<&'static str>,
 }
 
-/// Turns raw log bytes into what the client sees.
+/// Applies the log options to raw CRI log lines.
 struct Filter {
     options: Options,
     left: Option<u64>,
-    /// The last piece was partial: the next continues its line, without a timestamp.
+    /// Whether the last entry was a partial line. The next one continues it, so it gets no timestamp.
     within_line: bool,
 }
 
@@ -94,11 +94,11 @@ fn tail_offset(file: &mut std::fs::File, lines: usize) -> std::io::Result<(u64, 
         return Ok((end, 0));
     }
     let mut seen = 0;
-    let mut buffer = vec![0; READ];
+    let mut buffer = vec![0; READ_BUFFER_BYTES];
     let last = end;
     while end > 0 {
-        let start = end.saturating_sub(READ as u64);
-        let size = usize::try_from(end - start).unwrap_or(READ);
+        let start = end.saturating_sub(READ_BUFFER_BYTES as u64);
+        let size = usize::try_from(end - start).unwrap_or(READ_BUFFER_BYTES);
         file.seek(SeekFrom::Start(start))?;
         file.read_exact(&mut buffer[..size])?;
         for (index, byte) in buffer[..size].iter().enumerate().rev() {
@@ -115,7 +115,7 @@ fn tail_offset(file: &mut std::fs::File, lines: usize) -> std::io::Result<(u64, 
     Ok((0, lines - seen - usize::from(last > 0)))
 }
 
-/// The end of a log as plain text.
+/// Returns the last lines of a log as plain text.
 pub fn tail(path: &Path, lines: usize, max_bytes: usize) -> String {
     let options = Options { tail: Some(lines), ..Options::default() };
     let Ok(mut reader) = Reader::open(path.to_owned(), options) else { return String::new() };
@@ -128,13 +128,13 @@ pub fn tail(path: &Path, lines: usize, max_bytes: usize) -> String {
 }
 
 /// Returns the number of container instances so far, from the name of the newest log.
-pub fn instances(dir: &Path) -> u32 {
+pub fn instance_count(dir: &Path) -> u32 {
     let files = std::fs::read_dir(dir).into_iter().flatten().flatten();
     let numbers = files.filter_map(|file| file.file_name().to_str()?.split_once(".log")?.0.parse::<u32>().ok());
     numbers.max().map_or(0, |last| last.saturating_add(1))
 }
 
-/// Removes an instance's log and what was rotated out of it.
+/// Removes an instance's log and its rotated files.
 pub fn remove(dir: &Path, restart_count: u32) {
     let name = format!("{restart_count}.log");
     for entry in std::fs::read_dir(dir).into_iter().flatten().flatten() {
@@ -176,14 +176,15 @@ impl Reader {
         let (mut file, mut older) = rotated_logs::snapshot(&path)?;
         let predecessor = older.back().cloned();
         older.retain(|rotated| !options.since.is_some_and(|since| rotated.ends_before(since)));
-        let (offset, mut lacking) = options.tail.map_or(Ok((0, usize::MAX)), |lines| tail_offset(&mut file, lines))?;
+        let (offset, mut missing_lines) =
+            options.tail.map_or(Ok((0, usize::MAX)), |lines| tail_offset(&mut file, lines))?;
         file.seek(SeekFrom::Start(offset))?;
         let length = if options.follow { u64::MAX } else { file.metadata()?.len().saturating_sub(offset) };
         let mut backlog = VecDeque::new();
-        while let Some(rotated) = older.pop_back().filter(|_| lacking > 0) {
+        while let Some(rotated) = older.pop_back().filter(|_| missing_lines > 0) {
             let lines = options.tail.map_or(0, |_| rotated.lines());
-            backlog.push_front((rotated, lines.saturating_sub(lacking)));
-            lacking = lacking.saturating_sub(lines);
+            backlog.push_front((rotated, lines.saturating_sub(missing_lines)));
+            missing_lines = missing_lines.saturating_sub(lines);
         }
         let (file, filter) = (file.take(length), Filter::new(options));
         Ok(Reader { path, file, backlog, rotated: None, predecessor, pending: BytesMut::new(), filter })
@@ -212,7 +213,7 @@ impl Reader {
 
     /// The next chunk for the client; `None` at the end of the file.
     pub fn next_chunk(&mut self) -> std::io::Result<Option<Bytes>> {
-        let mut buffer = vec![0; READ];
+        let mut buffer = vec![0; READ_BUFFER_BYTES];
         loop {
             let count = self.read(&mut buffer)?;
             if count == 0 {
@@ -224,7 +225,7 @@ impl Reader {
                 let line = self.pending.split_to(end + 1);
                 self.filter.push(&line[..end], &mut out);
             }
-            if self.pending.len() > MAX_LINE {
+            if self.pending.len() > MAX_LINE_BYTES {
                 self.pending.clear();
             }
             if !out.is_empty() || self.filter.is_full() {
@@ -265,11 +266,11 @@ mod tests {
     #[test]
     fn log_files_give_the_number_of_instances() {
         let dir = tempfile::tempdir().expect("a directory");
-        assert_eq!(instances(&dir.path().join("none")), 0);
+        assert_eq!(instance_count(&dir.path().join("none")), 0);
         for name in ["9.log", "10.log.20261229-220000.gz", "notes"] {
             std::fs::write(dir.path().join(name), "").expect("writable");
         }
-        assert_eq!(instances(dir.path()), 11);
+        assert_eq!(instance_count(dir.path()), 11);
     }
     use std::io::Write;
 

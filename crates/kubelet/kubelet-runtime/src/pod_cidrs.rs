@@ -28,7 +28,7 @@ pub fn is_from_former_cidr(ips: &[String], had: &str, has: &str) -> bool {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn only_an_address_of_a_former_range_is_given_up() {
+    fn only_an_address_from_a_former_cidr_is_detected() {
         let (one, two) = ("10.0.1.0/24,fd00:1::/64", "10.0.2.0/24");
         for (ip, had, has, expected) in [
             ("10.0.1.5", one, two, true),

@@ -1,4 +1,4 @@
-//! The pod sandbox: names, log directory, DNS, ports, cgroup parent, namespaces.
+//! Builds the CRI configuration of a pod sandbox: names, log directory, DNS, ports, cgroup parent and namespaces.
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::PathBuf;
@@ -69,9 +69,9 @@ fn linux(settings: &Settings, cgroups: &Cgroups, pod: &Pod) -> LinuxPodSandboxCo
     LinuxPodSandboxConfig {
         cgroup_parent: cgroups.parent(pod),
         security_context: Some(security::sandbox(pod, &settings.root_dir)),
-        sysctls: sysctls.iter().map(|s| (podsync::sysctl::dotted(&s.name), s.value.clone())).collect(),
-        overhead: Some(cgroups.for_overhead(pod)),
-        resources: Some(cgroups.for_sandbox(pod)),
+        sysctls: sysctls.iter().map(|s| (podsync::sysctl::to_dotted(&s.name), s.value.clone())).collect(),
+        overhead: Some(cgroups.overhead_resources(pod)),
+        resources: Some(cgroups.sandbox_resources(pod)),
     }
 }
 
@@ -96,7 +96,7 @@ pub fn check_hostname(settings: &Settings, pod: &Pod) -> Result<(), String> {
 }
 
 /// Returns [`dns::config`] for the host's current resolv.conf.
-pub fn resolver(settings: &Settings, pod: &Pod) -> (cri::v1::DnsConfig, Vec<String>) {
+pub fn dns_config(settings: &Settings, pod: &Pod) -> (cri::v1::DnsConfig, Vec<String>) {
     let settings = &settings.config;
     dns::config(pod, settings, &daemon::text::read_lossy(&settings.resolv_conf).unwrap_or_default())
 }
@@ -111,7 +111,7 @@ pub fn config(deps: &dyn SandboxDeps, pod: &Pod, attempt: u32) -> PodSandboxConf
         }),
         hostname: hostname(deps.settings(), pod),
         log_directory: log_dir(deps.settings(), pod).to_string_lossy().into_owned(),
-        dns_config: Some(resolver(deps.settings(), pod).0),
+        dns_config: Some(dns_config(deps.settings(), pod).0),
         port_mappings: ports(pod),
         labels: labels(pod),
         annotations: annotations(deps.node(), pod),

@@ -13,7 +13,7 @@ use k8s_openapi::api::core::v1::{Container, Pod, PodSecurityContext, SELinuxOpti
 use crate::images::LocalImage;
 use crate::isolation;
 
-const MASKED: [&str; 12] = [
+const MASKED_PATHS: [&str; 12] = [
     "/proc/asound",
     "/proc/acpi",
     "/proc/interrupts",
@@ -27,15 +27,15 @@ const MASKED: [&str; 12] = [
     "/sys/firmware",
     "/sys/devices/virtual/powercap",
 ];
-const READ_ONLY: [&str; 5] = ["/proc/bus", "/proc/fs", "/proc/irq", "/proc/sys", "/proc/sysrq-trigger"];
+const READ_ONLY_PATHS: [&str; 5] = ["/proc/bus", "/proc/fs", "/proc/irq", "/proc/sys", "/proc/sysrq-trigger"];
 
-static ALL_MASKED: LazyLock<Vec<String>> = LazyLock::new(|| masked(Path::new("/sys/devices/system/cpu")));
+static ALL_MASKED_PATHS: LazyLock<Vec<String>> = LazyLock::new(|| masked_paths(Path::new("/sys/devices/system/cpu")));
 
 /// Returns the masked paths. They include each CPU's thermal throttle counters, a side channel to other workloads.
-fn masked(processors: &Path) -> Vec<String> {
-    let each = std::fs::read_dir(processors).into_iter().flatten().flatten();
+fn masked_paths(cpu_dir: &Path) -> Vec<String> {
+    let each = std::fs::read_dir(cpu_dir).into_iter().flatten().flatten();
     let counters = each.map(|cpu| cpu.path().join("thermal_throttle")).filter(|path| path.exists());
-    MASKED.into_iter().map(String::from).chain(counters.map(|path| path.to_string_lossy().into_owned())).collect()
+    MASKED_PATHS.into_iter().map(String::from).chain(counters.map(|path| path.to_string_lossy().into_owned())).collect()
 }
 
 fn pod_context(pod: &Pod) -> PodSecurityContext {
@@ -130,8 +130,8 @@ pub fn sandbox(pod: &Pod, root: &Path) -> LinuxSandboxSecurityContext {
     let context = pod_context(pod);
     // Ephemeral containers count too, because the runtime checks the sandbox configuration that is sent with each
     // container, not the original one.
-    let debuggers = podsync::pod::ephemeral_containers(pod);
-    let mut all = podsync::pod::init_and_regular_containers(pod).chain(&debuggers);
+    let ephemeral = podsync::pod::ephemeral_containers(pod);
+    let mut all = podsync::pod::init_and_regular_containers(pod).chain(&ephemeral);
     // The pause process needs no more than the runtime's default profile, and the pod's profile may be too strict for
     // it.
     let profile = runtime_default();
@@ -185,8 +185,8 @@ pub fn container(
         supplemental_groups_policy: groups_policy(pod).into(),
         apparmor: app_armor(container, &all),
         no_new_privs: own.allow_privilege_escalation == Some(false),
-        masked_paths: paths(ALL_MASKED.as_slice()),
-        readonly_paths: paths(&READ_ONLY.map(String::from)),
+        masked_paths: paths(ALL_MASKED_PATHS.as_slice()),
+        readonly_paths: paths(&READ_ONLY_PATHS.map(String::from)),
         seccomp: Some(seccomp(profile, root)),
         ..LinuxContainerSecurityContext::default()
     }
@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn a_debugger_may_be_the_only_one_with_privileges() {
+    fn a_privileged_ephemeral_container_makes_the_sandbox_privileged() {
         let debugger = json!({"name": "d", "securityContext": {"privileged": true}});
         assert!(sandbox_of(json!({"containers": [], "ephemeralContainers": [debugger]})).privileged);
     }
@@ -285,6 +285,6 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let [hot, other] = ["cpu0/thermal_throttle", "cpufreq"].map(|name| dir.path().join(name));
         std::fs::create_dir_all(&hot).and(std::fs::create_dir(other)).expect("writable");
-        assert_eq!(masked(dir.path())[MASKED.len()..], [hot.to_str().expect("text")]);
+        assert_eq!(masked_paths(dir.path())[MASKED_PATHS.len()..], [hot.to_str().expect("text")]);
     }
 }

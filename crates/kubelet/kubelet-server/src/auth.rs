@@ -52,16 +52,16 @@ pub enum ClientCertificate {
     Absent,
     User(Identity),
     /// The certificate is not trusted, or no longer is.
-    Refused,
+    Untrusted,
 }
 
 impl ClientCertificate {
     /// Checks the certificate at the current time, because a connection can outlive it.
-    pub fn of(shown: Option<&PeerCertificates>) -> ClientCertificate {
-        let named = shown.and_then(|shown| Some((shown, Identity::of(shown.certificate()?)?)));
+    pub fn of(peer: Option<&PeerCertificates>) -> ClientCertificate {
+        let named = peer.and_then(|peer| Some((peer, Identity::of(peer.certificate()?)?)));
         match named {
-            Some((shown, identity)) if shown.is_trusted() => ClientCertificate::User(identity),
-            Some(_) => ClientCertificate::Refused,
+            Some((peer, identity)) if peer.is_trusted() => ClientCertificate::User(identity),
+            Some(_) => ClientCertificate::Untrusted,
             None => ClientCertificate::Absent,
         }
     }
@@ -139,13 +139,13 @@ impl Authenticator {
 
     pub async fn authenticate(
         &self,
-        certified: ClientCertificate,
+        certificate: ClientCertificate,
         headers: &HeaderMap,
     ) -> Result<Identity, Response<Body>> {
         let unauthorized = || text(StatusCode::UNAUTHORIZED, "Unauthorized");
-        let refused = match certified {
+        let refused = match certificate {
             ClientCertificate::User(identity) => return Ok(identity),
-            ClientCertificate::Refused => true,
+            ClientCertificate::Untrusted => true,
             ClientCertificate::Absent => false,
         };
         let bearer = headers.get(header::AUTHORIZATION).and_then(|v| v.to_str().ok());
@@ -165,8 +165,8 @@ impl Authenticator {
         }
         let spec = TokenReviewSpec { token: token.to_owned(), ..TokenReviewSpec::default() };
         let review = TokenReview { spec, ..TokenReview::default() };
-        let answer = Api::<TokenReview>::all(client).create(&PostParams::default(), &review).await.ok()?;
-        let status = answer.status.unwrap_or_default();
+        let response = Api::<TokenReview>::all(client).create(&PostParams::default(), &review).await.ok()?;
+        let status = response.status.unwrap_or_default();
         let user = status.user.filter(|_| status.authenticated == Some(true));
         let identity = user.map(|user| Identity {
             user: user.username.unwrap_or_default(),
@@ -202,14 +202,14 @@ impl Authenticator {
         Err(text(StatusCode::FORBIDDEN, message))
     }
 
-    async fn allowed(&self, question: AuthorizationKey) -> kube::Result<bool> {
+    async fn allowed(&self, key: AuthorizationKey) -> kube::Result<bool> {
         let Some(client) = self.api.clone() else { return Ok(false) };
-        if let Some((allowed, until)) = self.decisions.lock().get(&question)
+        if let Some((allowed, until)) = self.decisions.lock().get(&key)
             && *until > Instant::now()
         {
             return Ok(*allowed);
         }
-        let (identity, verb, subresource) = question.clone();
+        let (identity, verb, subresource) = key.clone();
         let review = SubjectAccessReview {
             spec: SubjectAccessReviewSpec {
                 user: Some(identity.user),
@@ -228,14 +228,14 @@ impl Authenticator {
             },
             ..SubjectAccessReview::default()
         };
-        let answer = Api::<SubjectAccessReview>::all(client).create(&PostParams::default(), &review).await?;
-        let allowed = answer.status.is_some_and(|s| s.allowed && s.denied != Some(true));
+        let response = Api::<SubjectAccessReview>::all(client).create(&PostParams::default(), &review).await?;
+        let allowed = response.status.is_some_and(|s| s.allowed && s.denied != Some(true));
         let ttl = if allowed { self.allowed_ttl } else { self.denied_ttl };
         let mut decisions = self.decisions.lock();
         if decisions.len() >= MAX_CACHED {
             decisions.clear();
         }
-        decisions.insert(question, (allowed, Instant::now() + ttl));
+        decisions.insert(key, (allowed, Instant::now() + ttl));
         Ok(allowed)
     }
 }

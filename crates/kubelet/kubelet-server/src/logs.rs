@@ -9,7 +9,7 @@ use http::{Request, Response, StatusCode};
 use hyper::body::Incoming;
 use jiff::{SignedDuration, Timestamp};
 use kubelet_config::settings::Settings;
-use kubelet_pods::entry::Entry;
+use kubelet_pods::entry::PodEntry;
 use kubelet_pods::manager::Pods;
 use kubelet_runtime::logs::{Options, Reader};
 use kubelet_runtime::sandbox;
@@ -20,9 +20,9 @@ use crate::body::{self, Body, ErrorResponse};
 use crate::request::{self, Query};
 
 /// The number of chunks that are buffered for a slow client.
-const CHUNKS: usize = 8;
+const BUFFERED_CHUNKS: usize = 8;
 /// How often a followed log is polled. inotify is not used, because all of root's processes share only 128 instances.
-const FOLLOW_CHECK: Duration = Duration::from_millis(200);
+const FOLLOW_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 fn parse_options(query: &Query, now: Timestamp) -> Result<Options, ErrorResponse> {
     let bad = |message: &str| body::error(StatusCode::UNPROCESSABLE_ENTITY, message);
@@ -66,9 +66,9 @@ pub async fn serve(
     }
     let bad = |message: String| body::error(StatusCode::BAD_REQUEST, message);
     let instance = instance(&entry, container, query.flag("previous")).map_err(bad)?;
-    let crowded =
+    let too_many =
         |_| body::error(StatusCode::TOO_MANY_REQUESTS, format!("too many concurrent log requests for pod {pod:?}"));
-    let turn = entry.log_readers.clone().try_acquire_owned().map_err(crowded)?;
+    let permit = entry.log_readers.clone().try_acquire_owned().map_err(too_many)?;
     let dir = sandbox::log_dir(settings, &desired.pod).join(container);
     let path = dir.join(format!("{}.log", instance.restart_count));
     let opened = tokio::task::spawn_blocking(move || Reader::open(path, options)).await;
@@ -76,13 +76,13 @@ pub async fn serve(
         .map_err(std::io::Error::other)
         .flatten()
         .map_err(|e| body::error(StatusCode::INTERNAL_SERVER_ERROR, format!("failed to open log file: {e}")))?;
-    let (chunks, receiver) = mpsc::channel(CHUNKS);
-    tokio::spawn(pump(reader, chunks, entry, instance.id).map(|()| drop(turn)));
+    let (chunks, receiver) = mpsc::channel(BUFFERED_CHUNKS);
+    tokio::spawn(stream_log(reader, chunks, entry, instance.id).map(|()| drop(permit)));
     Ok(body::stream("text/plain", receiver))
 }
 
 /// Finds the container instance whose log is requested. The errors have upstream's messages.
-fn instance(entry: &Entry, name: &str, previous: bool) -> Result<Container, String> {
+fn instance(entry: &PodEntry, name: &str, previous: bool) -> Result<Container, String> {
     let view = entry.view();
     let pod = spec::name(&entry.desired().pod).to_owned();
     let mut instances = view.runtime.containers.into_iter().filter(|c| c.name == name);
@@ -90,19 +90,25 @@ fn instance(entry: &Entry, name: &str, previous: bool) -> Result<Container, Stri
         .status
         .iter()
         .flat_map(|s| [&s.init_container_statuses, &s.container_statuses, &s.ephemeral_container_statuses]);
-    let said = lists.flatten().flatten().find(|said| said.name == name);
+    let container_status = lists.flatten().flatten().find(|container_status| container_status.name == name);
     if previous {
-        let last = said.and_then(|said| said.last_state.as_ref()?.terminated.as_ref()?.container_id.as_ref());
+        let last = container_status.and_then(|container_status| {
+            container_status.last_state.as_ref()?.terminated.as_ref()?.container_id.as_ref()
+        });
         let ended = instances.find(|c| last.is_some_and(|id| id.ends_with(&c.id)));
         return ended.ok_or_else(|| format!("previous terminated container {name:?} in pod {pod:?} not found"));
     }
-    let why = match said.and_then(|said| said.state.as_ref()?.waiting.as_ref()?.reason.as_deref()) {
+    let why = match container_status
+        .and_then(|container_status| container_status.state.as_ref()?.waiting.as_ref()?.reason.as_deref())
+    {
         Some("ErrImagePull") => "image can't be pulled",
         Some("ImagePullBackOff") => "trying and failing to pull image",
         other => other.unwrap_or("ContainerCreating"),
     };
     let found = instances.find(|c| c.is_running() || c.exit().is_some());
-    let has_ended = said.and_then(|said| said.state.as_ref()).is_some_and(|state| state.terminated.is_some());
+    let has_ended = container_status
+        .and_then(|container_status| container_status.state.as_ref())
+        .is_some_and(|state| state.terminated.is_some());
     let has_failed = view.status.as_ref().is_some_and(|status| status.phase.as_deref() == Some("Failed"));
     let state = if has_ended {
         "terminated".to_owned()
@@ -121,7 +127,7 @@ async fn next_chunk(mut reader: Reader) -> std::io::Result<(Option<Bytes>, Reade
     if is_slow { tokio::task::spawn_blocking(read).await? } else { read() }
 }
 
-async fn pump(mut reader: Reader, chunks: mpsc::Sender<Bytes>, entry: Arc<Entry>, id: String) {
+async fn stream_log(mut reader: Reader, chunks: mpsc::Sender<Bytes>, entry: Arc<PodEntry>, id: String) {
     let mut is_running = true;
     while let Ok((chunk, advanced)) = next_chunk(reader).await {
         reader = advanced;
@@ -139,7 +145,7 @@ async fn pump(mut reader: Reader, chunks: mpsc::Sender<Bytes>, entry: Arc<Entry>
         }
         // After an exit, one more round reads the last lines.
         is_running = entry.view().runtime.containers.iter().any(|c| c.id == id && c.is_running());
-        if is_running && tokio::time::timeout(FOLLOW_CHECK, chunks.closed()).await.is_ok() {
+        if is_running && tokio::time::timeout(FOLLOW_POLL_INTERVAL, chunks.closed()).await.is_ok() {
             return;
         }
     }
@@ -151,9 +157,9 @@ mod tests {
 
     #[test]
     fn a_container_that_was_removed_is_not_waiting() {
-        let said = serde_json::json!({"name": "c", "state": {"terminated": {"exitCode": 137}}});
-        let pod = serde_json::json!({"metadata": {"name": "p"}, "status": {"containerStatuses": [said]}});
-        let entry = Entry::new(Arc::new(serde_json::from_value(pod).expect("a pod")));
+        let container_status = serde_json::json!({"name": "c", "state": {"terminated": {"exitCode": 137}}});
+        let pod = serde_json::json!({"metadata": {"name": "p"}, "status": {"containerStatuses": [container_status]}});
+        let entry = PodEntry::new(Arc::new(serde_json::from_value(pod).expect("a pod")));
         assert_eq!(instance(&entry, "c", false).err().as_deref(), Some(r#"container "c" in pod "p" is terminated"#));
     }
 }

@@ -11,7 +11,7 @@ use futures::{StreamExt as _, stream};
 use http::{HeaderMap, Response, StatusCode};
 use kubelet_node::certificates::Role;
 use kubelet_node::pressure;
-use kubelet_pods::entry::Entry;
+use kubelet_pods::entry::PodEntry;
 use kubelet_pods::manager::Pods;
 use kubelet_volumes::disk::Disk;
 use kubelet_volumes::{pvc, volume_manager};
@@ -19,15 +19,15 @@ use podsync::resources::{CPU_PERIOD, Limits};
 use podsync::{State, pod as spec};
 
 use crate::body::{Body, json, page, text};
-use crate::stats::cgroup::{self, DiskIo, Pressure, Swap, Totals};
+use crate::stats::cgroup::{self, CgroupCounters, DiskIo, Pressure, Swap};
 use crate::stats::kernel::{self, Interface, Throttling};
-use crate::stats::{self, Running, Sample, StatsDeps, summary, volumes};
+use crate::stats::{self, ContainerSample, RunningPod, StatsDeps, summary, volumes};
 
 /// A metric's name, its help text, and the function that reads its value.
 type Metric<T> = (&'static str, &'static str, fn(&T) -> Option<f64>);
 
 /// cAdvisor's container metrics. The first three are also in `/metrics/resource`.
-const CONTAINERS: [Metric<Sample>; 7] = [
+const CONTAINER_METRICS: [Metric<ContainerSample>; 7] = [
     ("container_cpu_usage_seconds_total", "Cumulative CPU time consumed by the container in seconds", cpu_seconds),
     ("container_memory_working_set_bytes", "Memory working set of the container in bytes", working_set),
     ("container_start_time_seconds", "Start time of the container in seconds since the Unix epoch", |it| {
@@ -47,14 +47,14 @@ const CONTAINERS: [Metric<Sample>; 7] = [
     }),
 ];
 
-const PODS: [Metric<Running>; 2] = [
+const POD_METRICS: [Metric<RunningPod>; 2] = [
     ("pod_cpu_usage_seconds_total", "Cumulative CPU time consumed by the pod's running containers in seconds", |it| {
         it.containers.iter().filter_map(cpu_seconds).reduce(|sum, one| sum + one)
     }),
     ("pod_memory_working_set_bytes", "Memory working set of the pod in bytes", |it| Some(it.working_set? as f64)),
 ];
 
-const THROTTLING: [Metric<Throttling>; 3] = [
+const THROTTLING_METRICS: [Metric<Throttling>; 3] = [
     ("container_cpu_cfs_periods_total", "Number of elapsed CPU limit enforcement periods", |it| Some(it.periods)),
     ("container_cpu_cfs_throttled_periods_total", "Number of periods in which the container was CPU throttled", |it| {
         Some(it.throttled_periods)
@@ -65,7 +65,7 @@ const THROTTLING: [Metric<Throttling>; 3] = [
 ];
 
 /// Metrics of the resources that were applied to a container.
-const LIMITS: [Metric<Limits>; 4] = [
+const LIMIT_METRICS: [Metric<Limits>; 4] = [
     ("container_spec_cpu_shares", "CPU shares of the container", |it| Some(it.cpu_shares as f64)),
     ("container_spec_cpu_period", "CPU CFS period of the container in microseconds", |it| {
         Some(if it.cpu_period > 0 { it.cpu_period } else { CPU_PERIOD } as f64)
@@ -79,7 +79,7 @@ const LIMITS: [Metric<Limits>; 4] = [
 ];
 
 /// Metrics from a container's memory cgroup, whose counters have different names in v1 and v2.
-const MEMORY: [Metric<String>; 3] = [
+const MEMORY_METRICS: [Metric<String>; 3] = [
     ("container_memory_mapped_file", "Memory-mapped files of the container in bytes", |it| {
         kernel::field(it, "total_mapped_file").or(kernel::field(it, "file_mapped"))
     }),
@@ -91,7 +91,7 @@ const MEMORY: [Metric<String>; 3] = [
     }),
 ];
 
-const TOTALS: [Metric<Totals>; 4] = [
+const CGROUP_METRICS: [Metric<CgroupCounters>; 4] = [
     ("container_cpu_user_seconds_total", "Cumulative user CPU time of the container in seconds", |it| it.user_seconds),
     ("container_cpu_system_seconds_total", "Cumulative system CPU time of the container in seconds", |it| {
         it.system_seconds
@@ -100,19 +100,19 @@ const TOTALS: [Metric<Totals>; 4] = [
     ("container_threads", "Number of threads in the container", |it| it.threads),
 ];
 
-const SWAP: [Metric<Swap>; 2] = [
+const SWAP_METRICS: [Metric<Swap>; 2] = [
     ("container_swap_usage_bytes", "Swap used by the container in bytes", |it| Some(it.usage as f64)),
     ("container_swap_limit_bytes", "Swap limit of the container in bytes", |it| Some(it.limit? as f64)),
 ];
 
-const DISK_IO: [Metric<DiskIo>; 4] = [
+const DISK_IO_METRICS: [Metric<DiskIo>; 4] = [
     ("container_fs_reads_total", "Number of completed reads", |it| Some(it.reads as f64)),
     ("container_fs_writes_total", "Number of completed writes", |it| Some(it.writes as f64)),
     ("container_fs_reads_bytes_total", "Bytes read", |it| Some(it.read_bytes as f64)),
     ("container_fs_writes_bytes_total", "Bytes written", |it| Some(it.written_bytes as f64)),
 ];
 
-const NETWORKS: [Metric<Interface>; 8] = [
+const NETWORK_METRICS: [Metric<Interface>; 8] = [
     ("container_network_receive_bytes_total", "Bytes received", |it| Some(it.rx_bytes as f64)),
     ("container_network_receive_packets_total", "Packets received", |it| Some(it.rx_packets as f64)),
     ("container_network_receive_errors_total", "Errors while receiving", |it| Some(it.rx_errors as f64)),
@@ -127,7 +127,7 @@ const NETWORKS: [Metric<Interface>; 8] = [
     }),
 ];
 
-const CLAIMS: [Metric<Disk>; 6] = [
+const PVC_METRICS: [Metric<Disk>; 6] = [
     ("kubelet_volume_stats_capacity_bytes", "Capacity of the volume in bytes", |it| Some(it.capacity_bytes as f64)),
     ("kubelet_volume_stats_available_bytes", "Available bytes in the volume", |it| Some(it.available_bytes as f64)),
     ("kubelet_volume_stats_used_bytes", "Used bytes in the volume", |it| Some(it.used_bytes as f64)),
@@ -136,19 +136,19 @@ const CLAIMS: [Metric<Disk>; 6] = [
     ("kubelet_volume_stats_inodes_used", "Number of used inodes in the volume", |it| Some(it.inodes_used as f64)),
 ];
 
-fn cpu_seconds(of: &Sample) -> Option<f64> {
+fn cpu_seconds(of: &ContainerSample) -> Option<f64> {
     Some(of.cpu().usage_core_nano_seconds?.value as f64 / 1e9)
 }
 
-fn working_set(of: &Sample) -> Option<f64> {
+fn working_set(of: &ContainerSample) -> Option<f64> {
     Some(of.memory().working_set_bytes?.value as f64)
 }
 
 /// A response in the Prometheus text format, built one metric family at a time.
 #[derive(Default)]
-struct Page(String);
+struct MetricsPage(String);
 
-impl Page {
+impl MetricsPage {
     fn family(&mut self, name: &str, help: &str, samples: impl IntoIterator<Item = (String, f64)>) {
         let kind = if name.ends_with("_total") { "counter" } else { "gauge" };
         // Writing to a string cannot fail.
@@ -159,7 +159,7 @@ impl Page {
         }
     }
 
-    fn one(&mut self, name: &str, help: &str, value: f64) {
+    fn single(&mut self, name: &str, help: &str, value: f64) {
         self.family(name, help, [(String::new(), value)]);
     }
 
@@ -170,7 +170,7 @@ impl Page {
         }
     }
 
-    /// Answers in the format that the request's headers choose.
+    /// Responds in the format that the request's `Accept` header selects.
     fn respond(self, headers: &HeaderMap) -> Response<Body> {
         let (status, content_type, content) =
             negotiate(headers, (StatusCode::OK, daemon::metrics::CONTENT_TYPE, self.0));
@@ -178,15 +178,15 @@ impl Page {
     }
 }
 
-fn of_pod(pod: &Running) -> String {
+fn pod_labels(pod: &RunningPod) -> String {
     format!("namespace={:?},pod={:?}", spec::namespace(&pod.pod), spec::name(&pod.pod))
 }
 
-fn of_container(pod: &Running, sample: &Sample) -> String {
-    format!("container={:?},{}", sample.container.name, of_pod(pod))
+fn container_labels(pod: &RunningPod, sample: &ContainerSample) -> String {
+    format!("container={:?},{}", sample.container.name, pod_labels(pod))
 }
 
-fn containers(running: &[Running]) -> impl Iterator<Item = (&Running, &Sample)> {
+fn containers(running: &[RunningPod]) -> impl Iterator<Item = (&RunningPod, &ContainerSample)> {
     running.iter().flat_map(|pod| pod.containers.iter().map(move |sample| (pod, sample)))
 }
 
@@ -206,86 +206,87 @@ pub(crate) async fn usage(
         }
         Err(error) => return text(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
     };
-    let whole = !query.split('&').any(|pair| pair == "only_cpu_and_memory=true");
+    let is_full = !query.split('&').any(|pair| pair == "only_cpu_and_memory=true");
     match name {
-        "summary" => json(&summary::summary(deps, &running, whole).await),
+        "summary" => json(&summary::summary(deps, &running, is_full).await),
         "resource" => resource(&**deps, &running, false).respond(headers),
         _ => cadvisor(&**deps, &running).respond(headers),
     }
 }
 
-fn add_swap(page: &mut Page, deps: &dyn StatsDeps, running: &[Running]) {
+fn add_swap(page: &mut MetricsPage, deps: &dyn StatsDeps, running: &[RunningPod]) {
     let (node, mut pods, mut containers) = (Swap::of_node(), Vec::new(), Vec::new());
     for pod in running {
         let swaps = pod.swap(deps, node);
-        pods.push((of_pod(pod), swaps.iter().map(|(_, swap)| swap.usage).sum::<u64>() as f64));
-        containers.extend(swaps.into_iter().map(|(sample, swap)| (of_container(pod, sample), swap)));
+        pods.push((pod_labels(pod), swaps.iter().map(|(_, swap)| swap.usage).sum::<u64>() as f64));
+        containers.extend(swaps.into_iter().map(|(sample, swap)| (container_labels(pod, sample), swap)));
     }
-    page.table(&SWAP, &containers);
+    page.table(&SWAP_METRICS, &containers);
     page.family("pod_swap_usage_bytes", "Swap used by the pod's containers in bytes", pods);
-    page.one("node_swap_usage_bytes", "Swap used by the node in bytes", node.usage as f64);
+    page.single("node_swap_usage_bytes", "Swap used by the node in bytes", node.usage as f64);
 }
 
-fn resource(deps: &dyn StatsDeps, running: &[Running], has_failed: bool) -> Page {
-    let mut page = Page::default();
-    page.one("resource_scrape_error", "1 if container stats could not be read, otherwise 0", has_failed.into());
+fn resource(deps: &dyn StatsDeps, running: &[RunningPod], has_failed: bool) -> MetricsPage {
+    let mut page = MetricsPage::default();
+    page.single("resource_scrape_error", "1 if container stats could not be read, otherwise 0", has_failed.into());
     add_swap(&mut page, deps, running);
-    let samples = containers(running).map(|(pod, sample)| (of_container(pod, sample), sample));
-    page.table(&CONTAINERS[..3], &Vec::from_iter(samples));
-    page.table(&PODS, &Vec::from_iter(running.iter().map(|pod| (of_pod(pod), pod))));
+    let samples = containers(running).map(|(pod, sample)| (container_labels(pod, sample), sample));
+    page.table(&CONTAINER_METRICS[..3], &Vec::from_iter(samples));
+    page.table(&POD_METRICS, &Vec::from_iter(running.iter().map(|pod| (pod_labels(pod), pod))));
     let memory = pressure::memory().map_or(0, |level| level.capacity.saturating_sub(level.available));
-    page.one(
+    page.single(
         "node_cpu_usage_seconds_total",
         "Cumulative CPU time consumed by the node in seconds",
         kernel::host_cpu_time().0 as f64 / 1e9,
     );
-    page.one("node_memory_working_set_bytes", "Memory working set of the node in bytes", memory as f64);
+    page.single("node_memory_working_set_bytes", "Memory working set of the node in bytes", memory as f64);
     page
 }
 
 /// Dashboards select containers by a non-empty `container`, `image` or `name`. Network series belong to the sandbox.
-fn cadvisor(deps: &dyn StatsDeps, running: &[Running]) -> Page {
-    let mut page = Page::default();
-    let labels = |pod: &Running, it: &Sample| {
-        let (id, above) = (&it.container.id, deps.cgroups().parent(&pod.pod));
-        format!("{},image={},name={id:?},id=\"{above}/{id}\"", of_container(pod, it), quoted(&it.container.image))
+fn cadvisor(deps: &dyn StatsDeps, running: &[RunningPod]) -> MetricsPage {
+    let mut page = MetricsPage::default();
+    let labels = |pod: &RunningPod, it: &ContainerSample| {
+        let (id, parent) = (&it.container.id, deps.cgroups().parent(&pod.pod));
+        format!("{},image={},name={id:?},id=\"{parent}/{id}\"", container_labels(pod, it), quoted(&it.container.image))
     };
-    page.table(&CONTAINERS, &Vec::from_iter(containers(running).map(|(pod, it)| (labels(pod, it), it))));
+    page.table(&CONTAINER_METRICS, &Vec::from_iter(containers(running).map(|(pod, it)| (labels(pod, it), it))));
     let now = jiff::Timestamp::now().as_second() as f64;
     let seen = containers(running).map(|(pod, it)| (labels(pod, it), now));
     page.family("container_last_seen", "Time of this scrape in seconds since the Unix epoch", seen);
     let throttled = containers(running).filter_map(|(pod, it)| Some((labels(pod, it), pod.throttling(deps, it)?)));
-    page.table(&THROTTLING, &Vec::from_iter(throttled));
-    let limits = containers(running)
-        .filter_map(|(pod, it)| Some((labels(pod, it), podsync::resize::limits_of(it.container.resources.as_ref()?))));
-    let limits = limits.map(|(labels, limits)| (labels, deps.cgroups().enforced(limits)));
-    page.table(&LIMITS, &Vec::from_iter(limits));
+    page.table(&THROTTLING_METRICS, &Vec::from_iter(throttled));
+    let limits = containers(running).filter_map(|(pod, it)| {
+        Some((labels(pod, it), podsync::resize::limits_of_resources(it.container.resources.as_ref()?)))
+    });
+    let limits = limits.map(|(labels, limits)| (labels, deps.cgroups().apply_quota_settings(limits)));
+    page.table(&LIMIT_METRICS, &Vec::from_iter(limits));
     page.table(
-        &MEMORY,
+        &MEMORY_METRICS,
         &Vec::from_iter(containers(running).map(|(pod, it)| (labels(pod, it), pod.memory_counters(deps, it)))),
     );
     add_cgroup_counters(&mut page, deps, running, &labels);
     let mut interfaces = Vec::new();
     for (pod, network) in running.iter().filter_map(|pod| Some((pod, pod.network(deps)?))) {
         let id = pod.sandbox.as_ref().map_or("", |sandbox| &sandbox.id);
-        let above = deps.cgroups().parent(&pod.pod);
-        let whose = format!("container=\"\",{},image=\"pause\",name={id:?},id=\"{above}/{id}\"", of_pod(pod));
+        let parent = deps.cgroups().parent(&pod.pod);
+        let labels = format!("container=\"\",{},image=\"pause\",name={id:?},id=\"{parent}/{id}\"", pod_labels(pod));
         interfaces
-            .extend(network.interfaces.into_iter().map(|it| (format!("{whose},interface={}", quoted(&it.name)), it)));
+            .extend(network.interfaces.into_iter().map(|it| (format!("{labels},interface={}", quoted(&it.name)), it)));
     }
-    page.table(&NETWORKS, &interfaces);
+    page.table(&NETWORK_METRICS, &interfaces);
     let cores = deps.machine().capacity.get("cpu").map_or(0, podsync::quantity::value);
-    page.one("machine_cpu_cores", "Number of logical CPU cores of the node", cores as f64);
-    page.one("machine_memory_bytes", "Memory capacity of the node in bytes", deps.machine().memory_bytes as f64);
+    page.single("machine_cpu_cores", "Number of logical CPU cores of the node", cores as f64);
+    page.single("machine_memory_bytes", "Memory capacity of the node in bytes", deps.machine().memory_bytes as f64);
     page
 }
 
 /// Adds cAdvisor's swap, CPU, thread, block I/O and PSI metrics.
 fn add_cgroup_counters(
-    page: &mut Page,
+    page: &mut MetricsPage,
     deps: &dyn StatsDeps,
-    running: &[Running],
-    labels: &dyn Fn(&Running, &Sample) -> String,
+    running: &[RunningPod],
+    labels: &dyn Fn(&RunningPod, &ContainerSample) -> String,
 ) {
     let (node, mut swaps, mut disks) = (Swap::of_node(), Vec::new(), Vec::new());
     for pod in running {
@@ -294,16 +295,16 @@ fn add_cgroup_counters(
     page.family("container_memory_swap", "Swap used by the container in bytes", swaps);
     let totals = containers(running).map(|(pod, it)| {
         let read = |controller: &str, file: &str| deps.cgroups().read(&pod.pod, &it.container.id, controller, file);
-        (labels(pod, it), Totals::of_cgroup(&read))
+        (labels(pod, it), CgroupCounters::of_cgroup(&read))
     });
-    page.table(&TOTALS, &Vec::from_iter(totals));
+    page.table(&CGROUP_METRICS, &Vec::from_iter(totals));
     for (pod, it) in containers(running) {
         for (number, io) in DiskIo::of_cgroup(&|file| deps.cgroups().read(&pod.pod, &it.container.id, "blkio", file)) {
             let device = cgroup::device_path(&number).unwrap_or(number);
             disks.push((format!("{},device={device:?}", labels(pod, it)), io));
         }
     }
-    page.table(&DISK_IO, &disks);
+    page.table(&DISK_IO_METRICS, &disks);
     for resource in Pressure::RESOURCES {
         let (mut waiting, mut stalled) = (Vec::new(), Vec::new());
         for (pod, it) in containers(running) {
@@ -319,7 +320,7 @@ fn add_cgroup_counters(
 }
 
 /// Counts the volumes that pods need and those that are mounted, by their labels.
-fn volume_counts(deps: &dyn StatsDeps, entries: &[Arc<Entry>]) -> BTreeMap<String, f64> {
+fn volume_counts(deps: &dyn StatsDeps, entries: &[Arc<PodEntry>]) -> BTreeMap<String, f64> {
     let mut counts = BTreeMap::new();
     for entry in entries {
         let pod = entry.desired().pod;
@@ -340,13 +341,13 @@ fn quoted(value: &str) -> String {
 }
 
 /// Serves `/metrics`: the daemon's registry, and metrics of its pods, certificates and volumes.
-pub(crate) async fn own(
+pub(crate) async fn kubelet_metrics(
     headers: &HeaderMap,
     deps: &Arc<dyn StatsDeps>,
     pods: &Pods,
     health: &Health,
 ) -> Response<Body> {
-    let (mut own, entries) = (Page::default(), pods.all());
+    let (mut own, entries) = (MetricsPage::default(), pods.all());
     let runtimes = Vec::from_iter(entries.iter().map(|entry| entry.view().runtime));
     own.family(
         "kubelet_node_name",
@@ -354,11 +355,11 @@ pub(crate) async fn own(
         [(format!("node={:?}", deps.settings().node_name), 1.0)],
     );
     let pods = runtimes.iter().filter(|runtime| runtime.sandboxes.iter().any(|sandbox| sandbox.ready)).count();
-    own.one("kubelet_running_pods", "Number of pods with a running sandbox", pods as f64);
+    own.single("kubelet_running_pods", "Number of pods with a running sandbox", pods as f64);
     for (role, name) in [(Role::Server, "server"), (Role::Client, "client")] {
         if let Some(expiry) = role.expiry(deps.settings()) {
             let left = expiry.duration_since(jiff::Timestamp::now()).as_secs();
-            own.one(
+            own.single(
                 &format!("kubelet_certificate_manager_{name}_ttl_seconds"),
                 "Seconds until the kubelet certificate expires",
                 left as f64,
@@ -384,19 +385,19 @@ pub(crate) async fn own(
         let claim = volume.claim?;
         Some((format!("namespace={:?},persistentvolumeclaim={:?}", claim.namespace, claim.name), volume.disk))
     }));
-    own.table(&CLAIMS, &Vec::from_iter(claims));
-    Page(own.0 + &health.metrics().encode()).respond(headers)
+    own.table(&PVC_METRICS, &Vec::from_iter(claims));
+    MetricsPage(own.0 + &health.metrics().encode()).respond(headers)
 }
 
 /// Serves `/metrics/probes`.
 pub(crate) fn probes(headers: &HeaderMap, pods: &Pods) -> Response<Body> {
-    let (mut page, mut samples) = (Page::default(), Vec::new());
+    let (mut page, mut samples) = (MetricsPage::default(), Vec::new());
     for entry in pods.all() {
         let (pod, uid) = (entry.desired().pod, &entry.uid);
         let (namespace, name) = (spec::namespace(&pod), spec::name(&pod));
-        for ((container, kind, result), count) in entry.probed.lock().iter() {
-            let whose = format!("container={container:?},namespace={namespace:?},pod={name:?},pod_uid={uid:?}");
-            samples.push((format!("{whose},probe_type={kind:?},result={result:?}"), *count as f64));
+        for ((container, kind, result), count) in entry.probe_counts.lock().iter() {
+            let labels = format!("container={container:?},namespace={namespace:?},pod={name:?},pod_uid={uid:?}");
+            samples.push((format!("{labels},probe_type={kind:?},result={result:?}"), *count as f64));
         }
     }
     page.family("prober_probe_total", "Number of liveness, readiness and startup probes by result", samples);

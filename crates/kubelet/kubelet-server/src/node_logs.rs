@@ -17,26 +17,26 @@ use crate::body::{self, Body, page, text};
 
 pub const ROOT: &str = "/var/log";
 /// The characters to escape in links, because they are special in URLs or HTML.
-const IN_LINKS: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/').remove(b'.').remove(b'-').remove(b'_');
+const LINK_ESCAPES: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/').remove(b'.').remove(b'-').remove(b'_');
 const CHUNK_BYTES: u64 = 64 * 1024;
 /// The number of chunks that are read ahead of the client.
-const CHUNKS: usize = 4;
+const BUFFERED_CHUNKS: usize = 4;
 
 /// Serves a file or directory listing. `path` is the request's whole path, starting with `/logs`.
 pub fn serve(root: &Path, path: &str) -> Response<Body> {
     let path = percent_decode_str(path).decode_utf8_lossy();
     let path = path.trim_start_matches('/');
-    let below = path.strip_prefix("logs").unwrap_or(path);
-    match open(root, below) {
-        Ok(file) => answer(file, below),
+    let relative_path = path.strip_prefix("logs").unwrap_or(path);
+    match open(root, relative_path) {
+        Ok(file) => respond(file, relative_path),
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied => text(StatusCode::FORBIDDEN, "403 Forbidden\n"),
         Err(_) => body::not_found(),
     }
 }
 
-fn open(root: &Path, below: &str) -> io::Result<File> {
+fn open(root: &Path, relative_path: &str) -> io::Result<File> {
     let outside = || io::Error::from(io::ErrorKind::PermissionDenied);
-    let relative = PathBuf::from(below.trim_matches('/'));
+    let relative = PathBuf::from(relative_path.trim_matches('/'));
     if !relative.components().all(|c| matches!(c, Component::Normal(_))) {
         return Err(outside());
     }
@@ -51,14 +51,14 @@ fn open(root: &Path, below: &str) -> io::Result<File> {
     Ok(File::from(openat2(File::open(&root)?, relative, how)?))
 }
 
-fn answer(file: File, below: &str) -> Response<Body> {
+fn respond(file: File, relative_path: &str) -> Response<Body> {
     let found = file.metadata().map(|m| (m.is_dir(), m.is_file(), m.len()));
     match found {
-        Ok((true, ..)) if !below.ends_with('/') => {
+        Ok((true, ..)) if !relative_path.ends_with('/') => {
             // Links in a list are relative to the directory.
-            let name = below.rsplit('/').next().filter(|name| !name.is_empty()).unwrap_or("logs");
+            let name = relative_path.rsplit('/').next().filter(|name| !name.is_empty()).unwrap_or("logs");
             let mut response = text(StatusCode::MOVED_PERMANENTLY, "");
-            if let Ok(location) = format!("{}/", utf8_percent_encode(name, IN_LINKS)).parse() {
+            if let Ok(location) = format!("{}/", utf8_percent_encode(name, LINK_ESCAPES)).parse() {
                 response.headers_mut().insert(header::LOCATION, location);
             }
             response
@@ -81,7 +81,7 @@ fn list(dir: &File) -> String {
     names.sort();
     let mut out = String::from("<!doctype html>\n<pre>\n");
     for name in names {
-        let _ = writeln!(out, "<a href=\"{}\">{}</a>", utf8_percent_encode(&name, IN_LINKS), escape(&name));
+        let _ = writeln!(out, "<a href=\"{}\">{}</a>", utf8_percent_encode(&name, LINK_ESCAPES), escape(&name));
     }
     out + "</pre>\n"
 }
@@ -92,7 +92,7 @@ fn escape(text: &str) -> String {
 
 /// Streams the first `length` bytes, so that the response ends even if the log keeps growing.
 fn content(file: File, length: u64) -> Response<Body> {
-    let (sender, chunks) = mpsc::channel(CHUNKS);
+    let (sender, chunks) = mpsc::channel(BUFFERED_CHUNKS);
     tokio::task::spawn_blocking(move || {
         let mut rest = file.take(length);
         loop {

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use http::Response;
 use kubelet_config::settings::Settings;
-use kubelet_devices::pod_resources::answer;
+use kubelet_devices::pod_resources::handle;
 use kubelet_devices::topology_manager::TopologyDeps;
 use kubelet_pods::manager::Pods;
 use tokio::net::UnixListener;
@@ -39,7 +39,7 @@ impl grpc::Service for Service {
             let busy = self.busy.clone().lock_owned().await;
             let work = tokio::task::spawn_blocking(move || {
                 let _busy = busy;
-                answer(&*self.deps, &self.pods.active_except(""), &method, &message)
+                handle(&*self.deps, &self.pods.active_except(""), &method, &message)
             });
             work.await.map_err(|error| Status::internal(error.to_string()))?.map(grpc::unary)
         })

@@ -18,14 +18,14 @@ pub async fn running(cri: &cri::Client) -> Response<Body> {
     let sandboxes = cri.list_pod_sandbox(cri::v1::ListPodSandboxRequest::default());
     let containers = cri.list_containers(cri::v1::ListContainersRequest::default());
     let pods = match tokio::try_join!(sandboxes, containers) {
-        Ok((sandboxes, containers)) => outlines(&sandboxes.items, &containers.containers),
+        Ok((sandboxes, containers)) => minimal_pods(&sandboxes.items, &containers.containers),
         Err(error) => return text(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
     };
     respond(&json!({"kind": "PodList", "apiVersion": "v1", "metadata": {}, "items": pods}))
 }
 
-fn outlines(sandboxes: &[PodSandbox], containers: &[Container]) -> Vec<Value> {
-    let outline = |container: &Container| {
+fn minimal_pods(sandboxes: &[PodSandbox], containers: &[Container]) -> Vec<Value> {
+    let minimal_container = |container: &Container| {
         let name = container.metadata.as_ref().map(|meta| &meta.name);
         json!({"name": name, "image": container.image.as_ref().map(|spec| &spec.image), "resources": {}})
     };
@@ -33,7 +33,8 @@ fn outlines(sandboxes: &[PodSandbox], containers: &[Container]) -> Vec<Value> {
     for sandbox in sandboxes {
         let Some(meta) = &sandbox.metadata else { continue };
         let within = containers.iter().filter(|container| container.pod_sandbox_id == sandbox.id);
-        let running: Vec<_> = within.filter(|c| c.state() == ContainerState::ContainerRunning).map(outline).collect();
+        let running: Vec<_> =
+            within.filter(|c| c.state() == ContainerState::ContainerRunning).map(minimal_container).collect();
         if sandbox.state() == PodSandboxState::SandboxReady || !running.is_empty() {
             pods.entry((&meta.namespace, &meta.name, &meta.uid)).or_default().extend(running);
         }
@@ -53,7 +54,7 @@ mod tests {
         let state = PodSandboxState::SandboxNotready.into();
         let stopped = [PodSandbox { state, metadata: Some(Default::default()), ..Default::default() }];
         let count = |state: ContainerState| {
-            outlines(&stopped, &[Container { state: state.into(), ..Default::default() }]).len()
+            minimal_pods(&stopped, &[Container { state: state.into(), ..Default::default() }]).len()
         };
         assert_eq!([ContainerState::ContainerRunning, ContainerState::ContainerExited].map(count), [1, 0]);
     }

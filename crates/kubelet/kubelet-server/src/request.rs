@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use http::StatusCode;
-use kubelet_pods::entry::Entry;
+use kubelet_pods::entry::PodEntry;
 use kubelet_pods::manager::Pods;
 use podsync::Container;
 
@@ -34,7 +34,7 @@ impl Query {
         self.0.get(name)?.first().map(String::as_str).filter(|value| !value.is_empty())
     }
 
-    /// `1` and `true`, as Go parses booleans.
+    /// Returns whether a parameter is true in any spelling that Go accepts, such as `1` or `true`.
     pub fn flag(&self, name: &str) -> bool {
         self.get(name).and_then(gosyntax::boolean) == Some(true)
     }
@@ -47,15 +47,15 @@ impl Query {
 
 /// Finds a pod, and waits for its first sync. A kubelet that has just started would otherwise report its containers as
 /// not running.
-pub async fn pod(pods: &Pods, namespace: &str, name: &str, uid: Option<&str>) -> Result<Arc<Entry>, ErrorResponse> {
+pub async fn pod(pods: &Pods, namespace: &str, name: &str, uid: Option<&str>) -> Result<Arc<PodEntry>, ErrorResponse> {
     let found = pods.find(namespace, name, uid);
     let entry = found.ok_or_else(|| body::error(StatusCode::NOT_FOUND, format!("pod \"{name}\" not found")))?;
-    let _ = tokio::time::timeout(FIRST_SYNC_TIMEOUT, entry.seen()).await;
+    let _ = tokio::time::timeout(FIRST_SYNC_TIMEOUT, entry.wait_for_first_sync()).await;
     Ok(entry)
 }
 
 /// The running instance of a container.
-pub fn running(entry: &Entry, name: &str) -> Result<Container, ErrorResponse> {
+pub fn running(entry: &PodEntry, name: &str) -> Result<Container, ErrorResponse> {
     let view = entry.view();
     let instance = view.runtime.latest(name).filter(|c| c.is_running()).cloned();
     instance.ok_or_else(|| body::error(StatusCode::NOT_FOUND, format!("container not found (\"{name}\")")))

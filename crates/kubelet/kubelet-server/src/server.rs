@@ -73,11 +73,11 @@ impl Server {
                 tokio::time::sleep(Duration::from_millis(50)).await;
                 continue;
             };
-            let known = CancellationToken::new();
+            let authorized = CancellationToken::new();
             let mut served =
-                Box::pin(server.clone().serve(stream, acceptor.clone(), tls.clients.clone(), known.clone()));
+                Box::pin(server.clone().serve(stream, acceptor.clone(), tls.clients.clone(), authorized.clone()));
             preauth_connections.spawn(peer.ip(), async move {
-                if known.run_until_cancelled(&mut served).await.is_none() {
+                if authorized.run_until_cancelled(&mut served).await.is_none() {
                     tokio::spawn(served);
                 }
             });
@@ -89,21 +89,21 @@ impl Server {
         stream: TcpStream,
         acceptor: TlsAcceptor,
         clients: Option<Arc<ClientTrust>>,
-        known: CancellationToken,
+        authorized: CancellationToken,
     ) {
         let _ = stream.set_nodelay(true);
         let _ = keep_alive(&stream);
-        let trusted = known.child_token();
+        let trusted = authorized.child_token();
         let (reader, writer) = stream.into_split();
         let stream = tokio::io::join(self.preauth.limit(reader, trusted.clone()), writer);
         let Ok(Ok(stream)) = tokio::time::timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream)).await else { return };
-        let shown = clients.map(|trust| Arc::new(PeerCertificates::new(trust, stream.get_ref().1.peer_certificates())));
-        if shown.as_ref().is_some_and(|shown| shown.certificate().is_some() && shown.is_trusted()) {
+        let peer = clients.map(|trust| Arc::new(PeerCertificates::new(trust, stream.get_ref().1.peer_certificates())));
+        if peer.as_ref().is_some_and(|peer| peer.certificate().is_some() && peer.is_trusted()) {
             trusted.cancel();
         }
         let service = service_fn(move |request| {
-            let (server, shown, known) = (self.clone(), shown.clone(), known.clone());
-            async move { Ok::<_, std::convert::Infallible>(server.handle(request, shown.as_deref(), &known).await) }
+            let (server, peer, authorized) = (self.clone(), peer.clone(), authorized.clone());
+            async move { Ok::<_, std::convert::Infallible>(server.handle(request, peer.as_deref(), &authorized).await) }
         });
         // HTTP/1.1 only, because exec, attach and port-forward need connection upgrades.
         let connection = hyper::server::conn::http1::Builder::new()
@@ -120,13 +120,13 @@ impl Server {
     async fn handle(
         &self,
         request: Request<Incoming>,
-        shown: Option<&PeerCertificates>,
-        known: &CancellationToken,
+        peer: Option<&PeerCertificates>,
+        authorized: &CancellationToken,
     ) -> Response<Body> {
         if let Some(refusal) = daemon::framing::refusal(&request) {
             return refusal.map(body::full);
         }
-        let identity = match self.authenticator.authenticate(ClientCertificate::of(shown), request.headers()).await {
+        let identity = match self.authenticator.authenticate(ClientCertificate::of(peer), request.headers()).await {
             Ok(identity) => identity,
             Err(response) => return response,
         };
@@ -134,7 +134,7 @@ impl Server {
         if let Err(response) = self.authenticator.authorize(&identity, &attributes).await {
             return response;
         }
-        known.cancel();
+        authorized.cancel();
         let span = self.tracing.as_ref().map(|provider| span(provider, &request)).unwrap_or_default();
         let response = span.run(Box::pin(self.route(request))).await;
         span.set_number("http.response.status_code", response.status().as_u16().into());
@@ -193,7 +193,7 @@ impl Server {
                 Box::pin(metrics::usage(request.headers(), &self.deps, &self.pods, name, query)).await
             }
             ["metrics"] if read => {
-                Box::pin(metrics::own(request.headers(), &self.deps, &self.pods, &self.health)).await
+                Box::pin(metrics::kubelet_metrics(request.headers(), &self.deps, &self.pods, &self.health)).await
             }
             ["metrics", "probes"] if read => metrics::probes(request.headers(), &self.pods),
             ["healthz" | "livez" | "readyz", ..] | ["metrics", "slis"] | ["flagz" | "statusz"] if read => {

@@ -16,8 +16,8 @@ use crate::streaming::stdin_guard::StdinGuard;
 use crate::streaming::tunnel;
 use crate::streaming::upgrade::{self, STREAM_PROTOCOL, UpgradeProtocol};
 
-const TUNNEL: &str = "SPDY/3.1+portforward.k8s.io";
-const PORT_FORWARD: &str = "portforward.k8s.io";
+const TUNNEL_PROTOCOL: &str = "SPDY/3.1+portforward.k8s.io";
+const PORT_FORWARD_PROTOCOL: &str = "portforward.k8s.io";
 
 /// `{verb}/{namespace}/{pod}/{container}`, or with the pod's uid before the container.
 fn target<'a>(parts: &[&'a str]) -> Option<(&'a str, &'a str, Option<&'a str>, &'a str)> {
@@ -67,13 +67,13 @@ pub async fn exec_or_attach(
             tokio::spawn(guard.run(wait));
         }
         let cmd = query.all("command");
-        let ask = ExecRequest { container_id: instance.id, cmd, tty, stdin, stdout, stderr };
-        cri.exec(ask).await.map_err(internal_error)?.url
+        let message = ExecRequest { container_id: instance.id, cmd, tty, stdin, stdout, stderr };
+        cri.exec(message).await.map_err(internal_error)?.url
     } else {
-        let ask = AttachRequest { container_id: instance.id, tty, stdin, stdout, stderr };
-        cri.attach(ask).await.map_err(internal_error)?.url
+        let message = AttachRequest { container_id: instance.id, tty, stdin, stdout, stderr };
+        cri.attach(message).await.map_err(internal_error)?.url
     };
-    match upgrade::wanted(request.headers()) {
+    match upgrade::requested_protocol(request.headers()) {
         Some(UpgradeProtocol::WebSocket) => websocket(request, &url, streams).await,
         Some(UpgradeProtocol::Spdy) => spdy(request, &url).await,
         None => Err(body::error(StatusCode::BAD_REQUEST, "unable to upgrade: missing upgrade headers in request")),
@@ -112,15 +112,15 @@ async fn websocket(
 async fn spdy(request: Request<Incoming>, url: &str) -> Result<Response<Body>, ErrorResponse> {
     let offered = upgrade::header_list(request.headers(), STREAM_PROTOCOL);
     let runtime = upgrade::connect(url, &offered).await.map_err(internal_error)?;
-    Ok(pass(request, runtime))
+    Ok(relay(request, runtime))
 }
 
 /// Returns the runtime's handshake to the client, and relays the bytes that follow.
-fn pass(mut request: Request<Incoming>, runtime: upgrade::RuntimeStream) -> Response<Body> {
+fn relay(mut request: Request<Incoming>, runtime: upgrade::RuntimeStream) -> Response<Body> {
     let mut response = Response::new(Body::default());
     (*response.status_mut(), *response.headers_mut()) = (StatusCode::SWITCHING_PROTOCOLS, runtime.headers);
     let upgraded = hyper::upgrade::on(&mut request);
-    let protocol = upgrade::wanted(request.headers());
+    let protocol = upgrade::requested_protocol(request.headers());
     tokio::spawn(async move {
         let Ok(client) = upgraded.await.map(TokioIo::new) else { return };
         match protocol {
@@ -154,7 +154,7 @@ pub async fn port_forward(
         .map_err(|error| body::error(StatusCode::BAD_REQUEST, format!("unable to parse a port: {error}")))?;
     let url = cri.port_forward(PortForwardRequest { pod_sandbox_id: sandbox, port }).await;
     let url = url.map_err(internal_error)?.url;
-    match upgrade::wanted(request.headers()) {
+    match upgrade::requested_protocol(request.headers()) {
         Some(UpgradeProtocol::Spdy) => return spdy(request, &url).await,
         Some(UpgradeProtocol::WebSocket) => {}
         None => {
@@ -162,13 +162,13 @@ pub async fn port_forward(
         }
     }
     // The older WebSocket protocol, with two channels per port, is passed through because the runtime implements it.
-    if upgrade::negotiate(request.headers(), &[TUNNEL]).is_none() {
-        let runtime = upgrade::connect_as(&url, request.headers()).await.map_err(internal_error)?;
-        return Ok(pass(request, runtime));
+    if upgrade::negotiate(request.headers(), &[TUNNEL_PROTOCOL]).is_none() {
+        let runtime = upgrade::connect_websocket(&url, request.headers()).await.map_err(internal_error)?;
+        return Ok(relay(request, runtime));
     }
-    let response = upgrade::accept_websocket(request.headers(), Some(TUNNEL))
+    let response = upgrade::accept_websocket(request.headers(), Some(TUNNEL_PROTOCOL))
         .ok_or_else(|| body::error(StatusCode::BAD_REQUEST, "invalid WebSocket handshake"))?;
-    let runtime = upgrade::connect(&url, &[PORT_FORWARD]).await.map_err(internal_error)?;
+    let runtime = upgrade::connect(&url, &[PORT_FORWARD_PROTOCOL]).await.map_err(internal_error)?;
     let upgraded = hyper::upgrade::on(&mut request);
     tokio::spawn(async move {
         let Ok(upgraded) = upgraded.await else { return };
@@ -191,13 +191,13 @@ pub async fn run(
     let query = Query::of(request.uri());
     let command = query.get("cmd").unwrap_or_default();
     let words = command.split(' ').map(ToOwned::to_owned).collect();
-    Ok(answer(command, cri.exec_sync(&instance.id, words, Duration::ZERO).await.map_err(internal_error)?))
+    Ok(run_response(command, cri.exec_sync(&instance.id, words, Duration::ZERO).await.map_err(internal_error)?))
 }
 
-fn answer(command: &str, done: ExecSyncResponse) -> Response<Body> {
+fn run_response(command: &str, done: ExecSyncResponse) -> Response<Body> {
     if done.exit_code != 0 {
-        let (code, said) = (done.exit_code, String::from_utf8_lossy(&done.stderr));
-        return text(StatusCode::INTERNAL_SERVER_ERROR, format!("command '{command}' exited with {code}: {said}"));
+        let (code, stderr) = (done.exit_code, String::from_utf8_lossy(&done.stderr));
+        return text(StatusCode::INTERNAL_SERVER_ERROR, format!("command '{command}' exited with {code}: {stderr}"));
     }
     body::page(StatusCode::OK, body::TEXT, [done.stdout, done.stderr].concat())
 }
@@ -208,7 +208,8 @@ mod tests {
 
     #[test]
     fn a_command_that_fails_is_an_error() {
-        let status = |exit_code| answer("c", ExecSyncResponse { exit_code, ..Default::default() }).status().as_u16();
+        let status =
+            |exit_code| run_response("c", ExecSyncResponse { exit_code, ..Default::default() }).status().as_u16();
         assert_eq!([0, 1].map(status), [200, 500]);
     }
 }

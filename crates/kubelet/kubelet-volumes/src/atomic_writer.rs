@@ -21,13 +21,13 @@ use parking_lot::{Mutex, MutexGuard};
 
 use crate::mounts::mounts_below;
 
-const DATA: &str = "..data";
-const DATA_NEW: &str = "..data_tmp";
+const DATA_LINK: &str = "..data";
+const DATA_LINK_TMP: &str = "..data_tmp";
 /// The volume plugins that publish files in this way.
 const PLUGINS: [&str; 4] = ["configmap", "secret", "downward-api", "projected"];
 
 /// Held while old sets are removed, and from resolving a `subPath` until it is mounted.
-static REMOVAL: Mutex<()> = Mutex::new(());
+static REMOVAL_LOCK: Mutex<()> = Mutex::new(());
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct File {
@@ -42,21 +42,23 @@ pub type Files = BTreeMap<String, File>;
 
 /// Returns the directory that holds the current files of a volume.
 pub(crate) fn current_set(dir: &Path) -> PathBuf {
-    dir.join(DATA)
+    dir.join(DATA_LINK)
 }
 
 /// Updates the files of a volume, and returns whether any changed. `points` are the relative paths in it at which
 /// containers mount other volumes.
 pub(crate) fn write(dir: &Path, files: &Files, fs_group: Option<i64>, points: &[String]) -> io::Result<bool> {
-    let files = &files.iter().map(|(path, file)| Ok((cleaned(path)?, file.clone()))).collect::<io::Result<Files>>()?;
+    let files =
+        &files.iter().map(|(path, file)| Ok((clean_path(path)?, file.clone()))).collect::<io::Result<Files>>()?;
     std::fs::create_dir_all(dir)?;
-    let points = points.iter().map(|point| cleaned(point).map(PathBuf::from)).collect::<io::Result<BTreeSet<_>>>()?;
+    let points =
+        points.iter().map(|point| clean_path(point).map(PathBuf::from)).collect::<io::Result<BTreeSet<_>>>()?;
     let gid = fs_group.and_then(|gid| u32::try_from(gid).ok());
     // A point within another one is needed only by a container without the outer mount.
     let (inner, points): (Vec<_>, Vec<_>) =
         points.iter().partition(|point| point.ancestors().skip(1).any(|above| points.contains(above)));
     for point in &points {
-        keep_mount_point(dir, point, files.get(&*point.to_string_lossy()), gid)?;
+        ensure_mount_point(dir, point, files.get(&*point.to_string_lossy()), gid)?;
     }
     inner.iter().map(|point| dir.join(point)).filter(|path| !path.exists()).try_for_each(std::fs::create_dir_all)?;
     let is_changed = publish(dir, files, gid)?;
@@ -69,31 +71,31 @@ pub(crate) fn write(dir: &Path, files: &Files, fs_group: Option<i64>, points: &[
 
 /// Points `..data` at a new set, unless the current one has these files. Returns whether it did.
 fn publish(dir: &Path, files: &Files, gid: Option<u32>) -> io::Result<bool> {
-    let current = std::fs::read_link(dir.join(DATA)).ok();
-    if current.as_ref().is_some_and(|name| is_same(&dir.join(name), files)) {
+    let current = std::fs::read_link(dir.join(DATA_LINK)).ok();
+    if current.as_ref().is_some_and(|name| has_files(&dir.join(name), files)) {
         return Ok(false);
     }
-    let fresh = fresh_dir(dir)?;
+    let new_set = create_set_dir(dir)?;
     if current.is_none() {
         // Mode 0777 matches upstream, for programs that check it. The mount is read-only anyway.
         std::fs::set_permissions(dir, std::fs::Permissions::from_mode(dir.metadata()?.permissions().mode() | 0o777))?;
     }
     set_group(dir, gid)?;
-    set_group(&dir.join(&fresh), gid)?;
-    fill(&dir.join(&fresh), files, gid).inspect_err(|_| drop(std::fs::remove_dir_all(dir.join(&fresh))))?;
-    let _ = std::fs::remove_file(dir.join(DATA_NEW));
-    symlink(&fresh, dir.join(DATA_NEW))?;
-    std::fs::rename(dir.join(DATA_NEW), dir.join(DATA))?;
+    set_group(&dir.join(&new_set), gid)?;
+    write_files(&dir.join(&new_set), files, gid).inspect_err(|_| drop(std::fs::remove_dir_all(dir.join(&new_set))))?;
+    let _ = std::fs::remove_file(dir.join(DATA_LINK_TMP));
+    symlink(&new_set, dir.join(DATA_LINK_TMP))?;
+    std::fs::rename(dir.join(DATA_LINK_TMP), dir.join(DATA_LINK))?;
     Ok(true)
 }
 
 /// Removes the earlier sets, except those with a mounted directory. A mounted file stays readable after it is unlinked.
 fn remove_old_sets(dir: &Path) -> io::Result<()> {
-    let current = std::fs::read_link(dir.join(DATA))?;
+    let current = std::fs::read_link(dir.join(DATA_LINK))?;
     for entry in std::fs::read_dir(dir)?.flatten() {
         let name = entry.file_name();
         if name.as_encoded_bytes().starts_with(b"..") && name != current.as_os_str() && entry.file_type()?.is_dir() {
-            let (_guard, set) = (REMOVAL.lock(), entry.path());
+            let (_guard, set) = (REMOVAL_LOCK.lock(), entry.path());
             if !mount_table::read()?.iter().any(|mount| uses_set(mount, &set)) {
                 std::fs::remove_dir_all(set)?;
             }
@@ -114,15 +116,15 @@ fn uses_set(mount: &Mount, set: &Path) -> bool {
 }
 
 /// If `sub` is published in the volume, returns its path through `..data`, and a guard that keeps the set in place.
-pub(crate) fn hold(dir: &Path, sub: &str) -> Option<(String, MutexGuard<'static, ()>)> {
+pub(crate) fn pin_sub_path(dir: &Path, sub: &str) -> Option<(String, MutexGuard<'static, ()>)> {
     let plugin = dir.parent()?.file_name()?.to_str()?.strip_prefix("kubernetes.io~")?;
-    let path = format!("{DATA}/{}", cleaned(sub).ok()?);
-    (PLUGINS.contains(&plugin) && dir.join(&path).exists()).then(|| (path, REMOVAL.lock()))
+    let path = format!("{DATA_LINK}/{}", clean_path(sub).ok()?);
+    (PLUGINS.contains(&plugin) && dir.join(&path).exists()).then(|| (path, REMOVAL_LOCK.lock()))
 }
 
 /// Creates a mount point outside the sets. If it covers `file`, it has that content for containers without the mount.
-fn keep_mount_point(dir: &Path, point: &Path, file: Option<&File>, gid: Option<u32>) -> io::Result<()> {
-    let (path, in_set) = (dir.join(point), dir.join(DATA).join(point));
+fn ensure_mount_point(dir: &Path, point: &Path, file: Option<&File>, gid: Option<u32>) -> io::Result<()> {
+    let (path, in_set) = (dir.join(point), dir.join(DATA_LINK).join(point));
     // With bidirectional propagation, the path leads into the other volume here too.
     if !mounts_below(&path)?.is_empty() {
         return Ok(());
@@ -158,11 +160,11 @@ fn has_content(path: &Path, expected: &[u8]) -> bool {
 
 /// Whether a set of files was ever published here.
 pub fn is_published(dir: &Path) -> bool {
-    dir.join(DATA).is_dir()
+    dir.join(DATA_LINK).is_dir()
 }
 
 /// Normalizes a user's path. It must be relative, stay inside the volume, and not start with `..` as our own names do.
-fn cleaned(path: &str) -> io::Result<String> {
+fn clean_path(path: &str) -> io::Result<String> {
     let parts = Vec::from_iter(path.split('/').filter(|part| !matches!(*part, "" | ".")));
     if path.starts_with('/') || parts.contains(&"..") || parts.first().is_none_or(|top| top.starts_with("..")) {
         return Err(io::Error::new(io::ErrorKind::InvalidInput, format!("invalid path: {path}")));
@@ -172,27 +174,27 @@ fn cleaned(path: &str) -> io::Result<String> {
 
 /// Creates a mount point in the volume, because the runtime cannot create one in a read-only mount.
 pub fn make_mount_point(dir: &Path, path: &str) -> io::Result<()> {
-    let (path, set) = (cleaned(path)?, dir.join(DATA));
+    let (path, set) = (clean_path(path)?, dir.join(DATA_LINK));
     // A `subPath` is taken from the current set if it exists there.
     let in_set = path.split_once('/').filter(|(top, _)| set.join(top).is_dir()).map(|_| set.join(&path));
     in_set.into_iter().chain([dir.join(&path)]).filter(|point| !point.exists()).try_for_each(std::fs::create_dir_all)
 }
 
-fn is_same(dir: &Path, files: &Files) -> bool {
+fn has_files(dir: &Path, files: &Files) -> bool {
     let wanted: BTreeSet<PathBuf> = files.keys().map(|path| dir.join(path)).collect();
     let same = |(path, file): (&String, &File)| {
         let path = dir.join(path);
         let mode = std::fs::metadata(&path).map(|m| m.permissions().mode() & 0o777);
         has_content(&path, &file.data) && mode.is_ok_and(|mode| mode & file.mode == file.mode)
     };
-    files.iter().all(same) && walk(dir).is_subset(&wanted)
+    files.iter().all(same) && list_files(dir).is_subset(&wanted)
 }
 
-fn walk(dir: &Path) -> BTreeSet<PathBuf> {
+fn list_files(dir: &Path) -> BTreeSet<PathBuf> {
     let mut found = BTreeSet::new();
     for entry in std::fs::read_dir(dir).into_iter().flatten().flatten() {
         if entry.file_type().is_ok_and(|t| t.is_dir()) {
-            found.extend(walk(&entry.path()));
+            found.extend(list_files(&entry.path()));
         } else {
             found.insert(entry.path());
         }
@@ -201,7 +203,7 @@ fn walk(dir: &Path) -> BTreeSet<PathBuf> {
 }
 
 /// Creates the directory of a new set, with a name that no earlier set has.
-fn fresh_dir(dir: &Path) -> io::Result<String> {
+fn create_set_dir(dir: &Path) -> io::Result<String> {
     let stamp = jiff::Timestamp::now().strftime("..%Y_%m_%d_%H_%M_%S").to_string();
     for serial in 0..10_000u32 {
         let name = format!("{stamp}.{serial:04}");
@@ -217,7 +219,7 @@ fn fresh_dir(dir: &Path) -> io::Result<String> {
     Err(io::Error::other("failed to find an unused name for the volume's timestamped data directory"))
 }
 
-fn fill(dir: &Path, files: &Files, gid: Option<u32>) -> io::Result<()> {
+fn write_files(dir: &Path, files: &Files, gid: Option<u32>) -> io::Result<()> {
     for (path, file) in files {
         let path = dir.join(path);
         if let Some(parent) = path.parent() {
@@ -255,7 +257,8 @@ fn set_group(dir: &Path, gid: Option<u32>) -> io::Result<()> {
 fn link_entries(dir: &Path, parent: &Path, files: &Files) -> io::Result<()> {
     let below = files.keys().filter_map(|path| Path::new(path).strip_prefix(parent).ok());
     let tops: BTreeSet<&str> = below.filter_map(|path| path.iter().next()?.to_str()).collect();
-    let (dir, in_set) = (dir.join(parent), PathBuf::from_iter(parent.iter().map(|_| "..")).join(DATA).join(parent));
+    let (dir, in_set) =
+        (dir.join(parent), PathBuf::from_iter(parent.iter().map(|_| "..")).join(DATA_LINK).join(parent));
     if parent != Path::new("") && dir.is_symlink() {
         return Ok(());
     }
@@ -309,7 +312,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn modes_are_those_that_users_know() {
+    fn file_modes_match_upstream() {
         let temp = tempfile::tempdir().expect("a temporary directory");
         let check = |fs_group: Option<i64>, expected: [u32; 4]| {
             let dir = temp.path().join(format!("{fs_group:?}"));

@@ -9,7 +9,7 @@ use kubelet_common::interrupt::interruptible;
 use kubelet_common::keyed_mutex::KeyedMutex;
 use nix::mount::MsFlags;
 
-use crate::mounts::{describe, is_mount};
+use crate::mounts::{error_with_path, is_mount};
 use crate::volume::Result;
 
 /// The timeout of an operation on a host path. The pod retries afterwards.
@@ -20,7 +20,7 @@ const HOST_PATH_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(5)
 pub(crate) fn ensure_dir(path: &Path) -> Result<bool> {
     match path.parent().map_or(Ok(()), std::fs::create_dir_all).and_then(|()| std::fs::create_dir(path)) {
         Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => Ok(true),
-        made => made.map(|()| false).map_err(describe(path)),
+        made => made.map(|()| false).map_err(error_with_path(path)),
     }
 }
 
@@ -40,7 +40,7 @@ pub fn tmpfs(path: &Path, size_bytes: Option<i64>) -> Result<()> {
 }
 
 fn mount(kind: &str, path: &Path, options: Option<String>) -> Result<()> {
-    std::fs::create_dir_all(path).map_err(describe(path))?;
+    std::fs::create_dir_all(path).map_err(error_with_path(path))?;
     if is_mount(path)? {
         return Ok(());
     }
@@ -63,42 +63,42 @@ pub(crate) fn empty_dir(
     source: &EmptyDirVolumeSource,
     path: &Path,
     meta: &Path,
-    fresh: &EmptyDirOptions,
+    settings: &EmptyDirOptions,
 ) -> Result<()> {
     let ready = meta.join("ready");
     let medium = source.medium.as_deref().unwrap_or_default();
     // A memory-backed volume is lost when the node reboots.
-    let standing = || if medium.is_empty() { ensure_dir(path) } else { is_mount(path) };
-    if ready.exists() && standing()? {
+    let is_intact = || if medium.is_empty() { ensure_dir(path) } else { is_mount(path) };
+    if ready.exists() && is_intact()? {
         return Ok(());
     }
     match medium {
-        "" => std::fs::create_dir_all(path).map_err(describe(path))?,
-        "Memory" => tmpfs(path, fresh.memory_bytes)?,
+        "" => std::fs::create_dir_all(path).map_err(error_with_path(path))?,
+        "Memory" => tmpfs(path, settings.memory_bytes)?,
         huge if huge.starts_with("HugePages") => {
-            mount("hugetlbfs", path, fresh.memory_bytes.map(|size| format!("pagesize={size}")))?
+            mount("hugetlbfs", path, settings.memory_bytes.map(|size| format!("pagesize={size}")))?
         }
         other => return Err(format!("unknown storage medium {other:?}")),
     }
-    match fresh.mode {
-        Some(mode) => set_access(path, fresh.fs_group, mode)?,
-        None => make_writable(path, fresh.fs_group)?,
+    match settings.mode {
+        Some(mode) => set_access(path, settings.fs_group, mode)?,
+        None => make_writable(path, settings.fs_group)?,
     }
-    std::fs::create_dir_all(meta).and_then(|()| std::fs::write(&ready, "")).map_err(describe(meta))
+    std::fs::create_dir_all(meta).and_then(|()| std::fs::write(&ready, "")).map_err(error_with_path(meta))
 }
 
 /// Makes a directory world-writable. With `fs_group`, new files in it belong to that group.
 pub(crate) fn make_writable(path: &Path, fs_group: Option<i64>) -> Result<()> {
-    let sticky = path.metadata().map_err(describe(path))?.permissions().mode() & 0o1000;
+    let sticky = path.metadata().map_err(error_with_path(path))?.permissions().mode() & 0o1000;
     set_access(path, fs_group, sticky | 0o777)
 }
 
 fn set_access(path: &Path, fs_group: Option<i64>, mode: u32) -> Result<()> {
     let mode = if fs_group.is_some() { mode | 0o2770 } else { mode };
     if let Some(gid) = fs_group.and_then(|gid| u32::try_from(gid).ok()) {
-        std::os::unix::fs::chown(path, None, Some(gid)).map_err(describe(path))?;
+        std::os::unix::fs::chown(path, None, Some(gid)).map_err(error_with_path(path))?;
     }
-    std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode)).map_err(describe(path))
+    std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode)).map_err(error_with_path(path))
 }
 
 /// Runs blocking work on a host path with a timeout, because the path may be on an unreachable file server. A lock per
@@ -109,8 +109,8 @@ pub(crate) async fn run_with_timeout<T: Send + 'static>(
     work: impl FnOnce() -> Result<T> + Send + 'static,
 ) -> Result<T> {
     let done = async {
-        let turn = locks.take(&path.to_string_lossy()).await;
-        blocking::spawn(move || (work(), turn).0).await.map_err(|error| error.to_string())?
+        let guard = locks.lock(&path.to_string_lossy()).await;
+        blocking::spawn(move || (work(), guard).0).await.map_err(|error| error.to_string())?
     };
     let done = interruptible(tokio::time::timeout(HOST_PATH_TIMEOUT, done)).await?;
     done.map_err(|_| format!("timed out accessing the filesystem of {}", path.display()))?
@@ -118,21 +118,21 @@ pub(crate) async fn run_with_timeout<T: Send + 'static>(
 
 pub async fn host_path(locks: &KeyedMutex, source: &HostPathVolumeSource) -> Result<PathBuf> {
     let own = source.clone();
-    run_with_timeout(locks, source.path.as_ref(), move || checked(&own)).await
+    run_with_timeout(locks, source.path.as_ref(), move || check_host_path(&own)).await
 }
 
-pub(crate) fn checked(source: &HostPathVolumeSource) -> Result<PathBuf> {
+pub(crate) fn check_host_path(source: &HostPathVolumeSource) -> Result<PathBuf> {
     let path = PathBuf::from(&source.path);
     let failed = |what: &str| Err(format!("hostPath type check failed: {} is not a {what}", source.path));
     let found = std::fs::metadata(&path).map(|m| m.file_type()).ok();
     match source.type_.as_deref().unwrap_or_default() {
         "" => {}
         "DirectoryOrCreate" if found.is_none() => {
-            std::fs::create_dir_all(&path).map_err(describe(&path))?;
-            std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o755)).map_err(describe(&path))?;
+            std::fs::create_dir_all(&path).map_err(error_with_path(&path))?;
+            std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o755)).map_err(error_with_path(&path))?;
         }
         "FileOrCreate" if found.is_none() => {
-            std::fs::OpenOptions::new().create(true).append(true).open(&path).map_err(describe(&path))?;
+            std::fs::OpenOptions::new().create(true).append(true).open(&path).map_err(error_with_path(&path))?;
         }
         "DirectoryOrCreate" | "Directory" if !found.is_some_and(|t| t.is_dir()) => return failed("directory"),
         "FileOrCreate" | "File" if !found.is_some_and(|t| t.is_file()) => return failed("file"),
@@ -154,8 +154,8 @@ mod tests {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let (path, meta) = (dir.path().join("volume"), dir.path().join("meta"));
         let setup = || {
-            let fresh = EmptyDirOptions { fs_group: None, memory_bytes: None, mode: None };
-            empty_dir(&EmptyDirVolumeSource::default(), &path, &meta, &fresh).expect("set up");
+            let settings = EmptyDirOptions { fs_group: None, memory_bytes: None, mode: None };
+            empty_dir(&EmptyDirVolumeSource::default(), &path, &meta, &settings).expect("set up");
             std::fs::metadata(&path).expect("there").permissions().mode() & 0o7777
         };
         assert_eq!(setup(), 0o777);
@@ -181,7 +181,7 @@ mod tests {
         std::fs::write(dir.path().join("file"), "").expect("writable");
         let check = |name: &str, type_: &str, expected: std::result::Result<(), &str>| {
             let path = dir.path().join(name).to_string_lossy().into_owned();
-            let result = checked(&HostPathVolumeSource { path, type_: Some(type_.into()) });
+            let result = check_host_path(&HostPathVolumeSource { path, type_: Some(type_.into()) });
             match expected {
                 Ok(()) => assert!(result.expect("valid").exists(), "{name} {type_}"),
                 Err(word) => assert!(result.expect_err("invalid").contains(word), "{name} {type_}"),
@@ -203,8 +203,8 @@ mod tests {
             let [path, meta] = ["volume", "meta"].map(|name| dir.path().join(format!("{name}{mode}")));
             // A kubelet that restarts with the gate off changes nothing.
             for mode in [Some(mode), None] {
-                let fresh = EmptyDirOptions { fs_group, memory_bytes: None, mode };
-                empty_dir(&EmptyDirVolumeSource::default(), &path, &meta, &fresh).expect("set up");
+                let settings = EmptyDirOptions { fs_group, memory_bytes: None, mode };
+                empty_dir(&EmptyDirVolumeSource::default(), &path, &meta, &settings).expect("set up");
                 assert_eq!(path.metadata().expect("there").permissions().mode() & 0o7777, expected);
             }
         }

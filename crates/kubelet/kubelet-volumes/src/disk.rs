@@ -10,9 +10,9 @@ use kubelet_devices::plugins::wire::csi::VolumeUsage;
 use kubelet_devices::plugins::wire::csi::volume_usage::Unit;
 use serde::Serialize;
 
-use crate::mounts::{is_covered, mounts_below};
+use crate::mounts::{has_foreign_mount, mounts_below};
 
-const LONG_PATH: usize = 1_024;
+const LONG_PATH_BYTES: usize = 1_024;
 
 /// `FsStats` of the summary API. The used bytes and inodes may be those of one directory; the rest is of the whole file
 /// system.
@@ -29,7 +29,7 @@ pub struct Disk {
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Used {
+pub struct DirectoryUsage {
     pub bytes: u64,
     pub inodes: u64,
 }
@@ -51,15 +51,15 @@ impl Disk {
     }
 
     /// Measures a directory that shares its file system with others.
-    pub fn of_directory(dir: &Path) -> Option<Disk> {
-        if is_covered(dir) { None } else { Some(Disk::at(dir)?.with(walk(dir))) }
+    pub fn measure_directory(dir: &Path) -> Option<Disk> {
+        if has_foreign_mount(dir) { None } else { Some(Disk::at(dir)?.with_usage(walk(dir))) }
     }
 
     /// Converts the usage that a CSI driver reports. Returns `None` if that is empty.
-    pub fn of_driver(usage: &[VolumeUsage]) -> Option<Disk> {
+    pub fn from_csi_usage(usage: &[VolumeUsage]) -> Option<Disk> {
         let figures = |unit| {
-            let said = usage.iter().find(|said| said.unit() == unit).copied().unwrap_or_default();
-            [said.available, said.total, said.used].map(|figure| u64::try_from(figure).unwrap_or(0))
+            let entry = usage.iter().find(|entry| entry.unit() == unit).copied().unwrap_or_default();
+            [entry.available, entry.total, entry.used].map(|figure| u64::try_from(figure).unwrap_or(0))
         };
         let [available_bytes, capacity_bytes, used_bytes] = figures(Unit::Bytes);
         let ([inodes_free, inodes, inodes_used], time) = (figures(Unit::Inodes), Timestamp::now());
@@ -68,27 +68,29 @@ impl Disk {
     }
 
     #[must_use]
-    pub fn with(self, used: Used) -> Disk {
+    pub fn with_usage(self, used: DirectoryUsage) -> Disk {
         Disk { used_bytes: used.bytes, inodes_used: used.inodes, ..self }
     }
 
     /// Sets the used bytes and inodes to the sum of `parts`.
     #[must_use]
-    pub fn with_all<'a>(self, parts: impl Iterator<Item = &'a Disk>) -> Disk {
-        let add =
-            |sum: Used, part: &Disk| Used { bytes: sum.bytes + part.used_bytes, inodes: sum.inodes + part.inodes_used };
-        self.with(parts.fold(Used::default(), add))
+    pub fn with_total_usage<'a>(self, parts: impl Iterator<Item = &'a Disk>) -> Disk {
+        let add = |sum: DirectoryUsage, part: &Disk| DirectoryUsage {
+            bytes: sum.bytes + part.used_bytes,
+            inodes: sum.inodes + part.inodes_used,
+        };
+        self.with_usage(parts.fold(DirectoryUsage::default(), add))
     }
 }
 
 /// Returns the usage of the files below a directory, excluding other file systems that are mounted there.
-pub fn below(dir: &Path) -> Used {
-    if is_covered(dir) { Used::default() } else { walk(dir) }
+pub fn usage_below(dir: &Path) -> DirectoryUsage {
+    if has_foreign_mount(dir) { DirectoryUsage::default() } else { walk(dir) }
 }
 
-/// Like [`below`], even if the directory is a mount point.
-pub(crate) fn walk(dir: &Path) -> Used {
-    let mut used = Used::default();
+/// Like [`usage_below`], even if the directory is a mount point.
+pub(crate) fn walk(dir: &Path) -> DirectoryUsage {
+    let mut used = DirectoryUsage::default();
     let Ok(dir) = dir.canonicalize() else { return used };
     let Ok(top) = std::fs::symlink_metadata(&dir) else { return used };
     // Mount points are skipped without a `stat`, because their server may be unreachable.
@@ -96,7 +98,7 @@ pub(crate) fn walk(dir: &Path) -> Used {
     let (mut open, mut linked) = (vec![(dir, None)], std::collections::HashSet::new());
     while let Some((mut dir, mut anchor)) = open.pop() {
         // A pod can nest directories beyond the 4 KiB path limit, so deep ones are reached through a descriptor.
-        if let Some(Ok(opened)) = (dir.as_os_str().len() > LONG_PATH).then(|| open_directory(&dir)) {
+        if let Some(Ok(opened)) = (dir.as_os_str().len() > LONG_PATH_BYTES).then(|| open_directory(&dir)) {
             (dir, anchor) = (format!("/proc/self/fd/{}", opened.as_raw_fd()).into(), Some(Rc::new(opened)));
         }
         let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
@@ -107,7 +109,7 @@ pub(crate) fn walk(dir: &Path) -> Used {
             if found.is_file() && found.nlink() > 1 && !linked.insert(found.ino()) {
                 continue;
             }
-            used = Used { bytes: used.bytes + found.blocks() * 512, inodes: used.inodes + 1 };
+            used = DirectoryUsage { bytes: used.bytes + found.blocks() * 512, inodes: used.inodes + 1 };
             open.extend(found.is_dir().then(|| (entry.path(), anchor.clone())));
         }
     }
@@ -128,10 +130,10 @@ mod tests {
         std::fs::create_dir(dir.path().join("a")).expect("writable");
         std::fs::write(dir.path().join("a/file"), vec![1; 100_000]).expect("writable");
         std::fs::hard_link(dir.path().join("a/file"), dir.path().join("again")).expect("writable");
-        let disk = Disk::of_directory(dir.path()).expect("it is there");
+        let disk = Disk::measure_directory(dir.path()).expect("it is there");
         assert!((100_000..1_000_000).contains(&disk.used_bytes) && disk.inodes_used == 2, "{disk:?}");
         assert!(disk.available_bytes < disk.capacity_bytes, "{disk:?}");
-        assert_eq!(below(&dir.path().join("missing")), Used::default());
+        assert_eq!(usage_below(&dir.path().join("missing")), DirectoryUsage::default());
         assert_eq!(Disk::at(Path::new("/dev/null")), None, "a device has no file system of its own");
     }
 
@@ -144,6 +146,6 @@ mod tests {
             let wrapped = std::fs::create_dir(&above).and_then(|()| std::fs::rename(&top, above.join("d".repeat(255))));
             wrapped.and_then(|()| std::fs::rename(&above, &top)).expect("writable");
         }
-        assert!(below(dir.path()).bytes >= 1 << 20);
+        assert!(usage_below(dir.path()).bytes >= 1 << 20);
     }
 }

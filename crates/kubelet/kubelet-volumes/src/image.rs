@@ -31,15 +31,15 @@ const MAX_OPTIONS_BYTES: usize = 4095;
 
 /// The ID of an image that the runtime will mount.
 #[derive(Deserialize, Serialize)]
-struct Pulled(String);
+struct PulledImage(String);
 
-impl Checkpoint for Pulled {
+impl Checkpoint for PulledImage {
     const FOLDER: &str = "images";
 }
 
 /// Returns the image for the CRI mount, if the runtime mounts this volume itself.
-pub fn of_runtime(pod_dir: &Path, volume: &str) -> Option<ImageSpec> {
-    checkpoint::read(pod_dir, volume).map(|Pulled(image)| ImageSpec { image, ..ImageSpec::default() })
+pub fn runtime_image(pod_dir: &Path, volume: &str) -> Option<ImageSpec> {
+    checkpoint::read(pod_dir, volume).map(|PulledImage(image)| ImageSpec { image, ..ImageSpec::default() })
 }
 
 /// Returns the key of the volume's snapshot in containerd.
@@ -55,11 +55,11 @@ pub async fn setup(
     source: &ImageVolumeSource,
     dir: &Path,
 ) -> Result<PathBuf, SetupError> {
-    let path = volume::place(dir, PLUGIN, volume);
+    let path = volume::volume_dir(dir, PLUGIN, volume);
     if mounts::is_mount(&path)? {
         return Ok(path);
     }
-    if let Some(before) = of_runtime(dir, &volume.name)
+    if let Some(before) = runtime_image(dir, &volume.name)
         && deps.images().status(&before.image).await.map_err(|error| error.to_string())?.is_some()
     {
         return Ok(path);
@@ -67,12 +67,14 @@ pub async fn setup(
     let image = source.reference.clone().unwrap_or_default();
     let wanted = ImageRequest { pod, container: None, image: &image, policy: source.pull_policy.as_deref() };
     let pulled = interruptible(deps.images().ensure_with_backoff(&wanted, &sandbox::config(deps, pod, 0))).await?;
-    let pulled = pulled
-        .map_err(|why| SetupError { message: format!("{}: {}", why.reason, why.message), of_image: Some(why) })?;
+    let pulled = pulled.map_err(|why| SetupError {
+        message: format!("{}: {}", why.reason, why.message),
+        image_pull_failure: Some(why),
+    })?;
     let runtime =
         deps.cri().version(VersionRequest { version: "v1".into() }).await.map_err(|error| error.to_string())?;
-    if containerd::mounts_images(&runtime.runtime_name, &runtime.runtime_version) {
-        checkpoint::write(dir, &volume.name, &Pulled(pulled.image_ref))?;
+    if containerd::supports_image_volumes(&runtime.runtime_name, &runtime.runtime_version) {
+        checkpoint::write(dir, &volume.name, &PulledImage(pulled.image_ref))?;
     } else {
         mount_layers(deps.cri(), &image, &key(spec::uid(pod), &volume.name), &path).await?;
     }
@@ -80,25 +82,25 @@ pub async fn setup(
 }
 
 async fn mount_layers(cri: &cri::Client, image: &str, key: &str, path: &Path) -> Result<()> {
-    let layers = containerd::layers(cri, image).await?;
+    let layers = containerd::chain_id(cri, image).await?;
     let snapshotter = containerd::runtime_info(cri).await.map_err(|error| error.to_string())?.snapshotter;
     let mounts = cri::snapshots::view(cri, &snapshotter, key, &layers).await;
-    std::fs::create_dir_all(path).map_err(mounts::describe(path))?;
-    let path = std::path::absolute(path).map_err(mounts::describe(path))?;
+    std::fs::create_dir_all(path).map_err(mounts::error_with_path(path))?;
+    let path = std::path::absolute(path).map_err(mounts::error_with_path(path))?;
     for mount in mounts.map_err(|error| error.to_string())? {
-        let (base, shortened) = relative(&mount.options);
-        let (flags, data) = options(&shortened);
+        let (base, shortened) = shorten_layer_paths(&mount.options);
+        let (flags, data) = split_mount_options(&shortened);
         if data.len() > MAX_OPTIONS_BYTES {
             return Err(format!("image {image:?} has too many layers to be mounted"));
         }
-        within(&base, || attach(&mount.source, &mount.r#type, flags, &data, &path))
+        with_working_directory(&base, || mount_read_only(&mount.source, &mount.r#type, flags, &data, &path))
             .map_err(|e| format!("failed to mount image {image:?} at {}: {e}", path.display()))?;
     }
     Ok(())
 }
 
 /// Returns the common parent directory of all layers, and the options with layer paths relative to it.
-fn relative(all: &[String]) -> (PathBuf, Vec<String>) {
+fn shorten_layer_paths(all: &[String]) -> (PathBuf, Vec<String>) {
     let layers = || {
         all.iter().filter_map(|option| option.strip_prefix("lowerdir=")).flat_map(|list| list.split(':')).map(Path::new)
     };
@@ -112,26 +114,26 @@ fn relative(all: &[String]) -> (PathBuf, Vec<String>) {
 }
 
 /// Runs `work` in a thread whose own working directory is `dir`.
-fn within(dir: &Path, work: impl FnOnce() -> nix::Result<()> + Send) -> nix::Result<()> {
-    let apart =
+fn with_working_directory(dir: &Path, work: impl FnOnce() -> nix::Result<()> + Send) -> nix::Result<()> {
+    let in_thread =
         || nix::sched::unshare(CloneFlags::CLONE_FS).and_then(|()| nix::unistd::chdir(dir)).and_then(|()| work());
-    std::thread::scope(|scope| scope.spawn(apart).join()).unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    std::thread::scope(|scope| scope.spawn(in_thread).join()).unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }
 
-fn attach(source: &str, kind: &str, flags: MsFlags, data: &str, path: &Path) -> nix::Result<()> {
-    let bounds = MsFlags::MS_RDONLY;
+fn mount_read_only(source: &str, kind: &str, flags: MsFlags, data: &str, path: &Path) -> nix::Result<()> {
+    let read_only = MsFlags::MS_RDONLY;
     let data = Some(data).filter(|data| !data.is_empty());
-    nix::mount::mount(Some(source), path, Some(kind), flags | bounds, data)?;
+    nix::mount::mount(Some(source), path, Some(kind), flags | read_only, data)?;
     if !flags.contains(MsFlags::MS_BIND) {
         return Ok(());
     }
     // A bind mount inherits the flags of its source, and gets its own only through a remount.
-    let again = MsFlags::MS_REMOUNT | MsFlags::MS_BIND | bounds;
-    nix::mount::mount(None::<&str>, path, None::<&str>, again, None::<&str>)
+    let remount = MsFlags::MS_REMOUNT | MsFlags::MS_BIND | read_only;
+    nix::mount::mount(None::<&str>, path, None::<&str>, remount, None::<&str>)
 }
 
 /// Splits mount options into flags and file system specific data.
-fn options(all: &[String]) -> (MsFlags, String) {
+fn split_mount_options(all: &[String]) -> (MsFlags, String) {
     let mut flags = MsFlags::empty();
     let mut data = Vec::new();
     for option in all {
@@ -147,13 +149,13 @@ fn options(all: &[String]) -> (MsFlags, String) {
 }
 
 /// Lists the image volumes in a pod's directory.
-pub fn names(dir: &Path) -> Vec<String> {
+pub fn volume_names(dir: &Path) -> Vec<String> {
     let entries = std::fs::read_dir(dir.join("volumes").join(format!("kubernetes.io~{PLUGIN}")));
     entries.into_iter().flatten().flatten().map(|entry| entry.file_name().to_string_lossy().into_owned()).collect()
 }
 
 /// Releases the volumes' snapshots, so that the runtime can remove layers that nothing else uses.
-pub async fn forget(cri: &cri::Client, uid: &str, names: &[String]) {
+pub async fn release_snapshots(cri: &cri::Client, uid: &str, names: &[String]) {
     for name in names {
         let removed = async {
             let snapshotter = containerd::runtime_info(cri).await?.snapshotter;
@@ -173,7 +175,7 @@ mod tests {
     fn options_are_split_into_flags_and_data() {
         let check = |all: &[&str], flags: MsFlags, data: &str| {
             let all: Vec<String> = all.iter().map(|option| (*option).to_owned()).collect();
-            assert_eq!(options(&all), (flags, data.to_owned()));
+            assert_eq!(split_mount_options(&all), (flags, data.to_owned()));
         };
         check(&["ro", "rbind"], MsFlags::MS_RDONLY | MsFlags::MS_BIND | MsFlags::MS_REC, "");
         check(&["index=off", "lowerdir=/a:/b"], MsFlags::empty(), "index=off,lowerdir=/a:/b");
@@ -182,7 +184,10 @@ mod tests {
     #[test]
     fn layer_paths_are_relative_to_their_common_parent() {
         let all = ["index=off", "lowerdir=/var/snapshots/12/fs:/var/snapshots/1/fs"].map(String::from);
-        assert_eq!(relative(&all), ("/var/snapshots".into(), vec!["index=off".into(), "lowerdir=12/fs:1/fs".into()]));
-        assert_eq!(relative(&["rbind".into()]), ("/".into(), vec!["rbind".into()]));
+        assert_eq!(
+            shorten_layer_paths(&all),
+            ("/var/snapshots".into(), vec!["index=off".into(), "lowerdir=12/fs:1/fs".into()])
+        );
+        assert_eq!(shorten_layer_paths(&["rbind".into()]), ("/".into(), vec!["rbind".into()]));
     }
 }

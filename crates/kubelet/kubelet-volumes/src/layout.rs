@@ -47,7 +47,7 @@ pub fn directory_name(pod: &Pod, volume: &Volume, pv_name: &str, may_share: bool
 }
 
 /// Returns the host path of a `local` or `hostPath` PV that the pod has set up.
-pub fn linked(pod_dir: &Path, volume: &Volume) -> Option<PathBuf> {
+pub fn linked_host_path(pod_dir: &Path, volume: &Volume) -> Option<PathBuf> {
     CLAIM_LINKS.iter().find_map(|folder| pod_dir.join(folder).join(&volume.name).read_link().ok())
 }
 
@@ -104,7 +104,7 @@ mod tests {
         let pods = tempfile::tempdir().expect("a temporary directory");
         let (pod, path) = (pods.path().join("u"), PathBuf::from("/data/pvc-1"));
         link(&pod.join("volumes/kubernetes.io~claim/data"), &path).expect("linked");
-        assert_eq!(linked(&pod, &Volume { name: "data".into(), ..Volume::default() }).as_ref(), Some(&path));
+        assert_eq!(linked_host_path(&pod, &Volume { name: "data".into(), ..Volume::default() }).as_ref(), Some(&path));
         assert_eq!(paths_in_use(pods.path()), [path].into());
     }
 }

@@ -11,14 +11,14 @@ use kubelet_common::blocking;
 use kubelet_common::interrupt::interruptible;
 use kubelet_common::keyed_mutex::KeyedMutex;
 
-use crate::mounts::{describe, file_system, is_mount};
+use crate::mounts::{error_with_path, file_system, is_mount};
 use crate::volume::Result;
 use crate::wiped;
 
 /// The exit code of `blkid` for a device without a known signature.
-const NO_SIGNATURE: i32 = 2;
+const BLKID_NO_SIGNATURE: i32 = 2;
 /// The exit codes of `fsck` for errors that it left uncorrected.
-const UNCORRECTED: std::ops::RangeInclusive<i32> = 4..=7;
+const FSCK_UNCORRECTED: std::ops::RangeInclusive<i32> = 4..=7;
 
 /// A block device and how to mount it.
 pub struct Device {
@@ -37,8 +37,8 @@ pub fn is_block_device(path: &Path) -> bool {
 impl Device {
     /// Mounts the device at `target`. A blank or wiped one is formatted first, and any other is checked with `fsck`.
     pub async fn mount(self, locks: &KeyedMutex, target: PathBuf) -> Result<()> {
-        let real = self.path.canonicalize().map_err(describe(&self.path))?;
-        let guard = interruptible(locks.take(&format!("format {}", real.display()))).await?;
+        let real = self.path.canonicalize().map_err(error_with_path(&self.path))?;
+        let guard = interruptible(locks.lock(&format!("format {}", real.display()))).await?;
         if is_mount(&target)? {
             return Ok(());
         }
@@ -61,14 +61,14 @@ impl Device {
         let mut start = Vec::new();
         std::fs::File::open(path)
             .and_then(|file| file.take(wiped::START_BYTES as u64).read_to_end(&mut start))
-            .map_err(describe(path))?;
+            .map_err(error_with_path(path))?;
         if start.is_empty() {
             return Err(format!("device {} has size 0", path.display()));
         }
         // Without the option, a blank partition is reported with its entry in the disk's table.
-        let probe = run(Command::new("blkid").args(["--probe", "--no-part-details"]).arg(path), NO_SIGNATURE)?;
+        let probe = run(Command::new("blkid").args(["--probe", "--no-part-details"]).arg(path), BLKID_NO_SIGNATURE)?;
         if !probe.stdout.is_empty() || !probe.stderr.is_empty() {
-            return if self.may_format { check(path) } else { Ok(()) };
+            return if self.may_format { fsck(path) } else { Ok(()) };
         }
         // A file system with a damaged superblock has no signature either.
         let wiped = wiped::file_system(&start);
@@ -88,14 +88,14 @@ impl Device {
 }
 
 /// Repairs a file system that is not mounted. As upstream, only uncorrected errors prevent the mount.
-pub(crate) fn check(path: &Path) -> Result<()> {
+pub(crate) fn fsck(path: &Path) -> Result<()> {
     let device = path.display();
     match Command::new("fsck").args(["-T", "-M", "-a"]).arg(path).output() {
         Ok(Output { status, .. }) if status.success() => {}
         Ok(Output { status, stdout, stderr }) => {
             let output = String::from_utf8_lossy(&[stdout, stderr].concat()).trim().to_owned();
             match status.code() {
-                Some(code) if UNCORRECTED.contains(&code) => {
+                Some(code) if FSCK_UNCORRECTED.contains(&code) => {
                     return Err(format!("'fsck' found errors on device {device} but could not correct them: {output}"));
                 }
                 Some(1) => tracing::info!(%device, output, "fsck corrected errors on local volume"),
@@ -109,7 +109,7 @@ pub(crate) fn check(path: &Path) -> Result<()> {
 
 /// Grows the file system that is mounted at `target` to the size of its device.
 pub async fn grow(locks: &KeyedMutex, device: &Path, target: &Path) -> Result<()> {
-    let device = device.canonicalize().map_err(describe(device))?;
+    let device = device.canonicalize().map_err(error_with_path(device))?;
     let (fs_type, _) = file_system(target).ok_or("the volume is not mounted")?;
     let (program, flags, path): (_, &[&str], _) = match &*fs_type {
         "ext3" | "ext4" => ("resize2fs", &[], &*device),
@@ -119,7 +119,7 @@ pub async fn grow(locks: &KeyedMutex, device: &Path, target: &Path) -> Result<()
     };
     let mut command = Command::new(program);
     command.args(flags).arg(path);
-    let _guard = interruptible(locks.take(&format!("grow {}", device.display()))).await?;
+    let _guard = interruptible(locks.lock(&format!("grow {}", device.display()))).await?;
     blocking(move || run(&mut command, 0).map(drop)).await
 }
 

@@ -6,8 +6,8 @@ use daemon::mount_table;
 
 use crate::volume::Result;
 
-/// Unmounts and removes a pod's directory. What is mounted below is unmounted first, and if that
-/// fails nothing is deleted: another file system could be behind it.
+/// Unmounts everything in a pod's directory, and then removes it. If an unmount fails, nothing is deleted, because the
+/// mount may hold another file system's data.
 pub(crate) fn remove_pod_dir(dir: &Path) -> std::io::Result<()> {
     unmount_below(dir)?;
     if !mounts_below(dir)?.is_empty() {
@@ -29,12 +29,12 @@ pub(crate) fn remove_tree(top: &Path) -> std::io::Result<()> {
 
 pub(crate) fn unmount_below(dir: &Path) -> std::io::Result<()> {
     let flags = nix::mount::MntFlags::MNT_DETACH | nix::mount::MntFlags::UMOUNT_NOFOLLOW;
-    for (top, has_more) in outermost(&mounts_below(dir)?) {
-        if has_more {
+    for (top, has_nested) in outermost(&mounts_below(dir)?) {
+        if has_nested {
             // Mounts within a subPath are propagated copies of the host's, which would be unmounted with them unless
             // made private.
-            let apart = nix::mount::MsFlags::MS_PRIVATE | nix::mount::MsFlags::MS_REC;
-            nix::mount::mount(None::<&str>, top, None::<&str>, apart, None::<&str>)?;
+            let private = nix::mount::MsFlags::MS_PRIVATE | nix::mount::MsFlags::MS_REC;
+            nix::mount::mount(None::<&str>, top, None::<&str>, private, None::<&str>)?;
         }
         match nix::mount::umount2(top, flags) {
             // Below a directory that is bind-mounted onto itself, each mount is listed twice, and one unmount removes
@@ -55,35 +55,35 @@ fn outermost(mounts: &[PathBuf]) -> Vec<(&Path, bool)> {
 }
 
 /// Resolves a path as the mount table lists it. The last component is not accessed, because a mount there may hang.
-fn resolved(path: &Path) -> PathBuf {
+fn resolve_parent(path: &Path) -> PathBuf {
     let above = path.parent().and_then(|parent| parent.canonicalize().ok());
     above.zip(path.file_name()).map_or_else(|| path.to_owned(), |(above, name)| above.join(name))
 }
 
 /// Lists the mounts at or below `dir`, innermost first. An unreadable mount table is an error, never an empty list.
 pub fn mounts_below(dir: &Path) -> std::io::Result<Vec<PathBuf>> {
-    let (dir, points) = (resolved(dir), mount_table::read()?.into_iter().map(|mount| mount.point));
+    let (dir, points) = (resolve_parent(dir), mount_table::read()?.into_iter().map(|mount| mount.point));
     Ok(points.filter(|point| point.starts_with(&dir)).rev().collect())
 }
 
 /// Returns whether a file system other than tmpfs or hugetlbfs is mounted on `dir`. It is not the kubelet's, and may
 /// hang.
-pub fn is_covered(dir: &Path) -> bool {
+pub fn has_foreign_mount(dir: &Path) -> bool {
     file_system(dir).is_some_and(|(kind, _)| !matches!(&*kind, "tmpfs" | "hugetlbfs"))
 }
 
 /// Returns the type and the superblock options of the topmost mount at `dir`.
 pub(crate) fn file_system(dir: &Path) -> Option<(String, String)> {
-    let dir = resolved(dir);
+    let dir = resolve_parent(dir);
     let topmost = mount_table::read().ok()?.into_iter().rfind(|mount| mount.point == dir)?;
     Some((topmost.file_system, topmost.options))
 }
 
 pub fn is_mount(path: &Path) -> Result<bool> {
-    Ok(mounts_below(path).map_err(describe(path))?.contains(&resolved(path)))
+    Ok(mounts_below(path).map_err(error_with_path(path))?.contains(&resolve_parent(path)))
 }
 
-pub(crate) fn describe(path: &Path) -> impl Fn(std::io::Error) -> String {
+pub(crate) fn error_with_path(path: &Path) -> impl Fn(std::io::Error) -> String {
     let path = path.display().to_string();
     move |error| format!("{path}: {error}")
 }

@@ -12,9 +12,9 @@ use serde::{Deserialize, Serialize};
 use tokio::io::AsyncReadExt as _;
 use tokio::process::Command;
 
-use crate::mounts::{describe, is_mount};
+use crate::mounts::{error_with_path, is_mount};
 use crate::volume::is_read_only_pvc;
-use crate::volume::{Result, VolumePath, place};
+use crate::volume::{Result, VolumePath, volume_dir};
 
 /// The timeout of `mount.nfs`. The pod retries afterwards.
 const MOUNT_TIMEOUT: Duration = Duration::from_secs(60);
@@ -30,7 +30,7 @@ impl Checkpoint for ReadOnly {
 /// Returns the volume's path if it is mounted for the pod.
 pub fn mounted_path(volume: &Volume, pod_dir: &Path) -> Option<VolumePath> {
     let mounted = |plugin| {
-        Some(place(pod_dir, plugin, volume))
+        Some(volume_dir(pod_dir, plugin, volume))
             .filter(|path| path.parent().is_some_and(Path::exists) && is_mount(path) == Ok(true))
     };
     match mounted("nfs") {
@@ -41,8 +41,8 @@ pub fn mounted_path(volume: &Volume, pod_dir: &Path) -> Option<VolumePath> {
 }
 
 /// Records the mode and returns the mount point.
-fn reserve(pod_dir: &Path, volume: &Volume, read_only: bool) -> Result<PathBuf> {
-    checkpoint::write(pod_dir, &volume.name, &ReadOnly(read_only)).map(|()| place(pod_dir, "nfs", volume))
+fn record_mount(pod_dir: &Path, volume: &Volume, read_only: bool) -> Result<PathBuf> {
+    checkpoint::write(pod_dir, &volume.name, &ReadOnly(read_only)).map(|()| volume_dir(pod_dir, "nfs", volume))
 }
 
 /// `options` are a PersistentVolume's `mountOptions`.
@@ -53,17 +53,17 @@ pub async fn setup(
     pod_dir: &Path,
 ) -> Result<VolumePath> {
     let read_only = source.read_only == Some(true) || is_read_only_pvc(volume);
-    let path = reserve(pod_dir, volume, read_only)?;
+    let path = record_mount(pod_dir, volume, read_only)?;
     if is_mount(&path)? {
         return Ok((path, read_only));
     }
-    std::fs::create_dir_all(&path).map_err(describe(&path))?;
+    std::fs::create_dir_all(&path).map_err(error_with_path(&path))?;
     // The helper is run directly, because killing `mount` would leave it running.
     let mut command = Command::new("mount.nfs");
     command
-        .arg(export(source)?)
+        .arg(export_name(source)?)
         .arg(&path)
-        .args(["-o", &joined(options, read_only)])
+        .args(["-o", &mount_options(options, read_only)])
         .stdin(Stdio::null())
         .stdout(Stdio::null())
         .stderr(Stdio::piped())
@@ -89,7 +89,7 @@ pub async fn setup(
 }
 
 /// Formats `server:path`. The pod's author controls the server's name, so one that looks like a flag is rejected.
-fn export(NFSVolumeSource { server, path, .. }: &NFSVolumeSource) -> Result<String> {
+fn export_name(NFSVolumeSource { server, path, .. }: &NFSVolumeSource) -> Result<String> {
     match server.parse::<std::net::Ipv6Addr>() {
         Ok(address) => Ok(format!("[{address}]:{path}")),
         Err(_) if server.starts_with('-') => Err(format!("invalid NFS server name {server:?}")),
@@ -97,7 +97,7 @@ fn export(NFSVolumeSource { server, path, .. }: &NFSVolumeSource) -> Result<Stri
     }
 }
 
-fn joined(options: &[String], read_only: bool) -> String {
+fn mount_options(options: &[String], read_only: bool) -> String {
     let all = ["retry=0"].into_iter().chain(options.iter().map(String::as_str)).chain(read_only.then_some("ro"));
     Vec::from_iter(all).join(",")
 }
@@ -108,10 +108,11 @@ mod tests {
 
     #[test]
     fn what_is_mounted() {
-        let of =
-            |server: &str| export(&NFSVolumeSource { server: server.into(), path: "/a".into(), read_only: None }).ok();
+        let of = |server: &str| {
+            export_name(&NFSVolumeSource { server: server.into(), path: "/a".into(), read_only: None }).ok()
+        };
         assert_eq!(["nas", "fd00::1", "-osuid"].map(of), [Some("nas:/a".into()), Some("[fd00::1]:/a".into()), None]);
-        assert_eq!(joined(&["rw".into(), "vers=4".into()], true), "retry=0,rw,vers=4,ro");
+        assert_eq!(mount_options(&["rw".into(), "vers=4".into()], true), "retry=0,rw,vers=4,ro");
     }
 
     #[tokio::test]
@@ -120,7 +121,7 @@ mod tests {
         let [share, new, old] = ["share", "new", "old"].map(|name| scratch.dir(name));
         let volume = Volume { name: "v".into(), ..Volume::default() };
         std::fs::write(share.join("data"), "").expect("writable");
-        reserve(&new, &volume, true).expect("recorded");
+        record_mount(&new, &volume, true).expect("recorded");
         for (pod_dir, path) in [(new, "volumes/kubernetes.io~nfs/v"), (old, "volumes/kubernetes.io~nfs-ro/v")] {
             assert_eq!(mounted_path(&volume, &pod_dir), None);
             let path = crate::sub_path::bind(&share, ".", pod_dir.join(path)).await.expect("the test runs as root");

@@ -70,23 +70,23 @@ pub(crate) async fn payload(
 ) -> Result<Payload> {
     let (pod, deadline) = (certificates.pod, certificates.start(&projection.sources));
     let mut payload = Payload { files: Files::new(), refresh_at: None };
-    let (mode, spent) = (projection.default_mode, &mut TotalSize(0));
+    let (mode, total_size) = (projection.default_mode, &mut TotalSize(0));
     for (index, source) in projection.sources.iter().enumerate() {
         if let Some(source) = &source.config_map {
-            payload.files.extend(config_map(objects, pod, source, mode, spent).await?);
+            payload.files.extend(config_map(objects, pod, source, mode, total_size).await?);
         } else if let Some(source) = &source.secret {
-            payload.files.extend(secret(objects, pod, source, mode, spent).await?);
+            payload.files.extend(secret(objects, pod, source, mode, total_size).await?);
         } else if let Some(source) = &source.downward_api {
-            payload.files.extend(downward_api(pod, source, mode, downward, spent)?);
+            payload.files.extend(downward_api(pod, source, mode, downward, total_size)?);
         } else if let Some(source) = &source.service_account_token {
             let refresh_at = token(tokens, pod, certificates.volume, source, mode, &mut payload.files).await?;
             payload.refresh_at = [payload.refresh_at, Some(refresh_at)].into_iter().flatten().min();
         } else if let Some(source) = &source.cluster_trust_bundle {
             let anchors = Box::pin(certificates.trust_bundle(source, deadline)).await?;
-            payload.files.insert(source.path.clone(), owned_by(pod, spent.file(anchors.as_bytes(), mode)?));
+            payload.files.insert(source.path.clone(), owned_by(pod, total_size.file(anchors.as_bytes(), mode)?));
         } else if let Some(source) = &source.pod_certificate {
             for (path, text) in Box::pin(certificates.pod_certificate(index, source, deadline)).await? {
-                payload.files.insert(path.to_owned(), owned_by(pod, spent.file(text.as_bytes(), mode)?));
+                payload.files.insert(path.to_owned(), owned_by(pod, total_size.file(text.as_bytes(), mode)?));
             }
         } else if *source != VolumeProjection::default() {
             return Err("projected volume source type is not supported on this node".into());
@@ -120,16 +120,16 @@ fn select(
     items: Option<&[KeyToPath]>,
     mode: i32,
     missing: Option<&str>,
-    spent: &mut TotalSize,
+    total_size: &mut TotalSize,
 ) -> Result<Files> {
     let Some(items) = items.filter(|items| !items.is_empty()) else {
-        return data.iter().map(|(key, data)| Ok(((*key).to_owned(), spent.file(data, mode)?))).collect();
+        return data.iter().map(|(key, data)| Ok(((*key).to_owned(), total_size.file(data, mode)?))).collect();
     };
     let mut files = Files::new();
     for item in items {
         match (data.get(&*item.key), missing) {
-            (Some(data), _) => drop(files.insert(item.path.clone(), spent.file(data, item.mode.unwrap_or(mode))?)),
-            (None, Some(words)) => return Err(format!("{words}: {}", item.key)),
+            (Some(data), _) => drop(files.insert(item.path.clone(), total_size.file(data, item.mode.unwrap_or(mode))?)),
+            (None, Some(message)) => return Err(format!("{message}: {}", item.key)),
             (None, None) => {}
         }
     }
@@ -141,7 +141,7 @@ async fn config_map(
     pod: &Pod,
     source: &ConfigMapProjection,
     mode: i32,
-    spent: &mut TotalSize,
+    total_size: &mut TotalSize,
 ) -> Result<Files> {
     let found = objects.config_map(spec::namespace(pod), &source.name).await.map_err(|e| e.to_string())?;
     let optional = source.optional == Some(true);
@@ -155,7 +155,7 @@ async fn config_map(
         None => return Err(format!("configmap {:?} not found", source.name)),
     }
     let missing = (!optional).then_some("configmap references non-existent config key");
-    select(&data, source.items.as_deref(), mode, missing, spent)
+    select(&data, source.items.as_deref(), mode, missing, total_size)
 }
 
 async fn secret(
@@ -163,7 +163,7 @@ async fn secret(
     pod: &Pod,
     source: &SecretProjection,
     mode: i32,
-    spent: &mut TotalSize,
+    total_size: &mut TotalSize,
 ) -> Result<Files> {
     let found = objects.secret(spec::namespace(pod), &source.name).await.map_err(|e| e.to_string())?;
     let optional = source.optional == Some(true);
@@ -173,7 +173,13 @@ async fn secret(
         None if optional => {}
         None => return Err(format!("secret {:?} not found", source.name)),
     }
-    select(&data, source.items.as_deref(), mode, (!optional).then_some("references non-existent secret key"), spent)
+    select(
+        &data,
+        source.items.as_deref(),
+        mode,
+        (!optional).then_some("references non-existent secret key"),
+        total_size,
+    )
 }
 
 fn downward_api(
@@ -181,7 +187,7 @@ fn downward_api(
     source: &DownwardAPIProjection,
     mode: i32,
     downward: &DownwardValues,
-    spent: &mut TotalSize,
+    total_size: &mut TotalSize,
 ) -> Result<Files> {
     let mut files = Files::new();
     for item in source.items.iter().flatten() {
@@ -190,7 +196,7 @@ fn downward_api(
             (None, Some(resource)) => downward_api::resource(pod, "", resource, downward)?,
             (None, None) => continue,
         };
-        files.insert(item.path.clone(), spent.file(text.as_bytes(), item.mode.unwrap_or(mode))?);
+        files.insert(item.path.clone(), total_size.file(text.as_bytes(), item.mode.unwrap_or(mode))?);
     }
     Ok(files)
 }

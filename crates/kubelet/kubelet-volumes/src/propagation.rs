@@ -8,7 +8,7 @@ use daemon::mount_table::{self, Mount};
 use nix::mount::{MsFlags, mount};
 
 /// Makes the kubelet's directory a shared mount, unless it is already on one, as it is under systemd.
-pub fn share(root: &Path) -> io::Result<()> {
+pub fn ensure_shared_mount(root: &Path) -> io::Result<()> {
     let (root, table) = (root.canonicalize()?, mount_table::read()?);
     if is_shared(&table, &root) {
         return Ok(());

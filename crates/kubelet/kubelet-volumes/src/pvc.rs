@@ -23,25 +23,25 @@ use podsync::pod as spec;
 use serde::{Deserialize, Serialize};
 
 use crate::csi::{self, CsiDeps};
-use crate::directory::{checked, run_with_timeout};
+use crate::directory::{check_host_path, run_with_timeout};
 use crate::fs_group::{Group, apply_fs_group};
 use crate::layout::{self, Placement};
 use crate::local_device::{self, Device, is_block_device};
-use crate::mounts::{describe, is_mount, unmount_below};
+use crate::mounts::{error_with_path, is_mount, unmount_below};
 use crate::provisioned::capacity::Limits;
-use crate::provisioned::image_file::{self, Mounted};
+use crate::provisioned::image_file::{self, MountedImage};
 use crate::provisioned::receivers::Receiver;
 use crate::provisioned::reclaim::Reclaimer;
 use crate::provisioned::records::{self, LOCKS, Records};
 use crate::provisioned::{disk_guard, usage};
 use crate::volume::is_read_only_pvc;
-use crate::volume::{Result, VolumePath, place};
+use crate::volume::{Result, VolumePath, volume_dir};
 use crate::{nfs, selinux};
 
 /// Part of every error about a volume mode.
 pub(crate) const WRONG_MODE: &str = "has volumeMode";
 pub(crate) const LOCAL: &str = "local-volume";
-const GROUP: &str = "pv.beta.kubernetes.io/gid";
+const GID_ANNOTATION: &str = "pv.beta.kubernetes.io/gid";
 
 /// A supplemental group that the pod's containers get, because the volume's files belong to it.
 #[derive(Deserialize, Serialize)]
@@ -62,19 +62,19 @@ impl Checkpoint for ExclusiveClaim {
 /// Enforces `ReadWriteOncePod` (KEP-2485). The scheduler does too, but it misses pods that set `nodeName`, and
 /// force-deleted pods that are still stopping.
 fn reserve_exclusive(pods_dir: &Path, pod_dir: &Path, volume: &str, wanted: &ExclusiveClaim) -> Result<()> {
-    static TAKING: parking_lot::Mutex<()> = parking_lot::Mutex::new(());
-    let _guard = TAKING.lock();
-    if checkpoint::of_pod::<ExclusiveClaim>(pod_dir).iter().any(|(_, own)| own == wanted) {
+    static LOCK: parking_lot::Mutex<()> = parking_lot::Mutex::new(());
+    let _guard = LOCK.lock();
+    if checkpoint::read_all::<ExclusiveClaim>(pod_dir).iter().any(|(_, own)| own == wanted) {
         return Ok(());
     }
-    if checkpoint::of_node::<ExclusiveClaim>(pods_dir).contains(wanted) {
+    if checkpoint::read_all_pods::<ExclusiveClaim>(pods_dir).contains(wanted) {
         return Err("volume uses the ReadWriteOncePod access mode and is already in use by another pod".to_owned());
     }
     checkpoint::write(pod_dir, volume, wanted)
 }
 
 pub fn groups(pod_dir: &Path) -> Vec<i64> {
-    checkpoint::of_pod(pod_dir).into_iter().map(|(_, SupplementalGroup(id))| id.into()).collect()
+    checkpoint::read_all(pod_dir).into_iter().map(|(_, SupplementalGroup(id))| id.into()).collect()
 }
 
 pub fn is_pvc(volume: &Volume) -> bool {
@@ -82,8 +82,8 @@ pub fn is_pvc(volume: &Volume) -> bool {
 }
 
 /// Returns the path for the pod's containers. If the pod has a mount point for the volume, it is bind-mounted first.
-async fn held(volume: &Volume, pod_dir: &Path, path: PathBuf) -> Result<VolumePath> {
-    let target = place(pod_dir, LOCAL, volume);
+async fn ensure_bind_mount(volume: &Volume, pod_dir: &Path, path: PathBuf) -> Result<VolumePath> {
+    let target = volume_dir(pod_dir, LOCAL, volume);
     let options = layout::placement(pod_dir, volume).map(|placed| placed.bind_options).unwrap_or_default();
     let read_only = is_read_only_pvc(volume) || has_ro(&options);
     // This has no timeout, because a late mount could land in a directory that is being removed.
@@ -120,19 +120,19 @@ fn bind_mount(path: &Path, target: &Path, options: &[String]) -> std::io::Result
 
 /// Unmounts a default-class directory that was deleted while the pod had it, so that it is reported as missing.
 async fn unmount_if_deleted(settings: &Settings, path: &Path, target: PathBuf) -> Result<()> {
-    if !Records(settings.root_dir.clone()).knows(path) {
+    if !Records(settings.root_dir.clone()).has_record(path) {
         return Ok(());
     }
     let unmount = move || match target.metadata().is_ok_and(|found| found.nlink() == 0) {
-        true => unmount_below(&target).map_err(describe(&target)),
+        true => unmount_below(&target).map_err(error_with_path(&target)),
         false => Ok(()),
     };
     run_with_timeout(&LOCKS, path, unmount).await
 }
 
 /// Records the name of the volume's directory and its bind options, unless the pod has set it up already.
-fn assign_place(pod: &Pod, volume: &Volume, pod_dir: &Path, found: &PersistentVolume) -> Result<()> {
-    let is_set_up = layout::linked(pod_dir, volume).is_some() || nfs::mounted_path(volume, pod_dir).is_some();
+fn record_placement(pod: &Pod, volume: &Volume, pod_dir: &Path, found: &PersistentVolume) -> Result<()> {
+    let is_set_up = layout::linked_host_path(pod_dir, volume).is_some() || nfs::mounted_path(volume, pod_dir).is_some();
     let Some(spec) = found.spec.as_ref().filter(|_| !is_set_up) else { return Ok(()) };
     let pv_name = found.metadata.name.as_deref().unwrap_or_default();
     // A hostPath PV shows the mounts below it, and has no mount options.
@@ -150,18 +150,18 @@ fn assign_place(pod: &Pod, volume: &Volume, pod_dir: &Path, found: &PersistentVo
 
 /// Sets up or refreshes a PVC of the pod. A directory that is set up already needs no API server.
 pub async fn setup(deps: &dyn CsiDeps, pod: &Pod, volume: &Volume, pod_dir: &Path) -> Result<VolumePath> {
-    if let Some(path) = layout::linked(pod_dir, volume) {
-        unmount_if_deleted(deps.settings(), &path, place(pod_dir, LOCAL, volume)).await?;
-        let (is_bound, named) = (is_mount(&place(pod_dir, LOCAL, volume))?, path.clone());
+    if let Some(path) = layout::linked_host_path(pod_dir, volume) {
+        unmount_if_deleted(deps.settings(), &path, volume_dir(pod_dir, LOCAL, volume)).await?;
+        let (is_bound, named) = (is_mount(&volume_dir(pod_dir, LOCAL, volume))?, path.clone());
         // After a reboot, a device or an image is mounted from its PV again.
-        let target = place(pod_dir, LOCAL, volume);
+        let target = volume_dir(pod_dir, LOCAL, volume);
         let is_usable =
             move || Ok(named.exists() && !((is_block_device(&named) || named.is_file()) && target.exists()));
         if is_bound || run_with_timeout(deps.locks(), &path, is_usable).await? {
-            return held(volume, pod_dir, path).await;
+            return ensure_bind_mount(volume, pod_dir, path).await;
         }
     }
-    let (claim, found) = interruptible(bound(deps.api(), pod, volume)).await??;
+    let (claim, found) = interruptible(fetch_bound_pv(deps.api(), pod, volume)).await??;
     let found = csi_translation::persistent(&found).map_err(|error| error.to_string())?.into_owned();
     if claim.metadata.deletion_timestamp.is_some() && csi::published_path(volume, pod_dir).is_none() {
         return Err("PVC is being deleted".to_owned());
@@ -169,25 +169,25 @@ pub async fn setup(deps: &dyn CsiDeps, pod: &Pod, volume: &Volume, pod_dir: &Pat
     if let Some(why) = moves::hold(&found).filter(|_| local_volumes::is_provisioned(&found)) {
         return Err(format!("PVC {why}"));
     }
-    let gid = found.metadata.annotations.as_ref().and_then(|all| all.get(GROUP)?.parse::<u32>().ok());
+    let gid = found.metadata.annotations.as_ref().and_then(|all| all.get(GID_ANNOTATION)?.parse::<u32>().ok());
     if let Some(id) = gid.filter(|id| !groups(pod_dir).contains(&i64::from(*id))) {
         checkpoint::write(pod_dir, &volume.name, &SupplementalGroup(id))?;
     }
-    let said = found.spec.clone().unwrap_or_default();
-    check_mode(pod, &volume.name, said.volume_mode.as_deref().unwrap_or("Filesystem"))?;
-    if let Some(required) = said.node_affinity.as_ref().and_then(|affinity| affinity.required.as_ref())
+    let pv_spec = found.spec.clone().unwrap_or_default();
+    check_mode(pod, &volume.name, pv_spec.volume_mode.as_deref().unwrap_or("Filesystem"))?;
+    if let Some(required) = pv_spec.node_affinity.as_ref().and_then(|affinity| affinity.required.as_ref())
         && csi::published_path(volume, pod_dir).is_none()
         && !deps.node().get().is_some_and(|node| podsync::admit::matches_node_affinity(&node, required))
     {
         return Err("NodeAffinity check failed: no matching NodeSelectorTerms".to_owned());
     }
-    let is_exclusive = said.access_modes.iter().flatten().any(|mode| mode == "ReadWriteOncePod");
+    let is_exclusive = pv_spec.access_modes.iter().flatten().any(|mode| mode == "ReadWriteOncePod");
     let exclusive = is_exclusive.then(|| ExclusiveClaim(volume_name(&claim).to_owned()));
     let acquire =
         || exclusive.map_or(Ok(()), |it| reserve_exclusive(&deps.settings().pods_dir(), pod_dir, &volume.name, &it));
-    if let Some(of_driver) = said.csi {
-        let source = Box::pin(csi::Source::persistent(deps, pod, volume, (claim, found), of_driver)).await?;
-        if let Some((_, found)) = source.claim.as_deref().filter(|_| source.rules.se_linux_mount == Some(true))
+    if let Some(csi_source) = pv_spec.csi {
+        let source = Box::pin(csi::Source::persistent(deps, pod, volume, (claim, found), csi_source)).await?;
+        if let Some((_, found)) = source.claim.as_deref().filter(|_| source.driver_spec.se_linux_mount == Some(true))
             && csi::published_path(volume, pod_dir).is_none()
         {
             let is_mounted = || csi::is_mounted_without_context(deps.settings(), &source);
@@ -198,20 +198,20 @@ pub async fn setup(deps: &dyn CsiDeps, pod: &Pod, volume: &Volume, pod_dir: &Pat
     }
     Box::pin(disk_guard::check_mount(deps.settings(), deps.locks(), pod, &volume.name, &found)).await?;
     acquire()?;
-    assign_place(pod, volume, pod_dir, &found)?;
-    if let Some(source) = &said.nfs {
-        return nfs::setup(volume, source, &said.mount_options.unwrap_or_default(), pod_dir).await;
+    record_placement(pod, volume, pod_dir, &found)?;
+    if let Some(source) = &pv_spec.nfs {
+        return nfs::setup(volume, source, &pv_spec.mount_options.unwrap_or_default(), pod_dir).await;
     }
-    let must_expand = csi::expand::due(&claim, &found).is_some();
+    let must_expand = csi::expand::pending_size(&claim, &found).is_some();
     let is_limited = is_limited(&found);
-    let path = Box::pin(on_host(deps.settings(), deps.locks(), pod, volume, pod_dir, found)).await;
+    let path = Box::pin(setup_host_pv(deps.settings(), deps.locks(), pod, volume, pod_dir, found)).await;
     let path = path.inspect_err(|error| {
         if is_limited && interrupt::check().is_ok() {
             let message = format!("On node {}: {error}", deps.settings().node_name);
             deps.events().object(&reference(&claim), Type::Warning, "FailedMount", &message);
         }
     })?;
-    usage::MOUNTED.notify_one();
+    usage::VOLUME_MOUNTED.notify_one();
     if must_expand {
         Box::pin(expand_local(deps, pod, volume, pod_dir)).await;
     }
@@ -222,18 +222,18 @@ pub async fn setup(deps: &dyn CsiDeps, pod: &Pod, volume: &Volume, pod_dir: &Pat
 ///
 /// Only a file system that the kubelet mounted from a device or an image needs to grow. Failures become events and PVC conditions.
 pub async fn expand_local(deps: &dyn CsiDeps, pod: &Pod, volume: &Volume, pod_dir: &Path) {
-    let is_written = !is_read_only_pvc(volume);
-    let Some(path) = layout::linked(pod_dir, volume).filter(|_| is_written) else { return };
-    let (target, is_raw) = (place(pod_dir, LOCAL, volume), check_mode(pod, &volume.name, "Filesystem").is_err());
+    let is_writable = !is_read_only_pvc(volume);
+    let Some(path) = layout::linked_host_path(pod_dir, volume).filter(|_| is_writable) else { return };
+    let (target, is_raw) = (volume_dir(pod_dir, LOCAL, volume), check_mode(pod, &volume.name, "Filesystem").is_err());
     let is_mounted = target.parent().is_some_and(Path::exists) && is_mount(&target) == Ok(true);
     if !is_raw && !is_mounted {
         return;
     }
-    let pair = match bound(deps.api(), pod, volume).await {
+    let pair = match fetch_bound_pv(deps.api(), pod, volume).await {
         Ok(pair) => pair,
         Err(error) => return tracing::debug!(error, volume = volume.name, "failed to check the size of a local PV"),
     };
-    let Some(size) = csi::expand::due(&pair.0, &pair.1) else { return };
+    let Some(size) = csi::expand::pending_size(&pair.0, &pair.1) else { return };
     let grow = async {
         let source = path.clone();
         if let Some(capacity) = local_volumes::capacity(&pair.1).filter(|_| is_limited(&pair.1)) {
@@ -249,7 +249,7 @@ pub async fn expand_local(deps: &dyn CsiDeps, pod: &Pod, volume: &Volume, pod_di
 }
 
 /// Sets up a `local` or `hostPath` PV.
-async fn on_host(
+async fn setup_host_pv(
     settings: &Settings,
     locks: &KeyedMutex,
     pod: &Pod,
@@ -257,33 +257,35 @@ async fn on_host(
     pod_dir: &Path,
     found: PersistentVolume,
 ) -> Result<VolumePath> {
-    let (said, group) = (found.spec.clone().unwrap_or_default(), Group::of(pod));
-    let named = said.local.as_ref().map(|local| &local.path).or(said.host_path.as_ref().map(|source| &source.path));
+    let (pv_spec, group) = (found.spec.clone().unwrap_or_default(), Group::of(pod));
+    let named =
+        pv_spec.local.as_ref().map(|local| &local.path).or(pv_spec.host_path.as_ref().map(|source| &source.path));
     let path = PathBuf::from(named.ok_or("volume type is not supported on this node")?);
     let pv_name = found.metadata.name.clone().unwrap_or_default();
     let is_limited = is_limited(&found) && local_volumes::directory(&found).is_some();
     if local_volumes::directory(&found).is_some() {
         // An interrupted `volumes move` may have left a copy running.
         drop(interruptible(Receiver::replace(&pv_name)).await?);
-        let (was_linked, fs_group) = (layout::linked(pod_dir, volume).is_some(), group.map(|group| group.id.into()));
+        let (was_linked, fs_group) =
+            (layout::linked_host_path(pod_dir, volume).is_some(), group.map(|group| group.id.into()));
         records::prepare(settings, &found, was_linked, fs_group).await?;
-        let target = place(pod_dir, LOCAL, volume);
-        std::fs::create_dir_all(&target).map_err(describe(&target))?;
+        let target = volume_dir(pod_dir, LOCAL, volume);
+        std::fs::create_dir_all(&target).map_err(error_with_path(&target))?;
     } else {
         run_with_timeout(locks, &path, move || prepare(&found)).await?;
     }
-    if said.volume_mode.as_deref() == Some("Block") {
+    if pv_spec.volume_mode.as_deref() == Some("Block") {
         layout::link_device(pod_dir, LOCAL, &pv_name, &path)?;
     }
-    let is_written = !is_read_only_pvc(volume);
-    if let Some(local) = said.local.filter(|_| said.volume_mode.as_deref() != Some("Block")) {
-        let target = place(pod_dir, LOCAL, volume);
-        std::fs::create_dir_all(&target).map_err(describe(&target))?;
+    let is_writable = !is_read_only_pvc(volume);
+    if let Some(local) = pv_spec.local.filter(|_| pv_spec.volume_mode.as_deref() != Some("Block")) {
+        let target = volume_dir(pod_dir, LOCAL, volume);
+        std::fs::create_dir_all(&target).map_err(error_with_path(&target))?;
         let on_device = run_with_timeout(locks, &path, move || Ok(is_block_device(local.path.as_ref()))).await?;
         if on_device {
             let (fs_type, options) =
-                (local.fs_type.filter(|name| !name.is_empty()), said.mount_options.unwrap_or_default());
-            let may_format = is_written && !has_ro(&options);
+                (local.fs_type.filter(|name| !name.is_empty()), pv_spec.mount_options.unwrap_or_default());
+            let may_format = is_writable && !has_ro(&options);
             Device { path: path.clone(), fs_type, options, may_format }.mount(locks, target.clone()).await?;
         }
         if is_limited {
@@ -293,11 +295,11 @@ async fn on_host(
         }
         let files = if on_device || is_limited { &target } else { &path };
         // Files that another pod uses keep their group.
-        let group = group.filter(|_| is_written && !layout::paths_in_use(&settings.pods_dir()).contains(&path));
+        let group = group.filter(|_| is_writable && !layout::paths_in_use(&settings.pods_dir()).contains(&path));
         apply_fs_group(files, group).await?;
     }
     layout::link(&pod_dir.join(CLAIM_LINKS[0]).join(&volume.name), &path)?;
-    held(volume, pod_dir, path).await
+    ensure_bind_mount(volume, pod_dir, path).await
 }
 
 /// Mounts the top directory of a limited volume at `target`, unless it is mounted there.
@@ -305,7 +307,7 @@ fn mount_image(root: &Path, image: &Path, target: &Path, options: &[String]) -> 
     if is_mount(target)? {
         return Ok(());
     }
-    bind_mount(&Mounted::new(root, image)?.data(), target, options).map_err(describe(image))
+    bind_mount(&MountedImage::new(root, image)?.data(), target, options).map_err(error_with_path(image))
 }
 
 fn check_mode(pod: &Pod, name: &str, mode: &str) -> Result<()> {
@@ -317,7 +319,7 @@ fn check_mode(pod: &Pod, name: &str, mode: &str) -> Result<()> {
     if is_there { Err(format!("volume {name} {WRONG_MODE} {mode}, but is specified in {field}")) } else { Ok(()) }
 }
 
-async fn bound(
+async fn fetch_bound_pv(
     api: Option<&kube::Client>,
     pod: &Pod,
     volume: &Volume,
@@ -351,10 +353,10 @@ fn check_owner(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> Resu
 
 /// Checks the path of a `local` or `hostPath` PV that was not provisioned, and creates it if its type allows that.
 fn prepare(volume: &PersistentVolume) -> Result<()> {
-    let said = volume.spec.clone().unwrap_or_default();
-    if let Some(local) = &said.local {
+    let pv_spec = volume.spec.clone().unwrap_or_default();
+    if let Some(local) = &pv_spec.local {
         let found = std::fs::metadata(&local.path).map_err(|_| format!("path {:?} does not exist", local.path))?;
-        if said.volume_mode.as_deref() == Some("Block") {
+        if pv_spec.volume_mode.as_deref() == Some("Block") {
             let error = || format!("local volume {} {WRONG_MODE} Block, but is not a device", local.path);
             return if found.is_dir() || found.is_file() { Err(error()) } else { Ok(()) };
         }
@@ -362,11 +364,11 @@ fn prepare(volume: &PersistentVolume) -> Result<()> {
             .then_some(())
             .ok_or_else(|| format!("local volume path {} is not a directory or a block device", local.path));
     }
-    let Some(source) = &said.host_path else { return Ok(()) };
-    let path = checked(source)?;
+    let Some(source) = &pv_spec.host_path else { return Ok(()) };
+    let path = check_host_path(source)?;
     // A hostPath without a type need not exist, and the runtime would create it too.
     if !path.exists() {
-        std::fs::create_dir_all(&path).map_err(describe(&path))?;
+        std::fs::create_dir_all(&path).map_err(error_with_path(&path))?;
     }
     Ok(())
 }
@@ -384,7 +386,7 @@ mod tests {
     use serde_json::{from_value, json};
 
     #[test]
-    fn a_claim_does_not_get_anothers_volume() {
+    fn a_pvc_cannot_use_a_pv_bound_to_another() {
         let of = |namespace: &str, uid: &str| json!({"namespace": namespace, "name": "data", "uid": uid});
         let volume: PersistentVolume = from_value(json!({"spec": {"claimRef": of("a", "1")}})).expect("a volume");
         for (meta, expected) in [(of("a", "1"), true), (of("a", "2"), false), (of("b", "3"), false)] {

@@ -34,7 +34,7 @@ pub async fn bind(volume: &Path, sub: &str, target: PathBuf) -> io::Result<PathB
 }
 
 fn mount(volume: &Path, sub: &str, target: PathBuf) -> io::Result<PathBuf> {
-    let published = crate::atomic_writer::hold(volume, sub);
+    let published = crate::atomic_writer::pin_sub_path(volume, sub);
     let sub = published.as_ref().map_or(sub, |(path, _guard)| path);
     let opened = open(volume, sub).map_err(|error| match error.kind() {
         io::ErrorKind::CrossesDevices => io::Error::new(error.kind(), "a symlink points outside the volume"),
@@ -67,12 +67,12 @@ fn prepare(target: &Path, is_dir: bool) -> io::Result<()> {
 
 /// Checks lexically that the path stays inside the volume. Symlinks are not resolved.
 pub fn check_relative(sub: &str) -> io::Result<&Path> {
-    let is_inward = Path::new(sub).components().all(|c| matches!(c, Component::Normal(_) | Component::CurDir));
-    let outward = || io::Error::new(io::ErrorKind::InvalidInput, "subPath must stay inside the volume");
-    is_inward.then_some(Path::new(sub)).ok_or_else(outward)
+    let is_inside = Path::new(sub).components().all(|c| matches!(c, Component::Normal(_) | Component::CurDir));
+    let outside = || io::Error::new(io::ErrorKind::InvalidInput, "subPath must stay inside the volume");
+    is_inside.then_some(Path::new(sub)).ok_or_else(outside)
 }
 
-fn beneath(root: &OwnedFd, path: &Path) -> nix::Result<OwnedFd> {
+fn open_beneath(root: &OwnedFd, path: &Path) -> nix::Result<OwnedFd> {
     let resolve = ResolveFlag::RESOLVE_BENEATH | ResolveFlag::RESOLVE_NO_MAGICLINKS;
     openat2(root, path, OpenHow::new().flags(OFlag::O_PATH | OFlag::O_CLOEXEC).resolve(resolve))
 }
@@ -80,7 +80,7 @@ fn beneath(root: &OwnedFd, path: &Path) -> nix::Result<OwnedFd> {
 /// Reads up to `limit` bytes of a regular file in a volume. Other types are refused, because a pipe would block
 /// forever.
 pub fn read(volume: &Path, sub: &str, limit: u64) -> io::Result<Vec<u8>> {
-    let found = beneath(&File::open(volume)?.into(), Path::new(sub))?;
+    let found = open_beneath(&File::open(volume)?.into(), Path::new(sub))?;
     let (path, mut read) = (format!("/proc/self/fd/{}", found.as_raw_fd()), Vec::new());
     if !std::fs::metadata(&path)?.is_file() {
         return Err(io::Error::other("not a regular file"));
@@ -90,37 +90,37 @@ pub fn read(volume: &Path, sub: &str, limit: u64) -> io::Result<Vec<u8>> {
 }
 
 /// The permissions, and the setuid, setgid and sticky bits.
-const KEPT: u32 = 0o7777;
+const MODE_BITS: u32 = 0o7777;
 
 /// Opens `sub` beneath the volume. Missing directories are created with the volume's mode, so that they are equally
 /// writable.
 fn open(volume: &Path, sub: &str) -> io::Result<OwnedFd> {
     let relative = check_relative(sub)?;
     let root = OwnedFd::from(File::open(volume)?);
-    match beneath(&root, relative) {
+    match open_beneath(&root, relative) {
         Err(Errno::ENOENT) => {}
         // An absolute symlink may point back into the volume. Its target is also opened with `RESOLVE_BENEATH`.
         Err(Errno::EXDEV) => {
             let real = volume.join(relative).canonicalize().map_err(|_| Errno::EXDEV)?;
             let within = real.strip_prefix(volume.canonicalize()?).map_err(|_| Errno::EXDEV)?;
-            return Ok(beneath(&root, &Path::new(".").join(within))?);
+            return Ok(open_beneath(&root, &Path::new(".").join(within))?);
         }
         other => return Ok(other?),
     }
-    let mode = Mode::from_bits_truncate(std::fs::metadata(volume)?.mode() & KEPT);
+    let mode = Mode::from_bits_truncate(std::fs::metadata(volume)?.mode() & MODE_BITS);
     let mut done = PathBuf::from(".");
     for part in relative.components() {
-        let parent = beneath(&root, &done)?;
+        let parent = open_beneath(&root, &done)?;
         done.push(part);
         match mkdirat(&parent, part.as_os_str(), mode) {
             // Restores the bits that the umask cleared. A symlink swapped in meanwhile is not followed out of the
             // volume.
-            Ok(()) => chmod(&beneath(&root, &done)?, mode)?,
+            Ok(()) => chmod(&open_beneath(&root, &done)?, mode)?,
             Err(Errno::EEXIST) => {}
             Err(error) => return Err(error.into()),
         }
     }
-    Ok(beneath(&root, relative)?)
+    Ok(open_beneath(&root, relative)?)
 }
 
 /// Changes the mode through `/proc`, because `fchmod` does not work on an `O_PATH` descriptor.

@@ -14,15 +14,15 @@ use tokio::time::Instant;
 use crate::disk::Disk;
 
 /// Upstream's `volumeStatsAggPeriod`.
-const PERIOD: Duration = Duration::from_secs(60);
+const MEASURE_INTERVAL: Duration = Duration::from_secs(60);
 /// How long callers wait for a measurement, counted from its start. After that they get the previous result.
 const MAX_WAIT: Duration = Duration::from_secs(1);
 
 #[derive(Clone)]
 struct Measurement {
-    begun: Instant,
+    started_at: Instant,
     outcome: Shared<BoxFuture<'static, Option<Disk>>>,
-    before: Option<Disk>,
+    previous: Option<Disk>,
 }
 
 /// The measurements of one pod's volumes.
@@ -30,24 +30,20 @@ struct Measurement {
 pub struct UsageCache(Mutex<HashMap<String, Measurement>>);
 
 impl UsageCache {
-    pub async fn get(
-        &self,
-        what: String,
-        measure: impl Future<Output = Option<Disk>> + Send + 'static,
-    ) -> Option<Disk> {
-        let Measurement { begun, outcome, before } = self.current(what, measure);
-        tokio::time::timeout_at(begun + MAX_WAIT, outcome).await.unwrap_or(before)
+    pub async fn get(&self, key: String, measure: impl Future<Output = Option<Disk>> + Send + 'static) -> Option<Disk> {
+        let Measurement { started_at, outcome, previous } = self.current(key, measure);
+        tokio::time::timeout_at(started_at + MAX_WAIT, outcome).await.unwrap_or(previous)
     }
 
-    fn current(&self, what: String, measure: impl Future<Output = Option<Disk>> + Send + 'static) -> Measurement {
+    fn current(&self, key: String, measure: impl Future<Output = Option<Disk>> + Send + 'static) -> Measurement {
         let mut all = self.0.lock();
-        let before = match all.get(&what).map(|last| (last, last.outcome.clone().now_or_never())) {
-            Some((last, Some(found))) if last.begun.elapsed() >= PERIOD => found,
+        let previous = match all.get(&key).map(|last| (last, last.outcome.clone().now_or_never())) {
+            Some((last, Some(found))) if last.started_at.elapsed() >= MEASURE_INTERVAL => found,
             Some((last, _)) => return last.clone(),
             None => None,
         };
         let outcome = tokio::spawn(measure).map(|ended| ended.ok().flatten()).boxed().shared();
-        all.entry(what).insert_entry(Measurement { begun: Instant::now(), outcome, before }).get().clone()
+        all.entry(key).insert_entry(Measurement { started_at: Instant::now(), outcome, previous }).get().clone()
     }
 }
 
@@ -55,14 +51,14 @@ impl UsageCache {
 pub async fn directory(path: PathBuf) -> Option<Disk> {
     static SLOTS: Semaphore = Semaphore::const_new(4);
     let _guard = SLOTS.acquire().await;
-    on_detached_thread(move || Disk::of_directory(&path)).await
+    on_detached_thread(move || Disk::measure_directory(&path)).await
 }
 
 /// Measures on a detached thread, which does not delay the kubelet's exit.
 pub async fn on_detached_thread<T: Send + 'static>(measure: impl FnOnce() -> Option<T> + Send + 'static) -> Option<T> {
-    let (tell, told) = oneshot::channel();
-    std::thread::Builder::new().spawn(move || tell.send(measure())).ok()?;
-    told.await.ok().flatten()
+    let (sender, receiver) = oneshot::channel();
+    std::thread::Builder::new().spawn(move || sender.send(measure())).ok()?;
+    receiver.await.ok().flatten()
 }
 
 #[cfg(test)]
@@ -76,11 +72,11 @@ mod tests {
         let used = |disk: Option<Disk>| disk.map(|disk| disk.used_bytes);
         assert_eq!(used(all.get("v".into(), found(1)).await), Some(1));
         assert_eq!(used(all.get("v".into(), found(2)).await), Some(1));
-        tokio::time::advance(PERIOD).await;
+        tokio::time::advance(MEASURE_INTERVAL).await;
         assert_eq!(used(all.get("v".into(), found(3)).await), Some(3));
-        tokio::time::advance(PERIOD).await;
+        tokio::time::advance(MEASURE_INTERVAL).await;
         assert_eq!(used(all.get("v".into(), std::future::pending()).await), Some(3));
-        tokio::time::advance(PERIOD).await;
+        tokio::time::advance(MEASURE_INTERVAL).await;
         let asked = Instant::now();
         assert_eq!((used(all.get("v".into(), found(4)).await), asked.elapsed()), (Some(3), Duration::ZERO));
     }

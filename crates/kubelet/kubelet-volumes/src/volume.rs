@@ -36,12 +36,12 @@ pub type Result<T, E = String> = std::result::Result<T, E>;
 pub struct SetupError {
     pub message: String,
     /// Set if the pull of an image volume failed. The containers report it like a failed pull of their own image.
-    pub of_image: Option<podsync::Reason>,
+    pub image_pull_failure: Option<podsync::Reason>,
 }
 
 impl From<String> for SetupError {
     fn from(message: String) -> Self {
-        Self { message, of_image: None }
+        Self { message, image_pull_failure: None }
     }
 }
 
@@ -59,8 +59,8 @@ pub fn is_inline_csi(volume: &Volume) -> bool {
     volume.csi.is_some() || csi_translation::Plugin::of_inline(volume).is_some()
 }
 
-/// Returns a volume's directory. A PVC has that of its PV once it is placed.
-pub(crate) fn place(pod_dir: &Path, plugin: &str, volume: &Volume) -> PathBuf {
+/// Returns a volume's directory. For a PVC it is named after the PV, once a [`crate::layout::Placement`] is recorded.
+pub(crate) fn volume_dir(pod_dir: &Path, plugin: &str, volume: &Volume) -> PathBuf {
     let name = crate::layout::placement(pod_dir, volume).map_or_else(|| volume.name.clone(), |placed| placed.name);
     pod_dir.join("volumes").join(format!("kubernetes.io~{plugin}")).join(name)
 }

@@ -24,7 +24,7 @@ use crate::image::{self, ImageVolumeDeps};
 use crate::mounts::{self, remove_pod_dir, unmount_below};
 use crate::provisioned::reclaim::POD_REMOVED;
 use crate::provisioned::records::Records;
-use crate::volume::{Result, SetupError, VolumePath, Volumes, is_inline_csi, list, place};
+use crate::volume::{Result, SetupError, VolumePath, Volumes, is_inline_csi, list, volume_dir};
 use crate::{atomic_writer, certificates, directory, layout, nfs, projection, pvc, sub_path};
 
 dependencies! {
@@ -38,7 +38,7 @@ dependencies! {
 }
 
 /// Returns the volumes that containers use. The others are not set up, so they cannot block the pod.
-fn used(pod: &Pod) -> BTreeSet<String> {
+fn used_volumes(pod: &Pod) -> BTreeSet<String> {
     let (ephemeral, mut names) = (spec::ephemeral_containers(pod), BTreeSet::new());
     for container in spec::init_and_regular_containers(pod).chain(&ephemeral) {
         let files = container.env.iter().flatten().filter_map(|var| var.value_from.as_ref()?.file_key_ref.as_ref());
@@ -60,20 +60,20 @@ pub async fn setup(
     let dir = deps.settings().pod_dir(spec::uid(pod));
     std::fs::create_dir_all(&dir).map_err(|e| format!("failed to create pod directory {}: {e}", dir.display()))?;
     let mut volumes = Volumes::default();
-    let (used, mut lacking, mut has_waited) = (used(pod), None, false);
-    for volume in list(pod).iter().filter(|volume| used.contains(&volume.name)) {
+    let (used_volumes, mut failure, mut has_slow_failure) = (used_volumes(pod), None, false);
+    for volume in list(pod).iter().filter(|volume| used_volumes.contains(&volume.name)) {
         // A pod can have thousands of volumes, and most setups never yield.
         tokio::task::yield_now().await;
         // A host path is checked only once, as upstream, because its file system may hang by now.
-        let of_host = earlier.and_then(|known| known.paths.get(&volume.name).cloned());
+        let host_path = earlier.and_then(|known| known.paths.get(&volume.name).cloned());
         // The runtime would replace a vanished default-class directory with an empty one, so those are checked again.
         let is_plain_pv = |path: &Path| {
-            layout::linked(&dir, volume).as_deref() == Some(path)
-                && !Records(deps.settings().root_dir.clone()).knows(path)
+            layout::linked_host_path(&dir, volume).as_deref() == Some(path)
+                && !Records(deps.settings().root_dir.clone()).has_record(path)
         };
-        let of_host = of_host.filter(|(path, _)| volume.host_path.is_some() || is_plain_pv(path));
+        let host_path = host_path.filter(|(path, _)| volume.host_path.is_some() || is_plain_pv(path));
         let published = || csi::published_path(volume, &dir);
-        if let Some(place) = of_host.or_else(|| nfs::mounted_path(volume, &dir)).or_else(published) {
+        if let Some(place) = host_path.or_else(|| nfs::mounted_path(volume, &dir)).or_else(published) {
             volumes.paths.insert(volume.name.clone(), place);
             continue;
         }
@@ -81,35 +81,35 @@ pub async fn setup(
         // volumes are not, because a running pod needs its tokens renewed.
         // Of a pod's failing PVCs, only the first therefore gets an event.
         let is_slow = projection::of(volume).is_none();
-        if is_slow && has_waited {
+        if is_slow && has_slow_failure {
             continue;
         }
         let began = std::time::Instant::now();
-        let made = setup_volume(deps, pod, volume, &dir, downward).await;
+        let result = setup_volume(deps, pod, volume, &dir, downward).await;
         interrupt::check()?;
         if earlier.is_none_or(|known| known.path(&volume.name).is_none()) {
-            metrics::volume_mount(plugin_name(volume, &dir), made.is_ok(), began.elapsed());
+            metrics::volume_mount(plugin_name(volume, &dir), result.is_ok(), began.elapsed());
         }
-        let made = made.map_err(|lack| SetupError { message: failure_message(volume, &lack.message), ..lack });
-        let (place, refresh_at) = match (made, previous_projection(volume, &dir)) {
-            (Ok(made), _) => made,
-            (Err(lack), Some(place)) => {
-                volumes.failures.push(lack.message);
+        let result = result.map_err(|error| SetupError { message: failure_message(volume, &error.message), ..error });
+        let (place, refresh_at) = match (result, previous_projection(volume, &dir)) {
+            (Ok(result), _) => result,
+            (Err(error), Some(place)) => {
+                volumes.failures.push(error.message);
                 (place, None)
             }
-            (Err(lack), None) => {
+            (Err(error), None) => {
                 // The caller reports the last failure, so earlier ones are reported here.
-                lacking
-                    .replace(lack)
+                failure
+                    .replace(error)
                     .inspect(|other| deps.events().pod(pod, Type::Warning, "FailedMount", &other.message));
-                has_waited |= is_slow;
+                has_slow_failure |= is_slow;
                 continue;
             }
         };
         volumes.refresh_at = [volumes.refresh_at, refresh_at].into_iter().flatten().min();
         volumes.paths.insert(volume.name.clone(), place);
     }
-    lacking.map_or(Ok(volumes), Err)
+    failure.map_or(Ok(volumes), Err)
 }
 
 /// Returns the name of a volume's plugin for metrics. That of a PVC is known once it is mounted.
@@ -124,15 +124,19 @@ fn plugin_name(volume: &Volume, pod_dir: &Path) -> &'static str {
         Volume { image: Some(_), .. } => "kubernetes.io/image",
         _ if is_inline_csi(volume) || csi::is_known(volume, pod_dir) => "kubernetes.io/csi",
         _ if volume.nfs.is_some() || nfs::mounted_path(volume, pod_dir).is_some() => "kubernetes.io/nfs",
-        _ if layout::linked(pod_dir, volume).is_some() => "kubernetes.io/local-volume",
+        _ if layout::linked_host_path(pod_dir, volume).is_some() => "kubernetes.io/local-volume",
         _ => "N/A",
     }
 }
 
 /// Returns the name and the plugin of each volume that the pod's containers use.
 pub fn plugins<'a>(pod: &'a Pod, pod_dir: &Path) -> Vec<(&'a str, &'static str)> {
-    let used = used(pod);
-    list(pod).iter().filter(|it| used.contains(&it.name)).map(|it| (&*it.name, plugin_name(it, pod_dir))).collect()
+    let used_volumes = used_volumes(pod);
+    list(pod)
+        .iter()
+        .filter(|it| used_volumes.contains(&it.name))
+        .map(|it| (&*it.name, plugin_name(it, pod_dir)))
+        .collect()
 }
 
 /// Whether the container runtime should apply the container's SELinux label to the files of a volume.
@@ -141,7 +145,7 @@ pub fn plugins<'a>(pod: &'a Pod, pod_dir: &Path) -> Vec<(&'a str, &'static str)>
 pub fn needs_relabel(pod: &Pod, pod_dir: &Path, volumes: &Volumes, name: &str) -> bool {
     let Some(volume) = list(pod).iter().find(|volume| volume.name == name) else { return false };
     if pvc::is_pvc(volume) || is_inline_csi(volume) {
-        let is_local = volumes.path(name) == Some(&place(pod_dir, pvc::LOCAL, volume));
+        let is_local = volumes.path(name) == Some(&volume_dir(pod_dir, pvc::LOCAL, volume));
         return !volumes.is_read_only(name) && (is_local || csi::needs_relabel(volume, pod_dir));
     }
     let Volume { empty_dir, config_map, secret, downward_api, projected, .. } = volume;
@@ -171,7 +175,7 @@ pub async fn setup_storage(deps: &dyn CsiDeps, pod: &Pod, volume: &Volume, dir: 
 /// Returns the path of a projected volume that was written before. Other volumes that fail may have lost their mount,
 /// and a container would then see an empty directory.
 fn previous_projection(volume: &Volume, pod_dir: &Path) -> Option<VolumePath> {
-    let path = place(pod_dir, projection::of(volume)?.plugin, volume);
+    let path = volume_dir(pod_dir, projection::of(volume)?.plugin, volume);
     atomic_writer::is_published(&path).then_some((path, true))
 }
 
@@ -184,7 +188,7 @@ async fn setup_volume(
 ) -> Result<(VolumePath, Option<Timestamp>), SetupError> {
     let fs_group = pod.spec.as_ref().and_then(|s| s.security_context.as_ref()).and_then(|c| c.fs_group);
     if let Some(source) = &volume.empty_dir {
-        let path = place(dir, "empty-dir", volume);
+        let path = volume_dir(dir, "empty-dir", volume);
         let meta = dir.join("plugins/kubernetes.io~empty-dir").join(&volume.name);
         let memory_bytes = match &source.medium {
             Some(huge) if huge.starts_with("HugePages") => Some(podsync::resources::page_size(pod, huge)?),
@@ -211,7 +215,7 @@ async fn setup_volume(
     let Some(projection) = projection::of(volume) else {
         return Err("volume type is not supported on this node".to_owned().into());
     };
-    let path = place(dir, projection.plugin, volume);
+    let path = volume_dir(dir, projection.plugin, volume);
     let setup = certificates::Setup {
         certificates: &deps.tokens().certificates,
         settings: deps.settings(),
@@ -225,21 +229,21 @@ async fn setup_volume(
     if projection.in_memory {
         directory::tmpfs(&path, memory_volume_bytes(pod, None, &deps.machine().allocatable))?;
     }
-    atomic_writer::write(&path, &payload.files, fs_group, &nested(pod, &volume.name, false))
+    atomic_writer::write(&path, &payload.files, fs_group, &nested_mount_points(pod, &volume.name, false))
         .map_err(|e| format!("failed to write {}: {e}", path.display()))?;
     // A subPath is mounted from a single set of files, so its mount points can be inside that set.
-    for point in nested(pod, &volume.name, true) {
-        atomic_writer::make_mount_point(&path, &point).map_err(mounts::describe(&path))?;
+    for point in nested_mount_points(pod, &volume.name, true) {
+        atomic_writer::make_mount_point(&path, &point).map_err(mounts::error_with_path(&path))?;
     }
     Ok(((path, true), payload.refresh_at))
 }
 
-/// Returns the paths in the volume at which containers mount other volumes: within its subPath mounts if `in_part` is
+/// Returns the paths in the volume at which containers mount other volumes: within its subPath mounts if `in_sub_path` is
 /// set, and otherwise within its whole mounts.
-fn nested(pod: &Pod, volume: &str, in_part: bool) -> Vec<String> {
+fn nested_mount_points(pod: &Pod, volume: &str, in_sub_path: bool) -> Vec<String> {
     let (mut points, place) = (Vec::new(), |mount: &VolumeMount| Path::new("/").join(&mount.mount_path));
     for mounts in spec::init_and_regular_containers(pod).flat_map(|c| &c.volume_mounts) {
-        for outer in mounts.iter().filter(|mount| mount.name == volume && mount.sub_path.is_some() == in_part) {
+        for outer in mounts.iter().filter(|mount| mount.name == volume && mount.sub_path.is_some() == in_sub_path) {
             let within =
                 mounts.iter().filter_map(|inner| Some(place(inner).strip_prefix(place(outer)).ok()?.to_owned()));
             let part = Path::new(outer.sub_path.as_deref().unwrap_or_default());
@@ -273,8 +277,9 @@ pub fn references(pod: &Pod) -> Vec<Reference> {
 pub fn needs_refresh(old: &Pod, new: &Pod) -> bool {
     let (was, is) = (&old.metadata, &new.metadata);
     let changed = was.labels != is.labels || was.annotations != is.annotations;
-    let shows_pod = |of: projection::Projection| of.sources.iter().any(|source| source.downward_api.is_some());
-    changed && list(new).iter().any(|volume| pvc::is_pvc(volume) || projection::of(volume).is_some_and(shows_pod))
+    let has_downward_api = |of: projection::Projection| of.sources.iter().any(|source| source.downward_api.is_some());
+    changed
+        && list(new).iter().any(|volume| pvc::is_pvc(volume) || projection::of(volume).is_some_and(has_downward_api))
 }
 
 /// Releases a pod's devices and CSI volumes, then removes its directory and its image volumes in the runtime.
@@ -283,23 +288,23 @@ pub async fn remove(deps: &dyn CleanupDeps, uid: &str) -> std::io::Result<()> {
     // These need no driver, so they are freed even if a driver fails.
     allocation::release(&dir).map_err(std::io::Error::other)?;
     // A subPath that is still mounted keeps its volume busy.
-    let parts = dir.join(sub_path::FOLDER);
-    blocking::spawn(move || unmount_below(&parts)).await??;
+    let sub_paths = dir.join(sub_path::FOLDER);
+    blocking::spawn(move || unmount_below(&sub_paths)).await??;
     // The emptyDir volumes do not wait for drivers either, because the pod may have been evicted to free the disk.
-    let scratch = dir.join("volumes/kubernetes.io~empty-dir");
-    let freed = blocking::spawn(move || scratch.exists().then(|| remove_pod_dir(&scratch))).await?;
+    let empty_dirs = dir.join("volumes/kubernetes.io~empty-dir");
+    let freed = blocking::spawn(move || empty_dirs.exists().then(|| remove_pod_dir(&empty_dirs))).await?;
     if let Some(Err(error)) = freed {
         tracing::warn!(%error, pod = uid, "failed to remove the pod's emptyDir volumes");
     }
-    let given_back = (Box::pin(csi::release(deps, uid)).await, Box::pin(dra::release(deps, uid)).await);
-    given_back.0.and(given_back.1).map_err(std::io::Error::other)?;
-    let (images, had_local_pv) = (image::names(&dir), !layout::paths_of_pod(&dir).is_empty());
+    let released = (Box::pin(csi::release(deps, uid)).await, Box::pin(dra::release(deps, uid)).await);
+    released.0.and(released.1).map_err(std::io::Error::other)?;
+    let (images, had_local_pv) = (image::volume_names(&dir), !layout::paths_of_pod(&dir).is_empty());
     // This can be slow, with many files or a slow file server.
     blocking::spawn(move || remove_pod_dir(&dir)).await??;
     if had_local_pv {
         POD_REMOVED.notify_one();
     }
-    image::forget(deps.cri(), uid, &images).await;
+    image::release_snapshots(deps.cri(), uid, &images).await;
     Ok(())
 }
 
@@ -325,7 +330,7 @@ mod tests {
         let volume = |source: serde_json::Value| -> Volume { serde_json::from_value(source).expect("a volume") };
         let files = volume(json!({"name": "files", "configMap": {"name": "c"}}));
         assert_eq!(previous_projection(&files, dir.path()), None, "never set up");
-        let path = place(dir.path(), "configmap", &files);
+        let path = volume_dir(dir.path(), "configmap", &files);
         std::fs::create_dir_all(&path).expect("writable");
         assert_eq!(previous_projection(&files, dir.path()), None, "a directory, but nothing in it");
         atomic_writer::write(&path, &atomic_writer::Files::new(), None, &[]).expect("written");

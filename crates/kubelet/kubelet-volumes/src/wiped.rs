@@ -1,4 +1,4 @@
-//! Recognizes what `wipefs` leaves of a file system. Pure.
+//! Recognizes what `wipefs` leaves of a file system. Does no IO.
 //!
 //! `wipefs` zeroes only the signature. Zeros in its place prove nothing, so the rest of the superblock must be
 //! consistent, and the bytes around it must be as `mkfs` wrote them. A damaged or overwritten file system fails these
@@ -58,14 +58,14 @@ fn xfs(start: &[u8]) -> Option<bool> {
 
 /// `struct btrfs_super_block`, which records its own offset. Btrfs keeps nothing else in the first MiB.
 fn btrfs(start: &[u8]) -> Option<bool> {
-    const PLACE: Range<usize> = 0x10000..0x11000;
-    let superblock = start.get(PLACE)?;
+    const SUPERBLOCK_RANGE: Range<usize> = 0x10000..0x11000;
+    let superblock = start.get(SUPERBLOCK_RANGE)?;
     let (sector, node) = (little_endian(superblock, 0x90, 4)?, little_endian(superblock, 0x94, 4)?);
     Some(
-        is_zero(start, 0..PLACE.start)
-            && is_zero(start, PLACE.end..START_BYTES)
+        is_zero(start, 0..SUPERBLOCK_RANGE.start)
+            && is_zero(start, SUPERBLOCK_RANGE.end..START_BYTES)
             && is_zero(superblock, 0x40..0x48)
-            && little_endian(superblock, 0x30, 8)? == PLACE.start as u64
+            && little_endian(superblock, 0x30, 8)? == SUPERBLOCK_RANGE.start as u64
             && sector.is_power_of_two()
             && node.is_power_of_two(),
     )

@@ -65,7 +65,7 @@ pub async fn build(settings: Settings, token: &CancellationToken) -> anyhow::Res
     for dir in ["pods", "plugins", "plugins_registry", "image_manager"].map(|name| settings.root_dir.join(name)) {
         directory::create_private(&dir).with_context(|| format!("failed to create directory {}", dir.display()))?;
     }
-    if let Err(error) = propagation::share(&settings.root_dir) {
+    if let Err(error) = propagation::ensure_shared_mount(&settings.root_dir) {
         tracing::warn!(%error, "failed to make --root-dir a shared mount; mountPropagation will not work");
     }
     if settings.config.protect_kernel_defaults {
@@ -79,8 +79,8 @@ pub async fn build(settings: Settings, token: &CancellationToken) -> anyhow::Res
     client::metrics::register(health.metrics());
     let metrics = health.metrics().register(metrics::Metrics::new);
     let cri = cri::Client::new(&settings.config.container_runtime_endpoint)?.observed_by(metrics.clone());
-    let bound = if settings.config.enforces_allocatable() { &machine.enforced } else { &machine.capacity };
-    let milli = |name: &str| bound.get(name).map_or(0, podsync::quantity::milli);
+    let pod_limits = if settings.config.enforces_allocatable() { &machine.enforced } else { &machine.capacity };
+    let milli = |name: &str| pod_limits.get(name).map_or(0, podsync::quantity::milli);
     let cgroups = Cgroups::new(&settings.config, cri.clone(), milli("cpu"), milli("memory") / 1000);
     let allocatable_memory = machine.allocatable.get("memory").map_or(0, podsync::quantity::value);
     let cgroups = memory_qos::configure(cgroups, &settings, allocatable_memory)?;
@@ -226,14 +226,14 @@ async fn start_plugins(
             device_plugin::run(ctx.clone(), socket),
             device_plugin::run_at_standard_path(ctx.clone()),
         ),
-        dra::withdraw_slices(ctx.clone(), None),
+        dra::delete_stale_slices(ctx.clone(), None),
         async move {
             while changes.changed().await.is_ok() {
-                ctx.node.report();
-                pods.mark_waiting();
+                ctx.node.request_status_sync();
+                pods.retry_non_running();
                 pods.all()
                     .iter()
-                    .filter(|entry| !podsync::devices::needs(&entry.desired().pod).is_empty())
+                    .filter(|entry| !podsync::devices::requests(&entry.desired().pod).is_empty())
                     .for_each(|entry| entry.wake());
             }
         },
@@ -241,7 +241,7 @@ async fn start_plugins(
     tasks.spawn(all);
 }
 
-/// Has pods with ResourceClaims update their status when a DRA driver reports a change.
+/// Makes pods with ResourceClaims update their status when a DRA driver reports a change in device health.
 async fn follow_device_health(ctx: Arc<Context>, pods: Arc<Pods>) {
     let has_claims = |pod: &Pod| pod.spec.as_ref().is_some_and(|spec| spec.resource_claims.is_some());
     loop {
@@ -254,23 +254,23 @@ async fn follow_device_health(ctx: Arc<Context>, pods: Arc<Pods>) {
 fn node_changed(ctx: &Context, pods: &Pods, change: &client::Change<Node>) {
     let client::Change::Updated { old, new } = change else {
         match change {
-            client::Change::Deleted(_) => ctx.node.forget(),
+            client::Change::Deleted(_) => ctx.node.clear(),
             _ => ctx.node.update(change.object().clone()),
         }
         // The pods' addresses may be from pod CIDRs that the node no longer has.
         pods.wake_all();
-        return ctx.node.report();
+        return ctx.node.request_status_sync();
     };
-    ctx.node.follow(old, new.clone());
+    ctx.node.apply_watch_event(old, new.clone());
     let [was, is] = [old, new].map(|node| node.status.as_ref());
     if old.spec != new.spec || was.map(|of| &of.capacity) != is.map(|of| &of.capacity) {
-        ctx.node.report();
+        ctx.node.request_status_sync();
     }
     if old.spec.as_ref().map(|of| &of.pod_cidrs) != new.spec.as_ref().map(|of| &of.pod_cidrs) {
         pods.wake_all();
     }
     if was.map(|of| &of.volumes_attached) != is.map(|of| &of.volumes_attached) {
-        pods.mark_waiting();
+        pods.retry_non_running();
     }
 }
 
@@ -279,21 +279,21 @@ fn start_api(ctx: &Arc<Context>, pods: &Arc<Pods>, tasks: &BackgroundTasks) -> O
     let (client, token) = (ctx.api.clone()?, &tasks.token);
     let name = ctx.settings.node_name.clone();
     tasks.spawn(register::Registrar::new(ctx.clone(), client.clone()).run());
-    for role in [Role::Server, Role::Client].into_iter().filter(|role| role.is_renewed(&ctx.settings)) {
+    for role in [Role::Server, Role::Client].into_iter().filter(|role| role.is_rotated(&ctx.settings)) {
         tasks.spawn(certificates::run(ctx.clone(), client.clone(), role));
     }
     tasks.spawn(csi_limits::run(ctx.clone(), client.clone(), token.clone()));
     tasks.spawn(lease::run(ctx.clone(), client.clone()));
-    let (watched, waiting) = (Arc::downgrade(ctx), pods.clone());
+    let (weak_ctx, node_pods) = (Arc::downgrade(ctx), pods.clone());
     let nodes = watcher::Config::default().fields(&format!("metadata.name={name}"));
     Informer::<Node>::builder(Api::all(client.clone()), nodes)
         .on_change(move |change| {
-            watched.upgrade().inspect(|ctx| node_changed(ctx, &waiting, change));
+            weak_ctx.upgrade().inspect(|ctx| node_changed(ctx, &node_pods, change));
         })
         .start(token.clone());
     let (deps, pods) = (ctx.clone() as Arc<dyn WorkerDeps>, pods.clone());
-    let mine = watcher::Config::default().fields(&format!("spec.nodeName={name}"));
-    let informer = Informer::builder(Api::all(client), mine).trim(podsync::pod::take_from_api);
+    let own_pods = watcher::Config::default().fields(&format!("spec.nodeName={name}"));
+    let informer = Informer::builder(Api::all(client), own_pods).trim(podsync::pod::prepare_from_api);
     Some(informer.on_change(move |change| pods.apply(&deps, change)).start(token.clone()))
 }
 
@@ -301,12 +301,12 @@ async fn follow_objects(ctx: Arc<Context>, pods: Arc<Pods>) {
     let (mut changes, mut certificates) = (ctx.objects.changes(), ctx.tokens.certificates.changes());
     loop {
         let marked = tokio::select! {
-            change = changes.recv() => change.map(|reference| pods.mark_stale(&reference)),
-            uid = certificates.recv() => uid.map(|uid| pods.mark_pod_stale(&uid)),
+            change = changes.recv() => change.map(|reference| pods.refresh_users_of(&reference)),
+            uid = certificates.recv() => uid.map(|uid| pods.refresh_pod(&uid)),
         };
         match marked {
             Ok(()) => {}
-            Err(tokio::sync::broadcast::error::RecvError::Lagged(_)) => pods.mark_all_stale(),
+            Err(tokio::sync::broadcast::error::RecvError::Lagged(_)) => pods.refresh_all(),
             Err(tokio::sync::broadcast::error::RecvError::Closed) => return,
         }
     }

@@ -23,7 +23,7 @@ use kubelet_node::image_gc::HasImageUsage;
 use kubelet_pods::container::services::HasServices;
 use kubelet_runtime::cgroups::{Cgroups, HasCgroups};
 use kubelet_runtime::images::{HasImages, Images};
-use kubelet_server::stats::{HasCpuRate, Rate};
+use kubelet_server::stats::{CpuRate, HasCpuRate};
 use kubelet_volumes::token::{HasTokens, Tokens};
 use parking_lot::Mutex;
 
@@ -44,7 +44,7 @@ pub struct Context {
     pub pressure: Mutex<podsync::eviction::ThresholdState>,
     pub images_used: Mutex<podsync::image_gc::ImageRecords>,
     /// The node's CPU usage.
-    pub cpu_rate: Rate,
+    pub cpu_rate: CpuRate,
     pub node: NodeCache,
     pub plugins: Plugins,
     pub locks: KeyedMutex,
@@ -55,13 +55,14 @@ pub struct Context {
 impl Context {
     pub fn host_ips(&self) -> Vec<String> {
         let node = self.settings.has_cloud.then(|| self.node.get()).flatten();
-        let told = node.iter().filter_map(|node| node.status.as_ref()?.addresses.as_ref()).flatten();
-        let of_type = |wanted: &'static str| told.clone().filter(move |one| one.type_ == wanted);
-        let told = Vec::from_iter(of_type("InternalIP").chain(of_type("ExternalIP")).map(|one| one.address.clone()));
-        if told.is_empty() {
+        let addresses = node.iter().filter_map(|node| node.status.as_ref()?.addresses.as_ref()).flatten();
+        let of_type = |wanted: &'static str| addresses.clone().filter(move |one| one.type_ == wanted);
+        let addresses =
+            Vec::from_iter(of_type("InternalIP").chain(of_type("ExternalIP")).map(|one| one.address.clone()));
+        if addresses.is_empty() {
             self.machine.ips.iter().map(IpAddr::to_string).collect()
         } else {
-            podsync::status::one_per_family(&told)
+            podsync::status::one_per_family(&addresses)
         }
     }
 }
@@ -87,5 +88,5 @@ provide! {
     HasTokens::tokens -> &Tokens = &self.tokens;
     HasServices::services -> Option<&Informer<Service>> = self.services.as_ref();
     HasImageUsage::images_used -> &Mutex<podsync::image_gc::ImageRecords> = &self.images_used;
-    HasCpuRate::cpu_rate -> &Rate = &self.cpu_rate;
+    HasCpuRate::cpu_rate -> &CpuRate = &self.cpu_rate;
 }

@@ -1,4 +1,4 @@
-//! The actions that [`crate::plan`] asks a pod worker to carry out.
+//! The actions that [`crate::plan`] returns for a pod worker to execute.
 
 use std::collections::BTreeMap;
 
@@ -8,20 +8,21 @@ use crate::reason::Reason;
 use crate::resize::Resize;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Start {
+pub struct ContainerStart {
     pub name: String,
     pub restart_count: u32,
     /// When the previous instance exited. The crash back-off is counted from this time.
     pub crashed_at: Option<Timestamp>,
-    /// The value for [`crate::Container::round`].
+    /// The time of the last `RestartAllContainers` action; see [`crate::Container::round`].
     pub round: Option<Timestamp>,
 }
 
+/// One background task that creates the sandbox if needed, and then starts containers in order.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Job {
+pub struct StartJob {
     /// The attempt number of the sandbox to create first, if a new one is needed.
     pub create_sandbox: Option<u32>,
-    pub start: Vec<Start>,
+    pub start: Vec<ContainerStart>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -30,14 +31,14 @@ pub struct Kill {
     pub name: String,
     pub message: String,
     pub grace_seconds: i64,
-    pub part: Part,
+    pub steps: KillSteps,
 }
 
-/// The steps of a stop to carry out. A sidecar's preStop hook runs together with those of the other containers, but it
-/// gets its signal only after they have exited.
+/// Which steps of a container stop to run: the preStop hook, the stop signal, or both. A sidecar's hook runs together
+/// with those of the other containers, but it gets its signal only after they have exited.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Part {
-    Whole,
+pub enum KillSteps {
+    HookAndSignal,
     Hook,
     Signal,
 }
@@ -48,7 +49,7 @@ pub struct Plan {
     /// The IDs of the killed containers that will be restarted, for [`crate::SyncState::restarting`].
     pub restarting: Vec<String>,
     /// Whether all containers are being stopped, within one grace period.
-    pub tears_down: bool,
+    pub stops_pod: bool,
     /// The containers to resize in place.
     pub resizes: Vec<Resize>,
     /// Whether the pod's cgroup needs new limits.
@@ -58,7 +59,7 @@ pub struct Plan {
     pub lost_sandbox: Option<String>,
     /// The containers that still run in lost sandboxes, for [`crate::SyncState::displaced`].
     pub displaced: BTreeMap<String, Option<Timestamp>>,
-    pub job: Option<Job>,
+    pub job: Option<StartJob>,
     pub remove_containers: Vec<String>,
     pub remove_sandboxes: Vec<String>,
     /// The waiting reasons of containers, by name. They take precedence over [`crate::SyncState::failures`].

@@ -12,10 +12,10 @@ use scheduling::{NodeInfo, PodInfo};
 use crate::eviction::Pressure;
 use crate::qos::Qos;
 use crate::reason::Reason;
-use crate::victim::{EVICTED, may_end};
+use crate::victim::{EVICTED, is_evictable};
 use crate::{gated_fields, lost_containers, pod as spec, qos, quantity, resources, sysctl};
 
-const COUNTED: [&str; 3] = ["cpu", "memory", "ephemeral-storage"];
+const COUNTED_RESOURCES: [&str; 3] = ["cpu", "memory", "ephemeral-storage"];
 
 /// Checks a new pod. `running` are the admitted pods that have not terminated, and `sysctls` the allowed unsafe
 /// sysctls.
@@ -35,27 +35,27 @@ pub fn admit<'a>(
     if let Some(node) = node {
         check_placement(pod, &PodInfo::new(pod), &NodeInfo::new(node))?;
     }
-    if shares_a_port(pod, running) {
-        return Err(failed("NodePorts", "node(s) didn't have free ports for the requested pod ports"));
+    if has_port_conflict(pod, running) {
+        return Err(predicate_failed("NodePorts", "node(s) didn't have free ports for the requested pod ports"));
     }
     Ok(())
 }
 
-/// Returns the pods whose resources count against `pod`: the admitted ones (`taken`), and those of the `waiting` ones
-/// that are older than `pod` and `fit`.
+/// Returns the pods whose resources count against `pod`: the `admitted` ones, and those of the `waiting` ones that are
+/// older than `pod` and `fit`.
 pub fn counted_pods<'a>(
     pod: &Pod,
-    mut taken: Vec<&'a Pod>,
+    mut admitted: Vec<&'a Pod>,
     mut waiting: Vec<&'a Pod>,
     fit: impl Fn(&Pod, &[&Pod]) -> bool,
 ) -> Vec<&'a Pod> {
-    let turn = |pod: &Pod| (pod.metadata.creation_timestamp.clone(), spec::full_name(pod));
-    waiting.retain(|other| turn(other) < turn(pod));
-    waiting.sort_by_cached_key(|other| turn(other));
+    let order = |pod: &Pod| (pod.metadata.creation_timestamp.clone(), spec::full_name(pod));
+    waiting.retain(|other| order(other) < order(pod));
+    waiting.sort_by_cached_key(|other| order(other));
     for other in waiting {
-        taken.extend(fit(other, &taken).then_some(other));
+        admitted.extend(fit(other, &admitted).then_some(other));
     }
-    taken
+    admitted
 }
 
 /// Returns whether the node satisfies a volume's node affinity.
@@ -77,28 +77,29 @@ fn priority(pod: &Pod) -> Option<i32> {
 /// Returns the pods to preempt for a critical pod that does not fit: as few as needed, lowest QoS class and priority
 /// first. Returns none if preemption would not make it fit.
 pub fn victims<'a>(pod: &Pod, running: &[&'a Pod], allocatable: &BTreeMap<String, Quantity>) -> Vec<&'a Pod> {
-    let yields = |other: &Pod| may_end(other) || !spec::is_static(other) && priority(other) < priority(pod);
-    let (yielding, staying): (Vec<&Pod>, Vec<&Pod>) = running.iter().partition(|other| yields(other));
-    if may_end(pod) || fits(pod, staying.iter().copied(), allocatable).is_err() {
+    let is_preemptible =
+        |other: &Pod| is_evictable(other) || !spec::is_static(other) && priority(other) < priority(pod);
+    let (preemptible, survivors): (Vec<&Pod>, Vec<&Pod>) = running.iter().partition(|other| is_preemptible(other));
+    if is_evictable(pod) || fits(pod, survivors.iter().copied(), allocatable).is_err() {
         return Vec::new();
     }
-    minimal_victims(pod, yielding, staying, allocatable)
+    minimal_victims(pod, preemptible, survivors, allocatable)
 }
 
 /// Reduces `victims` to those that must be preempted for `pod` to fit.
 fn minimal_victims<'a>(
     pod: &Pod,
     mut victims: Vec<&'a Pod>,
-    mut staying: Vec<&'a Pod>,
+    mut survivors: Vec<&'a Pod>,
     allocatable: &BTreeMap<String, Quantity>,
 ) -> Vec<&'a Pod> {
     victims.sort_by_key(|other| {
         let class = qos::class(other);
-        Reverse((!may_end(other), class != Qos::BestEffort, class == Qos::Guaranteed, priority(other)))
+        Reverse((!is_evictable(other), class != Qos::BestEffort, class == Qos::Guaranteed, priority(other)))
     });
     victims.retain(|&other| {
-        let is_spared = fits(pod, staying.iter().copied().chain([other]), allocatable).is_ok();
-        staying.extend(is_spared.then_some(other));
+        let is_spared = fits(pod, survivors.iter().copied().chain([other]), allocatable).is_ok();
+        survivors.extend(is_spared.then_some(other));
         !is_spared
     });
     victims
@@ -111,22 +112,22 @@ pub fn victims_for_static_pods<'a>(
     allocatable: &BTreeMap<String, Quantity>,
 ) -> Vec<&'a Pod> {
     let (statics, others): (Vec<&Pod>, Vec<&Pod>) = pods.partition(|pod| spec::is_static(pod));
-    let (mut ending, mut staying): (Vec<&Pod>, Vec<&Pod>) =
-        others.into_iter().partition(|other| shares_a_port(other, statics.iter().copied()));
+    let (mut victims, mut survivors): (Vec<&Pod>, Vec<&Pod>) =
+        others.into_iter().partition(|other| has_port_conflict(other, statics.iter().copied()));
     for (nth, pod) in statics.iter().enumerate() {
-        let beside = [&statics[..nth], &statics[nth + 1..]].concat();
+        let other_static_pods = [&statics[..nth], &statics[nth + 1..]].concat();
         // If the static pods alone do not fit, preemption cannot help.
-        if fits(pod, beside.iter().copied(), allocatable).is_ok() {
-            ending.extend(minimal_victims(pod, staying.clone(), beside, allocatable));
-            staying.retain(|other| ending.iter().all(|victim| spec::uid(victim) != spec::uid(other)));
+        if fits(pod, other_static_pods.iter().copied(), allocatable).is_ok() {
+            victims.extend(minimal_victims(pod, survivors.clone(), other_static_pods, allocatable));
+            survivors.retain(|other| victims.iter().all(|victim| spec::uid(victim) != spec::uid(other)));
         }
     }
-    ending
+    victims
 }
 
-fn shares_a_port<'a>(pod: &Pod, others: impl Iterator<Item = &'a Pod>) -> bool {
+fn has_port_conflict<'a>(pod: &Pod, others: impl Iterator<Item = &'a Pod>) -> bool {
     let wanted = PodInfo::new(pod).host_ports;
-    others.flat_map(|other| PodInfo::new(other).host_ports).any(|taken| wanted.iter().any(|port| port.clashes(&taken)))
+    others.flat_map(|other| PodInfo::new(other).host_ports).any(|used| wanted.iter().any(|port| port.clashes(&used)))
 }
 
 pub(crate) fn fits<'a>(
@@ -137,17 +138,17 @@ pub(crate) fn fits<'a>(
     let max_pods = quantity::get(Some(allocatable), "pods").map_or(i64::MAX, quantity::value);
     let count = i64::try_from(running.clone().count()).unwrap_or(i64::MAX);
     if count + 1 > max_pods {
-        return Err(out_of("pods", 1, count, max_pods));
+        return Err(insufficient_resource("pods", 1, count, max_pods));
     }
-    let huge = resources::names(pod).into_iter().filter(|name| name.starts_with(resources::HUGE_PAGES));
-    for name in COUNTED.into_iter().filter(|name| allocatable.contains_key(*name)).chain(huge) {
+    let huge = resources::resource_names(pod).into_iter().filter(|name| name.starts_with(resources::HUGE_PAGES));
+    for name in COUNTED_RESOURCES.into_iter().filter(|name| allocatable.contains_key(*name)).chain(huge) {
         let total = allocatable.get(name).map_or(0, quantity::milli);
         let wanted = resources::pod_request_milli(pod, name);
         let used = resources::requested_milli(running.clone(), name);
         if wanted > 0 && used.saturating_add(wanted) > total {
             // The message has CPU in millicores, and other resources in whole units.
             let unit = if name == "cpu" { 1 } else { 1000 };
-            return Err(out_of(name, wanted / unit, used / unit, total / unit));
+            return Err(insufficient_resource(name, wanted / unit, used / unit, total / unit));
         }
     }
     Ok(())
@@ -162,9 +163,9 @@ pub fn check_pressure(pod: &Pod, pressures: &[Pressure]) -> Result<(), Reason> {
         value: "".into(),
         effect: Effect::NoSchedule,
     };
-    let is_prepared =
+    let tolerates_memory_pressure =
         || qos::class(pod) != Qos::BestEffort || PodInfo::new(pod).tolerations.iter().any(|one| one.tolerates(&taint));
-    if pressures.is_empty() || !may_end(pod) || pressures == [Pressure::Memory] && is_prepared() {
+    if pressures.is_empty() || !is_evictable(pod) || pressures == [Pressure::Memory] && tolerates_memory_pressure() {
         return Ok(());
     }
     let names = pressures.iter().map(|pressure| pressure.condition_type());
@@ -172,23 +173,23 @@ pub fn check_pressure(pod: &Pod, pressures: &[Pressure]) -> Result<(), Reason> {
 }
 
 /// Repeats the scheduler's filters, because the pod may have been bound directly, or the node may have changed since.
-fn check_placement(pod: &Pod, wants: &PodInfo, node: &NodeInfo) -> Result<(), Reason> {
-    let evicts = |t: &&taints::Taint| t.effect == Effect::NoExecute;
-    let tolerated = |t: &taints::Taint| wants.tolerations.iter().any(|toleration| toleration.tolerates(t));
-    if !spec::is_static(pod) && node.taints.iter().filter(evicts).any(|t| !tolerated(t)) {
-        return Err(failed("TaintToleration", "node(s) had taints that the pod didn't tolerate"));
+fn check_placement(pod: &Pod, pod_info: &PodInfo, node: &NodeInfo) -> Result<(), Reason> {
+    let is_no_execute = |t: &&taints::Taint| t.effect == Effect::NoExecute;
+    let tolerated = |t: &taints::Taint| pod_info.tolerations.iter().any(|toleration| toleration.tolerates(t));
+    if !spec::is_static(pod) && node.taints.iter().filter(is_no_execute).any(|t| !tolerated(t)) {
+        return Err(predicate_failed("TaintToleration", "node(s) had taints that the pod didn't tolerate"));
     }
-    if !wants.admits_node(&node.name, &node.labels) {
-        return Err(failed("NodeAffinity", "node(s) didn't match Pod's node affinity/selector"));
+    if !pod_info.admits_node(&node.name, &node.labels) {
+        return Err(predicate_failed("NodeAffinity", "node(s) didn't match Pod's node affinity/selector"));
     }
     Ok(())
 }
 
-fn failed(plugin: &str, why: &str) -> Reason {
+fn predicate_failed(plugin: &str, why: &str) -> Reason {
     Reason::new(plugin, format!("Predicate {plugin} failed: {why}"))
 }
 
-fn out_of(name: &str, wanted: i64, used: i64, capacity: i64) -> Reason {
+fn insufficient_resource(name: &str, wanted: i64, used: i64, capacity: i64) -> Reason {
     Reason::new(
         format!("OutOf{name}"),
         format!("Node didn't have enough resource: {name}, requested: {wanted}, used: {used}, capacity: {capacity}"),
@@ -196,9 +197,9 @@ fn out_of(name: &str, wanted: i64, used: i64, capacity: i64) -> Reason {
 }
 
 /// Returns the complete status of a rejected pod, which has no containers in the runtime.
-pub fn rejected(pod: &Pod, why: &Reason, now: jiff::Timestamp) -> PodStatus {
+pub fn rejected_status(pod: &Pod, why: &Reason, now: jiff::Timestamp) -> PodStatus {
     let mut old = pod.status.clone().unwrap_or_default();
-    // It may have run here before a reboot.
+    // The pod may have run on this node before a reboot.
     let conditions = old.conditions.iter_mut().flatten();
     for ready in conditions.filter(|it| matches!(it.type_.as_str(), "Ready" | "ContainersReady") && it.status == "True")
     {
@@ -206,14 +207,14 @@ pub fn rejected(pod: &Pod, why: &Reason, now: jiff::Timestamp) -> PodStatus {
         ready.last_transition_time = Some(Time(now));
     }
     let all = [&mut old.init_container_statuses, &mut old.container_statuses, &mut old.ephemeral_container_statuses];
-    for said in all.into_iter().flatten().flatten() {
-        let state = said.state.get_or_insert_default();
+    for reported in all.into_iter().flatten().flatten() {
+        let state = reported.state.get_or_insert_default();
         if let Some(running) = state.running.take() {
             state.terminated = Some(ContainerStateTerminated {
                 started_at: running.started_at,
                 ..lost_containers::unknown_termination()
             });
-            (said.ready, said.started) = (false, Some(false));
+            (reported.ready, reported.started) = (false, Some(false));
         }
     }
     PodStatus {
@@ -246,9 +247,10 @@ mod tests {
         let ran = json!({"name": "c", "image": "", "imageID": "", "ready": true, "restartCount": 0, "state": {"running": {}}});
         let status = json!({"conditions": [{"type": "Ready", "status": "True"}], "containerStatuses": [ran]});
         let status = serde_json::from_value(status).ok();
-        let said = rejected(&Pod { status, ..pod("1") }, &Reason::new("OutOfcpu", ""), crate::testing::at(0));
-        assert_eq!(said.conditions.unwrap_or_default()[0].status, "False");
-        let container = &said.container_statuses.unwrap_or_default()[0];
+        let reported =
+            rejected_status(&Pod { status, ..pod("1") }, &Reason::new("OutOfcpu", ""), crate::testing::at(0));
+        assert_eq!(reported.conditions.unwrap_or_default()[0].status, "False");
+        let container = &reported.container_statuses.unwrap_or_default()[0];
         let state = container.state.clone().unwrap_or_default();
         assert_eq!(
             (container.ready, state.running, state.terminated),
@@ -257,17 +259,17 @@ mod tests {
     }
 
     #[test]
-    fn a_node_under_pressure_takes_few() {
+    fn node_pressure_rejects_most_pods() {
         let tolerant = pod_of(json!({"tolerations": [{"operator": "Exists"}]}));
         let pods = [pod_of(json!({})), pod("1"), tolerant, pod_of(json!({"priority": 2_000_000_000}))];
-        let taken = |pressures: &[Pressure]| pods.each_ref().map(|pod| check_pressure(pod, pressures).is_ok());
-        assert_eq!(taken(&[]), [true; 4]);
-        assert_eq!(taken(&[Pressure::Memory]), [false, true, true, true]);
-        assert_eq!(taken(&[Pressure::Memory, Pressure::Disk]), [false, false, false, true]);
+        let admitted = |pressures: &[Pressure]| pods.each_ref().map(|pod| check_pressure(pod, pressures).is_ok());
+        assert_eq!(admitted(&[]), [true; 4]);
+        assert_eq!(admitted(&[Pressure::Memory]), [false, true, true, true]);
+        assert_eq!(admitted(&[Pressure::Memory, Pressure::Disk]), [false, false, false, true]);
     }
 
     #[test]
-    fn fits_or_not() {
+    fn resource_requests_must_fit() {
         let allocatable: BTreeMap<String, Quantity> =
             [("cpu", "2"), ("pods", "2")].map(|(k, v)| (k.to_owned(), Quantity(v.into()))).into();
         let check = |wanted: &str, running: &[&str], expected: Result<(), &str>| {
@@ -284,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn suits_the_node_or_not() {
+    fn taints_and_affinity_are_checked() {
         let node: Node = serde_json::from_value(json!({
             "metadata": {"name": "n", "labels": {"disk": "ssd"}},
             "spec": {"taints": [{"key": "maintenance", "effect": "NoExecute"}, {"key": "soon", "effect": "NoSchedule"}]},
@@ -325,7 +327,7 @@ mod tests {
     #[test]
     fn a_rejected_pod_shows_why() {
         let why = Reason::new("NodePorts", "taken");
-        let status = rejected(&pod("1"), &why, jiff::Timestamp::UNIX_EPOCH);
+        let status = rejected_status(&pod("1"), &why, jiff::Timestamp::UNIX_EPOCH);
         assert_eq!(status.phase.as_deref(), Some("Failed"));
         assert_eq!(status.reason.as_deref(), Some("NodePorts"));
         assert_eq!(status.message.as_deref(), Some("Pod was rejected: taken"));
@@ -373,7 +375,7 @@ mod tests {
     }
 
     #[test]
-    fn of_two_critical_pods_the_lower_yields() {
+    fn the_critical_pod_with_lower_priority_is_preempted() {
         let [low, high] = [2_000_000_000, 2_000_001_000].map(|priority| {
             let mut critical = pod("1");
             critical.spec.get_or_insert_default().priority = Some(priority);
@@ -409,7 +411,7 @@ mod tests {
             pod
         });
         assert_eq!(
-            counted_pods(&c, Vec::new(), vec![&d, &b, &a], |pod, beside| fits(pod, beside.iter().copied(), &room)
+            counted_pods(&c, Vec::new(), vec![&d, &b, &a], |pod, others| fits(pod, others.iter().copied(), &room)
                 .is_ok()),
             [&a]
         );

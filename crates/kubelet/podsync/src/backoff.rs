@@ -14,17 +14,17 @@ struct Entry {
     updated: Timestamp,
 }
 
-/// Crash-loop and image-pull back-off both start at 10 s and end at 5 min.
+/// The delay of each key. By default it starts at 10 s and doubles up to 5 min, for crash loops and image pulls.
 #[derive(Debug, Clone)]
 pub struct Backoff {
     initial: Duration,
-    ceiling: Duration,
+    max_delay: Duration,
     entries: BTreeMap<String, Entry>,
 }
 
 impl Default for Backoff {
     fn default() -> Backoff {
-        Backoff { initial: Duration::from_secs(10), ceiling: Duration::from_secs(300), entries: BTreeMap::new() }
+        Backoff { initial: Duration::from_secs(10), max_delay: Duration::from_secs(300), entries: BTreeMap::new() }
     }
 }
 
@@ -33,25 +33,25 @@ fn add(instant: Timestamp, duration: Duration) -> Timestamp {
 }
 
 impl Backoff {
-    pub fn up_to(ceiling: Duration) -> Backoff {
-        let usual = Backoff::default();
-        Backoff { initial: usual.initial.min(ceiling), ceiling, ..usual }
+    pub fn with_max_delay(max_delay: Duration) -> Backoff {
+        let default = Backoff::default();
+        Backoff { initial: default.initial.min(max_delay), max_delay, ..default }
     }
 
-    /// Returns the key's entry, unless its last failure was more than [`RESET_AFTER`] before `event`.
-    fn entry(&self, key: &str, event: Timestamp) -> Option<&Entry> {
+    /// Returns the key's entry, unless its last failure was more than [`RESET_AFTER`] before `failed_at`.
+    fn entry(&self, key: &str, failed_at: Timestamp) -> Option<&Entry> {
         let entry = self.entries.get(key)?;
-        (event <= add(entry.updated, RESET_AFTER)).then_some(entry)
+        (failed_at <= add(entry.updated, RESET_AFTER)).then_some(entry)
     }
 
-    /// Returns the time of the next retry, or `None` if it need not wait. `event` is the time of the failure.
-    pub fn until(&self, key: &str, event: Timestamp, now: Timestamp) -> Option<Timestamp> {
-        let due = add(event, self.entry(key, event)?.delay);
+    /// Returns the time of the next retry, or `None` if it need not wait. `failed_at` is the time of the failure.
+    pub fn retry_at(&self, key: &str, failed_at: Timestamp, now: Timestamp) -> Option<Timestamp> {
+        let due = add(failed_at, self.entry(key, failed_at)?.delay);
         (now < due).then_some(due)
     }
 
-    /// Like [`Backoff::until`], but counts from when the delay was last raised. For failures that have no timestamp.
-    pub fn until_since_update(&self, key: &str, now: Timestamp) -> Option<Timestamp> {
+    /// Like [`Backoff::retry_at`], but counts from when the delay was last raised. For failures that have no timestamp.
+    pub fn retry_at_since_update(&self, key: &str, now: Timestamp) -> Option<Timestamp> {
         let entry = self.entry(key, now)?;
         let due = add(entry.updated, entry.delay);
         (now < due).then_some(due)
@@ -62,13 +62,13 @@ impl Backoff {
     }
 
     /// Doubles the delay, or sets the initial one.
-    pub fn next(&mut self, key: &str, event: Timestamp, now: Timestamp) {
-        let delay = self.entry(key, event).map_or(self.initial, |entry| (entry.delay * 2).min(self.ceiling));
+    pub fn increase(&mut self, key: &str, failed_at: Timestamp, now: Timestamp) {
+        let delay = self.entry(key, failed_at).map_or(self.initial, |entry| (entry.delay * 2).min(self.max_delay));
         self.entries.insert(key.to_owned(), Entry { delay, updated: now });
     }
 
     /// Removes expired entries, for callers that never reset their keys.
-    pub fn forget_old(&mut self, now: Timestamp) {
+    pub fn remove_expired(&mut self, now: Timestamp) {
         self.entries.retain(|_, entry| now <= add(entry.updated, RESET_AFTER));
     }
 
@@ -83,12 +83,12 @@ mod tests {
     use crate::testing::at;
 
     #[test]
-    fn doubles_to_its_ceiling() {
+    fn the_delay_doubles_up_to_the_maximum() {
         let mut backoff = Backoff::default();
         let mut delays = Vec::new();
         for now in 0..7 {
-            assert_eq!(backoff.until("c", at(now), at(now)).is_some(), now != 0);
-            backoff.next("c", at(now), at(now));
+            assert_eq!(backoff.retry_at("c", at(now), at(now)).is_some(), now != 0);
+            backoff.increase("c", at(now), at(now));
             delays.push(backoff.delay("c").as_secs());
         }
         assert_eq!(delays, [10, 20, 40, 80, 160, 300, 300]);
@@ -97,11 +97,11 @@ mod tests {
     #[test]
     fn is_counted_from_the_crash_and_forgotten_after_ten_minutes() {
         let mut backoff = Backoff::default();
-        backoff.next("c", at(0), at(0));
-        assert_eq!(backoff.until("c", at(5), at(6)), Some(at(15)));
-        assert_eq!(backoff.until("c", at(5), at(15)), None);
-        assert_eq!(backoff.until("c", at(601), at(602)), None, "a run of ten minutes clears the slate");
-        backoff.next("c", at(601), at(602));
+        backoff.increase("c", at(0), at(0));
+        assert_eq!(backoff.retry_at("c", at(5), at(6)), Some(at(15)));
+        assert_eq!(backoff.retry_at("c", at(5), at(15)), None);
+        assert_eq!(backoff.retry_at("c", at(601), at(602)), None, "a run of ten minutes clears the slate");
+        backoff.increase("c", at(601), at(602));
         assert_eq!(backoff.delay("c").as_secs(), 10);
     }
 }

@@ -17,17 +17,17 @@ struct ConditionState {
 }
 
 impl ConditionState {
-    fn yes() -> ConditionState {
+    fn met() -> ConditionState {
         ConditionState { status: true, reason: "", message: String::new() }
     }
 
-    fn no(reason: &'static str, message: String) -> ConditionState {
+    fn unmet(reason: &'static str, message: String) -> ConditionState {
         ConditionState { status: false, reason, message }
     }
 }
 
 /// Returns the conditions that every pod has. `sandbox_ready` means that it has a working sandbox with an IP address.
-pub fn all(
+pub fn standard_conditions(
     pod: &Pod,
     phase: Phase,
     sandbox_ready: bool,
@@ -37,7 +37,7 @@ pub fn all(
 ) -> Vec<PodCondition> {
     let containers = containers_ready(pod, phase, init, main);
     let ready = ready(pod, phase, &containers);
-    let sandbox = if sandbox_ready { ConditionState::yes() } else { ConditionState::no("", String::new()) };
+    let sandbox = if sandbox_ready { ConditionState::met() } else { ConditionState::unmet("", String::new()) };
     let mut conditions = vec![
         condition(pod, "PodReadyToStartContainers", sandbox, now),
         condition(pod, "Initialized", initialized(pod, phase, init), now),
@@ -46,7 +46,7 @@ pub fn all(
     ];
     let scheduled = match pod::conditions(pod).iter().find(|c| c.type_ == "PodScheduled") {
         Some(old) => PodCondition { observed_generation: pod.metadata.generation, ..old.clone() },
-        None => condition(pod, "PodScheduled", ConditionState::yes(), now),
+        None => condition(pod, "PodScheduled", ConditionState::met(), now),
     };
     conditions.push(scheduled);
     conditions
@@ -55,48 +55,48 @@ pub fn all(
 /// The conditions that are present only while they are true.
 pub const RESIZE_CONDITIONS: [&str; 2] = ["PodResizePending", "PodResizeInProgress"];
 
-pub fn resizes(pod: &Pod, sync_state: &SyncState, in_progress: bool, now: Timestamp) -> Vec<PodCondition> {
-    let one = |type_: &str| condition(pod, type_, ConditionState::yes(), now);
-    let waits = |why: &Reason| PodCondition {
+pub fn resize_conditions(pod: &Pod, sync_state: &SyncState, in_progress: bool, now: Timestamp) -> Vec<PodCondition> {
+    let one = |type_: &str| condition(pod, type_, ConditionState::met(), now);
+    let pending = |why: &Reason| PodCondition {
         reason: Some(why.reason.clone()),
         message: Some(why.message.clone()),
         ..one(RESIZE_CONDITIONS[0])
     };
-    let goes_on = || PodCondition {
+    let progressing = || PodCondition {
         reason: sync_state.resize_failure.as_ref().map(|_| "Error".to_owned()),
         message: sync_state.resize_failure.clone(),
         ..one(RESIZE_CONDITIONS[1])
     };
-    sync_state.pending_resize.iter().map(waits).chain(in_progress.then(goes_on)).collect()
+    sync_state.pending_resize.iter().map(pending).chain(in_progress.then(progressing)).collect()
 }
 
 /// Returns the `AllContainersRestarting` condition, which is true until the first container has restarted.
-pub fn restarting(pod: &Pod, status: bool, now: Timestamp) -> PodCondition {
+pub fn all_containers_restarting(pod: &Pod, status: bool, now: Timestamp) -> PodCondition {
     let reason = if status { "RestartAllContainersStarted" } else { "" };
-    let verdict = ConditionState { status, reason, message: String::new() };
-    condition(pod, "AllContainersRestarting", verdict, now)
+    let state = ConditionState { status, reason, message: String::new() };
+    condition(pod, "AllContainersRestarting", state, now)
 }
 
 /// Returns the `DisruptionTarget` condition if `why` is a disruption by the node, such as an eviction or a preemption.
-pub fn disrupted(pod: &Pod, why: &Reason, now: Timestamp) -> Option<PodCondition> {
-    let told = ConditionState { status: true, reason: "TerminationByKubelet", message: why.message.clone() };
-    let one = || condition(pod, "DisruptionTarget", told, now);
+pub fn disruption_target(pod: &Pod, why: &Reason, now: Timestamp) -> Option<PodCondition> {
+    let state = ConditionState { status: true, reason: "TerminationByKubelet", message: why.message.clone() };
+    let one = || condition(pod, "DisruptionTarget", state, now);
     // An eviction for exceeding the pod's own limit is not a disruption.
-    (why.message.starts_with(crate::victim::LOW)
+    (why.message.starts_with(crate::victim::LOW_RESOURCE_MESSAGE)
         || why.reason == crate::admit::PREEMPTING
         || why.reason == crate::restore::ADDRESS_LOST
         || why.reason == crate::shutdown::TERMINATED)
         .then(one)
 }
 
-fn condition(pod: &Pod, type_: &str, verdict: ConditionState, now: Timestamp) -> PodCondition {
-    let status = if verdict.status { "True" } else { "False" };
+fn condition(pod: &Pod, type_: &str, state: ConditionState, now: Timestamp) -> PodCondition {
+    let status = if state.status { "True" } else { "False" };
     let same = pod::conditions(pod).iter().find(|c| c.type_ == type_ && c.status == status);
     PodCondition {
         type_: type_.to_owned(),
         status: status.to_owned(),
-        reason: Some(verdict.reason.to_owned()).filter(|r| !r.is_empty()),
-        message: Some(verdict.message).filter(|m| !m.is_empty()),
+        reason: Some(state.reason.to_owned()).filter(|r| !r.is_empty()),
+        message: Some(state.message).filter(|m| !m.is_empty()),
         last_transition_time: same.and_then(|c| c.last_transition_time.clone()).or(Some(Time(now))),
         observed_generation: pod.metadata.generation,
         ..PodCondition::default()
@@ -104,7 +104,7 @@ fn condition(pod: &Pod, type_: &str, verdict: ConditionState, now: Timestamp) ->
 }
 
 /// Go prints string slices without commas.
-fn list(names: &[&str]) -> String {
+fn format_go_slice(names: &[&str]) -> String {
     format!("[{}]", names.join(" "))
 }
 
@@ -128,15 +128,16 @@ fn initialized(pod: &Pod, phase: Phase, init: &[ContainerStatus]) -> ConditionSt
     }
     // As upstream, the condition stays true while init containers run again.
     if incomplete.is_empty() || phase == Phase::Running || was_initialized(pod) {
-        return ConditionState::yes();
+        return ConditionState::met();
     }
-    ConditionState::no("ContainersNotInitialized", format!("containers with incomplete status: {}", list(&incomplete)))
+    let message = format!("containers with incomplete status: {}", format_go_slice(&incomplete));
+    ConditionState::unmet("ContainersNotInitialized", message)
 }
 
 fn containers_ready(pod: &Pod, phase: Phase, init: &[ContainerStatus], main: &[ContainerStatus]) -> ConditionState {
     match phase {
-        Phase::Succeeded => return ConditionState::no("PodCompleted", String::new()),
-        Phase::Failed => return ConditionState::no("PodFailed", String::new()),
+        Phase::Succeeded => return ConditionState::unmet("PodCompleted", String::new()),
+        Phase::Failed => return ConditionState::unmet("PodFailed", String::new()),
         _ => {}
     }
     let sidecars = pod::init_containers(pod).iter().filter(|c| pod::is_sidecar(c)).map(|c| (c, init));
@@ -152,9 +153,9 @@ fn containers_ready(pod: &Pod, phase: Phase, init: &[ContainerStatus], main: &[C
     let parts: Vec<String> = [("unknown", &unknown), ("unready", &unready)]
         .into_iter()
         .filter(|(_, names)| !names.is_empty())
-        .map(|(kind, names)| format!("containers with {kind} status: {}", list(names)))
+        .map(|(kind, names)| format!("containers with {kind} status: {}", format_go_slice(names)))
         .collect();
-    if parts.is_empty() { ConditionState::yes() } else { ConditionState::no("ContainersNotReady", parts.join(", ")) }
+    if parts.is_empty() { ConditionState::met() } else { ConditionState::unmet("ContainersNotReady", parts.join(", ")) }
 }
 
 fn ready(pod: &Pod, phase: Phase, containers: &ConditionState) -> ConditionState {
@@ -176,8 +177,8 @@ fn ready(pod: &Pod, phase: Phase, containers: &ConditionState) -> ConditionState
         })
         .collect();
     if missing.is_empty() {
-        ConditionState::yes()
+        ConditionState::met()
     } else {
-        ConditionState::no("ReadinessGatesNotReady", missing.join(", "))
+        ConditionState::unmet("ReadinessGatesNotReady", missing.join(", "))
     }
 }

@@ -35,19 +35,19 @@ pub fn format(set: &Set) -> String {
 /// Selects `count` free CPUs. Prefers whole cores to single threads, and the fullest socket that has enough, so that
 /// later large requests still fit.
 pub fn take(count: usize, free: &Set, topology: &Topology) -> Option<Set> {
-    let (mut left, mut taken) = (free.clone(), Set::new());
+    let (mut remaining, mut taken) = (free.clone(), Set::new());
     while taken.len() < count {
-        let (need, place) = (count - taken.len(), |cpu: &u32| topology.get(cpu).copied().unwrap_or((0, *cpu)));
+        let (need, location) = (count - taken.len(), |cpu: &u32| topology.get(cpu).copied().unwrap_or((0, *cpu)));
         let (mut sockets, mut cores) = (BTreeMap::<u32, usize>::new(), BTreeMap::<(u32, u32), Vec<u32>>::new());
-        for cpu in &left {
-            *sockets.entry(place(cpu).0).or_default() += 1;
-            cores.entry(place(cpu)).or_default().push(*cpu);
+        for cpu in &remaining {
+            *sockets.entry(location(cpu).0).or_default() += 1;
+            cores.entry(location(cpu)).or_default().push(*cpu);
         }
         let rank = |((socket, _), threads): &(&(u32, u32), &Vec<u32>)| {
             (sockets[socket] < need, sockets[socket], threads.len() > need, Reverse(threads.len()))
         };
         let chosen: Vec<u32> = cores.iter().min_by_key(rank)?.1.iter().take(need).copied().collect();
-        left.retain(|cpu| !chosen.contains(cpu));
+        remaining.retain(|cpu| !chosen.contains(cpu));
         taken.extend(chosen);
     }
     Some(taken)
@@ -60,13 +60,13 @@ pub fn integer_request(container: &Container) -> Option<usize> {
 }
 
 /// Returns the number of exclusive CPUs of each container.
-pub(crate) fn counts(of: &Pod) -> Vec<Option<usize>> {
+pub(crate) fn exclusive_counts(of: &Pod) -> Vec<Option<usize>> {
     let is_guaranteed = qos::class(of) == Qos::Guaranteed;
     pod::init_and_regular_containers(of).map(|c| integer_request(c).filter(|_| is_guaranteed)).collect()
 }
 
 pub fn is_exclusive(of: &Pod) -> bool {
-    counts(of).iter().any(Option::is_some)
+    exclusive_counts(of).iter().any(Option::is_some)
 }
 
 #[cfg(test)]

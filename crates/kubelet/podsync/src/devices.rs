@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::{Container, Pod};
 use crate::{pod, quantity};
 
 /// Returns whether a resource name is outside the `kubernetes.io` domain, such as `example.com/gpu`.
-pub fn is_extended(name: &str) -> bool {
+pub fn is_extended_resource(name: &str) -> bool {
     name.contains('/') && !name.contains("kubernetes.io/") && !name.starts_with("requests.")
 }
 
@@ -22,25 +22,25 @@ pub struct DeviceRequest<'a> {
 }
 
 /// Returns the device requests of a pod, in the order in which its containers start.
-pub fn needs(of: &Pod) -> Vec<DeviceRequest<'_>> {
+pub fn requests(of: &Pod) -> Vec<DeviceRequest<'_>> {
     let init = pod::init_containers(of).iter().map(|init| (init, !pod::is_sidecar(init)));
     let all = init.chain(pod::containers(of).iter().map(|main| (main, false)));
-    all.flat_map(|(container, is_init)| needs_of(container, is_init)).collect()
+    all.flat_map(|(container, is_init)| container_requests(container, is_init)).collect()
 }
 
-fn needs_of(container: &Container, is_init: bool) -> impl Iterator<Item = DeviceRequest<'_>> {
+fn container_requests(container: &Container, is_init: bool) -> impl Iterator<Item = DeviceRequest<'_>> {
     let limits = container.resources.iter().flat_map(|resources| resources.limits.iter().flatten());
-    limits.filter(|(name, _)| is_extended(name)).filter_map(move |(resource, amount)| {
+    limits.filter(|(name, _)| is_extended_resource(name)).filter_map(move |(resource, amount)| {
         let count = usize::try_from(quantity::value(amount)).ok().filter(|count| *count > 0)?;
         Some(DeviceRequest { container: &container.name, resource, count, is_init })
     })
 }
 
-/// Selects `count` devices, or returns `None` if there are too few. The `spare` devices of the pod's init containers
+/// Selects `count` devices, or returns `None` if there are too few. The `reusable` devices of the pod's init containers
 /// come first, because the scheduler assumed that they are reused. Among the `free` ones, the `preferred` come first.
-pub fn choose(count: usize, spare: &[String], free: &[String], preferred: &[String]) -> Option<Vec<String>> {
+pub fn choose(count: usize, reusable: &[String], free: &[String], preferred: &[String]) -> Option<Vec<String>> {
     let mut seen = BTreeSet::new();
-    let all = spare.iter().chain(preferred.iter().filter(|id| free.contains(id))).chain(free);
+    let all = reusable.iter().chain(preferred.iter().filter(|id| free.contains(id))).chain(free);
     let chosen: Vec<String> = all.filter(|id| seen.insert(*id)).take(count).cloned().collect();
     (chosen.len() == count).then_some(chosen)
 }
@@ -58,7 +58,7 @@ mod tests {
         let pod = pod_of(json!({
             "initContainers": [{"name": "i", "resources": asks}, {"name": "s", "restartPolicy": "Always", "resources": asks}],
             "containers": [{"name": "a", "resources": asks}]}));
-        let found: Vec<_> = needs(&pod).iter().map(|need| (need.container, need.count, need.is_init)).collect();
+        let found: Vec<_> = requests(&pod).iter().map(|need| (need.container, need.count, need.is_init)).collect();
         assert_eq!(found, [("i", 2, true), ("s", 2, false), ("a", 2, false)]);
     }
 

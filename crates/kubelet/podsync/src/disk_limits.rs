@@ -20,40 +20,40 @@ pub struct DiskUsage {
 }
 
 /// Returns the disk-backed emptyDir volumes. The kernel limits the size of memory-backed ones.
-fn on_disk(pod: &Pod) -> impl Iterator<Item = (&Volume, &EmptyDirVolumeSource)> {
+fn disk_empty_dirs(pod: &Pod) -> impl Iterator<Item = (&Volume, &EmptyDirVolumeSource)> {
     let volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
     let directories = volumes.filter_map(|volume| Some((volume, volume.empty_dir.as_ref()?)));
     directories.filter(|(_, source)| source.medium.as_deref().unwrap_or_default().is_empty())
 }
 
 /// Returns the disk-backed emptyDir volumes that have a `sizeLimit`.
-fn bounded(pod: &Pod) -> impl Iterator<Item = (&Volume, &str, i64)> {
-    on_disk(pod).filter_map(|(volume, source)| {
+fn limited_empty_dirs(pod: &Pod) -> impl Iterator<Item = (&Volume, &str, i64)> {
+    disk_empty_dirs(pod).filter_map(|(volume, source)| {
         let limit = source.size_limit.as_ref()?;
         Some((volume, limit.0.as_str(), quantity::value(limit))).filter(|(_, _, bytes)| *bytes > 0)
     })
 }
 
 /// Returns whether the pod has any limit that requires measuring its disk usage.
-pub fn has_any(pod: &Pod) -> bool {
-    bounded(pod).next().is_some()
+pub fn has_limits(pod: &Pod) -> bool {
+    limited_empty_dirs(pod).next().is_some()
         || pod::init_and_regular_containers(pod).any(|c| resources::limit(c, RESOURCE).is_some())
 }
 
 /// Returns the eviction reason, with upstream's message, if a limit is exceeded.
 pub fn exceeded(pod: &Pod, usage: &DiskUsage) -> Option<Reason> {
-    let above = |used: u64, limit: i64| i64::try_from(used).unwrap_or(i64::MAX) > limit;
+    let exceeds = |used: u64, limit: i64| i64::try_from(used).unwrap_or(i64::MAX) > limit;
     let of = |map: &BTreeMap<String, u64>, name: &str| map.get(name).copied().unwrap_or(0);
-    let volume = bounded(pod).find(|(volume, _, limit)| above(of(&usage.volumes, &volume.name), *limit));
+    let volume = limited_empty_dirs(pod).find(|(volume, _, limit)| exceeds(of(&usage.volumes, &volume.name), *limit));
     if let Some((volume, limit, _)) = volume {
         let text = format!("Usage of EmptyDir volume {:?} exceeds the limit {limit:?}. ", volume.name);
         return Some(Reason::new(EVICTED, text));
     }
-    let volumes: u64 = on_disk(pod).map(|(volume, _)| of(&usage.volumes, &volume.name)).sum();
+    let volumes: u64 = disk_empty_dirs(pod).map(|(volume, _)| of(&usage.volumes, &volume.name)).sum();
     let all = volumes + usage.containers.values().sum::<u64>();
-    let whole = resources::of_containers(pod, |c| resources::limit(c, RESOURCE).map_or(0, quantity::value));
-    if whole > 0 && above(all, whole) {
-        let limit = quantity::binary(whole);
+    let pod_limit = resources::peak_of_containers(pod, |c| resources::limit(c, RESOURCE).map_or(0, quantity::value));
+    if pod_limit > 0 && exceeds(all, pod_limit) {
+        let limit = quantity::format_binary(pod_limit);
         let text = format!("Pod ephemeral local storage usage exceeds the total limit of containers {limit}. ");
         return Some(Reason::new(EVICTED, text));
     }
@@ -61,7 +61,7 @@ pub fn exceeded(pod: &Pod, usage: &DiskUsage) -> Option<Reason> {
         let limit = resources::limit(container, RESOURCE).filter(|limit| quantity::value(limit) > 0)?;
         let name = &container.name;
         let text = format!("Container {name} exceeded its local ephemeral storage limit {:?}. ", limit.0);
-        above(of(&usage.containers, name), quantity::value(limit)).then(|| Reason::new(EVICTED, text))
+        exceeds(of(&usage.containers, name), quantity::value(limit)).then(|| Reason::new(EVICTED, text))
     })
 }
 
@@ -79,8 +79,8 @@ mod tests {
             "containers": [limited("a"), limited("b")],
             "volumes": [{"name": "v", "emptyDir": {"sizeLimit": "512"}}, {"name": "m", "emptyDir": {"medium": "Memory", "sizeLimit": "1"}}],
         }));
-        assert!(has_any(&pod));
-        assert!(!has_any(&pod_of(
+        assert!(has_limits(&pod));
+        assert!(!has_limits(&pod_of(
             json!({"containers": [{"name": "c", "image": "i"}], "volumes": [{"name": "v", "emptyDir": {}}]})
         )));
         let check = |volume: u64, a: u64, b: u64, expected: Option<&str>| {
@@ -93,12 +93,12 @@ mod tests {
         check(512, 1024, 0, None);
         check(513, 0, 0, Some("Usage of EmptyDir volume \"v\" exceeds the limit \"512\". "));
         check(0, 1025, 0, Some("Container a exceeded its local ephemeral storage limit \"1Ki\". "));
-        let whole = "Pod ephemeral local storage usage exceeds the total limit of containers 2Ki. ";
-        check(500, 1000, 1000, Some(whole));
+        let pod_limit = "Pod ephemeral local storage usage exceeds the total limit of containers 2Ki. ";
+        check(500, 1000, 1000, Some(pod_limit));
     }
 
     #[test]
-    fn huge_pages_are_no_disk_and_zero_is_no_limit() {
+    fn huge_page_volumes_and_zero_limits_are_ignored() {
         let limited = |name: &str, to: &str| json!({"name": name, "resources": {"limits": {RESOURCE: to}}});
         let volume = json!({"name": "v", "emptyDir": {"medium": "HugePages-2Mi"}});
         let pod = pod_of(json!({"containers": [limited("a", "0"), limited("b", "1Ki")], "volumes": [volume]}));

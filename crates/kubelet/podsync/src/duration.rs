@@ -1,8 +1,8 @@
-//! Durations in Go's spelling, which users read in messages.
+//! Formats durations as Go does, for messages that must match upstream's.
 
 use std::time::Duration;
 
-/// As Go's `Duration.String()` for whole seconds and fractions: `10s`, `1m20s`, `5m0s`, `350ms`.
+/// Formats like Go's `Duration.String()`: `10s`, `1m20s`, `5m0s`, `350ms`.
 pub fn go(duration: Duration) -> String {
     let nanos = duration.as_nanos();
     if nanos == 0 {
@@ -39,7 +39,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn spelled_as_go_does() {
+    fn formats_as_go_does() {
         let check = |millis: u64, expected: &str| assert_eq!(go(Duration::from_millis(millis)), expected);
         check(0, "0s");
         check(10_000, "10s");

@@ -40,7 +40,7 @@ impl Pressure {
 
 /// The observed value of a signal, in bytes or as a count.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Level {
+pub struct SignalLevel {
     pub available: u64,
     pub capacity: u64,
 }
@@ -51,7 +51,7 @@ enum Amount {
     Percent(f64),
 }
 
-const NAMES: [(&str, Signal); 7] = [
+const SIGNAL_NAMES: [(&str, Signal); 7] = [
     ("memory.available", Signal::MemoryAvailable),
     ("allocatableMemory.available", Signal::AllocatableMemoryAvailable),
     ("nodefs.available", Signal::NodefsAvailable),
@@ -100,7 +100,7 @@ pub struct Thresholds(Vec<Threshold>);
 
 /// A threshold that is crossed and requires evictions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Crossed {
+pub struct CrossedThreshold {
     pub signal: Signal,
     pub threshold: u64,
     pub available: u64,
@@ -110,10 +110,12 @@ pub struct Crossed {
 /// The state of the thresholds between two observations.
 #[derive(Debug, Clone, Default)]
 pub struct ThresholdState {
-    since: BTreeMap<(Signal, bool), Timestamp>,
+    /// When each threshold was first crossed, by signal and whether it is soft.
+    crossed_since: BTreeMap<(Signal, bool), Timestamp>,
     /// The thresholds that currently cause evictions. Only they apply their minimum reclaim.
     met: BTreeSet<(Signal, bool)>,
-    seen: BTreeMap<Pressure, Timestamp>,
+    /// When each pressure was last observed.
+    last_observed: BTreeMap<Pressure, Timestamp>,
 }
 
 impl Thresholds {
@@ -141,7 +143,7 @@ impl Thresholds {
 
     /// Returns the hard threshold, which is subtracted from allocatable so that pods can use all of that without
     /// pressure.
-    pub fn kept(&self, signal: Signal, capacity: u64) -> u64 {
+    pub fn hard_threshold(&self, signal: Signal, capacity: u64) -> u64 {
         let hard = self.0.iter().find(|t| t.signal == signal && t.grace.is_none());
         hard.map_or(0, |threshold| threshold.amount.of(capacity))
     }
@@ -154,7 +156,7 @@ fn threshold(
     grace: Option<SignedDuration>,
     config: &Config,
 ) -> Result<Option<Threshold>, String> {
-    let found = NAMES.iter().find(|(known, _)| *known == name);
+    let found = SIGNAL_NAMES.iter().find(|(known, _)| *known == name);
     let (_, signal) = found.ok_or_else(|| format!("unsupported eviction signal {name}"))?;
     let reclaim = config.minimum_reclaim.and_then(|all| all.get(name)).map(|text| amount(text));
     let reclaim = reclaim.transpose().map_err(|e| format!("evictionMinimumReclaim: {e}"))?;
@@ -171,10 +173,10 @@ impl ThresholdState {
     pub fn observe(
         &mut self,
         thresholds: &Thresholds,
-        levels: &BTreeMap<Signal, Level>,
+        levels: &BTreeMap<Signal, SignalLevel>,
         transition: Duration,
         now: Timestamp,
-    ) -> (Vec<Pressure>, Vec<Crossed>) {
+    ) -> (Vec<Pressure>, Vec<CrossedThreshold>) {
         let mut due = Vec::new();
         for threshold in &thresholds.0 {
             let Some(level) = levels.get(&threshold.signal) else { continue };
@@ -182,32 +184,32 @@ impl ThresholdState {
             let extra = threshold.reclaim.filter(|_| self.met.contains(&key));
             let wanted = threshold.amount.of(level.capacity) + extra.map_or(0, |extra| extra.of(level.capacity));
             if level.available >= wanted {
-                self.since.remove(&key);
+                self.crossed_since.remove(&key);
                 self.met.remove(&key);
                 continue;
             }
-            self.seen.insert(threshold.signal.pressure(), now);
-            let since = *self.since.entry(key).or_insert(now);
+            self.last_observed.insert(threshold.signal.pressure(), now);
+            let since = *self.crossed_since.entry(key).or_insert(now);
             if threshold.grace.is_none_or(|grace| now.duration_since(since) >= grace) {
                 self.met.insert(key);
                 let (signal, available) = (threshold.signal, level.available);
-                due.push(Crossed { signal, threshold: wanted, available, soft: key.1 });
+                due.push(CrossedThreshold { signal, threshold: wanted, available, soft: key.1 });
             }
         }
         let transition = SignedDuration::try_from(transition).unwrap_or(SignedDuration::MAX);
-        self.seen.retain(|_, at| *at == now || now.duration_since(*at) < transition);
+        self.last_observed.retain(|_, at| *at == now || now.duration_since(*at) < transition);
         (self.pressures(), due)
     }
 
     /// Returns the pressure conditions at the last observation.
     pub fn pressures(&self) -> Vec<Pressure> {
-        self.seen.keys().copied().collect()
+        self.last_observed.keys().copied().collect()
     }
 }
 
 impl Signal {
     pub fn name(self) -> &'static str {
-        NAMES.iter().find(|(_, signal)| *signal == self).map_or("", |(name, _)| name)
+        SIGNAL_NAMES.iter().find(|(_, signal)| *signal == self).map_or("", |(name, _)| name)
     }
 
     fn pressure(self) -> Pressure {
@@ -264,7 +266,7 @@ mod tests {
     fn pressure_begins_below_the_threshold() {
         let check = |config: &[(&str, &str)], signal: Signal, available: u64, expected: &[Pressure]| {
             let thresholds = hard(&map(config)).expect("valid");
-            let levels = [(signal, Level { available, capacity: 1000 })].into();
+            let levels = [(signal, SignalLevel { available, capacity: 1000 })].into();
             let (pressures, due) = ThresholdState::default().observe(&thresholds, &levels, Duration::ZERO, at(0));
             assert_eq!(pressures, expected, "{config:?} {signal:?} {available}");
             assert_eq!(due.is_empty(), expected.is_empty());
@@ -293,7 +295,7 @@ mod tests {
         let thresholds = Thresholds::parse(&config).expect("valid");
         let mut watch = ThresholdState::default();
         let mut check = |second: i64, available: u64, pressed: bool, due: Option<u64>| {
-            let levels = [(Signal::MemoryAvailable, Level { available, capacity: 1000 })].into();
+            let levels = [(Signal::MemoryAvailable, SignalLevel { available, capacity: 1000 })].into();
             let (pressures, crossed) = watch.observe(&thresholds, &levels, Duration::from_secs(300), at(second));
             assert_eq!((!pressures.is_empty(), crossed.first().map(|c| c.threshold)), (pressed, due), "{second}");
         };
@@ -316,7 +318,7 @@ mod tests {
     #[test]
     fn a_lasting_shortage_does_not_hide_another() {
         let signals = [Signal::NodefsAvailable, Signal::NodefsInodesFree];
-        let levels = signals.map(|signal| (signal, Level { available: 0, capacity: 1000 })).into();
+        let levels = signals.map(|signal| (signal, SignalLevel { available: 0, capacity: 1000 })).into();
         let (_, due) =
             ThresholdState::default().observe(&hard(&defaults()).expect("valid"), &levels, Duration::ZERO, at(0));
         assert_eq!(Vec::from_iter(due.iter().map(|crossed| crossed.signal)), signals);
@@ -325,9 +327,9 @@ mod tests {
     #[test]
     fn hard_thresholds_reduce_allocatable() {
         let thresholds = hard(&defaults()).expect("valid");
-        assert_eq!(thresholds.kept(Signal::MemoryAvailable, 1 << 30), 100 << 20);
-        assert_eq!(thresholds.kept(Signal::NodefsAvailable, 1000), 100);
-        assert_eq!(thresholds.kept(Signal::PidAvailable, 1000), 0);
+        assert_eq!(thresholds.hard_threshold(Signal::MemoryAvailable, 1 << 30), 100 << 20);
+        assert_eq!(thresholds.hard_threshold(Signal::NodefsAvailable, 1000), 100);
+        assert_eq!(thresholds.hard_threshold(Signal::PidAvailable, 1000), 0);
     }
 
     #[test]
@@ -347,7 +349,7 @@ mod tests {
     }
 
     #[test]
-    fn a_minimum_reclaim_may_be_nothing() {
+    fn a_minimum_reclaim_may_be_zero() {
         let (hard, reclaim) = (defaults(), map(&[("memory.available", "0Mi")]));
         Thresholds::parse(&Config { hard: Some(&hard), minimum_reclaim: Some(&reclaim), ..Config::default() })
             .expect("valid");

@@ -57,11 +57,13 @@ pub fn expand(text: &str, lookup: impl Fn(&str) -> Option<String>) -> String {
 
 /// Redacts runc's error for a program that it cannot start. If the program's name contains variables, which may come
 /// from a Secret, the message gets the unexpanded name from the pod's spec.
-pub fn unexpanded(container: &Container, said: &str) -> String {
+pub fn redact_exec_error(container: &Container, message: &str) -> String {
     const CAUSES: [&str; 4] =
         ["no such file or directory", "executable file not found in $PATH", "permission denied", "is a directory"];
     let program = container.command.iter().chain(&container.args).flatten().next().filter(|word| word.contains("$("));
-    let Some((program, (before, rest))) = program.zip(said.split_once("exec: \"")) else { return said.to_owned() };
+    let Some((program, (before, rest))) = program.zip(message.split_once("exec: \"")) else {
+        return message.to_owned();
+    };
     let cause = CAUSES.into_iter().find(|cause| rest.contains(cause)).unwrap_or("failed to execute");
     format!("{before}exec: {program:?}: {cause}")
 }
@@ -72,10 +74,10 @@ mod tests {
 
     #[test]
     fn a_program_that_is_made_of_variables_is_not_quoted() {
-        let said = r#"runc: exec: "/sesame\n": stat /sesame: no such file or directory: unknown"#;
+        let reported = r#"runc: exec: "/sesame\n": stat /sesame: no such file or directory: unknown"#;
         let with = |program: &str| Container { args: Some(vec![program.to_owned()]), ..Container::default() };
-        assert_eq!(unexpanded(&with("/$(A)"), said), r#"runc: exec: "/$(A)": no such file or directory"#);
-        assert_eq!(unexpanded(&with("/sesame"), said), said);
+        assert_eq!(redact_exec_error(&with("/$(A)"), reported), r#"runc: exec: "/$(A)": no such file or directory"#);
+        assert_eq!(redact_exec_error(&with("/sesame"), reported), reported);
     }
 
     #[test]
@@ -93,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn what_grows_too_large_is_refused() {
+    fn oversized_expansions_are_refused() {
         let large = |_: &str| Some("x".repeat(1 << 20));
         for words in [vec!["$(A)".repeat(100_000)], vec!["$(A)".to_owned(); 100_000]] {
             assert!(expand_all(&Some(words), large).is_err());

@@ -13,7 +13,7 @@ pub struct Image {
 }
 
 #[derive(Debug, Clone, Copy)]
-pub struct Ages {
+pub struct AgeLimits {
     /// Images that were first seen more recently are kept.
     pub minimum: Duration,
     /// Images that are unused for longer are removed regardless of disk usage. Zero disables this.
@@ -23,23 +23,23 @@ pub struct Ages {
 /// When each image was first seen and last used. It is not persisted, so the times start again at a kubelet restart.
 #[derive(Debug, Clone, Default)]
 pub struct ImageRecords {
-    begun: Option<Timestamp>,
-    images: BTreeMap<String, Times>,
+    first_observed_at: Option<Timestamp>,
+    images: BTreeMap<String, ImageTimes>,
 }
 
 #[derive(Debug, Clone, Copy)]
-struct Times {
-    found: Timestamp,
+struct ImageTimes {
+    first_seen: Timestamp,
     used: Option<Timestamp>,
 }
 
 impl ImageRecords {
     /// Records which images exist and which are in use.
     pub fn observe(&mut self, images: &[Image], in_use: &BTreeSet<String>, now: Timestamp) {
-        self.begun.get_or_insert(now);
+        self.first_observed_at.get_or_insert(now);
         self.images.retain(|id, _| images.iter().any(|image| image.id == *id));
         for image in images {
-            let times = self.images.entry(image.id.clone()).or_insert(Times { found: now, used: None });
+            let times = self.images.entry(image.id.clone()).or_insert(ImageTimes { first_seen: now, used: None });
             if in_use.contains(&image.id) {
                 times.used = Some(now);
             }
@@ -47,20 +47,20 @@ impl ImageRecords {
     }
 
     /// Returns the images to remove, in order, to free `wanted` bytes. Images in use at the last observation are kept.
-    pub fn choose<'a>(&self, images: &'a [Image], wanted: u64, ages: Ages, now: Timestamp) -> Vec<&'a Image> {
+    pub fn choose<'a>(&self, images: &'a [Image], wanted: u64, ages: AgeLimits, now: Timestamp) -> Vec<&'a Image> {
         let older = |since: Timestamp, age: Duration| {
             now.duration_since(since) >= SignedDuration::try_from(age).unwrap_or(SignedDuration::MAX)
         };
         let known = images.iter().filter_map(|image| Some((self.images.get(&image.id)?, image)));
-        let mut idle: Vec<_> = known.filter(|(times, _)| times.used != Some(now)).collect();
-        idle.sort_by_key(|(times, _)| (times.used, times.found));
+        let mut unused: Vec<_> = known.filter(|(times, _)| times.used != Some(now)).collect();
+        unused.sort_by_key(|(times, _)| (times.used, times.first_seen));
         let mut freed = 0;
         let mut chosen = Vec::new();
-        for (times, image) in idle {
-            let expired = !ages.maximum.is_zero() && older(times.used.unwrap_or(times.found), ages.maximum);
+        for (times, image) in unused {
+            let expired = !ages.maximum.is_zero() && older(times.used.unwrap_or(times.first_seen), ages.maximum);
             // Images that existed at startup count as old. Otherwise a kubelet that starts on a full disk would evict
             // pods instead of removing images.
-            let is_old = self.begun == Some(times.found) || older(times.found, ages.minimum);
+            let is_old = self.first_observed_at == Some(times.first_seen) || older(times.first_seen, ages.minimum);
             if expired || (freed < wanted && is_old) {
                 freed += image.bytes;
                 chosen.push(image);
@@ -91,9 +91,10 @@ mod tests {
         ledger.observe(&images[..3], &used(&["a"]), at(10));
         ledger.observe(&images, &used(&["a"]), at(20));
         let check = |wanted: u64, maximum: u64, expected: &[&str]| {
-            let ages = Ages { minimum: Duration::from_secs(120), maximum: Duration::from_secs(maximum * 60) };
-            let found: Vec<_> = ledger.choose(&images, wanted, ages, at(20)).iter().map(|i| i.id.as_str()).collect();
-            assert_eq!(found, expected, "{wanted} {maximum}");
+            let ages = AgeLimits { minimum: Duration::from_secs(120), maximum: Duration::from_secs(maximum * 60) };
+            let first_seen: Vec<_> =
+                ledger.choose(&images, wanted, ages, at(20)).iter().map(|i| i.id.as_str()).collect();
+            assert_eq!(first_seen, expected, "{wanted} {maximum}");
         };
         check(0, 0, &[]);
         check(1, 0, &["b"]);
@@ -108,7 +109,7 @@ mod tests {
         let (images, mut ledger, now) =
             ([Image { id: "a".into(), bytes: 1 }], ImageRecords::default(), Timestamp::UNIX_EPOCH);
         ledger.observe(&images, &BTreeSet::new(), now);
-        let ages = Ages { minimum: Duration::from_secs(120), maximum: Duration::from_secs(600) };
+        let ages = AgeLimits { minimum: Duration::from_secs(120), maximum: Duration::from_secs(600) };
         assert_eq!([0, 1].map(|wanted| ledger.choose(&images, wanted, ages, now).len()), [0, 1]);
     }
 

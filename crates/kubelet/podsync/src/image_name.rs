@@ -28,10 +28,10 @@ pub fn check(image: &str) -> Result<(), String> {
 
 /// Whether two references mean the same image: `busybox` is `docker.io/library/busybox:latest`.
 pub fn is_same(one: &str, other: &str) -> bool {
-    one == other || full(one) == full(other)
+    one == other || normalize(one) == normalize(other)
 }
 
-fn full(image: &str) -> String {
+fn normalize(image: &str) -> String {
     let (domain, path) = split_domain(image);
     let domain = domain.unwrap_or("docker.io");
     let library = if domain == "docker.io" && !path.contains('/') { "library/" } else { "" };
@@ -80,7 +80,7 @@ fn is_path_component(component: &str) -> bool {
     ends && separators.all(|s| matches!(s, "" | "." | "_" | "__") || s.bytes().all(|b| b == b'-'))
 }
 
-/// `[:tag][@digest]`
+/// Validates the `[:tag][@digest]` part of a reference.
 fn is_suffix(suffix: &str) -> bool {
     let (tag, digest) = match suffix.split_once('@') {
         Some((tag, digest)) => (tag, Some(digest)),
@@ -109,7 +109,7 @@ mod tests {
     use super::{check, is_same};
 
     #[test]
-    fn short_names_mean_whole_ones() {
+    fn short_names_equal_their_normalized_form() {
         let same = |one: &str, other: &str, expected: bool| assert_eq!(is_same(one, other), expected, "{one} {other}");
         same("busybox", "docker.io/library/busybox:latest", true);
         same("a/b:1", "docker.io/a/b:1", true);

@@ -9,7 +9,7 @@ pub const CONTAINER_NAME: &str = "io.kubernetes.container.name";
 pub const CONTAINER_HASH: &str = "io.kubernetes.container.hash";
 /// The resources that the container was created with.
 pub const CONTAINER_RESOURCES: &str = "io.kubernetes.container.resources";
-/// [`crate::Container::round`], in RFC 3339.
+/// The last `RestartAllContainers` action before the container was created ([`crate::Container::round`]), in RFC 3339.
 pub const CONTAINER_ROUND: &str = "io.coxswain.container.round";
 pub const RESTART_COUNT: &str = "io.kubernetes.container.restartCount";
 pub const TERMINATION_MESSAGE_PATH: &str = "io.kubernetes.container.terminationMessagePath";
@@ -18,7 +18,7 @@ pub const PRE_STOP_HANDLER: &str = "io.kubernetes.container.preStopHandler";
 pub const POD_DELETION_GRACE_PERIOD: &str = "io.kubernetes.pod.deletionGracePeriod";
 pub const POD_TERMINATION_GRACE_PERIOD: &str = "io.kubernetes.pod.terminationGracePeriod";
 pub const CONTAINER_PORTS: &str = "io.kubernetes.container.ports";
-/// [`crate::pod::sidecar_index`]. With [`POD_PRIORITY`], it orders a shutdown without the API server.
+/// A sidecar's position among the init containers. With [`POD_PRIORITY`], it orders a shutdown without the API server.
 pub const SIDECAR_INDEX: &str = "io.coxswain.container.sidecarIndex";
 /// The `spec.priority` of the container's pod.
 pub const POD_PRIORITY: &str = "io.coxswain.pod.priority";

@@ -1,7 +1,7 @@
 //! The kubelet's decisions about one pod, as pure functions.
 //!
 //! `(pod, runtime state, probe results, sync state, now) -> plan and status`. Nothing here reads a clock, a file or a
-//! socket. The kubelet's pod worker supplies the input and carries out the plan.
+//! socket. The kubelet's pod worker supplies the input and executes the plan.
 
 mod actions;
 pub mod admit;
@@ -40,7 +40,7 @@ pub mod transitions;
 pub mod victim;
 pub mod volume_pressure;
 
-pub use actions::{Job, Kill, Part, Plan, Start};
+pub use actions::{ContainerStart, Kill, KillSteps, Plan, StartJob};
 pub use backoff::Backoff;
 pub use plan::{Input, Stage, plan};
 pub use probe::{Outcome, ProbeResults};

@@ -33,11 +33,11 @@ pub(crate) fn container_statuses(pod: &Pod) -> impl Iterator<Item = &ContainerSt
 }
 
 /// Returns the container ID without its scheme, or an empty string if there is none.
-pub(crate) fn id(said: &ContainerStatus) -> &str {
-    said.container_id.as_deref().and_then(|id| id.split_once("://")).map_or("", |(_, id)| id)
+pub(crate) fn id(reported: &ContainerStatus) -> &str {
+    reported.container_id.as_deref().and_then(|id| id.split_once("://")).map_or("", |(_, id)| id)
 }
 
-fn end(state: Option<&ContainerState>) -> Option<&ContainerStateTerminated> {
+fn terminated_state(state: Option<&ContainerState>) -> Option<&ContainerStateTerminated> {
     state?.terminated.as_ref()
 }
 
@@ -59,10 +59,10 @@ pub(crate) fn with_lost_instances<'r>(
             all.to_mut().containers.insert(0, seen.clone());
         }
     }
-    for said in container_statuses(pod) {
-        let has_been = said.container_id.is_some() || reported_termination(said).is_some();
-        if has_been && is_missing(&all, &said.name, id(said), said.restart_count.unsigned_abs()) {
-            all.to_mut().containers.insert(0, instance(said, runtime, now));
+    for reported in container_statuses(pod) {
+        let was_created = reported.container_id.is_some() || reported_termination(reported).is_some();
+        if was_created && is_missing(&all, &reported.name, id(reported), reported.restart_count.unsigned_abs()) {
+            all.to_mut().containers.insert(0, instance_from_status(reported, runtime, now));
         }
     }
     all
@@ -71,9 +71,10 @@ pub(crate) fn with_lost_instances<'r>(
 /// Returns the exited state of an instance that vanished while it ran. Uses the exit in the pod's status if there is
 /// one.
 pub(crate) fn exited_state(pod: &Pod, instance: &Container, now: Timestamp) -> State {
-    let said = container_statuses(pod).find(|said| id(said) == instance.id).and_then(reported_termination).cloned();
+    let reported =
+        container_statuses(pod).find(|reported| id(reported) == instance.id).and_then(reported_termination).cloned();
     let (started_at, finished_at) = (instance.started_at().map(Time), Some(Time(now)));
-    State::Exited(exit(said.unwrap_or_else(|| ContainerStateTerminated {
+    State::Exited(exit(reported.unwrap_or_else(|| ContainerStateTerminated {
         started_at,
         finished_at,
         ..unknown_termination()
@@ -81,45 +82,47 @@ pub(crate) fn exited_state(pod: &Pod, instance: &Container, now: Timestamp) -> S
 }
 
 /// Returns the terminated state of the status's current instance, never that of its predecessor.
-pub(crate) fn reported_termination(said: &ContainerStatus) -> Option<&ContainerStateTerminated> {
-    let is_own =
-        |last: &&ContainerStateTerminated| said.container_id.is_none() || last.container_id == said.container_id;
-    end(said.state.as_ref()).or_else(|| end(said.last_state.as_ref()).filter(is_own))
+pub(crate) fn reported_termination(reported: &ContainerStatus) -> Option<&ContainerStateTerminated> {
+    let is_same_instance = |last: &&ContainerStateTerminated| {
+        reported.container_id.is_none() || last.container_id == reported.container_id
+    };
+    terminated_state(reported.state.as_ref())
+        .or_else(|| terminated_state(reported.last_state.as_ref()).filter(is_same_instance))
 }
 
-fn exit(ended: ContainerStateTerminated) -> Exit {
+fn exit(terminated: ContainerStateTerminated) -> Exit {
     Exit {
-        code: ended.exit_code,
-        reason: ended.reason.unwrap_or_default(),
-        message: ended.message.unwrap_or_default(),
-        started_at: ended.started_at.map(|at| at.0),
-        finished_at: ended.finished_at.map(|at| at.0),
+        code: terminated.exit_code,
+        reason: terminated.reason.unwrap_or_default(),
+        message: terminated.message.unwrap_or_default(),
+        started_at: terminated.started_at.map(|at| at.0),
+        finished_at: terminated.finished_at.map(|at| at.0),
     }
 }
 
-fn instance(said: &ContainerStatus, runtime: &PodRuntime, now: Timestamp) -> Container {
-    let ended = exit(reported_termination(said).cloned().unwrap_or_else(|| ContainerStateTerminated {
-        started_at: said.state.as_ref().and_then(|state| state.running.as_ref()?.started_at.clone()),
+fn instance_from_status(reported: &ContainerStatus, runtime: &PodRuntime, now: Timestamp) -> Container {
+    let terminated = exit(reported_termination(reported).cloned().unwrap_or_else(|| ContainerStateTerminated {
+        started_at: reported.state.as_ref().and_then(|state| state.running.as_ref()?.started_at.clone()),
         finished_at: Some(Time(now)),
         ..unknown_termination()
     }));
     // The API server keeps whole seconds.
     let is_older =
-        |sandbox: &&Sandbox| ended.started_at.is_some_and(|at| sandbox.created_at.as_second() <= at.as_second());
+        |sandbox: &&Sandbox| terminated.started_at.is_some_and(|at| sandbox.created_at.as_second() <= at.as_second());
     let sandbox = runtime.sandboxes.iter().find(is_older);
     Container {
-        id: id(said).to_owned(),
+        id: id(reported).to_owned(),
         sandbox_id: sandbox.map(|sandbox| sandbox.id.clone()).unwrap_or_default(),
-        name: said.name.clone(),
-        restart_count: said.restart_count.unsigned_abs(),
+        name: reported.name.clone(),
+        restart_count: reported.restart_count.unsigned_abs(),
         hash: String::new(),
-        resources: said.resources.clone(),
+        resources: reported.resources.clone(),
         is_being_resized: false,
-        created_at: ended.started_at.or(ended.finished_at).unwrap_or_default(),
+        created_at: terminated.started_at.or(terminated.finished_at).unwrap_or_default(),
         round: None,
-        image: said.image.clone(),
-        image_id: said.image_id.clone(),
-        user: said.user.as_ref().and_then(|user| user.linux.clone()),
-        state: State::Exited(ended),
+        image: reported.image.clone(),
+        image_id: reported.image_id.clone(),
+        user: reported.user.as_ref().and_then(|user| user.linux.clone()),
+        state: State::Exited(terminated),
     }
 }

@@ -15,7 +15,7 @@ pub struct Policy {
     pub throttling_factor: Option<f64>,
 }
 
-/// The settings of one cgroup in bytes. The default is the kernel's.
+/// The memory QoS settings of one cgroup, in bytes. The default equals the kernel's defaults.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Values {
     /// Memory that is never reclaimed.
@@ -86,7 +86,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::resources::{container_limits, inherit};
+    use crate::resources::{container_limits, inherit_pod_limits};
     use crate::testing::pod_of;
 
     const ALL: Policy = Policy { reserves: true, throttling_factor: Some(0.5) };
@@ -131,7 +131,7 @@ mod tests {
     #[test]
     fn a_pod_level_limit_throttles_the_pod() {
         let mut pod = pod_of(json!({"containers": [{"name": "c"}], "resources": burstable()}));
-        inherit(&mut pod);
+        inherit_pod_limits(&mut pod);
         assert_eq!(files(ALL, &pod), ["0 0 max", "0 40 70"]);
     }
 

@@ -36,7 +36,7 @@ fn exit_code(state: Option<&ContainerState>) -> Option<i32> {
 }
 
 /// Returns whether an init container has yet to succeed, and whether one has failed and will not be restarted.
-fn init(pod: &Pod, statuses: &[ContainerStatus]) -> (bool, bool) {
+fn init_progress(pod: &Pod, statuses: &[ContainerStatus]) -> (bool, bool) {
     let (mut pending, mut failed) = (false, false);
     for spec in pod::init_containers(pod) {
         let status = find_status(statuses, &spec.name);
@@ -45,8 +45,9 @@ fn init(pod: &Pod, statuses: &[ContainerStatus]) -> (bool, bool) {
             continue;
         }
         // The last state counts only if there is no current instance, and none will be started.
-        let lost = |s: &ContainerStatus| exit_code(s.last_state.as_ref()).filter(|_| s.container_id.is_none());
-        let code = status.and_then(|s| exit_code(s.state.as_ref()).or_else(|| lost(s)));
+        let last_exit_code =
+            |s: &ContainerStatus| exit_code(s.last_state.as_ref()).filter(|_| s.container_id.is_none());
+        let code = status.and_then(|s| exit_code(s.state.as_ref()).or_else(|| last_exit_code(s)));
         match code {
             Some(0) => {}
             Some(code) if !restart::should_restart(pod, spec, code) => failed = true,
@@ -57,8 +58,8 @@ fn init(pod: &Pod, statuses: &[ContainerStatus]) -> (bool, bool) {
 }
 
 pub fn phase(pod: &Pod, init_statuses: &[ContainerStatus], statuses: &[ContainerStatus]) -> Phase {
-    let (pending_init, failed_init) = init(pod, init_statuses);
-    let mut returning = 0;
+    let (pending_init, failed_init) = init_progress(pod, init_statuses);
+    let mut restarting = 0;
     let (mut running, mut waiting, mut stopped, mut succeeded, mut unknown) = (0, 0, 0, 0, 0);
     for spec in pod::containers(pod) {
         let Some(status) = find_status(statuses, &spec.name) else {
@@ -71,22 +72,22 @@ pub fn phase(pod: &Pod, init_statuses: &[ContainerStatus], statuses: &[Container
         } else if let Some(code) = exit_code(state) {
             stopped += 1;
             succeeded += i32::from(code == 0);
-            returning += i32::from(restart::should_restart(pod, spec, code));
+            restarting += i32::from(restart::should_restart(pod, spec, code));
         } else if let Some(code) = exit_code(status.last_state.as_ref()) {
             stopped += 1;
             let policy = restart::policy(pod, spec);
-            returning += i32::from(restart::should_restart(pod, spec, code) || policy != pod::RestartPolicy::Never);
+            restarting += i32::from(restart::should_restart(pod, spec, code) || policy != pod::RestartPolicy::Never);
         } else {
             waiting += 1;
         }
     }
-    let began = running + stopped > 0;
+    let has_started = running + stopped > 0;
     match () {
         () if failed_init => Phase::Failed,
         // This includes a pod whose init containers run again after its sandbox was lost.
-        () if pending_init && !began => Phase::Pending,
+        () if pending_init && !has_started => Phase::Pending,
         () if waiting > 0 || unknown > 0 => Phase::Pending,
-        () if running + returning > 0 => Phase::Running,
+        () if running + restarting > 0 => Phase::Running,
         () if stopped == 0 => Phase::Pending,
         () if stopped == succeeded => Phase::Succeeded,
         () => Phase::Failed,

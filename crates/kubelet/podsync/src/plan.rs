@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Container as Spec, ContainerStatus, Pod};
 
-use crate::actions::{Job, Kill, Part, Plan, Start};
+use crate::actions::{ContainerStart, Kill, KillSteps, Plan, StartJob};
 use crate::duration;
 use crate::lost_containers;
 use crate::pod::{self, RestartPolicy};
@@ -45,14 +45,13 @@ pub struct Input<'a> {
 }
 
 pub fn plan(input: &Input) -> Plan {
-    let input = &Input {
-        runtime: &lost_containers::with_lost_instances(input.pod, input.runtime, &input.sync_state.seen, input.now),
-        ..*input
-    };
+    let runtime =
+        lost_containers::with_lost_instances(input.pod, input.runtime, &input.sync_state.last_instances, input.now);
+    let input = &Input { runtime: &runtime, ..*input };
     let mut plan = Plan::default();
     match input.stage {
         Stage::Terminate { grace_seconds, .. } => tear_down(input, &mut plan, *grace_seconds),
-        Stage::Run => run(input, &mut plan),
+        Stage::Run => plan_running(input, &mut plan),
     }
     if awaiting_restart(input).any(Container::is_running) {
         // The pod's cgroup cannot shrink below a container that still has its old limits.
@@ -94,7 +93,7 @@ pub fn is_past_deadline(pod: &Pod, runtime: &PodRuntime, now: Timestamp) -> bool
     runtime.any_running() || !pod::containers(pod).iter().all(finished_in_time)
 }
 
-fn run(input: &Input, plan: &mut Plan) {
+fn plan_running(input: &Input, plan: &mut Plan) {
     if let Some(end) = deadline(input.pod).filter(|end| *end > input.now) {
         plan.wake(end);
     }
@@ -102,31 +101,32 @@ fn run(input: &Input, plan: &mut Plan) {
         plan.wake(input.now + DEFERRED_RESIZE_RETRY);
     }
     match input.runtime.current_sandbox(pod::host_network(input.pod)) {
-        Some(sandbox) => run_in(input, plan, sandbox),
+        Some(sandbox) => plan_in_sandbox(input, plan, sandbox),
         None => replace_sandbox(input, plan),
     }
 }
 
 /// Plans for a pod without a usable sandbox: stops the old one and its containers, then creates a new one.
 fn replace_sandbox(input: &Input, plan: &mut Plan) {
-    let first = first_starts(input);
+    let first = first_containers_to_start(input);
     let ended = first.is_empty();
     if !ended {
         // A sandbox that a job is still creating is not ready either.
-        plan.lost_sandbox = input.runtime.sandboxes.first().filter(|_| !input.sync_state.busy).map(|s| s.id.clone());
-        plan.displaced = displaced(input);
+        plan.lost_sandbox =
+            input.runtime.sandboxes.first().filter(|_| !input.sync_state.is_job_running).map(|s| s.id.clone());
+        plan.displaced = displaced_containers(input);
     }
-    if ended || input.runtime.any_running() || unstopped(input).next().is_some() {
+    if ended || input.runtime.any_running() || unstopped_sandboxes(input).next().is_some() {
         tear_down(input, plan, pod::grace_period(input.pod));
         plan.finished &= ended;
         return;
     }
     let attempt = input.runtime.sandboxes.first().map_or(0, |s| s.attempt + 1);
-    propose(input, plan, Job { create_sandbox: Some(attempt), start: first });
+    schedule_job(input, plan, StartJob { create_sandbox: Some(attempt), start: first });
 }
 
 /// Returns the containers to start first in a new sandbox. There are none if the pod has completed.
-fn first_starts(input: &Input) -> Vec<Start> {
+fn first_containers_to_start(input: &Input) -> Vec<ContainerStart> {
     if has_failed_to_initialize(input) {
         return Vec::new();
     }
@@ -143,9 +143,10 @@ fn first_starts(input: &Input) -> Vec<Start> {
             _ => is_new || restart::policy(input.pod, spec) != RestartPolicy::Never,
         }
     };
-    let main: Vec<Start> = pod::containers(input.pod).iter().filter(wanted).map(|c| start(input, c)).collect();
+    let main: Vec<ContainerStart> =
+        pod::containers(input.pod).iter().filter(wanted).map(|c| container_start(input, c)).collect();
     match pod::init_containers(input.pod).first() {
-        Some(init) if !main.is_empty() => vec![start(input, init)],
+        Some(init) if !main.is_empty() => vec![container_start(input, init)],
         _ => main,
     }
 }
@@ -156,20 +157,21 @@ fn retries_init_container(input: &Input) -> bool {
     let Some((spec, last)) = all.rev().find_map(|spec| Some((spec, input.runtime.latest(&spec.name)?))) else {
         return false;
     };
-    let by_itself = || restart::policy(input.pod, spec) != RestartPolicy::Never;
-    let returns = last.exit().map_or_else(by_itself, |exit| restart::should_restart(input.pod, spec, exit.code));
-    restart::is_plain_init(input.pod, spec) && (returns || must_restart(input, spec, last))
+    let policy_restarts = || restart::policy(input.pod, spec) != RestartPolicy::Never;
+    let will_restart =
+        last.exit().map_or_else(policy_restarts, |exit| restart::should_restart(input.pod, spec, exit.code));
+    restart::is_non_sidecar_init(input.pod, spec) && (will_restart || must_restart(input, spec, last))
 }
 
 /// Returns the sandboxes that may still hold an IP address, netfilter rules or a process.
-fn unstopped<'a>(input: &Input<'a>) -> impl Iterator<Item = &'a Sandbox> + use<'a> {
+fn unstopped_sandboxes<'a>(input: &Input<'a>) -> impl Iterator<Item = &'a Sandbox> + use<'a> {
     let sync_state = input.sync_state;
     input.runtime.sandboxes.iter().filter(|s| s.ready || !sync_state.stopped.contains(&s.id))
 }
 
 /// Returns the containers that still run in a lost sandbox. The back-off of each counts from its previous crash, if
 /// any.
-fn displaced(input: &Input) -> BTreeMap<String, Option<Timestamp>> {
+fn displaced_containers(input: &Input) -> BTreeMap<String, Option<Timestamp>> {
     let running = input.runtime.containers.iter().filter(|c| c.may_run() && !is_displaced(input, c));
     running.map(|c| (c.id.clone(), last_exit(input, &c.name))).collect()
 }
@@ -193,17 +195,17 @@ pub(crate) fn has_failed_to_initialize(input: &Input) -> bool {
     })
 }
 
-/// Returns whether the instance is restarted regardless of its exit code. That is so if it was stopped for a restart or
-/// displaced, or if the pod's status already reports it as waiting for one.
+/// Returns whether the instance is restarted regardless of its exit code: it was stopped for a restart or because its
+/// sandbox was lost, or the pod's status already reports it as waiting for a restart.
 pub(crate) fn must_restart(input: &Input, spec: &Spec, container: &Container) -> bool {
-    let waits = |said: &ContainerStatus| {
-        let last = said.last_state.as_ref().and_then(|last| last.terminated.as_ref()?.container_id.as_ref());
-        let is_after_it =
-            lost_containers::id(said) == container.id && last.is_some() && last == said.container_id.as_ref();
-        is_after_it && said.state.as_ref().is_some_and(|state| state.waiting.is_some())
+    let is_waiting_for_restart = |reported: &ContainerStatus| {
+        let last = reported.last_state.as_ref().and_then(|last| last.terminated.as_ref()?.container_id.as_ref());
+        let is_this_instance =
+            lost_containers::id(reported) == container.id && last.is_some() && last == reported.container_id.as_ref();
+        is_this_instance && reported.state.as_ref().is_some_and(|state| state.waiting.is_some())
     };
     input.sync_state.restarting.contains(&container.id)
-        || lost_containers::container_statuses(input.pod).any(waits)
+        || lost_containers::container_statuses(input.pod).any(is_waiting_for_restart)
         || (is_displaced(input, container) && restart::policy(input.pod, spec) != RestartPolicy::Never)
 }
 
@@ -217,10 +219,10 @@ fn last_exit(input: &Input, name: &str) -> Option<Timestamp> {
     dead.and_then(|exit| exit.finished_at)
 }
 
-fn start(input: &Input, spec: &Spec) -> Start {
+fn container_start(input: &Input, spec: &Spec) -> ContainerStart {
     let latest = input.runtime.latest(&spec.name);
     let displaced = latest.and_then(|c| input.sync_state.displaced.get(&c.id).copied());
-    Start {
+    ContainerStart {
         name: spec.name.clone(),
         restart_count: latest.map_or(0, |c| c.restart_count + 1),
         crashed_at: displaced.unwrap_or_else(|| last_exit(input, &spec.name)),
@@ -228,9 +230,9 @@ fn start(input: &Input, spec: &Spec) -> Start {
     }
 }
 
-fn propose(input: &Input, plan: &mut Plan, mut job: Job) {
+fn schedule_job(input: &Input, plan: &mut Plan, mut job: StartJob) {
     job.start.retain(|start| !is_backed_off(input, plan, start));
-    if input.sync_state.busy || (job.create_sandbox.is_none() && job.start.is_empty()) {
+    if input.sync_state.is_job_running || (job.create_sandbox.is_none() && job.start.is_empty()) {
         return;
     }
     match input.sync_state.retry_at.filter(|at| *at > input.now) {
@@ -240,65 +242,67 @@ fn propose(input: &Input, plan: &mut Plan, mut job: Job) {
 }
 
 /// Returns whether a crash or image pull back-off delays the start, and adds that to the plan.
-fn is_backed_off(input: &Input, plan: &mut Plan, start: &Start) -> bool {
+fn is_backed_off(input: &Input, plan: &mut Plan, start: &ContainerStart) -> bool {
     let (name, sync_state) = (&start.name, input.sync_state);
-    if sync_state.launching.contains(name) {
+    if sync_state.starting_containers.contains(name) {
         return false;
     }
     let crash = start
         .crashed_at
         .filter(|_| !sync_state.lacks_image(name))
-        .and_then(|at| sync_state.crashes.until(name, at, input.now));
+        .and_then(|at| sync_state.crash_backoff.retry_at(name, at, input.now));
     if let Some(until) = crash {
-        let (delay, full) = (duration::go(sync_state.crashes.delay(name)), pod::full_name(input.pod));
+        let (delay, full) = (duration::go(sync_state.crash_backoff.delay(name)), pod::full_name(input.pod));
         let message = format!("back-off {delay} restarting failed container={name} pod={full}");
-        hold(plan, name, Reason::new("CrashLoopBackOff", message), until);
+        add_back_off(plan, name, Reason::new("CrashLoopBackOff", message), until);
         return true;
     }
-    let Some(until) = sync_state.pulls.until_since_update(name, input.now) else { return false };
+    let Some(until) = sync_state.pull_backoff.retry_at_since_update(name, input.now) else { return false };
     let image = pod::container(input.pod, name).and_then(|c| c.image).unwrap_or_default();
     let cause = sync_state.failures.get(name).map_or_else(String::new, |f| format!(": {}: {}", f.reason, f.message));
     // Unlike upstream, this replaces `ErrImagePull` almost immediately.
-    hold(plan, name, Reason::new("ImagePullBackOff", format!("Back-off pulling image {image:?}{cause}")), until);
+    let message = format!("Back-off pulling image {image:?}{cause}");
+    add_back_off(plan, name, Reason::new("ImagePullBackOff", message), until);
     true
 }
 
-fn hold(plan: &mut Plan, name: &str, reason: Reason, until: Timestamp) {
+fn add_back_off(plan: &mut Plan, name: &str, reason: Reason, until: Timestamp) {
     plan.backed_off.push((name.to_owned(), reason.clone()));
     plan.waiting.insert(name.to_owned(), reason);
     plan.wake(until);
 }
 
-fn run_in(input: &Input, plan: &mut Plan, sandbox: &Sandbox) {
-    let is_debugger = |c: &Container| pod::ephemeral_containers(input.pod).iter().any(|spec| spec.name == c.name);
-    let void = input.runtime.containers.iter().filter(|c| c.may_run() && is_superseded(input, c) && !is_debugger(c));
-    let void: Vec<&Container> = void.collect();
-    if !void.is_empty() {
-        return void.into_iter().for_each(|c| kill(input, plan, c, 0, ""));
+fn plan_in_sandbox(input: &Input, plan: &mut Plan, sandbox: &Sandbox) {
+    let is_ephemeral = |c: &Container| pod::ephemeral_containers(input.pod).iter().any(|spec| spec.name == c.name);
+    let superseded =
+        input.runtime.containers.iter().filter(|c| c.may_run() && is_superseded(input, c) && !is_ephemeral(c));
+    let superseded: Vec<&Container> = superseded.collect();
+    if !superseded.is_empty() {
+        return superseded.into_iter().for_each(|c| kill(input, plan, c, 0, ""));
     }
-    let mut job = Job { create_sandbox: None, start: Vec::new() };
-    let progress = init_containers(input, plan, sandbox, &mut job);
+    let mut job = StartJob { create_sandbox: None, start: Vec::new() };
+    let progress = plan_init_containers(input, plan, sandbox, &mut job);
     if progress == InitProgress::Failed {
-        return finish(input, plan);
+        return plan_completion(input, plan);
     }
     for spec in pod::ephemeral_containers(input.pod) {
         if input.runtime.latest(&spec.name).is_none() {
-            job.start.push(start(input, &spec));
+            job.start.push(container_start(input, &spec));
         }
     }
     let resizes_pod_cgroup = input.sync_state.pod_cgroup.as_ref() != Some(&PodCgroup::of(input.pod));
     if progress == InitProgress::Pending {
         // An init container that has not started yet may have been resized.
         plan.resizes_pod_cgroup = resizes_pod_cgroup;
-        return propose(input, plan, job);
+        return schedule_job(input, plan, job);
     }
-    let kept = main_containers(input, plan, sandbox, &mut job);
-    plan.resizes_pod_cgroup = kept > 0 && resizes_pod_cgroup;
-    if kept == 0 { finish(input, plan) } else { propose(input, plan, job) }
+    let active = plan_regular_containers(input, plan, sandbox, &mut job);
+    plan.resizes_pod_cgroup = active > 0 && resizes_pod_cgroup;
+    if active == 0 { plan_completion(input, plan) } else { schedule_job(input, plan, job) }
 }
 
 /// Plans for a pod that has completed: stops its sidecars, then its sandbox.
-fn finish(input: &Input, plan: &mut Plan) {
+fn plan_completion(input: &Input, plan: &mut Plan) {
     plan.waiting.clear();
     plan.backed_off.clear();
     // A sidecar may fail its probe while it drains, which must not restart it.
@@ -308,30 +312,30 @@ fn finish(input: &Input, plan: &mut Plan) {
 }
 
 /// Plans the regular containers. Returns how many of them run, will start or wait for a restart.
-fn main_containers(input: &Input, plan: &mut Plan, sandbox: &Sandbox, job: &mut Job) -> usize {
-    let mut kept = 0;
+fn plan_regular_containers(input: &Input, plan: &mut Plan, sandbox: &Sandbox, job: &mut StartJob) -> usize {
+    let mut active = 0;
     for spec in pod::containers(input.pod) {
         let ended = || input.runtime.latest(&spec.name).filter(|c| c.exit().is_some());
         let instance =
             input.runtime.latest_in(&sandbox.id, &spec.name).or_else(ended).filter(|c| !is_superseded(input, c));
         match instance.map(|c| (c, &c.state)) {
             Some((c, State::Running { .. })) => {
-                kept += 1;
+                active += 1;
                 check_running_container(input, plan, spec, c);
             }
             Some((c, State::Exited(exit)))
                 if !restart::should_restart(input.pod, spec, exit.code) && !must_restart(input, spec, c) => {}
             Some((c, State::Unknown)) => {
-                kept += 1;
+                active += 1;
                 kill_unknown(input, plan, c);
             }
             _ => {
-                kept += 1;
-                job.start.push(start(input, spec));
+                active += 1;
+                job.start.push(container_start(input, spec));
             }
         }
     }
-    kept
+    active
 }
 
 #[derive(PartialEq)]
@@ -344,7 +348,7 @@ enum InitProgress {
 }
 
 /// Plans the init containers in order, up to the first that has not completed or, for a sidecar, started.
-fn init_containers(input: &Input, plan: &mut Plan, sandbox: &Sandbox, job: &mut Job) -> InitProgress {
+fn plan_init_containers(input: &Input, plan: &mut Plan, sandbox: &Sandbox, job: &mut StartJob) -> InitProgress {
     let specs = pod::init_containers(input.pod);
     let in_sandbox = |name: &str| input.runtime.latest_in(&sandbox.id, name).filter(|c| !is_superseded(input, c));
     let has_regular_container = pod::containers(input.pod).iter().any(|c| in_sandbox(&c.name).is_some());
@@ -360,15 +364,15 @@ fn init_containers(input: &Input, plan: &mut Plan, sandbox: &Sandbox, job: &mut 
                     continue;
                 }
             }
-            _ if pod::is_sidecar(spec) => job.start.push(start(input, spec)),
+            _ if pod::is_sidecar(spec) => job.start.push(container_start(input, spec)),
             _ if has_run => {}
-            Some((c, State::Running { .. })) => plan.resizes.extend(resize::pending(spec, c)),
+            Some((c, State::Running { .. })) => plan.resizes.extend(resize::pending_update(spec, c)),
             Some((_, State::Exited(exit))) => match restart::effective_exit_code(input.pod, spec, exit) {
                 0 => continue,
-                code if restart::should_restart(input.pod, spec, code) => job.start.push(start(input, spec)),
+                code if restart::should_restart(input.pod, spec, code) => job.start.push(container_start(input, spec)),
                 _ => return InitProgress::Failed,
             },
-            _ => job.start.push(start(input, spec)),
+            _ => job.start.push(container_start(input, spec)),
         }
         if !has_run {
             return InitProgress::Pending;
@@ -380,7 +384,7 @@ fn init_containers(input: &Input, plan: &mut Plan, sandbox: &Sandbox, job: &mut 
 /// Returns whether the container is running, past its postStart hook, and past its startup probe if it has one.
 pub(crate) fn is_started(input: &Input, spec: &Spec, container: &Container) -> bool {
     container.is_running()
-        && !input.sync_state.launching.contains(&spec.name)
+        && !input.sync_state.starting_containers.contains(&spec.name)
         && (spec.startup_probe.is_none()
             || input.probes.get(&container.id).is_some_and(|p| p.startup == Some(Outcome::Success)))
 }
@@ -400,7 +404,7 @@ fn check_running_container(input: &Input, plan: &mut Plan, spec: &Spec, containe
         let message = format!("Container {name} resize requires restart");
         return kill(input, plan, container, pod::grace_period(input.pod), &message);
     } else {
-        plan.resizes.extend(resize::pending(spec, container));
+        plan.resizes.extend(resize::pending_update(spec, container));
         return;
     };
     let restarted = is_changed || restart::policy(input.pod, spec) != RestartPolicy::Never;
@@ -423,13 +427,14 @@ fn kill(input: &Input, plan: &mut Plan, container: &Container, grace_seconds: i6
 fn new_kill(input: &Input, container: &Container, grace_seconds: i64, message: &str) -> Option<Kill> {
     let (id, name) = (container.id.clone(), container.name.clone());
     let message = if message.is_empty() { format!("Stopping container {name}") } else { message.to_owned() };
-    (!input.sync_state.killing.contains(&id)).then_some(Kill { id, name, message, grace_seconds, part: Part::Whole })
+    let kill = Kill { id, name, message, grace_seconds, steps: KillSteps::HookAndSignal };
+    (!input.sync_state.killing.contains(&kill.id)).then_some(kill)
 }
 
 /// Stops the regular containers, then the sidecars in reverse order with the remaining grace period, then the
 /// sandboxes. Once the grace period is over, the remaining sidecars are stopped together.
 fn tear_down(input: &Input, plan: &mut Plan, grace_seconds: i64) {
-    plan.tears_down = true;
+    plan.stops_pod = true;
     let sidecars: Vec<&Spec> = pod::init_containers(input.pod).iter().filter(|c| pod::is_sidecar(c)).collect();
     let running = || input.runtime.containers.iter().filter(|c| c.may_run());
     let mut others_run = false;
@@ -442,27 +447,30 @@ fn tear_down(input: &Input, plan: &mut Plan, grace_seconds: i64) {
     for spec in sidecars.iter().rev() {
         let has_hook = left > 0 && spec.lifecycle.as_ref().is_some_and(|lifecycle| lifecycle.pre_stop.is_some());
         for sidecar in running().filter(|c| c.name == spec.name) {
-            let part =
-                if has_hook && !input.sync_state.hooked.contains(&sidecar.id) { Part::Hook } else { Part::Signal };
-            if part == Part::Hook || !others_run || left == 0 {
-                plan.kills.extend(new_kill(input, sidecar, left, "").map(|kill| Kill { part, ..kill }));
+            let steps = if has_hook && !input.sync_state.finished_pre_stop.contains(&sidecar.id) {
+                KillSteps::Hook
+            } else {
+                KillSteps::Signal
+            };
+            if steps == KillSteps::Hook || !others_run || left == 0 {
+                plan.kills.extend(new_kill(input, sidecar, left, "").map(|kill| Kill { steps, ..kill }));
             } else if let Ok(end) = since.checked_add(SignedDuration::from_secs(grace_seconds)) {
                 plan.wake(end);
             }
             others_run = true;
         }
     }
-    if others_run || input.sync_state.busy {
+    if others_run || input.sync_state.is_job_running {
         return;
     }
-    plan.stop_sandboxes = unstopped(input).map(|s| s.id.clone()).collect();
+    plan.stop_sandboxes = unstopped_sandboxes(input).map(|s| s.id.clone()).collect();
     plan.finished = plan.stop_sandboxes.is_empty();
 }
 
 /// Removes exited instances and unused sandboxes. Keeps the newest sandbox, and one exited instance per container for
 /// its logs and exit code.
 fn collect_garbage(input: &Input, plan: &mut Plan) {
-    if input.sync_state.busy {
+    if input.sync_state.is_job_running {
         return;
     }
     let mut kept = BTreeSet::new();

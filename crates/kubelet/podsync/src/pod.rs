@@ -11,7 +11,7 @@ pub enum RestartPolicy {
 }
 
 impl RestartPolicy {
-    pub fn named(name: &str) -> Self {
+    pub fn from_name(name: &str) -> Self {
         match name {
             "Never" => RestartPolicy::Never,
             "OnFailure" => RestartPolicy::OnFailure,
@@ -91,7 +91,7 @@ fn ephemeral_as_container(e: &k8s_openapi::api::core::v1::EphemeralContainer) ->
 }
 
 /// Returns the `targetContainerName` of an ephemeral container.
-pub fn target<'a>(pod: &'a Pod, ephemeral: &str) -> Option<&'a str> {
+pub fn target_container<'a>(pod: &'a Pod, ephemeral: &str) -> Option<&'a str> {
     let list = spec(pod).and_then(|s| s.ephemeral_containers.as_deref()).unwrap_or_default();
     let found = list.iter().find(|e| e.name == ephemeral);
     found.and_then(|e| e.target_container_name.as_deref()).filter(|name| !name.is_empty())
@@ -103,7 +103,7 @@ pub fn container(pod: &Pod, name: &str) -> Option<Container> {
     regular.or_else(|| ephemeral_containers(pod).into_iter().find(|c| c.name == name))
 }
 
-/// A restartable init container: started in order, then kept running beside the pod.
+/// Returns whether an init container is a sidecar, which keeps running beside the regular containers.
 pub fn is_sidecar(init: &Container) -> bool {
     init.restart_policy.as_deref() == Some("Always")
 }
@@ -114,7 +114,7 @@ pub fn sidecar_index(pod: &Pod, name: &str) -> Option<usize> {
 }
 
 pub fn restart_policy(pod: &Pod) -> RestartPolicy {
-    RestartPolicy::named(spec(pod).and_then(|s| s.restart_policy.as_deref()).unwrap_or_default())
+    RestartPolicy::from_name(spec(pod).and_then(|s| s.restart_policy.as_deref()).unwrap_or_default())
 }
 
 pub fn priority(pod: &Pod) -> i32 {
@@ -139,11 +139,11 @@ pub fn host_network(pod: &Pod) -> bool {
 }
 
 pub fn grace_period(pod: &Pod) -> i64 {
-    let asked = pod.metadata.deletion_grace_period_seconds;
-    asked.or_else(|| spec(pod).and_then(|s| s.termination_grace_period_seconds)).unwrap_or(30)
+    let deletion_grace = pod.metadata.deletion_grace_period_seconds;
+    deletion_grace.or_else(|| spec(pod).and_then(|s| s.termination_grace_period_seconds)).unwrap_or(30)
 }
 
-/// A pod read from a file on this node, not from the API.
+/// Returns whether the pod is a static pod, which comes from a file on this node.
 pub fn is_static(pod: &Pod) -> bool {
     let source = pod.metadata.annotations.as_ref().and_then(|a| a.get(crate::labels::CONFIG_SOURCE));
     source.is_some_and(|source| source == "file")
@@ -151,7 +151,7 @@ pub fn is_static(pod: &Pod) -> bool {
 
 /// Prepares a pod from the API server for the cache. Overwrites its source annotation, because any user could otherwise
 /// mark a pod as static, which would make it critical.
-pub fn take_from_api(pod: &mut Pod) {
+pub fn prepare_from_api(pod: &mut Pod) {
     pod.metadata.managed_fields = None;
     if !is_mirror(pod) {
         pod.metadata.annotations.get_or_insert_default().insert(crate::labels::CONFIG_SOURCE.into(), "api".into());
@@ -167,7 +167,7 @@ fn identity(container: &Container) -> String {
     serde_json::json!({"image": container.image, "name": container.name}).to_string()
 }
 
-/// FNV-1a.
+/// Returns the 32-bit FNV-1a hash in hexadecimal.
 fn hash(text: &str) -> String {
     format!("{:x}", text.bytes().fold(0x811c_9dc5u32, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193)))
 }
@@ -194,10 +194,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_pod_of_the_api_is_static() {
+    fn a_pod_from_the_api_cannot_claim_to_be_static() {
         let mut pod = Pod::default();
         pod.metadata.annotations = Some([(crate::labels::CONFIG_SOURCE.into(), "file".into())].into());
-        take_from_api(&mut pod);
+        prepare_from_api(&mut pod);
         assert!(!is_static(&pod));
     }
 

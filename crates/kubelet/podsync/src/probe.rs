@@ -1,4 +1,4 @@
-//! One probe of one container as a state machine: thresholds, delays and the startup gate.
+//! The state machine of one probe of one container: thresholds, initial delay, and waiting for the startup probe.
 
 use std::time::Duration;
 
@@ -83,44 +83,44 @@ pub struct ProbeState {
     kind: Kind,
     timing: Timing,
     last: Option<Outcome>,
-    run: u32,
-    verdict: Option<Outcome>,
+    consecutive: u32,
+    result: Option<Outcome>,
     /// Set once a liveness or startup probe has failed. The instance will be killed, so it is not probed again.
-    on_hold: bool,
+    is_stopped: bool,
 }
 
 impl ProbeState {
     pub fn new(kind: Kind, timing: Timing) -> ProbeState {
-        ProbeState { kind, timing, last: None, run: 0, verdict: None, on_hold: false }
+        ProbeState { kind, timing, last: None, consecutive: 0, result: None, is_stopped: false }
     }
 
     /// Returns whether to probe an instance at `now`. `started` means that its startup probe, if any, has succeeded.
-    pub fn due(&self, started: bool, started_at: Timestamp, now: Timestamp) -> bool {
-        let gate = if self.kind == Kind::Startup { !started } else { started };
+    pub fn is_due(&self, started: bool, started_at: Timestamp, now: Timestamp) -> bool {
+        let is_enabled = if self.kind == Kind::Startup { !started } else { started };
         let age = now.duration_since(started_at);
-        gate && !self.on_hold && age.unsigned_abs() >= self.timing.initial_delay && !age.is_negative()
+        is_enabled && !self.is_stopped && age.unsigned_abs() >= self.timing.initial_delay && !age.is_negative()
     }
 
     /// Returns whether this instance will never be probed again.
-    pub fn is_over(&self, started: bool) -> bool {
-        self.on_hold || (self.kind == Kind::Startup && started)
+    pub fn is_finished(&self, started: bool) -> bool {
+        self.is_stopped || (self.kind == Kind::Startup && started)
     }
 
     /// Records the outcome of one probe. Returns the new result if it changed.
-    pub fn step(&mut self, outcome: Outcome) -> Option<Outcome> {
-        self.run = if self.last == Some(outcome) { self.run + 1 } else { 1 };
+    pub fn record(&mut self, outcome: Outcome) -> Option<Outcome> {
+        self.consecutive = if self.last == Some(outcome) { self.consecutive + 1 } else { 1 };
         self.last = Some(outcome);
         let threshold = match outcome {
             Outcome::Success => self.timing.success_threshold,
             Outcome::Failure => self.timing.failure_threshold,
         };
-        if self.run < threshold {
+        if self.consecutive < threshold {
             return None;
         }
         if outcome == Outcome::Failure && self.kind != Kind::Readiness {
-            self.on_hold = true;
+            self.is_stopped = true;
         }
-        (self.verdict.replace(outcome) != Some(outcome)).then_some(outcome)
+        (self.result.replace(outcome) != Some(outcome)).then_some(outcome)
     }
 }
 
@@ -146,7 +146,7 @@ mod tests {
             let seen: String = outcomes
                 .chars()
                 .map(|c| if c == '+' { Outcome::Success } else { Outcome::Failure })
-                .map(|outcome| match machine.step(outcome) {
+                .map(|outcome| match machine.record(outcome) {
                     Some(Outcome::Success) => '+',
                     Some(Outcome::Failure) => '-',
                     None => '.',
@@ -163,14 +163,14 @@ mod tests {
     #[test]
     fn gates() {
         let readiness = machine(Kind::Readiness, 1, 1);
-        assert!(!readiness.due(true, at(0), at(4)), "initial delay");
-        assert!(readiness.due(true, at(0), at(5)));
-        assert!(!readiness.due(false, at(0), at(5)), "waits for the startup probe");
+        assert!(!readiness.is_due(true, at(0), at(4)), "initial delay");
+        assert!(readiness.is_due(true, at(0), at(5)));
+        assert!(!readiness.is_due(false, at(0), at(5)), "waits for the startup probe");
         let mut startup = machine(Kind::Startup, 1, 1);
-        assert!(startup.due(false, at(0), at(5)));
-        assert!(!startup.due(true, at(0), at(5)) && startup.is_over(true));
-        startup.step(Outcome::Failure);
-        assert!(!startup.due(false, at(0), at(9)) && startup.is_over(false));
+        assert!(startup.is_due(false, at(0), at(5)));
+        assert!(!startup.is_due(true, at(0), at(5)) && startup.is_finished(true));
+        startup.record(Outcome::Failure);
+        assert!(!startup.is_due(false, at(0), at(9)) && startup.is_finished(false));
     }
 
     #[test]

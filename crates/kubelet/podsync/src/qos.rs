@@ -21,7 +21,7 @@ impl Qos {
     }
 }
 
-const COMPUTE: [&str; 2] = ["cpu", "memory"];
+const QOS_RESOURCES: [&str; 2] = ["cpu", "memory"];
 
 /// Returns the request and the limit in thousandths. A missing limit is 0.
 fn request_and_limit(resources: Option<&ResourceRequirements>, name: &str) -> (Option<i64>, i64) {
@@ -47,7 +47,8 @@ fn compute(pod: &Pod) -> Qos {
         Some(resources) => vec![Some(resources)],
         None => pod::init_and_regular_containers(pod).map(|container| container.resources.as_ref()).collect(),
     };
-    let mut amounts = all.into_iter().flat_map(|resources| COMPUTE.map(|name| request_and_limit(resources, name)));
+    let mut amounts =
+        all.into_iter().flat_map(|resources| QOS_RESOURCES.map(|name| request_and_limit(resources, name)));
     if amounts.clone().all(|(request, limit)| request <= Some(0) && limit <= 0) {
         Qos::BestEffort
     } else if amounts.all(|(request, limit)| limit > 0 && request.is_none_or(|request| request == limit)) {

@@ -19,29 +19,29 @@ pub fn milli(quantity: &Quantity) -> i64 {
     read(quantity).milli_value()
 }
 
-/// `quantity / divisor`, rounded up, as the downward API divides: in thousandths when the divisor is smaller than one.
+/// Returns `quantity / divisor`, rounded up, for the downward API. A fractional divisor is applied in thousandths.
 pub fn divide(quantity: &Quantity, divisor: &Quantity) -> i64 {
     let (quantity, divisor) = (read(quantity), read(divisor));
-    let (over, by) = if divisor.milli_value() % 1000 == 0 {
+    let (dividend, by) = if divisor.milli_value() % 1000 == 0 {
         (quantity.value(), divisor.value())
     } else {
         (quantity.milli_value(), divisor.milli_value())
     };
-    if by <= 0 { over } else { over / by + i64::from(over % by > 0) }
+    if by <= 0 { dividend } else { dividend / by + i64::from(dividend % by > 0) }
 }
 
-/// Thousandths of a CPU in canonical form.
+/// Converts millicores to a quantity in canonical form.
 pub fn from_milli(milli: i64) -> Quantity {
     Quantity(if milli % 1000 == 0 { (milli / 1000).to_string() } else { format!("{milli}m") })
 }
 
-/// Bytes as nodes report them: in Ki when that is exact.
+/// Converts bytes to a quantity as a Node reports it: in Ki if that is exact.
 pub fn from_bytes(bytes: i64) -> Quantity {
     Quantity(if bytes != 0 && bytes % 1024 == 0 { format!("{}Ki", bytes / 1024) } else { bytes.to_string() })
 }
 
 /// Formats bytes with a binary suffix, such as `100Mi`.
-pub fn binary(bytes: i64) -> String {
+pub fn format_binary(bytes: i64) -> String {
     api::quantity::Quantity::from_value(bytes, api::quantity::Format::BinarySi).to_string()
 }
 

@@ -25,7 +25,7 @@ pub struct Resize {
     pub before: ResourceRequirements,
     pub limits: Limits,
     /// Whether the memory limit may decrease.
-    pub shrinks: bool,
+    pub shrinks_memory: bool,
 }
 
 /// The settings of a pod's cgroup.
@@ -46,7 +46,8 @@ impl PodCgroup {
 /// The resources that the node has allocated to a pod.
 #[derive(Debug, Clone, PartialEq, serde::Serialize, serde::Deserialize)]
 pub struct Allocation {
-    whole: Option<ResourceRequirements>,
+    #[serde(rename = "whole")]
+    pod_level: Option<ResourceRequirements>,
     /// The resources of the regular containers and then the init containers, in the spec's order, which never changes.
     containers: Vec<ResourceRequirements>,
 }
@@ -54,33 +55,39 @@ pub struct Allocation {
 impl Allocation {
     /// Returns the resources that the pod's spec requests.
     pub fn of(pod: &Pod) -> Allocation {
-        let whole = pod.spec.as_ref().and_then(|spec| spec.resources.clone());
-        Allocation { whole, containers: pod::containers(pod).iter().chain(pod::init_containers(pod)).map(of).collect() }
+        let pod_level = pod.spec.as_ref().and_then(|spec| spec.resources.clone());
+        Allocation {
+            pod_level,
+            containers: pod::containers(pod).iter().chain(pod::init_containers(pod)).map(container_resources).collect(),
+        }
     }
 
     /// Returns the allocation of a pod without a checkpoint: the resources in its status, or else those in its spec.
     pub fn reported(pod: &Pod) -> Allocation {
-        let lists = || pod.status.iter().flat_map(|said| [&said.container_statuses, &said.init_container_statuses]);
-        let has = |spec: &Spec| {
-            let said = lists().flatten().flatten().find(|said| said.name == spec.name);
-            said.and_then(|said| said.resources.clone()).unwrap_or_else(|| of(spec))
+        let lists =
+            || pod.status.iter().flat_map(|reported| [&reported.container_statuses, &reported.init_container_statuses]);
+        let actual = |spec: &Spec| {
+            let reported = lists().flatten().flatten().find(|reported| reported.name == spec.name);
+            reported.and_then(|reported| reported.resources.clone()).unwrap_or_else(|| container_resources(spec))
         };
         Allocation {
             // Upstream's kubelet also reports totals for pods without pod-level resources.
-            whole: Allocation::of(pod)
-                .whole
-                .map(|desired| pod.status.as_ref().and_then(|said| said.resources.clone()).unwrap_or(desired)),
-            containers: pod::containers(pod).iter().chain(pod::init_containers(pod)).map(has).collect(),
+            pod_level: Allocation::of(pod)
+                .pod_level
+                .map(|desired| pod.status.as_ref().and_then(|reported| reported.resources.clone()).unwrap_or(desired)),
+            containers: pod::containers(pod).iter().chain(pod::init_containers(pod)).map(actual).collect(),
         }
     }
 
     /// Replaces the resources in the pod's spec with this allocation.
-    pub fn put_into(&self, mut pod: Pod) -> Pod {
+    pub fn apply_to(&self, mut pod: Pod) -> Pod {
         let spec = pod.spec.get_or_insert_default();
-        spec.resources.clone_from(&self.whole);
+        spec.resources.clone_from(&self.pod_level);
         let containers = spec.containers.iter_mut().chain(spec.init_containers.iter_mut().flatten());
-        for (container, promised) in containers.zip(&self.containers).filter(|(one, promised)| of(one) != **promised) {
-            container.resources = Some(promised.clone());
+        for (container, allocated) in
+            containers.zip(&self.containers).filter(|(one, allocated)| container_resources(one) != **allocated)
+        {
+            container.resources = Some(allocated.clone());
         }
         pod
     }
@@ -93,37 +100,37 @@ pub struct ResizeRequest {
 }
 
 /// Returns a container's resources, treating a missing field as empty.
-fn of(spec: &Spec) -> ResourceRequirements {
+fn container_resources(spec: &Spec) -> ResourceRequirements {
     spec.resources.clone().unwrap_or_default()
 }
 
-pub fn limits_of(resources: &ResourceRequirements) -> Limits {
+pub fn limits_of_resources(resources: &ResourceRequirements) -> Limits {
     container_limits(&Spec { resources: Some(resources.clone()), ..Spec::default() })
 }
 
 /// Returns the update that a running container needs, if its resources differ from those in `spec`.
-pub fn pending(spec: &Spec, container: &Container) -> Option<Resize> {
-    let (has, wants) = (container.resources.as_ref()?, of(spec));
-    if *has == wants && !container.is_being_resized {
+pub fn pending_update(spec: &Spec, container: &Container) -> Option<Resize> {
+    let (actual, desired_resources) = (container.resources.as_ref()?, container_resources(spec));
+    if *actual == desired_resources && !container.is_being_resized {
         return None;
     }
-    let (before, limits) = (limits_of(has), limits_of(&wants));
+    let (before, limits) = (limits_of_resources(actual), limits_of_resources(&desired_resources));
     let may_have_more =
         container.is_being_resized || before.memory_bytes == 0 || limits.memory_bytes < before.memory_bytes;
-    let shrinks = limits.memory_bytes > 0 && may_have_more;
+    let shrinks_memory = limits.memory_bytes > 0 && may_have_more;
     Some(Resize {
         id: container.id.clone(),
         name: spec.name.clone(),
-        resources: wants,
-        before: has.clone(),
+        resources: desired_resources,
+        before: actual.clone(),
         limits,
-        shrinks,
+        shrinks_memory,
     })
 }
 
 /// Returns whether the container's `resizePolicy` requires a restart for a resource that changes.
 pub fn needs_restart(spec: &Spec, container: &Container) -> bool {
-    let Some(resize) = pending(spec, container) else { return false };
+    let Some(resize) = pending_update(spec, container) else { return false };
     let amounts = |of: &ResourceRequirements, name| {
         [&of.requests, &of.limits].map(|list| quantity::get(list.as_ref(), name).map(quantity::milli))
     };
@@ -134,7 +141,7 @@ pub fn needs_restart(spec: &Spec, container: &Container) -> bool {
 
 /// Removes the pod-level limits from the status of each container that declares no limits.
 ///
-/// `declared` is the pod from the API, before [`crate::resources::inherit`].
+/// `declared` is the pod from the API, before [`crate::resources::inherit_pod_limits`].
 pub fn hide_inherited_limits(declared: &Pod, status: &mut PodStatus) {
     if declared.spec.as_ref().is_none_or(|spec| spec.resources.is_none()) {
         return;
@@ -151,7 +158,7 @@ pub fn hide_inherited_limits(declared: &Pod, status: &mut PodStatus) {
 
 /// Returns why a resize is deferred or infeasible, or `None` if it fits. Deferred resizes are ordered by priority, QoS
 /// class, then age.
-pub fn refused(
+pub fn check_fit(
     resize_request: &ResizeRequest,
     others: &[ResizeRequest],
     allocatable: &BTreeMap<String, Quantity>,
@@ -160,17 +167,17 @@ pub fn refused(
         let priority = pod::priority(&of.desired);
         (Reverse(priority), qos::class(&of.desired) as u8, deferred_since(&of.desired).unwrap_or(Timestamp::MAX))
     };
-    let mut ahead: Vec<usize> = (0..others.len())
+    let mut earlier_resizes: Vec<usize> = (0..others.len())
         .filter(|at| rank(&others[*at]) < rank(resize_request) && deferred_since(&others[*at].desired).is_some())
         .collect();
-    ahead.sort_by_key(|at| rank(&others[*at]));
+    earlier_resizes.sort_by_key(|at| rank(&others[*at]));
     let mut counted: Vec<&Pod> = others.iter().map(|other| &other.allocated).collect();
-    for at in ahead {
+    for at in earlier_resizes {
         counted[at] = &resize_request.allocated;
-        let fits = shortage(&others[at], &counted, allocatable).is_none();
+        let fits = check_capacity(&others[at], &counted, allocatable).is_none();
         counted[at] = if fits { &others[at].desired } else { &others[at].allocated };
     }
-    shortage(resize_request, &counted, allocatable)
+    check_capacity(resize_request, &counted, allocatable)
 }
 
 fn deferred_since(pod: &Pod) -> Option<Timestamp> {
@@ -180,7 +187,7 @@ fn deferred_since(pod: &Pod) -> Option<Timestamp> {
     Some(pending.last_transition_time.as_ref().map_or(Timestamp::MAX, |time| time.0))
 }
 
-fn shortage(
+fn check_capacity(
     ResizeRequest { desired, allocated }: &ResizeRequest,
     others: &[&Pod],
     allocatable: &BTreeMap<String, Quantity>,
@@ -205,9 +212,9 @@ fn shortage(
 
 /// Refuses a resize that changes the number of exclusive CPUs. The static policy assigns them only once, so the pod
 /// would keep CPUs that are no longer accounted to it.
-pub fn refused_for_exclusive_cpus(resize_request: &ResizeRequest) -> Option<Reason> {
+pub fn check_exclusive_cpus(resize_request: &ResizeRequest) -> Option<Reason> {
     let text = r#"Resize is infeasible for Guaranteed Pods alongside CPU Manager policy "static""#;
-    (cpus::counts(&resize_request.desired) != cpus::counts(&resize_request.allocated))
+    (cpus::exclusive_counts(&resize_request.desired) != cpus::exclusive_counts(&resize_request.allocated))
         .then(|| Reason::new("Infeasible", text.to_owned()))
 }
 
@@ -224,8 +231,8 @@ mod tests {
         pod_of(json!({"containers": [{"name": "c", "image": "i", "resources": resources, "resizePolicy": policies}]}))
     }
 
-    fn runtime(has: &Value) -> PodRuntime {
-        let resources = serde_json::from_value(has.clone()).expect("resources");
+    fn runtime(actual: &Value) -> PodRuntime {
+        let resources = serde_json::from_value(actual.clone()).expect("resources");
         PodRuntime {
             containers: vec![Container { resources: Some(resources), ..running("c", 0) }],
             ..PodRuntime::default()
@@ -235,12 +242,12 @@ mod tests {
     #[test]
     fn the_policy_selects_an_update_or_a_restart() {
         let small = json!({"limits": {"cpu": "1", "memory": "64Mi"}});
-        let check = |wants: Value, policy: &str, expected: Option<(i64, bool)>, restart: bool| {
-            let (pod, runtime) = (pod(&wants, policy), runtime(&small));
+        let check = |desired_resources: Value, policy: &str, expected: Option<(i64, bool)>, restart: bool| {
+            let (pod, runtime) = (pod(&desired_resources, policy), runtime(&small));
             let (spec, container) = (&pod.spec.as_ref().expect("a spec").containers[0], &runtime.containers[0]);
-            let due = pending(spec, container);
-            assert_eq!(due.map(|r| (r.limits.memory_bytes >> 20, r.shrinks)), expected, "{wants}");
-            assert_eq!(needs_restart(spec, container), restart, "{wants} {policy}");
+            let due = pending_update(spec, container);
+            assert_eq!(due.map(|r| (r.limits.memory_bytes >> 20, r.shrinks_memory)), expected, "{desired_resources}");
+            assert_eq!(needs_restart(spec, container), restart, "{desired_resources} {policy}");
         };
         check(small.clone(), "RestartContainer", None, false);
         check(json!({"limits": {"cpu": "2", "memory": "64Mi"}}), "RestartContainer", Some((64, false)), false);
@@ -249,44 +256,52 @@ mod tests {
     }
 
     #[test]
-    fn a_change_that_was_broken_off_is_made_again() {
+    fn an_interrupted_resize_is_repeated() {
         let same = json!({"limits": {"memory": "64Mi"}});
         let unsure = Container { is_being_resized: true, ..runtime(&same).containers.remove(0) };
-        assert!(pending(&pod::containers(&pod(&same, "NotRequired"))[0], &unsure).is_some_and(|resize| resize.shrinks));
+        assert!(
+            pending_update(&pod::containers(&pod(&same, "NotRequired"))[0], &unsure)
+                .is_some_and(|resize| resize.shrinks_memory)
+        );
     }
 
     fn cpu(cpu: &str) -> Value {
         json!({"requests": {"cpu": cpu}})
     }
 
-    fn resize_request(has: &Value, wants: &Value) -> ResizeRequest {
-        ResizeRequest { desired: pod(wants, "NotRequired"), allocated: pod(has, "NotRequired") }
+    fn resize_request(actual: &Value, desired_resources: &Value) -> ResizeRequest {
+        ResizeRequest { desired: pod(desired_resources, "NotRequired"), allocated: pod(actual, "NotRequired") }
     }
 
     fn verdict(resize_request: &ResizeRequest, others: &[ResizeRequest]) -> Option<String> {
-        refused(resize_request, others, &[("cpu".to_owned(), Quantity("2".into()))].into()).map(|why| why.reason)
+        check_fit(resize_request, others, &[("cpu".to_owned(), Quantity("2".into()))].into()).map(|why| why.reason)
     }
 
     #[test]
-    fn a_node_without_room_keeps_things_as_they_are() {
-        let check = |has: &str, wants: &str, other: &str, expected: Option<&str>| {
-            let found = verdict(&resize_request(&cpu(has), &cpu(wants)), &[resize_request(&cpu(other), &cpu("2"))]);
-            assert_eq!(found.as_deref(), expected, "{has} {wants}");
+    fn a_resize_that_does_not_fit_is_refused() {
+        let check = |actual: &str, desired_resources: &str, other: &str, expected: Option<&str>| {
+            let found = verdict(
+                &resize_request(&cpu(actual), &cpu(desired_resources)),
+                &[resize_request(&cpu(other), &cpu("2"))],
+            );
+            assert_eq!(found.as_deref(), expected, "{actual} {desired_resources}");
         };
         check("1", "1500m", "500m", None);
         check("1", "1500m", "1", Some("Deferred"));
         check("1", "3", "0", Some("Infeasible"));
         check("1", "500m", "2", None);
         // Pod-level requests are checked in the same way.
-        let mut whole = resize_request(&json!({}), &json!({}));
-        whole.desired.spec.get_or_insert_default().resources = serde_json::from_value(cpu("3")).expect("resources");
-        assert_eq!(verdict(&whole, &[]).as_deref(), Some("Infeasible"));
+        let mut pod_level = resize_request(&json!({}), &json!({}));
+        pod_level.desired.spec.get_or_insert_default().resources = serde_json::from_value(cpu("3")).expect("resources");
+        assert_eq!(verdict(&pod_level, &[]).as_deref(), Some("Infeasible"));
     }
 
     #[test]
     fn a_higher_priority_resize_goes_first_if_it_fits() {
-        for (priority, wants, expected) in [(1, "1200m", Some("Deferred")), (1, "2", None), (0, "1200m", None)] {
-            let mut other = resize_request(&cpu("10m"), &cpu(wants));
+        for (priority, desired_resources, expected) in
+            [(1, "1200m", Some("Deferred")), (1, "2", None), (0, "1200m", None)]
+        {
+            let mut other = resize_request(&cpu("10m"), &cpu(desired_resources));
             other.desired.spec.get_or_insert_default().priority = Some(priority);
             let deferred =
                 json!({"conditions": [{"type": "PodResizePending", "status": "True", "reason": "Deferred"}]});
@@ -294,7 +309,7 @@ mod tests {
             assert_eq!(
                 verdict(&resize_request(&cpu("10m"), &cpu("1200m")), &[other]).as_deref(),
                 expected,
-                "{priority} {wants}"
+                "{priority} {desired_resources}"
             );
         }
     }
@@ -303,22 +318,22 @@ mod tests {
     fn the_allocation_defaults_to_the_reported_resources() {
         let mut waiting = pod(&cpu("1900m"), "NotRequired");
         assert_eq!(Allocation::reported(&waiting), Allocation::of(&waiting), "a pod that has just come");
-        let said = json!({"name": "c", "image": "", "imageID": "", "ready": false, "restartCount": 0, "resources": cpu("100m")});
-        waiting.status = serde_json::from_value(json!({"containerStatuses": [said]})).expect("a status");
-        assert_eq!(pod_request_milli(&Allocation::reported(&waiting).put_into(waiting), "cpu"), 100);
+        let reported = json!({"name": "c", "image": "", "imageID": "", "ready": false, "restartCount": 0, "resources": cpu("100m")});
+        waiting.status = serde_json::from_value(json!({"containerStatuses": [reported]})).expect("a status");
+        assert_eq!(pod_request_milli(&Allocation::reported(&waiting).apply_to(waiting), "cpu"), 100);
     }
 
     #[test]
     fn exclusive_cpus_are_not_resized() {
         let both =
             |cpu: &str| json!({"requests": {"cpu": cpu, "memory": "1Gi"}, "limits": {"cpu": cpu, "memory": "1Gi"}});
-        for (has, wants, is_refused) in
+        for (actual, desired_resources, is_refused) in
             [("1", "10m", true), ("500m", "1", true), ("1", "2", true), ("1", "1", false), ("500m", "600m", false)]
         {
             assert_eq!(
-                refused_for_exclusive_cpus(&resize_request(&both(has), &both(wants))).is_some(),
+                check_exclusive_cpus(&resize_request(&both(actual), &both(desired_resources))).is_some(),
                 is_refused,
-                "{has} to {wants}"
+                "{actual} to {desired_resources}"
             );
         }
     }

@@ -34,7 +34,7 @@ fn cpu_quota(milli_cpu: i64) -> i64 {
     if milli_cpu == 0 { 0 } else { (milli_cpu.saturating_mul(CPU_PERIOD) / 1000).max(MIN_QUOTA) }
 }
 
-/// cgroup v2's `cpu.weight` for v1 shares.
+/// Converts CPU shares of cgroups v1 to the `cpu.weight` of cgroups v2.
 pub fn cpu_weight(shares: i64) -> i64 {
     1 + (shares.clamp(MIN_SHARES, MAX_SHARES) - 2) * 9999 / 262_142
 }
@@ -64,15 +64,15 @@ pub fn container_limits(container: &Container) -> Limits {
 
 /// Returns the pod-level request and limit of a resource (KEP-2837).
 fn pod_level<'a>(pod: &'a Pod, name: &str) -> (Option<&'a Quantity>, Option<&'a Quantity>) {
-    let said = pod.spec.as_ref().and_then(|s| s.resources.as_ref());
-    let said = said.filter(|_| matches!(name, "cpu" | "memory") || name.starts_with(HUGE_PAGES));
+    let requirements = pod.spec.as_ref().and_then(|s| s.resources.as_ref());
+    let requirements = requirements.filter(|_| matches!(name, "cpu" | "memory") || name.starts_with(HUGE_PAGES));
     let of = |list: Option<&'a BTreeMap<String, Quantity>>| quantity::get(list, name);
-    (of(said.and_then(|r| r.requests.as_ref())), of(said.and_then(|r| r.limits.as_ref())))
+    (of(requirements.and_then(|r| r.requests.as_ref())), of(requirements.and_then(|r| r.limits.as_ref())))
 }
 
 /// Copies the pod-level limits to each container that has none of its own. It cannot use more anyway, and programs that
 /// read their limit then see it.
-pub fn inherit(pod: &mut Pod) {
+pub fn inherit_pod_limits(pod: &mut Pod) {
     let Some(spec) = &mut pod.spec else { return };
     let Some(limits) = spec.resources.as_ref().and_then(|r| r.limits.as_ref()) else { return };
     let limits: Vec<_> = ["cpu", "memory"].into_iter().filter_map(|name| limits.get_key_value(name)).collect();
@@ -85,7 +85,7 @@ pub fn inherit(pod: &mut Pod) {
 }
 
 /// Returns the peak sum of `one` over the containers that run at the same time, in thousandths.
-pub(crate) fn of_containers(pod: &Pod, one: impl Fn(&Container) -> i64) -> i64 {
+pub(crate) fn peak_of_containers(pod: &Pod, one: impl Fn(&Container) -> i64) -> i64 {
     let mut sidecars = 0i64;
     let mut peak = 0;
     for init in init_containers(pod) {
@@ -106,7 +106,7 @@ fn overhead(pod: &Pod, name: &str) -> i64 {
 
 /// Returns the pod's effective request, as the scheduler counts it, in thousandths of the resource's unit.
 pub fn pod_request_milli(pod: &Pod, name: &str) -> i64 {
-    let containers = || of_containers(pod, |c| request_milli(c, name));
+    let containers = || peak_of_containers(pod, |c| request_milli(c, name));
     pod_level(pod, name).0.map_or_else(containers, quantity::milli).saturating_add(overhead(pod, name))
 }
 
@@ -116,11 +116,11 @@ pub fn requested_milli<'a>(pods: impl Iterator<Item = &'a Pod>, name: &str) -> i
 }
 
 /// The pod's `status.allocatedResources`: its pod-level requests, or else those of its containers.
-pub fn allocated(pod: &Pod) -> Option<BTreeMap<String, Quantity>> {
-    let sum = |name: &str| of_containers(pod, |c| request_milli(c, name));
+pub fn allocated_resources(pod: &Pod) -> Option<BTreeMap<String, Quantity>> {
+    let sum = |name: &str| peak_of_containers(pod, |c| request_milli(c, name));
     let summed = |name: &str| match name {
         "cpu" => quantity::from_milli(sum(name)),
-        _ => Quantity(quantity::binary(sum(name) / 1000)),
+        _ => Quantity(quantity::format_binary(sum(name) / 1000)),
     };
     let of = |name: &str| pod_level(pod, name).0.cloned().or_else(|| (sum(name) > 0).then(|| summed(name)));
     let of_each = init_containers(pod).iter().chain(containers(pod)).flat_map(|c| &c.resources);
@@ -137,7 +137,7 @@ pub(crate) fn pod_limit_milli(pod: &Pod, name: &str) -> i64 {
     match own {
         Some(limit) => limit.saturating_add(overhead(pod, name)),
         None if containers(pod).iter().chain(init_containers(pod)).any(|c| of(c) == 0) => 0,
-        None => of_containers(pod, of).saturating_add(overhead(pod, name)),
+        None => peak_of_containers(pod, of).saturating_add(overhead(pod, name)),
     }
 }
 
@@ -160,7 +160,7 @@ pub fn pod_limits(pod: &Pod) -> Limits {
 /// Unlike in [`pod_limits`], a container without a limit counts as zero instead of making the pod unlimited.
 pub fn sandbox_limits(pod: &Pod) -> Limits {
     let total = |name: &str| {
-        let sum = || of_containers(pod, |container| limit(container, name).map_or(0, quantity::milli));
+        let sum = || peak_of_containers(pod, |container| limit(container, name).map_or(0, quantity::milli));
         pod_level(pod, name).1.map_or_else(sum, quantity::milli)
     };
     limits_from_milli(pod_request_milli(pod, "cpu") - overhead(pod, "cpu"), total("cpu"), total("memory"))
@@ -198,10 +198,10 @@ pub(crate) fn memory_request(container: &Container) -> i64 {
 }
 
 /// Returns each container's equal share of the pod-level memory request that no container requests itself.
-fn unclaimed_memory(pod: &Pod) -> i64 {
+fn pod_level_memory_share(pod: &Pod) -> i64 {
     let Some(all) = pod_level(pod, "memory").0.map(quantity::value) else { return 0 };
     let count = containers(pod).len() + init_containers(pod).len();
-    (all - of_containers(pod, memory_request)).max(0) / i64::try_from(count).unwrap_or(1).max(1)
+    (all - peak_of_containers(pod, memory_request)).max(0) / i64::try_from(count).unwrap_or(1).max(1)
 }
 
 /// Returns the container's `oom_score_adj`. The kernel kills those with higher values first.
@@ -212,10 +212,12 @@ pub fn oom_score_adj(pod: &Pod, container: &Container, node_memory_bytes: i64) -
         Qos::Guaranteed => -997,
         Qos::BestEffort => 1000,
         Qos::Burstable => {
-            // A sidecar must not be killed before all the regular containers that it serves.
-            let serves = init_containers(pod).iter().any(|init| init.name == container.name && is_sidecar(init));
-            let least = containers(pod).iter().filter(|_| serves).map(memory_request).min().unwrap_or(0);
-            let request = memory_request(container).max(least).saturating_add(unclaimed_memory(pod));
+            // A sidecar must not be OOM-killed before all the regular containers.
+            let is_sidecar_container =
+                init_containers(pod).iter().any(|init| init.name == container.name && is_sidecar(init));
+            let smallest_request =
+                containers(pod).iter().filter(|_| is_sidecar_container).map(memory_request).min().unwrap_or(0);
+            let request = memory_request(container).max(smallest_request).saturating_add(pod_level_memory_share(pod));
             let share = (1000 * i128::from(request)) / i128::from(node_memory_bytes.max(1));
             let score = 1000 - i64::try_from(share).unwrap_or(1000);
             // The score stays between those of Guaranteed and BestEffort pods.
@@ -252,11 +254,11 @@ pub fn pod_huge_page_limits(pod: &Pod) -> Vec<(String, u64)> {
         let size = name.strip_prefix(HUGE_PAGES)?.replace('i', "B");
         Some((size, pod_request_milli(pod, name).max(pod_limit_milli(pod, name)).unsigned_abs() / 1000))
     };
-    names(pod).into_iter().filter_map(limit).collect()
+    resource_names(pod).into_iter().filter_map(limit).collect()
 }
 
 /// Returns the names of all resources that the pod or its containers request.
-pub fn names(pod: &Pod) -> std::collections::BTreeSet<&str> {
+pub fn resource_names(pod: &Pod) -> std::collections::BTreeSet<&str> {
     let of_containers = containers(pod).iter().chain(init_containers(pod)).map(|container| &container.resources);
     let all = of_containers.chain(pod.spec.as_ref().map(|spec| &spec.resources)).flatten();
     all.flat_map(|of| of.requests.iter().chain(&of.limits)).flat_map(BTreeMap::keys).map(String::as_str).collect()
@@ -265,7 +267,8 @@ pub fn names(pod: &Pod) -> std::collections::BTreeSet<&str> {
 /// Returns the page size in bytes of a volume with the medium `HugePages` or `HugePages-SIZE`.
 pub fn page_size(pod: &Pod, medium: &str) -> Result<i64, String> {
     let bytes = |size: &str| quantity::value(&Quantity(size.to_owned()));
-    let asked: Vec<i64> = names(pod).into_iter().filter_map(|name| name.strip_prefix(HUGE_PAGES)).map(bytes).collect();
+    let asked: Vec<i64> =
+        resource_names(pod).into_iter().filter_map(|name| name.strip_prefix(HUGE_PAGES)).map(bytes).collect();
     match (medium.strip_prefix("HugePages-").map(bytes), &asked[..]) {
         (Some(size), _) if asked.contains(&size) => Ok(size),
         (None, [only]) => Ok(*only),
@@ -320,7 +323,7 @@ mod tests {
         // The second container requests half of the 64 MiB, and each gets half of the rest.
         let scores = [0, 1].map(|index| oom_score_adj(&pod, &containers(&pod)[index], 1 << 30));
         assert_eq!(scores, [985, 954]);
-        inherit(&mut pod);
+        inherit_pod_limits(&mut pod);
         let quotas = [0, 1].map(|index| container_limits(&containers(&pod)[index]));
         assert_eq!(quotas.map(|l| (l.cpu_quota, l.memory_bytes >> 20)), [(40_000, 128), (10_000, 128)]);
         assert_eq!(pod_limits(&pod), limits, "the pod's own limits stay");
@@ -367,7 +370,7 @@ mod tests {
     }
 
     #[test]
-    fn no_limit_of_huge_pages_is_none_of_them() {
+    fn a_missing_huge_page_limit_is_zero() {
         let allocatable = BTreeMap::from([("hugepages-2Mi".to_owned(), Quantity("1Gi".into()))]);
         assert_eq!(effective_limit(&Container::default(), "hugepages-2Mi", &allocatable).0, "0");
     }

@@ -10,11 +10,11 @@ use crate::runtime::{Container, Exit, PodRuntime};
 const RESTART_ALL: &str = "RestartAllContainers";
 
 pub fn policy(pod: &Pod, spec: &Spec) -> RestartPolicy {
-    spec.restart_policy.as_deref().map_or_else(|| pod::restart_policy(pod), RestartPolicy::named)
+    spec.restart_policy.as_deref().map_or_else(|| pod::restart_policy(pod), RestartPolicy::from_name)
 }
 
 /// Returns the first restart rule that matches the exit code.
-fn rule(spec: &Spec, code: i32) -> Option<&ContainerRestartRule> {
+fn matching_rule(spec: &Spec, code: i32) -> Option<&ContainerRestartRule> {
     spec.restart_policy_rules.iter().flatten().find(|rule| {
         let Some(codes) = &rule.exit_codes else { return false };
         codes.values.iter().flatten().any(|value| *value == code) == (codes.operator == "In")
@@ -23,10 +23,10 @@ fn rule(spec: &Spec, code: i32) -> Option<&ContainerRestartRule> {
 
 /// Returns whether a container that exited with `code` is restarted.
 pub fn should_restart(pod: &Pod, spec: &Spec, code: i32) -> bool {
-    let is_through = || code == 0 && is_plain_init(pod, spec);
-    match rule(spec, code) {
+    let has_completed = || code == 0 && is_non_sidecar_init(pod, spec);
+    match matching_rule(spec, code) {
         Some(rule) if rule.action == RESTART_ALL => true,
-        rule => !is_through() && (rule.is_some() || policy(pod, spec).restarts(code)),
+        rule => !has_completed() && (rule.is_some() || policy(pod, spec).restarts(code)),
     }
 }
 
@@ -34,21 +34,21 @@ pub fn should_restart(pod: &Pod, spec: &Spec, code: i32) -> bool {
 /// counts as failed, unless its policy would not retry it.
 pub fn effective_exit_code(pod: &Pod, spec: &Spec, exit: &Exit) -> i32 {
     const KILLED: i32 = 137;
-    let is_doubted = exit.code == 0 && exit.reason == "OOMKilled" && is_plain_init(pod, spec);
-    if is_doubted && policy(pod, spec).restarts(KILLED) { KILLED } else { exit.code }
+    let is_oom_killed_init = exit.code == 0 && exit.reason == "OOMKilled" && is_non_sidecar_init(pod, spec);
+    if is_oom_killed_init && policy(pod, spec).restarts(KILLED) { KILLED } else { exit.code }
 }
 
-pub(crate) fn is_plain_init(pod: &Pod, spec: &Spec) -> bool {
+pub(crate) fn is_non_sidecar_init(pod: &Pod, spec: &Spec) -> bool {
     !pod::is_sidecar(spec) && pod::init_containers(pod).iter().any(|init| init.name == spec.name)
 }
 
-fn with_rules(pod: &Pod) -> impl Iterator<Item = &Spec> {
+fn containers_with_restart_all_rule(pod: &Pod) -> impl Iterator<Item = &Spec> {
     let restarts_all = |spec: &&Spec| spec.restart_policy_rules.iter().flatten().any(|rule| rule.action == RESTART_ALL);
     pod::init_and_regular_containers(pod).filter(restarts_all)
 }
 
 pub fn may_restart_all(pod: &Pod) -> bool {
-    with_rules(pod).next().is_some()
+    containers_with_restart_all_rule(pod).next().is_some()
 }
 
 /// Returns the restart round of a new instance: the time of the last [`RestartAll`], or the epoch before the first.
@@ -67,30 +67,34 @@ pub struct RestartAll {
 }
 
 impl RestartAll {
-    /// Returns the latest one.
+    /// Returns the latest `RestartAllContainers` action of the pod, if there was one.
     pub fn of(pod: &Pod, runtime: &PodRuntime) -> Option<Self> {
-        let ends = with_rules(pod).flat_map(|spec| {
-            runtime.containers.iter().filter(|instance| instance.name == spec.name).filter_map(|by| {
-                let exit =
-                    by.exit().filter(|exit| rule(spec, exit.code).is_some_and(|rule| rule.action == RESTART_ALL))?;
-                let restart = Self { at: exit.finished_at.unwrap_or(by.created_at).max(by.created_at) };
-                (!pod::is_sidecar(spec) || !restart.follows_pod_completion(pod, runtime, by)).then_some(restart.at)
+        let trigger_times = containers_with_restart_all_rule(pod).flat_map(|spec| {
+            runtime.containers.iter().filter(|instance| instance.name == spec.name).filter_map(|instance| {
+                let exit = instance
+                    .exit()
+                    .filter(|exit| matching_rule(spec, exit.code).is_some_and(|rule| rule.action == RESTART_ALL))?;
+                let restart = Self { at: exit.finished_at.unwrap_or(instance.created_at).max(instance.created_at) };
+                (!pod::is_sidecar(spec) || !restart.follows_pod_completion(pod, runtime, instance))
+                    .then_some(restart.at)
             })
         });
         let rounds = runtime.containers.iter().filter_map(|instance| instance.round);
-        ends.chain(rounds.filter(|round| *round != Timestamp::UNIX_EPOCH)).max().map(|at| Self { at })
+        trigger_times.chain(rounds.filter(|round| *round != Timestamp::UNIX_EPOCH)).max().map(|at| Self { at })
     }
 
     /// Returns whether the sidecar exited only because the pod had completed during its lifetime. Containers that were
     /// found dead together with it, as after a reboot, are ignored because their exit times are meaningless.
     fn follows_pod_completion(self, pod: &Pod, runtime: &PodRuntime, sidecar: &Container) -> bool {
-        let was_found = |exit: &Exit| matches!(exit.reason.as_str(), "Unknown" | crate::lost_containers::REASON);
-        let is_along = |exit: &Exit| was_found(exit) && sidecar.exit().is_some_and(was_found);
+        let is_exit_unobserved =
+            |exit: &Exit| matches!(exit.reason.as_str(), "Unknown" | crate::lost_containers::REASON);
+        let died_with_sidecar =
+            |exit: &Exit| is_exit_unobserved(exit) && sidecar.exit().is_some_and(is_exit_unobserved);
         let ended = |spec: &Spec| {
             let exit = runtime
                 .latest(&spec.name)?
                 .exit()
-                .filter(|exit| !should_restart(pod, spec, exit.code) && !is_along(exit))?;
+                .filter(|exit| !should_restart(pod, spec, exit.code) && !died_with_sidecar(exit))?;
             Some((exit.finished_at.filter(|at| *at <= self.at)?, exit.code))
         };
         let all: Option<Vec<_>> = pod::containers(pod).iter().map(ended).collect();

@@ -16,18 +16,18 @@ pub const ADDRESS_LOST: &str = "PodIPLost";
 pub const MAX_GRACE_SECONDS: i64 = 30;
 
 /// Calico writes the sandbox's ID here during CNI ADD, after it has allocated the address.
-const CALICO_SANDBOX: &str = "cni.projectcalico.org/containerID";
+const CALICO_SANDBOX_ANNOTATION: &str = "cni.projectcalico.org/containerID";
 /// A younger sandbox needs no Calico annotation. Otherwise a plugin that writes none would have all its sandboxes
 /// replaced before they are reported.
-const REPORT_TIME: SignedDuration = SignedDuration::from_secs(60);
+const CALICO_ANNOTATION_GRACE: SignedDuration = SignedDuration::from_secs(60);
 
-/// Returns the explanation for users.
+/// Returns the reason and message that users see when a sandbox is replaced for this cause.
 pub fn address_lost() -> Reason {
     Reason::new(ADDRESS_LOST, "The API has no record of the pod's sandbox, as after a restore; its IP may be reused.")
 }
 
 /// Whether `status` describes `sandbox`. An earlier sandbox may have had the same address, so the times count too.
-pub fn describes(status: &PodStatus, sandbox: &Sandbox) -> bool {
+pub fn describes_sandbox(status: &PodStatus, sandbox: &Sandbox) -> bool {
     let is_ready =
         |it: &&k8s_openapi::api::core::v1::PodCondition| it.type_ == "PodReadyToStartContainers" && it.status == "True";
     let Some(ready) = status.conditions.iter().flatten().find(is_ready) else { return false };
@@ -43,18 +43,19 @@ pub fn describes(status: &PodStatus, sandbox: &Sandbox) -> bool {
 
 /// Whether the API has lost a sandbox that it once confirmed. `stored` must have been read after the confirmation.
 pub fn has_lost_report(stored: &Pod, sandbox: &Sandbox) -> bool {
-    calico_sandbox(stored) != Some(&sandbox.id) && !stored.status.as_ref().is_some_and(|it| describes(it, sandbox))
+    calico_sandbox(stored) != Some(&sandbox.id)
+        && !stored.status.as_ref().is_some_and(|it| describes_sandbox(it, sandbox))
 }
 
 /// Whether the API has lost a sandbox of Calico's, which needs no confirmation. `stored` must have been read after the
 /// sandbox became ready.
 pub fn has_lost_calico_record(stored: &Pod, sandbox: &Sandbox, now: Timestamp) -> bool {
     has_lost_report(stored, sandbox)
-        && (calico_sandbox(stored).is_some() || now.duration_since(sandbox.created_at) > REPORT_TIME)
+        && (calico_sandbox(stored).is_some() || now.duration_since(sandbox.created_at) > CALICO_ANNOTATION_GRACE)
 }
 
 fn calico_sandbox(pod: &Pod) -> Option<&String> {
-    pod.metadata.annotations.as_ref()?.get(CALICO_SANDBOX)
+    pod.metadata.annotations.as_ref()?.get(CALICO_SANDBOX_ANNOTATION)
 }
 
 /// Whether replacing the sandbox ends the pod before its work is done. Such a pod must fail even if it exits with 0.
@@ -92,15 +93,18 @@ mod tests {
         assert!(is_lost(stored("10.0.0.2", -9, -8, json!({}))), "an earlier sandbox had the same address");
         assert!(is_lost(stored("10.0.0.3", 1, 2, json!({}))));
         assert!(is_lost(Pod::default()));
-        assert!(!is_lost(stored("10.0.0.3", -9, -8, json!({CALICO_SANDBOX: "sb"}))), "backed up before the report");
+        assert!(
+            !is_lost(stored("10.0.0.3", -9, -8, json!({CALICO_SANDBOX_ANNOTATION: "sb"}))),
+            "backed up before the report"
+        );
     }
 
     #[test]
     fn calico_needs_no_report() {
         let is_lost = |pod: Pod, now| has_lost_calico_record(&pod, &sandbox("sb", true), at(now));
-        assert!(is_lost(stored("10.0.0.2", -9, -8, json!({CALICO_SANDBOX: "old"})), 1));
-        assert!(!is_lost(stored("10.0.0.3", -9, -8, json!({CALICO_SANDBOX: "sb"})), 100));
-        assert!(!is_lost(stored("10.0.0.2", 1, 2, json!({CALICO_SANDBOX: "applied from a manifest"})), 100));
+        assert!(is_lost(stored("10.0.0.2", -9, -8, json!({CALICO_SANDBOX_ANNOTATION: "old"})), 1));
+        assert!(!is_lost(stored("10.0.0.3", -9, -8, json!({CALICO_SANDBOX_ANNOTATION: "sb"})), 100));
+        assert!(!is_lost(stored("10.0.0.2", 1, 2, json!({CALICO_SANDBOX_ANNOTATION: "applied from a manifest"})), 100));
         assert_eq!([1, 100].map(|now| is_lost(Pod::default(), now)), [false, true]);
     }
 

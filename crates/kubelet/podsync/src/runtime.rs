@@ -38,7 +38,7 @@ pub struct Container {
     /// The time of the last `RestartAllContainers` action that was known when this instance was planned; see
     /// [`crate::restart::round`].
     pub round: Option<Timestamp>,
-    /// The reference the user wrote and what it resolved to.
+    /// The image reference from the pod's spec. `image_id` is what it resolved to.
     pub image: String,
     pub image_id: String,
     /// The user of its first process, if the runtime reports it.
@@ -66,7 +66,11 @@ pub struct Exit {
 impl Exit {
     /// Returns the message with variables in the program's name left unexpanded, so that it is safe to report or store.
     pub fn redacted_message(&self, spec: &k8s_openapi::api::core::v1::Container) -> String {
-        if self.reason == "StartError" { crate::expand::unexpanded(spec, &self.message) } else { self.message.clone() }
+        if self.reason == "StartError" {
+            crate::expand::redact_exec_error(spec, &self.message)
+        } else {
+            self.message.clone()
+        }
     }
 }
 

@@ -20,15 +20,15 @@ pub struct Period {
 }
 
 /// Returns the periods, lowest priority first, from either form of configuration. Empty if graceful shutdown is off.
-pub fn periods(whole: Duration, critical: Duration, by_priority: &[Period]) -> Result<Vec<Period>, &'static str> {
+pub fn periods(total: Duration, critical: Duration, by_priority: &[Period]) -> Result<Vec<Period>, &'static str> {
     let period = |priority, time: Duration| Period {
         priority,
         shutdown_grace_period_seconds: time.as_secs().try_into().unwrap_or(u32::MAX),
     };
-    let rest = whole
+    let rest = total
         .checked_sub(critical)
         .ok_or("shutdownGracePeriodCriticalPods: must not be more than shutdownGracePeriod")?;
-    let mut all = match (whole.is_zero(), by_priority) {
+    let mut all = match (total.is_zero(), by_priority) {
         (true, given) => given.to_vec(),
         (false, []) => vec![period(0, rest), period(CRITICAL_PRIORITY, critical)],
         (false, _) => return Err("shutdownGracePeriodByPodPriority: cannot be set together with shutdownGracePeriod"),
@@ -43,11 +43,11 @@ pub fn period_index(periods: &[Period], pod: &Pod) -> usize {
     periods.partition_point(|period| period.priority <= priority).saturating_sub(1)
 }
 
-pub fn ended() -> Reason {
+pub fn termination_reason() -> Reason {
     Reason::new(TERMINATED, "Pod was terminated in response to imminent node shutdown.")
 }
 
-pub fn refused() -> Reason {
+pub fn rejection_reason() -> Reason {
     Reason::new("NodeShutdown", "Pod was rejected as the node is shutting down.")
 }
 
@@ -59,7 +59,7 @@ mod tests {
     use crate::testing::pod_of;
 
     #[test]
-    fn critical_pods_end_last_in_their_part_of_the_time() {
+    fn critical_pods_terminate_last_in_their_own_period() {
         let seconds = Duration::from_secs;
         let two = periods(seconds(30), seconds(10), &[]).expect("valid");
         assert_eq!(two.iter().map(|period| period.shutdown_grace_period_seconds).collect::<Vec<_>>(), [20, 10]);

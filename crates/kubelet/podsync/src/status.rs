@@ -21,7 +21,7 @@ use crate::runtime::{Container, Exit, State};
 use crate::{lost_containers, qos, resources, shutdown};
 
 /// The total size of a pod's termination messages, which is divided equally among its containers.
-const MESSAGE_BYTES: usize = 12 << 10;
+const MAX_TERMINATION_MESSAGE_BYTES: usize = 12 << 10;
 
 /// The message of a pod that fails because it would otherwise stay pending forever, and block its Job.
 const SANDBOX_LOST: &str =
@@ -36,13 +36,11 @@ pub fn status(input: &Input, plan: &Plan, host_ips: &[String], runtime_name: &st
     if pod::has_terminal_phase(&old) && input.runtime.is_empty() {
         return PodStatus { observed_generation: pod.metadata.generation, ..old };
     }
-    let input = &Input {
-        runtime: &lost_containers::with_lost_instances(pod, input.runtime, &input.sync_state.seen, input.now),
-        ..*input
-    };
-    let view = StatusBuilder { input, plan, runtime_name };
-    let init = view.statuses(pod::init_containers(pod), old.init_container_statuses.as_deref());
-    let mut main = view.statuses(pod::containers(pod), old.container_statuses.as_deref());
+    let runtime = lost_containers::with_lost_instances(pod, input.runtime, &input.sync_state.last_instances, input.now);
+    let input = &Input { runtime: &runtime, ..*input };
+    let builder = StatusBuilder { input, plan, runtime_name };
+    let init = builder.statuses(pod::init_containers(pod), old.init_container_statuses.as_deref());
+    let mut main = builder.statuses(pod::containers(pod), old.container_statuses.as_deref());
     main.sort_by(|a, b| a.name.cmp(&b.name));
     // A lost address may be another pod's by now, so neither Services nor policies may use it for this one.
     let has_lost_address =
@@ -51,10 +49,10 @@ pub fn status(input: &Input, plan: &Plan, host_ips: &[String], runtime_name: &st
         (old.pod_ip, old.pod_ips) = (None, None);
         main.iter_mut().for_each(|status| status.ready = false);
     }
-    let mut ephemeral = view.statuses(&pod::ephemeral_containers(pod), old.ephemeral_container_statuses.as_deref());
+    let mut ephemeral = builder.statuses(&pod::ephemeral_containers(pod), old.ephemeral_container_statuses.as_deref());
     ephemeral.iter_mut().for_each(|status| status.ready = false);
     // The exit codes of containers that `RestartAllContainers` restarts do not determine the pod's phase.
-    let by_containers = match matches!(input.stage, Stage::Run) && is_restarting_all(input) {
+    let container_phase = match matches!(input.stage, Stage::Run) && is_restarting_all(input) {
         true if has_failed_to_initialize(input) => Phase::Failed,
         true if old.phase.as_deref() == Some("Running") => Phase::Running,
         true => Phase::Pending,
@@ -65,38 +63,41 @@ pub fn status(input: &Input, plan: &Plan, host_ips: &[String], runtime_name: &st
         },
     };
     // An instance that is created and about to start counts as alive, whatever the exit of its predecessor.
-    let is_to_start = |c: &Container| !plan.tears_down || input.sync_state.launching.contains(&c.name);
-    let is_alive = |c: &Container| c.is_running() || (c.state == State::Created && is_to_start(c));
-    let has_begun = || pod::containers(pod).iter().any(|main| input.runtime.latest(&main.name).is_some());
-    let may_start_sidecar = input.sync_state.busy && pod::init_containers(pod).iter().any(pod::is_sidecar);
+    let will_start = |c: &Container| !plan.stops_pod || input.sync_state.starting_containers.contains(&c.name);
+    let is_alive = |c: &Container| c.is_running() || (c.state == State::Created && will_start(c));
+    let has_regular_container = || pod::containers(pod).iter().any(|main| input.runtime.latest(&main.name).is_some());
+    let may_start_sidecar = input.sync_state.is_job_running && pod::init_containers(pod).iter().any(pod::is_sidecar);
     let is_active = may_start_sidecar || input.runtime.containers.iter().any(is_alive);
     // A terminal phase frees the pod's host ports and resources for other pods, so it waits until the sidecars have
     // exited.
-    let by_containers = match by_containers.is_terminal() && is_active {
-        true if old.phase.as_deref() == Some("Pending") && (has_failed_to_initialize(input) || !has_begun()) => {
+    let container_phase = match container_phase.is_terminal() && is_active {
+        true if old.phase.as_deref() == Some("Pending")
+            && (has_failed_to_initialize(input) || !has_regular_container()) =>
+        {
             Phase::Pending
         }
         true => Phase::Running,
-        false => by_containers,
+        false => container_phase,
     };
-    let stranded = (plan.finished && !by_containers.is_terminal()).then(|| Reason::new("SandboxLost", SANDBOX_LOST));
+    let sandbox_lost =
+        (plan.finished && !container_phase.is_terminal()).then(|| Reason::new("SandboxLost", SANDBOX_LOST));
     let failed = match input.stage {
         Stage::Terminate { failed, .. } => failed.as_ref(),
-        Stage::Run => stranded.as_ref(),
+        Stage::Run => sandbox_lost.as_ref(),
     };
-    let phase = overall(pod, &old, failed, plan, by_containers, &main);
+    let phase = final_phase(pod, &old, failed, plan, container_phase, &main);
     let (ips, host_ips) = (one_per_family(&pod_ips(input, host_ips)), one_per_family(host_ips));
     let sandbox_ready = input.runtime.current_sandbox(pod::host_network(pod)).is_some();
-    let mut conditions = conditions::all(pod, phase, sandbox_ready, &init, &main, input.now);
+    let mut conditions = conditions::standard_conditions(pod, phase, sandbox_ready, &init, &main, input.now);
     let pod_cgroup = input.sync_state.pod_cgroup.as_ref();
-    let restarts = !plan.tears_down && awaiting_restart(input).next().is_some();
+    let restarts = !plan.stops_pod && awaiting_restart(input).next().is_some();
     let resizes = restarts || !plan.resizes.is_empty() || (plan.resizes_pod_cgroup && pod_cgroup.is_some());
-    conditions.extend(failed.and_then(|why| conditions::disrupted(pod, why, input.now)));
-    conditions.extend(conditions::resizes(pod, input.sync_state, resizes, input.now));
-    if let Some(cut) = RestartAll::of(pod, input.runtime) {
-        let is_anew = matches!(input.stage, Stage::Run)
-            && input.runtime.containers.iter().all(|instance| cut.supersedes(instance));
-        conditions.push(conditions::restarting(pod, is_anew, input.now));
+    conditions.extend(failed.and_then(|why| conditions::disruption_target(pod, why, input.now)));
+    conditions.extend(conditions::resize_conditions(pod, input.sync_state, resizes, input.now));
+    if let Some(restart_all) = RestartAll::of(pod, input.runtime) {
+        let is_restarting = matches!(input.stage, Stage::Run)
+            && input.runtime.containers.iter().all(|instance| restart_all.supersedes(instance));
+        conditions.push(conditions::all_containers_restarting(pod, is_restarting, input.now));
     }
     let init =
         init.into_iter().map(|now| final_init_status(pod, &now, &old).cloned().unwrap_or(now)).collect::<Vec<_>>();
@@ -117,7 +118,7 @@ pub fn status(input: &Input, plan: &Plan, host_ips: &[String], runtime_name: &st
         start_time: old.start_time.or(Some(Time(input.now))),
         qos_class: Some(qos::class(pod).name().into()),
         observed_generation: pod.metadata.generation,
-        allocated_resources: resources::allocated(pod),
+        allocated_resources: resources::allocated_resources(pod),
         resources: pod_cgroup.map_or(old.resources, |pod_cgroup| pod_cgroup.resources.clone()),
         init_container_statuses: Some(init).filter(|list| !list.is_empty()),
         container_statuses: Some(main),
@@ -174,16 +175,19 @@ fn final_status<'a>(pod: &Pod, now: &ContainerStatus, old: &'a [ContainerStatus]
     let code = |of: &ContainerStatus| Some(of.state.as_ref()?.terminated.as_ref()?.exit_code);
     let spec = pod::init_and_regular_containers(pod).find(|spec| spec.name == now.name);
     let may_restart = |code: i32| {
-        let by_itself = |spec| restart::policy(pod, spec).restarts(code) || restart::should_restart(pod, spec, code);
-        pod::restart_policy(pod).restarts(code) || restart::may_restart_all(pod) || spec.is_some_and(by_itself)
+        let own_policy_restarts =
+            |spec| restart::policy(pod, spec).restarts(code) || restart::should_restart(pod, spec, code);
+        pod::restart_policy(pod).restarts(code)
+            || restart::may_restart_all(pod)
+            || spec.is_some_and(own_policy_restarts)
     };
     let before = old.iter().find(|before| before.name == now.name);
-    let through = before.filter(|before| code(before).is_some_and(|code| !may_restart(code)));
-    through.filter(|_| code(now).is_none())
+    let terminal = before.filter(|before| code(before).is_some_and(|code| !may_restart(code)));
+    terminal.filter(|_| code(now).is_none())
 }
 
 /// A terminal phase never changes. A pod that the kubelet terminates fails, unless it exits cleanly at node shutdown.
-fn overall(
+fn final_phase(
     pod: &Pod,
     old: &PodStatus,
     failed: Option<&Reason>,
@@ -191,7 +195,7 @@ fn overall(
     now: Phase,
     main: &[ContainerStatus],
 ) -> Phase {
-    let ended_well = |s: &ContainerStatus| {
+    let has_succeeded = |s: &ContainerStatus| {
         s.state.as_ref().and_then(|state| state.terminated.as_ref()).is_some_and(|ended| ended.exit_code == 0)
     };
     match old.phase.as_deref() {
@@ -203,11 +207,11 @@ fn overall(
     match failed {
         Some(why) if plan.finished || now.is_terminal() => {
             let may_succeed = why.reason == shutdown::TERMINATED && now != Phase::Failed && !pod::is_static(pod);
-            if may_succeed && main.iter().all(ended_well) { Phase::Succeeded } else { Phase::Failed }
+            if may_succeed && main.iter().all(has_succeeded) { Phase::Succeeded } else { Phase::Failed }
         }
         // The phase of a deleted pod follows from its containers' exit codes, whatever its restart policy.
         None if plan.finished && pod.metadata.deletion_timestamp.is_some() && !now.is_terminal() => {
-            if main.iter().all(ended_well) { Phase::Succeeded } else { Phase::Failed }
+            if main.iter().all(has_succeeded) { Phase::Succeeded } else { Phase::Failed }
         }
         _ => now,
     }
@@ -237,16 +241,19 @@ struct StatusBuilder<'a> {
 impl StatusBuilder<'_> {
     fn statuses(&self, specs: &[Spec], old: Option<&[ContainerStatus]>) -> Vec<ContainerStatus> {
         let old = old.unwrap_or_default();
-        specs.iter().map(|spec| self.shortened(self.status(spec, old.iter().find(|s| s.name == spec.name)))).collect()
+        specs
+            .iter()
+            .map(|spec| self.truncate_messages(self.status(spec, old.iter().find(|s| s.name == spec.name))))
+            .collect()
     }
 
-    fn shortened(&self, mut status: ContainerStatus) -> ContainerStatus {
+    fn truncate_messages(&self, mut status: ContainerStatus) -> ContainerStatus {
         let of = self.input.pod;
         let states = status.state.iter_mut().chain(&mut status.last_state);
         for message in states.filter_map(|state| state.terminated.as_mut()?.message.as_mut()) {
             let shares =
                 pod::init_containers(of).len() + pod::containers(of).len() + pod::ephemeral_containers(of).len();
-            while message.len() > MESSAGE_BYTES / shares {
+            while message.len() > MAX_TERMINATION_MESSAGE_BYTES / shares {
                 message.pop();
             }
         }
@@ -257,12 +264,12 @@ impl StatusBuilder<'_> {
         let mut status = match self.input.runtime.latest(&spec.name) {
             Some(container) => match old.filter(|old| self.is_being_replaced(spec, old, container)) {
                 Some(old) => old.clone(),
-                None => self.of_instance(spec, container, old),
+                None => self.instance_status(spec, container, old),
             },
             None => self.without_instance(spec),
         };
         keep_termination_messages(&mut status, old);
-        let volume_mounts = spec.volume_mounts.as_ref().map(|all| all.iter().map(mounted).collect());
+        let volume_mounts = spec.volume_mounts.as_ref().map(|all| all.iter().map(volume_mount_status).collect());
         ContainerStatus { volume_mounts, ..status }
     }
 
@@ -270,15 +277,15 @@ impl StatusBuilder<'_> {
     /// count to mean that the new instance has run. A postStart hook can take long, so its container is reported at once.
     fn is_being_replaced(&self, spec: &Spec, old: &ContainerStatus, new: &Container) -> bool {
         let has_hook = spec.lifecycle.as_ref().is_some_and(|hooks| hooks.post_start.is_some());
-        let is_starting = new.exit().is_none() && self.input.sync_state.launching.contains(&spec.name);
+        let is_starting = new.exit().is_none() && self.input.sync_state.starting_containers.contains(&spec.name);
         is_starting && !has_hook && self.may_restart(spec) && lost_containers::reported_termination(old).is_some()
     }
 
     /// Returns the status of a container that was never created.
     fn without_instance(&self, spec: &Spec) -> ContainerStatus {
-        let ending = matches!(self.input.stage, Stage::Terminate { .. });
+        let is_terminating = matches!(self.input.stage, Stage::Terminate { .. });
         let is_main = pod::containers(self.input.pod).iter().any(|main| main.name == spec.name);
-        let state = if ending && self.plan.finished && is_main && conditions::was_initialized(self.input.pod) {
+        let state = if is_terminating && self.plan.finished && is_main && conditions::was_initialized(self.input.pod) {
             ContainerState { terminated: Some(lost_containers::unknown_termination()), ..ContainerState::default() }
         } else {
             self.waiting(spec)
@@ -296,10 +303,10 @@ impl StatusBuilder<'_> {
         }
     }
 
-    fn of_instance(&self, spec: &Spec, container: &Container, old: Option<&ContainerStatus>) -> ContainerStatus {
+    fn instance_status(&self, spec: &Spec, container: &Container, old: Option<&ContainerStatus>) -> ContainerStatus {
         let id = id_of(self.runtime_name, container);
         let terminated = |spec, container, exit| terminated(self.runtime_name, spec, container, exit);
-        let launching = self.input.sync_state.launching.contains(&spec.name);
+        let starting_containers = self.input.sync_state.starting_containers.contains(&spec.name);
         let is_earlier = |state: &&ContainerState| {
             state.terminated.as_ref().is_some_and(|end| !pod::is_same_id(&end.container_id, &id))
         };
@@ -311,7 +318,7 @@ impl StatusBuilder<'_> {
             observed.or_else(|| old?.state.iter().chain(&old?.last_state).find(is_earlier).cloned())
         };
         let (state, last_state) = match &container.state {
-            State::Running { started_at } if !launching => (running(*started_at), previous_state()),
+            State::Running { started_at } if !starting_containers => (running(*started_at), previous_state()),
             State::Exited(exit) if self.restarts_with_all(spec, container) => {
                 let reason = self.wait_reason(spec).unwrap_or_else(|| Reason::new("RestartingAllContainers", ""));
                 (waiting(reason), Some(terminated(spec, container, exit)))
@@ -423,16 +430,16 @@ fn keep_termination_messages(status: &mut ContainerStatus, old: Option<&Containe
     let before = || old.into_iter().flat_map(|old| old.state.iter().chain(&old.last_state));
     for end in status.state.iter_mut().chain(&mut status.last_state).filter_map(|state| state.terminated.as_mut()) {
         let mut ends = before().filter_map(|state| state.terminated.as_ref());
-        if let Some(said) =
-            ends.find(|said| pod::is_same_id(&said.container_id, &end.container_id) && said.message.is_some())
+        if let Some(reported) = ends
+            .find(|reported| pod::is_same_id(&reported.container_id, &end.container_id) && reported.message.is_some())
         {
-            end.message.clone_from(&said.message);
+            end.message.clone_from(&reported.message);
         }
     }
 }
 
 /// Leaves the outcome of `IfPossible` unset. The pod worker adds it from the runtime's container status.
-fn mounted(mount: &VolumeMount) -> VolumeMountStatus {
+fn volume_mount_status(mount: &VolumeMount) -> VolumeMountStatus {
     let read_only = mount.read_only.filter(|is| *is);
     let recursive = read_only.map(|_| mount.recursive_read_only.clone().unwrap_or_else(|| "Disabled".into()));
     VolumeMountStatus {

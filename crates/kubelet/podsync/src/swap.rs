@@ -10,7 +10,7 @@ use crate::{pod, victim};
 
 /// Only containers of non-critical Burstable pods swap, and only if their memory request differs from their limit.
 fn may_swap(pod: &Pod, container: &Container) -> bool {
-    victim::may_end(pod)
+    victim::is_evictable(pod)
         && qos::class(pod) == Qos::Burstable
         && memory_request(container) != container_limits(container).memory_bytes
 }
@@ -25,7 +25,7 @@ pub fn limit(pod: &Pod, container: &Container, node_memory_bytes: i64, node_swap
 }
 
 /// Refuses a resize that changes the memory request of a container with swap, unless the container restarts for it.
-pub fn refused_resize(ResizeRequest { desired, allocated }: &ResizeRequest) -> Option<Reason> {
+pub fn check_resize(ResizeRequest { desired, allocated }: &ResizeRequest) -> Option<Reason> {
     let [new, old] = [desired, allocated].map(pod::init_and_regular_containers);
     let is_infeasible = new.zip(old).any(|(new, old)| {
         let mut policies = new.resize_policy.iter().flatten();
@@ -69,7 +69,7 @@ mod tests {
         {
             let resize_request =
                 ResizeRequest { desired: requesting(request, 0, policy), allocated: requesting("1Gi", 0, policy) };
-            assert_eq!(refused_resize(&resize_request).is_some(), is_refused, "{request} {policy}");
+            assert_eq!(check_resize(&resize_request).is_some(), is_refused, "{request} {policy}");
         }
     }
 }

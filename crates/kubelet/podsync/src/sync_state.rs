@@ -6,7 +6,7 @@ use std::time::Duration;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container as Spec, Pod, ResourceRequirements};
 
-use crate::actions::{Plan, Start};
+use crate::actions::{ContainerStart, Plan};
 use crate::backoff::Backoff;
 use crate::reason::Reason;
 use crate::resize::PodCgroup;
@@ -15,37 +15,37 @@ use crate::{lost_containers, pod};
 
 /// The retry delay for failures that have no back-off of their own. A change of a referenced object wakes the worker
 /// sooner.
-const RETRY: Duration = Duration::from_secs(5);
+const RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// A worker's state between plans. It checkpoints the parts that must survive a kubelet restart. Back-offs do not.
 #[derive(Debug, Clone, Default)]
 pub struct SyncState {
     /// The newest instance of each container, by name, also when the runtime has lost it.
-    pub seen: BTreeMap<String, Container>,
-    pub crashes: Backoff,
-    pub pulls: Backoff,
+    pub last_instances: BTreeMap<String, Container>,
+    pub crash_backoff: Backoff,
+    pub pull_backoff: Backoff,
     /// The last failure to start each container, until it is started.
     pub failures: BTreeMap<String, Reason>,
     /// The IDs of the containers that are being stopped.
     pub killing: BTreeSet<String>,
     /// The IDs of the containers that were stopped in order to be restarted.
     pub restarting: BTreeSet<String>,
-    /// Sidecars whose preStop hook has run, by id.
-    pub hooked: BTreeSet<String>,
+    /// The IDs of the sidecars whose preStop hook has run.
+    pub finished_pre_stop: BTreeSet<String>,
     /// When the stop of all containers began.
     pub stopping_since: Option<Timestamp>,
     /// The image of each container. Its back-offs are reset when this changes.
     pub images: BTreeMap<String, Option<String>>,
     /// The resources of each container. Its crash back-off is reset when they change.
     pub resources: BTreeMap<String, Option<ResourceRequirements>>,
-    /// A sandbox or containers are being started.
-    pub busy: bool,
+    /// Whether a [`crate::StartJob`] is starting a sandbox or containers.
+    pub is_job_running: bool,
     /// The names of the containers that the current job is starting, so their back-off is over. One that is already
     /// running is in its postStart hook, and counts as running when the hook has finished.
-    pub launching: BTreeSet<String>,
+    pub starting_containers: BTreeSet<String>,
     /// No job starts before this time, because the last one failed, for example on volumes or the network.
     pub retry_at: Option<Timestamp>,
-    /// The waiting reason that this failure gives to containers that were not tried, such as a failed pull of an image
+    /// The waiting reason of the containers that the failed job did not get to, such as a failed pull of an image
     /// volume.
     pub blocked: Option<Reason>,
     /// The IDs of containers that were stopped because their sandbox was lost, each with the time from which the
@@ -63,91 +63,93 @@ pub struct SyncState {
 }
 
 impl SyncState {
-    /// Updates [`SyncState::seen`]. Call it before each plan.
+    /// Updates [`SyncState::last_instances`]. Call it before each plan.
     ///
     /// Returns the changed instances that have exited or have a restart round. They must be checkpointed in case the
     /// runtime loses them. For all others the pod's status is enough.
-    pub fn record_instances(&mut self, of: &Pod, runtime: &PodRuntime, now: Timestamp) -> Vec<Container> {
+    pub fn record_instances(&mut self, pod: &Pod, runtime: &PodRuntime, now: Timestamp) -> Vec<Container> {
         let is_missing =
             |seen: &Container| lost_containers::is_missing(runtime, &seen.name, &seen.id, seen.restart_count);
-        let lost = self.seen.values().filter(|seen| seen.exit().is_none() && is_missing(seen));
-        let mut news = Vec::from_iter(
-            lost.map(|seen| Container { state: lost_containers::exited_state(of, seen, now), ..seen.clone() }),
+        let lost = self.last_instances.values().filter(|seen| seen.exit().is_none() && is_missing(seen));
+        let mut changed = Vec::from_iter(
+            lost.map(|seen| Container { state: lost_containers::exited_state(pod, seen, now), ..seen.clone() }),
         );
         let newest =
             runtime.containers.iter().filter(|one| runtime.latest(&one.name).is_some_and(|it| it.id == one.id));
-        news.extend(
-            newest.filter(|one| self.seen.get(&one.name).is_none_or(|seen| seen != *one && !is_missing(seen))).cloned(),
+        changed.extend(
+            newest
+                .filter(|one| self.last_instances.get(&one.name).is_none_or(|seen| seen != *one && !is_missing(seen)))
+                .cloned(),
         );
-        self.seen.extend(news.iter().map(|one| (one.name.clone(), one.clone())));
-        news.retain(|one| one.exit().is_some() || one.round.is_some());
-        for one in &mut news {
-            if let (State::Exited(exit), Some(spec)) = (&mut one.state, pod::container(of, &one.name)) {
+        self.last_instances.extend(changed.iter().map(|one| (one.name.clone(), one.clone())));
+        changed.retain(|one| one.exit().is_some() || one.round.is_some());
+        for one in &mut changed {
+            if let (State::Exited(exit), Some(spec)) = (&mut one.state, pod::container(pod, &one.name)) {
                 exit.message = exit.redacted_message(&spec);
             }
         }
-        news
+        changed
     }
 
-    /// Records that `start` is being carried out, and raises the container's crash back-off.
-    pub fn record_start(&mut self, start: &Start, now: Timestamp) {
+    /// Records that a container is being started, and raises its crash back-off.
+    pub fn record_start(&mut self, start: &ContainerStart, now: Timestamp) {
         self.blocked = None;
-        self.launching.insert(start.name.clone());
+        self.starting_containers.insert(start.name.clone());
         if let Some(crashed_at) = start.crashed_at.filter(|_| !self.lacks_image(&start.name)) {
-            self.crashes.next(&start.name, crashed_at, now);
+            self.crash_backoff.increase(&start.name, crashed_at, now);
         }
     }
 
     /// Returns whether the container's last start failed on pulling its image.
     pub fn lacks_image(&self, name: &str) -> bool {
-        !self.pulls.delay(name).is_zero() && self.failures.get(name).is_some_and(is_pull_failure)
+        !self.pull_backoff.delay(name).is_zero() && self.failures.get(name).is_some_and(is_pull_failure)
     }
 
     pub fn record_started(&mut self, name: &str) {
-        self.launching.remove(name);
+        self.starting_containers.remove(name);
         self.failures.remove(name);
-        self.pulls.reset(name);
+        self.pull_backoff.reset(name);
     }
 
     /// A failed pull is tried again after a back-off, any other failure after a short pause.
     pub fn record_failure(&mut self, name: &str, reason: Reason, now: Timestamp) {
-        self.launching.remove(name);
+        self.starting_containers.remove(name);
         if is_pull_failure(&reason) {
-            self.pulls.next(name, now, now);
+            self.pull_backoff.increase(name, now, now);
         } else {
-            self.retry_at = Some(now + RETRY);
+            self.retry_at = Some(now + RETRY_DELAY);
         }
         self.failures.insert(name.to_owned(), reason);
     }
 
     /// Records that the job failed before it tried any container.
-    pub fn record_job_failure(&mut self, shown: Option<Reason>, now: Timestamp) {
-        self.blocked = shown;
-        self.retry_at = Some(now + RETRY);
+    pub fn record_job_failure(&mut self, waiting_reason: Option<Reason>, now: Timestamp) {
+        self.blocked = waiting_reason;
+        self.retry_at = Some(now + RETRY_DELAY);
     }
 
     /// Resets the back-offs of containers whose image or resources have changed, so that they are retried at once.
-    pub fn record_specs(&mut self, of: &Pod) {
-        for Spec { name, image, resources, .. } in pod::init_and_regular_containers(of) {
+    pub fn record_specs(&mut self, pod: &Pod) {
+        for Spec { name, image, resources, .. } in pod::init_and_regular_containers(pod) {
             if self.images.get(name) != Some(image) {
                 self.images.insert(name.clone(), image.clone());
-                self.crashes.reset(name);
-                self.pulls.reset(name);
+                self.crash_backoff.reset(name);
+                self.pull_backoff.reset(name);
             }
             if self.resources.get(name) != Some(resources) {
                 self.resources.insert(name.clone(), resources.clone());
-                self.crashes.reset(name);
+                self.crash_backoff.reset(name);
             }
         }
     }
 
     /// Records the purpose of a plan's kills: restarts of single containers, or the stop of the whole pod.
     pub fn record_kills(&mut self, plan: &Plan, runtime: &PodRuntime, now: Timestamp) {
-        for ids in [&mut self.restarting, &mut self.hooked] {
+        for ids in [&mut self.restarting, &mut self.finished_pre_stop] {
             ids.retain(|id| runtime.containers.iter().any(|c| c.id == *id));
         }
         self.restarting.extend(plan.restarting.iter().cloned());
-        self.stopping_since = plan.tears_down.then(|| self.stopping_since.unwrap_or(now));
+        self.stopping_since = plan.stops_pod.then(|| self.stopping_since.unwrap_or(now));
     }
 
     /// Adds a plan's displaced containers, and drops the IDs that the runtime no longer has.

@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::Pod;
 use crate::reason::Reason;
 
 /// Upstream's list of safe sysctls.
-const SAFE: [&str; 12] = [
+const SAFE_SYSCTLS: [&str; 12] = [
     "kernel.shm_rmid_forced",
     "net.ipv4.ip_local_port_range",
     "net.ipv4.ip_local_reserved_ports",
@@ -48,7 +48,7 @@ impl Namespace {
 
 /// Converts a name to its dotted form: `net/ipv4/conf/eth0.1/x` becomes `net.ipv4.conf.eth0/1.x`. The first `.` or `/`
 /// in the name is its separator.
-pub fn dotted(name: &str) -> String {
+pub fn to_dotted(name: &str) -> String {
     let swap = |c: char| match c {
         '/' => '.',
         '.' => '/',
@@ -63,7 +63,7 @@ pub fn dotted(name: &str) -> String {
 
 /// Validates an entry of `allowedUnsafeSysctls`: a name, or a pattern that ends in `*`.
 pub fn validate_pattern(pattern: &str) -> Result<(), String> {
-    let name = dotted(pattern);
+    let name = to_dotted(pattern);
     let prefix = name.strip_suffix('*').unwrap_or(&name);
     let known = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || ['.', '-', '_', '/'].contains(&c);
     if prefix.is_empty() || !prefix.chars().all(known) {
@@ -73,7 +73,7 @@ pub fn validate_pattern(pattern: &str) -> Result<(), String> {
 }
 
 fn allows(pattern: &str, name: &str) -> bool {
-    let pattern = dotted(pattern);
+    let pattern = to_dotted(pattern);
     pattern.strip_suffix('*').map_or(pattern == name, |prefix| name.starts_with(prefix))
 }
 
@@ -83,8 +83,8 @@ pub fn admit(pod: &Pod, allowed: &[String]) -> Result<(), Reason> {
     let sysctls = spec.security_context.as_ref().and_then(|c| c.sysctls.as_deref()).unwrap_or_default();
     let forbidden = |why: String| Err(Reason::new("SysctlForbidden", format!("forbidden sysctl: {why}")));
     for sysctl in sysctls {
-        let name = dotted(&sysctl.name);
-        if !SAFE.contains(&name.as_str()) && !allowed.iter().any(|pattern| allows(pattern, &name)) {
+        let name = to_dotted(&sysctl.name);
+        if !SAFE_SYSCTLS.contains(&name.as_str()) && !allowed.iter().any(|pattern| allows(pattern, &name)) {
             return forbidden(format!("{name:?} not allowlisted"));
         }
         // In a host namespace, the sysctl would change the host.

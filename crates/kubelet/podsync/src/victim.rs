@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 
 use k8s_openapi::api::core::v1::Pod;
 
-use crate::eviction::{Crossed, Signal};
+use crate::eviction::{CrossedThreshold, Signal};
 use crate::reason::Reason;
 use crate::{pod, quantity, resources};
 
@@ -43,14 +43,14 @@ impl Signal {
 }
 
 /// The prefix of the message of a node-pressure eviction.
-pub(crate) const LOW: &str = "The node was low on resource";
+pub(crate) const LOW_RESOURCE_MESSAGE: &str = "The node was low on resource";
 
 /// Returns whether a pod can be evicted. Static and critical pods cannot.
-pub fn may_end(pod: &Pod) -> bool {
+pub fn is_evictable(pod: &Pod) -> bool {
     !pod::is_static(pod) && !pod::is_mirror(pod) && pod::priority(pod) < CRITICAL_PRIORITY
 }
 
-fn used(usage: &Usage, signal: Signal) -> i64 {
+fn usage_for_signal(usage: &Usage, signal: Signal) -> i64 {
     let amount = match signal {
         Signal::MemoryAvailable | Signal::AllocatableMemoryAvailable => usage.memory,
         Signal::PidAvailable => usage.pids,
@@ -64,7 +64,7 @@ fn used(usage: &Usage, signal: Signal) -> i64 {
 ///
 /// Evictions do not free what volumes or the host use. If they cannot end the shortage, a pod is evicted only if that
 /// at least doubles what is available, which stops it before it fills the disk.
-fn least_helpful(crossed: &Crossed, usages: impl Iterator<Item = u64>) -> u64 {
+fn minimum_useful_usage(crossed: &CrossedThreshold, usages: impl Iterator<Item = u64>) -> u64 {
     let (trivial, substantial) = match crossed.signal.resource() {
         "ephemeral-storage" => (1 << 20, 64 << 20),
         "inodes" => (100, 10_000),
@@ -80,34 +80,34 @@ fn least_helpful(crossed: &Crossed, usages: impl Iterator<Item = u64>) -> u64 {
 
 /// Selects the pod to evict. Pods that exceed their request come first, then those of lower priority, then those that
 /// exceed it the most. Pods whose eviction cannot help are left out.
-pub fn choose<'a, P: AsRef<Pod>>(crossed: &Crossed, pods: &'a [(P, Usage)]) -> Option<&'a (P, Usage)> {
+pub fn choose<'a, P: AsRef<Pod>>(crossed: &CrossedThreshold, pods: &'a [(P, Usage)]) -> Option<&'a (P, Usage)> {
     let signal = crossed.signal;
     let rank = |(pod, usage): &(P, Usage)| {
         let pod = pod.as_ref();
-        let used = used(usage, signal);
+        let used = usage_for_signal(usage, signal);
         // Pods cannot request PIDs or inodes.
-        let asked = match signal.resource() {
+        let requested = match signal.resource() {
             name @ ("memory" | "ephemeral-storage") => resources::pod_request_milli(pod, name) / 1000,
             _ => 0,
         };
-        let exceeds = used > asked && !matches!(signal, Signal::PidAvailable);
-        (!exceeds, pod::priority(pod), Reverse(used.saturating_sub(asked)))
+        let exceeds = used > requested && !matches!(signal, Signal::PidAvailable);
+        (!exceeds, pod::priority(pod), Reverse(used.saturating_sub(requested)))
     };
-    let evictable = pods.iter().filter(|(pod, _)| may_end(pod.as_ref()));
-    let frees = |(_, usage): &(P, Usage)| used(usage, signal).unsigned_abs();
-    let least = least_helpful(crossed, evictable.clone().map(frees));
-    evictable.filter(|one| frees(one) >= least).min_by_key(|one| rank(one))
+    let evictable = pods.iter().filter(|(pod, _)| is_evictable(pod.as_ref()));
+    let freed = |(_, usage): &(P, Usage)| usage_for_signal(usage, signal).unsigned_abs();
+    let least = minimum_useful_usage(crossed, evictable.clone().map(freed));
+    evictable.filter(|one| freed(one) >= least).min_by_key(|one| rank(one))
 }
 
 pub(crate) fn bytes(amount: u64) -> String {
-    quantity::binary(i64::try_from(amount).unwrap_or(i64::MAX))
+    quantity::format_binary(i64::try_from(amount).unwrap_or(i64::MAX))
 }
 
 /// Returns the eviction reason, with upstream's message.
-pub fn reason(crossed: &Crossed, pod: &Pod, usage: &Usage) -> Reason {
+pub fn reason(crossed: &CrossedThreshold, pod: &Pod, usage: &Usage) -> Reason {
     let resource = crossed.signal.resource();
     let mut text = format!(
-        "{LOW}: {resource}. Threshold quantity: {}, available: {}. ",
+        "{LOW_RESOURCE_MESSAGE}: {resource}. Threshold quantity: {}, available: {}. ",
         bytes(crossed.threshold),
         bytes(crossed.available)
     );
@@ -119,11 +119,11 @@ pub fn reason(crossed: &Crossed, pod: &Pod, usage: &Usage) -> Reason {
             "ephemeral-storage" => instances.map(|u| u.disk).sum(),
             _ => continue,
         };
-        let asked = resources::explicit_request(container, resource).map_or(0, quantity::value);
-        if i64::try_from(used).unwrap_or(i64::MAX) > asked {
-            let (name, used, asked) = (&container.name, bytes(used), bytes(asked.unsigned_abs()));
+        let requested = resources::explicit_request(container, resource).map_or(0, quantity::value);
+        if i64::try_from(used).unwrap_or(i64::MAX) > requested {
+            let (name, used, requested) = (&container.name, bytes(used), bytes(requested.unsigned_abs()));
             text += &format!(
-                "Container {name} was using {used}, request is {asked}, has larger consumption of {resource}. "
+                "Container {name} was using {used}, request is {requested}, has larger consumption of {resource}. "
             );
         }
     }
@@ -149,8 +149,8 @@ mod tests {
         Usage { memory, containers, ..Usage::default() }
     }
 
-    fn crossed(signal: Signal, threshold: u64, available: u64) -> Crossed {
-        Crossed { signal, threshold, available, soft: false }
+    fn crossed(signal: Signal, threshold: u64, available: u64) -> CrossedThreshold {
+        CrossedThreshold { signal, threshold, available, soft: false }
     }
 
     #[test]
@@ -173,8 +173,12 @@ mod tests {
 
     #[test]
     fn eviction_messages() {
-        let crossed =
-            Crossed { signal: Signal::MemoryAvailable, threshold: 100 << 20, available: 50 << 20, soft: false };
+        let crossed = CrossedThreshold {
+            signal: Signal::MemoryAvailable,
+            threshold: 100 << 20,
+            available: 50 << 20,
+            soft: false,
+        };
         assert_eq!(
             reason(&crossed, &pod("p", "1Ki", 0), &uses(4096)).message,
             "The node was low on resource: memory. Threshold quantity: 100Mi, available: 50Mi. Container c was \

@@ -6,53 +6,54 @@
 
 use k8s_openapi::api::core::v1::Pod;
 
-use crate::eviction::{Level, Signal, Thresholds};
+use crate::eviction::{Signal, SignalLevel, Thresholds};
 use crate::pod;
 use crate::reason::Reason;
-use crate::victim::{EVICTED, LOW, bytes, may_end};
+use crate::victim::{EVICTED, LOW_RESOURCE_MESSAGE, bytes, is_evictable};
 
 /// Bytes and inodes, in this order.
 pub type Amounts = [u64; 2];
 const BYTES: usize = 0;
 const INODES: usize = 1;
-/// A file system's margin is a sixteenth of its capacity, up to this.
+/// The safety margin above the eviction threshold is a sixteenth of the file system's capacity, but at most this.
 const MAX_MARGIN: Amounts = [256 << 20, 16 << 10];
 
 /// The state of a file system's bytes or inodes.
 #[derive(Debug, Clone, Copy)]
-struct Gauge {
-    level: Level,
+struct ResourceState {
+    level: SignalLevel,
     threshold: u64,
     margin: u64,
 }
 
-impl Gauge {
-    /// With less than this available, growing volumes are stopped.
-    fn short_below(self) -> u64 {
+impl ResourceState {
+    /// The file system is low on space if less than this is available. The pods of growing volumes are then evicted.
+    fn low_watermark(self) -> u64 {
         self.threshold + self.margin / 2
     }
 
-    /// With this much available, they may be mounted again.
-    fn recovered_at(self) -> u64 {
-        self.short_below() + 2 * self.margin
+    /// Once this much is available, the volumes of evicted pods may be mounted again.
+    fn high_watermark(self) -> u64 {
+        self.low_watermark() + 2 * self.margin
     }
 
     /// Less growth than this does not justify stopping a pod.
-    fn step(self) -> u64 {
+    fn min_growth(self) -> u64 {
         (self.margin / 8).max(1)
     }
 }
 
 /// A file system that holds directory volumes.
 #[derive(Debug, Clone, Copy)]
-pub struct Filesystem([Gauge; 2]);
+pub struct Filesystem([ResourceState; 2]);
 
 /// The last measurement of a volume.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Measurement {
     pub requested: u64,
     pub used: Amounts,
-    /// Its usage before its file system ran low on space, or when another volume was last stopped.
+    /// The usage from which growth is counted: that before the file system ran low, or at the last eviction for another
+    /// volume.
     pub baseline: Amounts,
     /// The most that its file system has had available since the baseline.
     pub baseline_free: Amounts,
@@ -72,124 +73,131 @@ impl Measurement {
 }
 
 impl Filesystem {
-    pub fn new(levels: [Level; 2], thresholds: &Thresholds) -> Self {
+    pub fn new(levels: [SignalLevel; 2], thresholds: &Thresholds) -> Self {
         use Signal::{ImagefsAvailable, ImagefsInodesFree, NodefsAvailable, NodefsInodesFree};
         let signals = [[NodefsAvailable, ImagefsAvailable], [NodefsInodesFree, ImagefsInodesFree]];
         Self([BYTES, INODES].map(|kind| {
             let level = levels[kind];
-            let [node, images] = signals[kind].map(|signal| thresholds.kept(signal, level.capacity));
-            Gauge { level, threshold: node.max(images), margin: (level.capacity / 16).min(MAX_MARGIN[kind]) }
+            let [node, images] = signals[kind].map(|signal| thresholds.hard_threshold(signal, level.capacity));
+            ResourceState { level, threshold: node.max(images), margin: (level.capacity / 16).min(MAX_MARGIN[kind]) }
         }))
     }
 
     pub fn free(&self) -> Amounts {
-        self.0.map(|gauge| gauge.level.available)
+        self.0.map(|resource| resource.level.available)
     }
 
-    /// Bytes come first, because XFS reports fewer inodes as it runs out of bytes.
-    fn lacks(&self, level: impl Fn(Gauge) -> u64) -> Option<usize> {
-        self.0.iter().position(|gauge| gauge.level.available < level(*gauge))
+    /// Returns the first of bytes and inodes that is below `level`. Bytes come first, because XFS reports fewer inodes
+    /// as it runs out of bytes.
+    fn first_resource_below(&self, level: impl Fn(ResourceState) -> u64) -> Option<usize> {
+        self.0.iter().position(|resource| resource.level.available < level(*resource))
     }
 
-    pub fn is_short(&self) -> bool {
-        self.lacks(Gauge::short_below).is_some()
+    pub fn is_low(&self) -> bool {
+        self.first_resource_below(ResourceState::low_watermark).is_some()
     }
 
     pub fn has_recovered(&self) -> bool {
-        self.lacks(Gauge::recovered_at).is_none()
+        self.first_resource_below(ResourceState::high_watermark).is_none()
     }
 
     pub fn is_nearly_full(&self) -> bool {
         self.free()[BYTES] < self.0[BYTES].margin / 4
     }
 
-    /// Whether writing this many bytes would make it short.
-    pub fn is_short_after(&self, written: u64) -> bool {
-        self.free()[BYTES].saturating_sub(written) < self.0[BYTES].short_below()
+    /// Whether writing this many bytes would leave the file system low on space.
+    pub fn is_low_after(&self, written: u64) -> bool {
+        self.free()[BYTES].saturating_sub(written) < self.0[BYTES].low_watermark()
     }
 
-    /// Whether it is short, and has lost enough since it had `before` to look for the cause.
-    pub fn is_draining(&self, before: Amounts) -> bool {
-        self.lacks(Gauge::short_below)
-            .is_some_and(|kind| before[kind].saturating_sub(self.free()[kind]) > self.0[kind].step() / 4)
+    /// Whether the file system is low on space, and free space has fallen enough from `before` to look for the cause.
+    pub fn is_filling(&self, before: Amounts) -> bool {
+        self.first_resource_below(ResourceState::low_watermark)
+            .is_some_and(|kind| before[kind].saturating_sub(self.free()[kind]) > self.0[kind].min_growth() / 4)
     }
 
-    /// Whether it has come halfway to being short since it had `before`. Measuring then keeps baselines recent.
-    pub fn is_nearing_shortage(&self, before: Amounts) -> bool {
-        let spare = |gauge: Gauge| gauge.level.available.saturating_sub(gauge.short_below()).max(gauge.step());
-        !self.is_short() && [BYTES, INODES].into_iter().any(|kind| self.lost(kind, before) > spare(self.0[kind]))
+    /// Whether free space has fallen halfway from `before` to the low watermark. Measuring then keeps baselines recent.
+    pub fn is_nearing_low(&self, before: Amounts) -> bool {
+        let spare = |resource: ResourceState| {
+            resource.level.available.saturating_sub(resource.low_watermark()).max(resource.min_growth())
+        };
+        !self.is_low()
+            && [BYTES, INODES].into_iter().any(|kind| self.free_space_drop(kind, before) > spare(self.0[kind]))
     }
 
-    /// A request covers the same share of the inodes as of the bytes.
+    /// Returns the usage beyond a volume's request. The request allows the same share of the inodes as of the bytes.
     fn excess(&self, kind: usize, requested: u64, used: Amounts) -> u64 {
         let [all, all_bytes] = [kind, BYTES].map(|kind| u128::from(self.0[kind].level.capacity));
         let allowed = (u128::from(requested) * all).checked_div(all_bytes).and_then(|it| u64::try_from(it).ok());
         used[kind].saturating_sub(allowed.unwrap_or(u64::MAX))
     }
 
-    /// Returns how far a volume is over its request, if the file system is short and stopping the volume would help.
-    /// One within its request is left alone while it holds less than the file system has available.
-    fn overrun(&self, volume: &Measurement) -> Option<u64> {
-        let kind = self.lacks(Gauge::short_below)?;
+    /// Returns how far a volume is over its request, if the file system is low on space and evicting its pods would
+    /// help. A volume within its request is exempt while it uses less than the file system has available.
+    fn evictable_excess(&self, volume: &Measurement) -> Option<u64> {
+        let kind = self.first_resource_below(ResourceState::low_watermark)?;
         let excess = self.excess(kind, volume.requested, volume.used);
         let is_large = excess > 0 || volume.used[kind] >= self.free()[kind];
-        (is_large && volume.growth(kind) >= self.0[kind].step()).then_some(excess)
+        (is_large && volume.growth(kind) >= self.0[kind].min_growth()).then_some(excess)
     }
 
-    /// Whether the `stoppable` volumes took at least half of what the file system has lost since a volume's baseline.
-    fn is_drained_by(&self, kind: usize, stoppable: &[Measurement], since: &Measurement) -> bool {
-        stoppable.iter().map(|volume| volume.growth(kind)).sum::<u64>() >= self.lost(kind, since.baseline_free) / 2
+    /// Whether the `evictable` volumes account for at least half of the fall in free space since a volume's baseline.
+    fn is_filled_by(&self, kind: usize, evictable: &[Measurement], since: &Measurement) -> bool {
+        evictable.iter().map(|volume| volume.growth(kind)).sum::<u64>()
+            >= self.free_space_drop(kind, since.baseline_free) / 2
     }
 
     /// Returns the index of the volume to stop: the growing one that is furthest over its request, unless the one that
     /// grows fastest is within its request and volumes cause the shortage.
-    pub fn choose(&self, stoppable: &[Measurement]) -> Option<usize> {
-        let kind = self.lacks(Gauge::short_below)?;
-        let volumes = stoppable.iter().enumerate();
+    pub fn choose(&self, evictable: &[Measurement]) -> Option<usize> {
+        let kind = self.first_resource_below(ResourceState::low_watermark)?;
+        let volumes = evictable.iter().enumerate();
         let (fastest, volume) = volumes.clone().max_by_key(|(_, volume)| volume.growth(kind))?;
-        if self.overrun(volume) == Some(0) && self.is_drained_by(kind, stoppable, volume) {
+        if self.evictable_excess(volume) == Some(0) && self.is_filled_by(kind, evictable, volume) {
             return Some(fastest);
         }
-        let over = volumes.filter_map(|(index, volume)| Some((self.overrun(volume)?, index)));
+        let over = volumes.filter_map(|(index, volume)| Some((self.evictable_excess(volume)?, index)));
         over.filter(|(excess, _)| *excess > 0).max().map(|(_, index)| index)
     }
 
-    /// Forgets the growth of a volume within its request if the space mostly went elsewhere, so that this loss does not
-    /// excuse its later growth.
-    pub fn discount(&self, volume: &mut Measurement, stoppable: &[Measurement]) {
-        if let Some(kind) = self.lacks(Gauge::short_below)
+    /// Resets the baseline of a volume within its request if something else used most of the space. That use would
+    /// otherwise keep the volume from being selected for its later growth.
+    pub fn reset_if_not_the_cause(&self, volume: &mut Measurement, evictable: &[Measurement]) {
+        if let Some(kind) = self.first_resource_below(ResourceState::low_watermark)
             && self.excess(kind, volume.requested, volume.used) == 0
-            && self.lost(kind, volume.baseline_free) >= self.0[kind].step()
-            && !self.is_drained_by(kind, stoppable, volume)
+            && self.free_space_drop(kind, volume.baseline_free) >= self.0[kind].min_growth()
+            && !self.is_filled_by(kind, evictable, volume)
         {
             volume.reset_baseline();
         }
     }
 
-    /// Whether the volume could have to be stopped if it had taken all that the file system has lost.
-    pub fn suspects(&self, volume: &Measurement) -> bool {
-        let used = [BYTES, INODES].map(|kind| volume.used[kind] + self.lost(kind, volume.peak_free));
-        self.is_draining(volume.peak_free) && self.overrun(&Measurement { used, ..*volume }).is_some()
+    /// Whether the volume would qualify for eviction if it had caused the whole fall in free space since it was
+    /// measured.
+    pub fn needs_measuring(&self, volume: &Measurement) -> bool {
+        let used = [BYTES, INODES].map(|kind| volume.used[kind] + self.free_space_drop(kind, volume.peak_free));
+        self.is_filling(volume.peak_free) && self.evictable_excess(&Measurement { used, ..*volume }).is_some()
     }
 
-    fn lost(&self, kind: usize, before: Amounts) -> u64 {
+    fn free_space_drop(&self, kind: usize, before: Amounts) -> u64 {
         before[kind].saturating_sub(self.free()[kind])
     }
 
     /// Records a measurement that has just ended. A volume that is over its request and has no `last` one may have
     /// taken whatever the file system has lost since it had `free_before`.
-    pub fn measured(
+    pub fn record_measurement(
         &self,
         requested: u64,
         used: Amounts,
         last: Option<&Measurement>,
         free_before: Amounts,
     ) -> Measurement {
-        let (baseline, baseline_free) = match (self.lacks(Gauge::short_below), last) {
-            (Some(_), Some(last)) => (last.baseline, higher(last.baseline_free, last.peak_free)),
-            (Some(kind), None) if self.excess(kind, requested, used) > 0 => {
-                ([BYTES, INODES].map(|kind| used[kind].saturating_sub(self.lost(kind, free_before))), free_before)
-            }
+        let (baseline, baseline_free) = match (self.first_resource_below(ResourceState::low_watermark), last) {
+            (Some(_), Some(last)) => (last.baseline, max_amounts(last.baseline_free, last.peak_free)),
+            (Some(kind), None) if self.excess(kind, requested, used) > 0 => (
+                [BYTES, INODES].map(|kind| used[kind].saturating_sub(self.free_space_drop(kind, free_before))),
+                free_before,
+            ),
             _ => (used, self.free()),
         };
         Measurement { requested, used, baseline, baseline_free, peak_free: self.free() }
@@ -197,22 +205,22 @@ impl Filesystem {
 
     /// Returns the size that the reserve should have. Half is kept at each release, in case there is another writer.
     pub fn reserve(&self, held: u64, has_stopped: bool) -> u64 {
-        let gauge = self.0[BYTES];
-        let missing = gauge.threshold.saturating_sub(gauge.level.available);
+        let resource = self.0[BYTES];
+        let missing = resource.threshold.saturating_sub(resource.level.available);
         if has_stopped && missing > 0 {
             // More is released only if that ends the disk pressure.
-            return held.checked_sub(missing + gauge.step()).unwrap_or(held).min(held / 2);
+            return held.checked_sub(missing + resource.min_growth()).unwrap_or(held).min(held / 2);
         }
         if self.is_nearly_full() {
             return held / 2;
         }
-        let spare = gauge.level.available.saturating_sub(gauge.short_below() + gauge.margin / 2);
-        (held + spare).min(gauge.margin).max(held)
+        let spare = resource.level.available.saturating_sub(resource.low_watermark() + resource.margin / 2);
+        (held + spare).min(resource.margin).max(held)
     }
 
     /// Returns why a volume may not be mounted yet. `stopped_at` is the request that it had when it was stopped.
-    pub fn refusal(&self, requested: u64, used: Amounts, stopped_at: Option<u64>) -> Option<String> {
-        let kind = self.lacks(Gauge::recovered_at)?;
+    pub fn mount_refusal(&self, requested: u64, used: Amounts, stopped_at: Option<u64>) -> Option<String> {
+        let kind = self.first_resource_below(ResourceState::high_watermark)?;
         let advice = if self.excess(kind, requested, used) > 0 {
             "raise the PVC's request, move the volume,"
         } else if stopped_at >= Some(requested) && used[kind] >= self.free()[kind] {
@@ -223,7 +231,7 @@ impl Filesystem {
         Some(format!(
             "the volume {}, and its disk is nearly full: {advice} or make {} available on that disk",
             self.describe(kind, requested, used),
-            amount(kind, self.0[kind].recovered_at())
+            amount(kind, self.0[kind].high_watermark())
         ))
     }
 
@@ -237,17 +245,19 @@ impl Filesystem {
 
     /// Returns the reason for evicting the pods that write to a PVC.
     pub fn reason(&self, claim: &str, volume: &Measurement) -> Reason {
-        let kind = self.lacks(Gauge::short_below).unwrap_or(BYTES);
+        let kind = self.first_resource_below(ResourceState::low_watermark).unwrap_or(BYTES);
         let (resource, available) = (["storage", "inodes"][kind], amount(kind, self.free()[kind]));
         let usage = self.describe(kind, volume.requested, volume.used);
         Reason::new(
             EVICTED,
-            format!("{LOW}: {resource}. Available: {available}. PVC {claim} {usage}. Its data is kept. "),
+            format!(
+                "{LOW_RESOURCE_MESSAGE}: {resource}. Available: {available}. PVC {claim} {usage}. Its data is kept. "
+            ),
         )
     }
 }
 
-/// Whole MiB are easier to read.
+/// Formats bytes or inodes for a message. Bytes are rounded up to whole MiB, which are easier to read.
 fn amount(kind: usize, amount: u64) -> String {
     match kind {
         BYTES if amount >> 20 > 0 => bytes(amount.next_multiple_of(1 << 20)),
@@ -256,17 +266,17 @@ fn amount(kind: usize, amount: u64) -> String {
     }
 }
 
-pub fn higher(one: Amounts, other: Amounts) -> Amounts {
+pub fn max_amounts(one: Amounts, other: Amounts) -> Amounts {
     [one[BYTES].max(other[BYTES]), one[INODES].max(other[INODES])]
 }
 
 /// Whether the pod can write to its volume of this name, and may be evicted for that.
-pub fn is_stoppable_writer(pod: &Pod, name: &str) -> bool {
+pub fn is_evictable_writer(pod: &Pod, name: &str) -> bool {
     let mut volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
     let claim = volumes.find(|it| it.name == name).and_then(|it| it.persistent_volume_claim.as_ref());
     let containers = pod::init_and_regular_containers(pod);
     let mut mounts = containers.flat_map(|it| it.volume_mounts.iter().flatten());
-    may_end(pod)
+    is_evictable(pod)
         && claim.is_none_or(|claim| claim.read_only != Some(true))
         && mounts.any(|it| it.name == name && it.read_only != Some(true))
 }
@@ -285,7 +295,7 @@ mod tests {
     fn disk(free_mi: u64, inodes: u64) -> Filesystem {
         let thresholds = Thresholds::parse(&Config { hard: Some(&defaults()), ..Config::default() }).expect("valid");
         let levels = [(free_mi * MI, 1600 * MI), (inodes, 100_000)];
-        Filesystem::new(levels.map(|(available, capacity)| Level { available, capacity }), &thresholds)
+        Filesystem::new(levels.map(|(available, capacity)| SignalLevel { available, capacity }), &thresholds)
     }
 
     fn volume(baseline_mi: u64, used_mi: u64) -> Measurement {
@@ -299,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_growing_volume_on_a_short_disk_is_stopped() {
+    fn only_a_growing_volume_on_a_low_disk_is_stopped() {
         for (free, baseline, used, expected) in [
             (290, 0, 900, None),
             (289, 0, 900, Some(800)),
@@ -309,7 +319,7 @@ mod tests {
             (0, 900, 913, Some(813)),
         ] {
             assert_eq!(
-                disk(free, 90_000).overrun(&volume(baseline, used)),
+                disk(free, 90_000).evictable_excess(&volume(baseline, used)),
                 expected.map(|mi| mi * MI),
                 "{free} {used}"
             );
@@ -341,48 +351,48 @@ mod tests {
 
     #[test]
     fn space_that_went_elsewhere_does_not_excuse_later_growth() {
-        let mut last = disk(1000, 90_000).measured(100 << 30, [300 * MI, 1], None, [0; 2]);
+        let mut last = disk(1000, 90_000).record_measurement(100 << 30, [300 * MI, 1], None, [0; 2]);
         for (free, used, expected) in [(200, 320, None), (195, 325, None), (190, 330, None), (185, 335, Some(0))] {
             let disk = disk(free, 90_000);
-            last = disk.measured(last.requested, [used * MI, 1], Some(&last), [0; 2]);
-            let stoppable = [last];
-            assert_eq!(disk.choose(&stoppable), expected, "{free}");
-            disk.discount(&mut last, &stoppable);
+            last = disk.record_measurement(last.requested, [used * MI, 1], Some(&last), [0; 2]);
+            let evictable = [last];
+            assert_eq!(disk.choose(&evictable), expected, "{free}");
+            disk.reset_if_not_the_cause(&mut last, &evictable);
         }
     }
 
     #[test]
     fn baselines_are_renewed_on_the_way_to_a_shortage() {
-        let is_due = |(before, free): (u64, u64)| disk(free, 90_000).is_nearing_shortage([before * MI, 90_000]);
+        let is_due = |(before, free): (u64, u64)| disk(free, 90_000).is_nearing_low([before * MI, 90_000]);
         assert_eq!([(890, 590), (890, 589), (300, 291), (890, 289)].map(is_due), [false, true, false, false]);
     }
 
     #[test]
     fn a_request_also_covers_a_share_of_the_inodes() {
         let files = |count| Measurement { used: [MI, count], ..volume(1, 1) };
-        assert_eq!([6_250, 90_000].map(|count| disk(900, 10).overrun(&files(count))), [Some(0), Some(83_750)]);
-        assert_eq!(disk(0, 10).overrun(&files(90_000)), None, "it is not what the disk lacks most");
+        assert_eq!([6_250, 90_000].map(|count| disk(900, 10).evictable_excess(&files(count))), [Some(0), Some(83_750)]);
+        assert_eq!(disk(0, 10).evictable_excess(&files(90_000)), None, "it is not what the disk lacks most");
     }
 
     #[test]
     fn growth_counts_from_before_the_shortage() {
         let baseline = |free, last: Option<&Measurement>, before: u64| {
-            disk(free, 90_000).measured(MI, [900 * MI, 1], last, [before * MI, 90_000]).baseline[BYTES] / MI
+            disk(free, 90_000).record_measurement(MI, [900 * MI, 1], last, [before * MI, 90_000]).baseline[BYTES] / MI
         };
         assert_eq!([300, 0].map(|free| baseline(free, Some(&volume(5, 6)), 1000)), [900, 5]);
         assert_eq!(baseline(0, None, 1000), 0, "it filled the disk before its first measurement");
         assert_eq!(baseline(0, None, 0), 900, "the disk was full when it was mounted");
-        let within = disk(0, 90_000).measured(900 * MI, [900 * MI, 1], None, [1000 * MI, 90_000]);
+        let within = disk(0, 90_000).record_measurement(900 * MI, [900 * MI, 1], None, [1000 * MI, 90_000]);
         assert_eq!(within.baseline, within.used, "one within its request must be seen to grow");
     }
 
     #[test]
-    fn a_short_disk_is_searched_only_when_it_loses_space() {
-        let suspects = |used, peak: u64| {
-            disk(200, 90_000).suspects(&Measurement { peak_free: [peak * MI, 0], ..volume(used, used) })
+    fn a_low_disk_is_measured_only_while_it_fills() {
+        let needs_measuring = |used, peak: u64| {
+            disk(200, 90_000).needs_measuring(&Measurement { peak_free: [peak * MI, 0], ..volume(used, used) })
         };
         assert_eq!(
-            [suspects(500, 200), suspects(500, 220), suspects(10, 220), suspects(10, 300)],
+            [needs_measuring(500, 200), needs_measuring(500, 220), needs_measuring(10, 220), needs_measuring(10, 300)],
             [false, true, false, true]
         );
     }
@@ -405,10 +415,15 @@ mod tests {
 
     #[test]
     fn a_stopped_volume_waits_for_more_space_than_the_reserve_frees() {
-        let refusal = |free, requested: u64| disk(free, 90_000).refusal(requested * MI, [900 * MI, 1], Some(16 * MI));
-        assert!(refusal(489, 16).is_some_and(|why| why.contains("uses 900Mi") && why.contains("make 490Mi available")));
-        assert_eq!([refusal(490, 16), refusal(0, 900)], [None, None]);
-        let within = |free, used: u64, stopped_at| disk(free, 90_000).refusal(100 << 30, [used * MI, 1], stopped_at);
+        let mount_refusal =
+            |free, requested: u64| disk(free, 90_000).mount_refusal(requested * MI, [900 * MI, 1], Some(16 * MI));
+        assert!(
+            mount_refusal(489, 16)
+                .is_some_and(|why| why.contains("uses 900Mi") && why.contains("make 490Mi available"))
+        );
+        assert_eq!([mount_refusal(490, 16), mount_refusal(0, 900)], [None, None]);
+        let within =
+            |free, used: u64, stopped_at| disk(free, 90_000).mount_refusal(100 << 30, [used * MI, 1], stopped_at);
         let stopped = Some(100 << 30);
         assert!(within(489, 900, stopped).is_some_and(|why| why.contains("kept growing") && !why.contains("raise")));
         assert_eq!([within(490, 900, stopped), within(400, 300, stopped), within(0, 900, None)], [None, None, None]);
@@ -419,7 +434,7 @@ mod tests {
         let check = |claim: bool, mount: bool, priority: i32| {
             let volume = json!({"name": "v", "persistentVolumeClaim": {"claimName": "c", "readOnly": claim}});
             let container = json!({"name": "c", "volumeMounts": [{"name": "v", "mountPath": "/v", "readOnly": mount}]});
-            is_stoppable_writer(
+            is_evictable_writer(
                 &pod_of(json!({"volumes": [volume], "containers": [container], "priority": priority})),
                 "v",
             )

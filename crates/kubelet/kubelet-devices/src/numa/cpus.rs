@@ -86,7 +86,7 @@ fn pack(mut count: usize, free: &Set, group_of: &BTreeMap<u32, u64>) -> Option<V
     Some(shares)
 }
 
-/// Deals a request out to the first `width` groups, `step` CPUs at a time.
+/// Distributes a request round-robin over the first `width` groups, `step` CPUs at a time.
 fn spread(mut count: usize, groups: Vec<Set>, width: usize, step: usize) -> Vec<(usize, Set)> {
     let mut shares = Vec::from_iter(groups.into_iter().take(width).map(|group| (0, group)));
     let rounds = count;

@@ -48,14 +48,14 @@ pub fn merge(policy: TopologyPolicy, requests: &[Hints], distance: &dyn Fn(Mask)
     let preferred = common.min_by_key(|mask| (distance(*mask), *mask));
     match policy {
         TopologyPolicy::None => Some(0),
-        TopologyPolicy::BestEffort => preferred.or_else(|| Some(compromise(requests, distance))),
+        TopologyPolicy::BestEffort => preferred.or_else(|| Some(best_effort_affinity(requests, distance))),
         TopologyPolicy::Restricted => preferred,
         TopologyPolicy::SingleNumaNode => preferred.filter(|mask| mask.is_power_of_two()),
     }
 }
 
 /// Intersects one feasible set of each request. The best result is as wide as the widest request, or else narrower.
-fn compromise(requests: &[Hints], distance: &dyn Fn(Mask) -> u64) -> Mask {
+fn best_effort_affinity(requests: &[Hints], distance: &dyn Fn(Mask) -> u64) -> Mask {
     let narrowest = |hints: &Hints| hints.feasible.iter().map(|mask| mask.count_ones()).min();
     let Some(width) = requests.iter().filter_map(narrowest).max() else { return 0 };
     let rank = |mask: &Mask| (mask.count_ones() > width, mask.count_ones().abs_diff(width), distance(*mask), *mask);

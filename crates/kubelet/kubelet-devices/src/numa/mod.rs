@@ -45,25 +45,26 @@ impl Machine {
 
 /// A container, and whether it exits before the next one starts, which can then reuse its resources.
 #[derive(Clone, Copy)]
-pub struct Step<'a> {
+pub struct ContainerEntry<'a> {
     pub container: &'a Container,
     pub is_init: bool,
 }
 
 /// Lists the containers in start order.
-pub fn steps(pod: &Pod) -> Vec<Step<'_>> {
-    let init =
-        spec::init_containers(pod).iter().map(|container| Step { container, is_init: !spec::is_sidecar(container) });
-    init.chain(spec::containers(pod).iter().map(|container| Step { container, is_init: false })).collect()
+pub fn containers_in_start_order(pod: &Pod) -> Vec<ContainerEntry<'_>> {
+    let init = spec::init_containers(pod)
+        .iter()
+        .map(|container| ContainerEntry { container, is_init: !spec::is_sidecar(container) });
+    init.chain(spec::containers(pod).iter().map(|container| ContainerEntry { container, is_init: false })).collect()
 }
 
 /// The largest amount that the containers use at one time.
-pub fn peak(steps: &[Step<'_>], amount: impl Fn(&Container) -> u64) -> u64 {
+pub fn peak(entries: &[ContainerEntry<'_>], amount: impl Fn(&Container) -> u64) -> u64 {
     let (mut running, mut peak) = (0u64, 0);
-    for step in steps {
-        let total = running.saturating_add(amount(step.container));
+    for entry in entries {
+        let total = running.saturating_add(amount(entry.container));
         peak = peak.max(total);
-        if !step.is_init {
+        if !entry.is_init {
             running = total;
         }
     }
@@ -77,7 +78,8 @@ mod tests {
     #[test]
     fn init_containers_overlap_only_with_earlier_sidecars() {
         let containers = ["1", "4", "2", "1"].map(|name| Container { name: name.into(), ..Container::default() });
-        let steps = containers.each_ref().map(|container| Step { container, is_init: container.name == "4" });
-        assert_eq!(peak(&steps, |container| container.name.parse().expect("a number")), 5);
+        let entries =
+            containers.each_ref().map(|container| ContainerEntry { container, is_init: container.name == "4" });
+        assert_eq!(peak(&entries, |container| container.name.parse().expect("a number")), 5);
     }
 }

@@ -46,7 +46,7 @@ fn memory(meminfo: &str, huge_pages: &str) -> Amounts {
     let pool = |entry: std::fs::DirEntry| {
         let kib: u32 = entry.file_name().to_str()?.strip_prefix("hugepages-")?.strip_suffix("kB")?.parse().ok()?;
         let pages: u64 = text(entry.path().join("nr_hugepages")).trim().parse().ok()?;
-        Some((format!("hugepages-{}", quantity::binary(i64::from(kib) << 10)), pages * (u64::from(kib) << 10)))
+        Some((format!("hugepages-{}", quantity::format_binary(i64::from(kib) << 10)), pages * (u64::from(kib) << 10)))
     };
     let mut amounts: Amounts = std::fs::read_dir(huge_pages).into_iter().flatten().flatten().filter_map(pool).collect();
     let meminfo = text(meminfo);

@@ -29,7 +29,7 @@ dependencies! {
 
 /// The file that lists, one per line, all resources that were ever registered. After a restart they start with zero
 /// devices.
-const NAMES: &str = "resources";
+const RESOURCE_NAMES_FILE: &str = "resources";
 /// The directory that plugins have compiled in, whatever the kubelet's `--root-dir` is.
 const STANDARD_DIR: &str = "/var/lib/kubelet/device-plugins";
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -81,7 +81,7 @@ fn dir(settings: &Settings) -> PathBuf {
 /// Listens on `device-plugins/kubelet.sock` in `--root-dir`, and restores the names of known resources.
 pub fn bind(settings: &Settings, plugins: &Plugins) -> anyhow::Result<UnixListener> {
     let dir = dir(settings);
-    let names = std::fs::read_to_string(dir.join(NAMES)).unwrap_or_default();
+    let names = std::fs::read_to_string(dir.join(RESOURCE_NAMES_FILE)).unwrap_or_default();
     let names = names.lines().filter(|name| check_name(name).is_ok());
     plugins.devices.by_name.lock().extend(names.map(|name| (name.to_owned(), Resource::default())));
     listen(&dir)
@@ -89,8 +89,8 @@ pub fn bind(settings: &Settings, plugins: &Plugins) -> anyhow::Result<UnixListen
 
 /// Removes all sockets in `dir`, which makes their plugins register again, and creates `kubelet.sock`.
 fn listen(dir: &Path) -> anyhow::Result<UnixListener> {
-    let made = std::fs::DirBuilder::new().recursive(true).mode(0o750).create(dir);
-    made.with_context(|| format!("failed to create directory {}", dir.display()))?;
+    let created = std::fs::DirBuilder::new().recursive(true).mode(0o750).create(dir);
+    created.with_context(|| format!("failed to create directory {}", dir.display()))?;
     for entry in std::fs::read_dir(dir)?.flatten().filter(|entry| entry.file_type().is_ok_and(|is| is.is_socket())) {
         std::fs::remove_file(entry.path())
             .with_context(|| format!("failed to remove stale socket {}", entry.path().display()))?;
@@ -136,26 +136,26 @@ async fn accept(deps: &Arc<dyn RegistrationDeps>, listener: UnixListener, dir: &
             continue;
         };
         let (deps, dir) = (deps.clone(), dir.to_owned());
-        tokio::spawn(registration_socket::serve(socket, move |asked| register(&deps, &dir, asked)));
+        tokio::spawn(registration_socket::serve(socket, move |request| register(&deps, &dir, request)));
     }
 }
 
 pub fn check_name(name: &str) -> Result<(), String> {
-    let is_valid = podsync::devices::is_extended(name) && api::names::qualified_name(name).is_empty();
+    let is_valid = podsync::devices::is_extended_resource(name) && api::names::qualified_name(name).is_empty();
     if is_valid { Ok(()) } else { Err(format!("the ResourceName {name:?} is invalid")) }
 }
 
-fn register(deps: &Arc<dyn RegistrationDeps>, dir: &Path, asked: RegisterRequest) -> Result<(), String> {
-    if asked.version != "v1beta1" {
-        return Err(format!("requested API version {:?} is not supported by kubelet; use v1beta1", asked.version));
+fn register(deps: &Arc<dyn RegistrationDeps>, dir: &Path, request: RegisterRequest) -> Result<(), String> {
+    if request.version != "v1beta1" {
+        return Err(format!("requested API version {:?} is not supported by kubelet; use v1beta1", request.version));
     }
-    check_name(&asked.resource_name)?;
-    let (deps, socket) = (deps.clone(), dir.join(asked.endpoint.trim_start_matches('/')));
-    tokio::spawn(async move { follow(deps.settings(), deps.plugins(), &asked.resource_name, &socket).await });
+    check_name(&request.resource_name)?;
+    let (deps, socket) = (deps.clone(), dir.join(request.endpoint.trim_start_matches('/')));
+    tokio::spawn(async move { follow(deps.settings(), deps.plugins(), &request.resource_name, &socket).await });
     Ok(())
 }
 
-async fn dial(socket: &Path) -> Result<Plugin, String> {
+async fn connect(socket: &Path) -> Result<Plugin, String> {
     let mut client = DevicePluginClient::new(cri::lazy_channel(socket));
     for _ in 1..CONNECT_ATTEMPTS {
         match call(CALL_TIMEOUT, client.get_device_plugin_options(Empty {})).await {
@@ -168,18 +168,18 @@ async fn dial(socket: &Path) -> Result<Plugin, String> {
 
 /// Follows a plugin's `ListAndWatch` stream. When that ends, all its devices become unhealthy.
 pub async fn follow(settings: &Settings, plugins: &Plugins, name: &str, socket: &Path) {
-    let plugin = match dial(socket).await {
+    let plugin = match connect(socket).await {
         Ok(plugin) => Arc::new(plugin),
         Err(error) => return tracing::warn!(error, resource = name, "failed to connect to device plugin"),
     };
-    let following = Connection::begin(settings, plugins, name, plugin.clone());
+    let connection = Connection::begin(settings, plugins, name, plugin.clone());
     let mut client = plugin.client.clone();
     let Ok(lists) = Box::pin(client.list_and_watch(Empty {})).await else { return };
     let mut lists = lists.into_inner();
     while let Ok(Some(list)) = lists.message().await {
         let locations = list.devices.iter().map(|device| (device.id.clone(), location(device))).collect();
         let devices = list.devices.into_iter().map(|device| (device.id, device.health == "Healthy")).collect();
-        following.change(|resource| {
+        connection.change(|resource| {
             resource.devices = devices;
             resource.locations = locations;
         });
@@ -203,7 +203,7 @@ impl<'a> Connection<'a> {
         let mut all = plugins.devices.by_name.lock();
         all.entry(name.to_owned()).or_default().plugin = Some(plugin.clone());
         if let Err(error) =
-            std::fs::write(dir(settings).join(NAMES), all.keys().cloned().collect::<Vec<_>>().join("\n"))
+            std::fs::write(dir(settings).join(RESOURCE_NAMES_FILE), all.keys().cloned().collect::<Vec<_>>().join("\n"))
         {
             tracing::warn!(%error, resource = name, "failed to checkpoint device plugin resource names");
         }

@@ -101,8 +101,8 @@ pub struct Plugins {
     pub devices: device_plugin::Resources,
     pub(crate) dra_v1beta1: Registry<BetaDraDriver>,
     pub(crate) dra_health: Registry<Mutex<dra_health::Reports>>,
-    /// The time at which each recently unregistered DRA driver left.
-    pub(crate) dra_departures: Mutex<BTreeMap<String, tokio::time::Instant>>,
+    /// When each DRA driver unregistered, if that was recently.
+    pub(crate) dra_unregistered_at: Mutex<BTreeMap<String, tokio::time::Instant>>,
     pub(crate) health_changes: Notify,
     pub(crate) numa: numa::Machine,
     pub metrics: Metrics,
@@ -144,12 +144,12 @@ impl Plugins {
 /// Awaits a gRPC call with a timeout. Errors are formatted as upstream does.
 pub async fn call<T>(
     limit: Duration,
-    asked: impl Future<Output = Result<tonic::Response<T>, tonic::Status>>,
+    request: impl Future<Output = Result<tonic::Response<T>, tonic::Status>>,
 ) -> Result<T, String> {
     // Boxed: the generated futures are large.
-    let answer = tokio::time::timeout(limit, Box::pin(asked)).await;
-    let answer = answer.unwrap_or_else(|_| Err(tonic::Status::deadline_exceeded("context deadline exceeded")));
-    answer.map(tonic::Response::into_inner).map_err(|status| cri::rpc_error("plugin", status).to_string())
+    let response = tokio::time::timeout(limit, Box::pin(request)).await;
+    let response = response.unwrap_or_else(|_| Err(tonic::Status::deadline_exceeded("context deadline exceeded")));
+    response.map(tonic::Response::into_inner).map_err(|status| cri::rpc_error("plugin", status).to_string())
 }
 
 accessors! {

@@ -37,7 +37,7 @@ fn headers(fields: &[(&str, &str)]) -> Vec<u8> {
     fields.iter().flat_map(|(name, value)| [vec![0], literal(name), literal(value)].concat()).collect()
 }
 
-fn answer(stream: u32, outcome: Result<(), String>) -> Vec<u8> {
+fn response_frames(stream: u32, outcome: Result<(), String>) -> Vec<u8> {
     let head =
         frame(HEADERS, END_HEADERS, stream, &headers(&[(":status", "200"), ("content-type", "application/grpc")]));
     let (body, trailers) = match outcome {
@@ -80,7 +80,10 @@ pub async fn serve(
             _ => Vec::new(),
         };
         if matches!(kind, DATA | HEADERS) && flags & END_STREAM != 0 {
-            reply.extend(answer(stream, decode(&bodies.remove(&stream).unwrap_or_default()).and_then(&mut register)));
+            reply.extend(response_frames(
+                stream,
+                decode(&bodies.remove(&stream).unwrap_or_default()).and_then(&mut register),
+            ));
         }
         socket.write_all(&reply).await?;
     }

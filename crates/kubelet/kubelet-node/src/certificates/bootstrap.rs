@@ -10,54 +10,55 @@ use jiff::Timestamp;
 use kubelet_config::settings::Settings;
 use serde_json::{Value, json};
 
-use super::{Role, renew, replace};
+use super::{Role, renew, write_private};
 
 const RETRY_FIRST: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(60);
 
 /// Returns the API client, which reloads its credential files, or `None` in standalone mode.
 pub async fn connect(settings: &Settings) -> anyhow::Result<Option<kube::Client>> {
-    let Some(given) = &settings.kubeconfig else { return Ok(None) };
+    let Some(kubeconfig_path) = &settings.kubeconfig else { return Ok(None) };
     let (rotates, renewed) = (settings.config.rotate_certificates, Role::Client.file(settings));
     let known = Role::Client.facts(settings).filter(|facts| rotates && !facts.expired(Timestamp::now()));
-    let holds = Current::read(given).is_ok_and(|own| own.is_valid() || known.is_some());
-    let bootstrap = settings.bootstrap_kubeconfig.as_ref().filter(|path| !holds && path.exists());
+    let is_usable = CurrentContext::read(kubeconfig_path).is_ok_and(|own| own.is_valid() || known.is_some());
+    let bootstrap = settings.bootstrap_kubeconfig.as_ref().filter(|path| !is_usable && path.exists());
     if !rotates {
         if let Some(bootstrap) = bootstrap {
             request_certificate(settings, client::connect(bootstrap, "kubelet")?).await;
-            replace(given, &Current::read(bootstrap)?.with_certificate(&renewed))?;
+            write_private(kubeconfig_path, &CurrentContext::read(bootstrap)?.with_certificate(&renewed))?;
         }
-        return client::connect(given, "kubelet").map(Some);
+        return client::connect(kubeconfig_path, "kubelet").map(Some);
     }
-    let own = Current::read(bootstrap.unwrap_or(given))?;
+    let own = CurrentContext::read(bootstrap.unwrap_or(kubeconfig_path))?;
     if bootstrap.is_some() || (own.facts().is_none() && known.is_none()) {
         // The first certificate is requested later by the rotation task, because the API server may be reachable only
         // through a static pod.
         let _ = std::fs::remove_file(&renewed);
-        replace(&derived(settings), &own.with_user(&own.user))?;
+        write_private(&rotation_kubeconfig(settings), &own.with_user(&own.user))?;
     } else {
         if own.facts().map(|facts| facts.not_before) > Role::Client.facts(settings).map(|facts| facts.not_before) {
             Role::Client.store(settings, &own.pem)?;
         }
-        replace(&derived(settings), &own.with_certificate(&renewed))?;
+        write_private(&rotation_kubeconfig(settings), &own.with_certificate(&renewed))?;
     }
-    client::connect(&derived(settings), "kubelet").map(Some)
+    client::connect(&rotation_kubeconfig(settings), "kubelet").map(Some)
 }
 
 /// Returns the path of the kubeconfig that is used with certificate rotation. The given one may embed a certificate,
 /// and the kubelet must not change it then.
-fn derived(settings: &Settings) -> PathBuf {
+fn rotation_kubeconfig(settings: &Settings) -> PathBuf {
     settings.cert_dir.join("kubelet-client.conf")
 }
 
 /// Points the kubeconfig at the rotated certificate. Called after every renewal, since it may have been the first.
 pub fn use_rotated_certificate(settings: &Settings) -> anyhow::Result<()> {
-    let text = Current::read(&derived(settings))?.with_certificate(&Role::Client.file(settings));
-    replace(&derived(settings), &text)?;
-    let is_ours = |given: &&PathBuf| {
-        settings.bootstrap_kubeconfig.is_some() && !Current::read(given).is_ok_and(|own| own.is_valid())
+    let text = CurrentContext::read(&rotation_kubeconfig(settings))?.with_certificate(&Role::Client.file(settings));
+    write_private(&rotation_kubeconfig(settings), &text)?;
+    let is_ours = |kubeconfig_path: &&PathBuf| {
+        settings.bootstrap_kubeconfig.is_some()
+            && !CurrentContext::read(kubeconfig_path).is_ok_and(|own| own.is_valid())
     };
-    settings.kubeconfig.iter().filter(is_ours).try_for_each(|given| replace(given, &text))
+    settings.kubeconfig.iter().filter(is_ours).try_for_each(|kubeconfig_path| write_private(kubeconfig_path, &text))
 }
 
 /// Requests a client certificate, and retries forever, because the control plane may not be up yet.
@@ -75,14 +76,14 @@ fn non_empty(value: &Value) -> Option<&str> {
 }
 
 /// The current context of a kubeconfig.
-struct Current {
+struct CurrentContext {
     cluster: Value,
     user: Value,
     /// The user's certificate and key, if it has any.
     pem: String,
 }
 
-impl Current {
+impl CurrentContext {
     fn read(path: &Path) -> anyhow::Result<Self> {
         client::kubeconfig::read(path)?;
         let (file, path): (Value, _) = (daemon::config::yaml(&daemon::text::read(path)?)?, std::path::absolute(path)?);

@@ -51,14 +51,14 @@ impl Role {
     /// Stores the certificate behind a symlink, which upstream's kubelet requires to take over its rotation.
     pub fn store(self, settings: &Settings, pem: &str) -> anyhow::Result<()> {
         let link = self.file(settings);
-        let (file, draft) = (link.with_extension("kept"), link.with_extension("link"));
-        replace(&file, pem)?;
-        let _ = std::fs::remove_file(&draft);
-        let linked = std::os::unix::fs::symlink(&file, &draft).and_then(|()| std::fs::rename(&draft, &link));
+        let (file, temp_path) = (link.with_extension("kept"), link.with_extension("link"));
+        write_private(&file, pem)?;
+        let _ = std::fs::remove_file(&temp_path);
+        let linked = std::os::unix::fs::symlink(&file, &temp_path).and_then(|()| std::fs::rename(&temp_path, &link));
         linked.with_context(|| format!("failed to create symlink {}", link.display()))
     }
 
-    pub fn is_renewed(self, settings: &Settings) -> bool {
+    pub fn is_rotated(self, settings: &Settings) -> bool {
         if self == Self::Server { settings.config.server_tls_bootstrap } else { settings.config.rotate_certificates }
     }
 
@@ -70,7 +70,7 @@ impl Role {
     /// serving certificate that the kubelet made, and for a kubeconfig without a certificate.
     pub fn expiry(self, settings: &Settings) -> Option<Timestamp> {
         let facts = match self {
-            _ if self.is_renewed(settings) => self.facts(settings),
+            _ if self.is_rotated(settings) => self.facts(settings),
             Self::Server => file_facts(settings.config.tls_cert_file.as_ref()?),
             Self::Client => kubeconfig_facts(settings.kubeconfig.as_ref()?),
         };
@@ -87,11 +87,12 @@ fn kubeconfig_facts(path: &Path) -> Option<pki::Facts> {
 }
 
 /// Replaces a file atomically, with mode 0600.
-pub fn replace(path: &Path, text: &str) -> anyhow::Result<()> {
-    let write = |draft: PathBuf| {
+pub fn write_private(path: &Path, text: &str) -> anyhow::Result<()> {
+    let write = |temp_path: PathBuf| {
         path.parent().map_or(Ok(()), std::fs::create_dir_all)?;
-        let mut file = std::fs::OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&draft)?;
-        file.write_all(text.as_bytes()).and_then(|()| file.sync_all()).and_then(|()| std::fs::rename(&draft, path))
+        let mut file =
+            std::fs::OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&temp_path)?;
+        file.write_all(text.as_bytes()).and_then(|()| file.sync_all()).and_then(|()| std::fs::rename(&temp_path, path))
     };
     write(path.with_extension("new")).with_context(|| format!("failed to write {}", path.display()))
 }
@@ -99,7 +100,7 @@ pub fn replace(path: &Path, text: &str) -> anyhow::Result<()> {
 pub async fn run(deps: Arc<dyn CertificateDeps>, client: kube::Client, role: Role) {
     // The serving certificate waits for the client certificate, or it would be requested with the bootstrap identity.
     while role == Role::Server
-        && Role::Client.is_renewed(deps.settings())
+        && Role::Client.is_rotated(deps.settings())
         && Role::Client.facts(deps.settings()).is_none()
     {
         tokio::time::sleep(RETRY_FIRST).await;
@@ -108,7 +109,7 @@ pub async fn run(deps: Arc<dyn CertificateDeps>, client: kube::Client, role: Rol
     loop {
         let pem = std::fs::read_to_string(role.file(deps.settings())).unwrap_or_default();
         let names = if role == Role::Server { names(&*deps) } else { BTreeSet::new() };
-        if !is_due(&pem, &user(deps.settings()), &names, Timestamp::now()) {
+        if !needs_renewal(&pem, &user(deps.settings()), &names, Timestamp::now()) {
             retry = RETRY_FIRST;
             tokio::time::sleep(CHECK_INTERVAL).await;
             continue;
@@ -138,12 +139,12 @@ fn user(settings: &Settings) -> String {
 
 fn names(deps: &dyn CertificateDeps) -> BTreeSet<String> {
     let node = deps.node().get().filter(|_| deps.settings().has_cloud);
-    let told = node.and_then(|node| node.status.as_ref()?.addresses.clone());
-    let told = told.into_iter().flatten().map(|one| one.address);
-    deps.host_ips().into_iter().chain(told).chain([deps.settings().node_name.clone()]).collect()
+    let cloud_addresses = node.and_then(|node| node.status.as_ref()?.addresses.clone());
+    let cloud_addresses = cloud_addresses.into_iter().flatten().map(|one| one.address);
+    deps.host_ips().into_iter().chain(cloud_addresses).chain([deps.settings().node_name.clone()]).collect()
 }
 
-fn is_due(pem: &str, user: &str, names: &BTreeSet<String>, now: Timestamp) -> bool {
+fn needs_renewal(pem: &str, user: &str, names: &BTreeSet<String>, now: Timestamp) -> bool {
     let Ok(has) = pki::inspect::facts(pem) else { return true };
     has.common_name != user || has.renewal_due(now) || !names.iter().all(|name| has.names.contains(name))
 }
@@ -163,21 +164,21 @@ pub async fn renew(
     let (request, key) = pki::request::make(&pki::Leaf { organization: Some("system:nodes".to_owned()), ..leaf })?;
     let request = k8s_openapi::ByteString(request.into_bytes());
     let spec = json!({"request": request, "signerName": signer, "usages": ["digital signature", usage]});
-    let asked = serde_json::from_value(json!({"metadata": {"generateName": "csr-"}, "spec": spec}))?;
-    let made = api.create(&PostParams::default(), &asked).await?;
-    let (name, is_own) = (made.metadata.name.unwrap_or_default(), made.spec.username == Some(user(settings)));
+    let csr = serde_json::from_value(json!({"metadata": {"generateName": "csr-"}, "spec": spec}))?;
+    let created = api.create(&PostParams::default(), &csr).await?;
+    let (name, is_own) = (created.metadata.name.unwrap_or_default(), created.spec.username == Some(user(settings)));
     ensure!(
         is_own || role == Role::Client || settings.bootstrap_kubeconfig.is_none(),
         "CSR {name} was not created with the node's identity; the kubelet is not using its client certificate yet"
     );
     tracing::info!("waiting for CSR approval; to approve manually, run: kubectl certificate approve {name}");
-    let pem = issued(api, &name).await?;
+    let pem = wait_for_certificate(api, &name).await?;
     let pair = pki::Pair { cert_pem: pem.clone(), key_pem: key.clone() };
     ensure!(pair.is_matched(), "the certificate issued for CSR {name} is invalid or does not match the private key");
     role.store(settings, &format!("{pem}\n{key}"))
 }
 
-async fn issued(api: &Api<CertificateSigningRequest>, name: &str) -> anyhow::Result<String> {
+async fn wait_for_certificate(api: &Api<CertificateSigningRequest>, name: &str) -> anyhow::Result<String> {
     let one = watcher::Config::default().fields(&format!("metadata.name={name}"));
     let (mut events, mut is_listed) = (client::informer::events(api.clone(), one).boxed(), false);
     loop {
@@ -192,7 +193,9 @@ async fn issued(api: &Api<CertificateSigningRequest>, name: &str) -> anyhow::Res
             Ok(Event::InitDone) | Err(_) => continue,
         };
         is_listed = true;
-        if let Some(end) = status.conditions.iter().flatten().find(|said| matches!(&*said.type_, "Denied" | "Failed")) {
+        if let Some(end) =
+            status.conditions.iter().flatten().find(|condition| matches!(&*condition.type_, "Denied" | "Failed"))
+        {
             bail!("CSR {name}: {}: {}", end.type_, end.message.as_deref().unwrap_or_default());
         }
         if let Some(pem) = status.certificate.filter(|pem| !pem.0.is_empty()) {
@@ -206,12 +209,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_certificate_is_due_by_its_age_or_when_it_is_not_this_nodes() {
+    fn a_certificate_is_renewed_when_old_or_issued_for_another_node() {
         let now = Timestamp::now();
         let authority = pki::Authority::load(&pki::Authority::create("ca", now).expect("made")).expect("loads");
         let pem =
             authority.issue(&pki::Leaf::server("me", vec!["n".into(), "10.0.0.1".into()]), now).expect("made").cert_pem;
-        let due = |user, address: &str, at| is_due(&pem, user, &["n".into(), address.into()].into(), at);
+        let due = |user, address: &str, at| needs_renewal(&pem, user, &["n".into(), address.into()].into(), at);
         let late = pki::inspect::facts(&pem).expect("a certificate").not_after - Duration::from_secs(3600);
         assert!(!due("me", "10.0.0.1", now));
         assert!(due("other", "10.0.0.1", now) && due("me", "10.0.0.2", now) && due("me", "10.0.0.1", late));

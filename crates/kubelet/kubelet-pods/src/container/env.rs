@@ -53,8 +53,8 @@ impl Environment {
 
     /// Rejects values with a NUL byte. The runtime would too, but its error would expose the value in an event.
     fn check(&self) -> Result<(), String> {
-        let cut_short = self.values.iter().find(|(_, value)| value.contains(&0));
-        cut_short.map_or(Ok(()), |(name, _)| Err(format!("environment variable {name}: its value contains a NUL byte")))
+        let with_nul = self.values.iter().find(|(_, value)| value.contains(&0));
+        with_nul.map_or(Ok(()), |(name, _)| Err(format!("environment variable {name}: its value contains a NUL byte")))
     }
 
     pub fn into_pairs(self) -> Vec<(String, Vec<u8>)> {

@@ -11,7 +11,7 @@ fn prefix(name: &str) -> String {
     name.to_uppercase().replace('-', "_")
 }
 
-fn has_address(service: &Service) -> Option<&str> {
+fn cluster_ip(service: &Service) -> Option<&str> {
     let ip = service.spec.as_ref()?.cluster_ip.as_deref()?;
     (!ip.is_empty() && ip != "None").then_some(ip)
 }
@@ -26,20 +26,20 @@ pub fn variables<'a>(
     for service in services {
         let ns = service.metadata.namespace.as_deref().unwrap_or_default();
         let name = service.metadata.name.as_deref().unwrap_or_default();
-        let master = ns == "default" && name == "kubernetes";
-        if !(master || (links && ns == namespace)) {
+        let is_api_server = ns == "default" && name == "kubernetes";
+        if !(is_api_server || (links && ns == namespace)) {
             continue;
         }
         // A Service named `kubernetes` in the pod's own namespace overrides the API server's.
-        let hidden = master && ns != namespace && env.contains_key("KUBERNETES_SERVICE_HOST");
-        if let Some(ip) = has_address(service).filter(|_| !hidden) {
-            one(service, name, ip, &mut env);
+        let is_overridden = is_api_server && ns != namespace && env.contains_key("KUBERNETES_SERVICE_HOST");
+        if let Some(ip) = cluster_ip(service).filter(|_| !is_overridden) {
+            add_service(service, name, ip, &mut env);
         }
     }
     env
 }
 
-fn one(service: &Service, name: &str, ip: &str, env: &mut BTreeMap<String, String>) {
+fn add_service(service: &Service, name: &str, ip: &str, env: &mut BTreeMap<String, String>) {
     let prefix = prefix(name);
     let ports = service.spec.as_ref().and_then(|s| s.ports.as_deref()).unwrap_or_default();
     env.insert(format!("{prefix}_SERVICE_HOST"), ip.to_owned());

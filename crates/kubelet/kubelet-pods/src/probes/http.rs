@@ -21,7 +21,7 @@ pub const MAX_BODY: usize = 10 * 1024;
 const MAX_HEADERS: usize = 1000;
 /// The maximum number of requests of one probe, including redirects.
 const MAX_REQUESTS: usize = 10;
-const ESCAPED: &percent_encoding::AsciiSet =
+const PATH_ESCAPES: &percent_encoding::AsciiSet =
     &percent_encoding::CONTROLS.add(b' ').add(b'"').add(b'<').add(b'>').add(b'`');
 
 /// Returns the user agent of probes in the emulated version.
@@ -62,13 +62,13 @@ pub async fn connect(host: &str, port: u16, timeout: Duration) -> Result<TcpStre
     let address = authority(host, port);
     match tokio::time::timeout(timeout, TcpStream::connect(&address)).await {
         Ok(Ok(stream)) => Ok(stream),
-        Ok(Err(error)) => Err(format!("dial tcp {address}: connect: {}", lower(&error))),
+        Ok(Err(error)) => Err(format!("dial tcp {address}: connect: {}", go_error_text(&error))),
         Err(_) => Err(format!("dial tcp {address}: i/o timeout")),
     }
 }
 
 /// Formats a connection error as Go does.
-fn lower(error: &std::io::Error) -> String {
+fn go_error_text(error: &std::io::Error) -> String {
     match error.kind() {
         std::io::ErrorKind::ConnectionRefused => "connection refused".into(),
         std::io::ErrorKind::HostUnreachable => "no route to host".into(),
@@ -97,9 +97,9 @@ impl Target {
         let host = action.host.as_deref().filter(|h| !h.is_empty()).unwrap_or(pod_ip);
         let path = action.path.as_deref().filter(|p| !p.is_empty()).unwrap_or("/");
         // If `path` is a full URL, only its path and query are used.
-        let whole = Url::parse(path).ok().filter(Url::has_host);
-        let path = whole.as_ref().map_or(path, |url| &url[url::Position::BeforePath..url::Position::AfterQuery]);
-        let path = percent_encoding::utf8_percent_encode(path, ESCAPED).to_string();
+        let absolute = Url::parse(path).ok().filter(Url::has_host);
+        let path = absolute.as_ref().map_or(path, |url| &url[url::Position::BeforePath..url::Position::AfterQuery]);
+        let path = percent_encoding::utf8_percent_encode(path, PATH_ESCAPES).to_string();
         Ok(Target {
             https: action.scheme.as_deref().is_some_and(|s| s.eq_ignore_ascii_case("https")),
             host: host.to_owned(),
@@ -152,31 +152,32 @@ pub struct RequestOptions<'a> {
     pub timeout: Duration,
 }
 
-pub async fn get(first: &Target, asking: &RequestOptions<'_>) -> Result<ProbeResponse, String> {
+pub async fn get(first: &Target, options: &RequestOptions<'_>) -> Result<ProbeResponse, String> {
     let mut target = first.clone();
     let exchange = async {
         // A custom `Host` header is kept on relative redirects only.
-        let mut own_host = true;
+        let mut keeps_host_header = true;
         for _ in 0..MAX_REQUESTS {
-            let (answer, location) = once(&target, asking, own_host).await?;
+            let (answer, location) = send_once(&target, options, keeps_host_header).await?;
             let Some(next) = redirect(first, &target, answer.status, location.as_deref())? else { return Ok(answer) };
-            own_host &= location.is_some_and(|l| Url::parse(&l) == Err(url::ParseError::RelativeUrlWithoutBase));
+            keeps_host_header &=
+                location.is_some_and(|l| Url::parse(&l) == Err(url::ParseError::RelativeUrlWithoutBase));
             target = next;
         }
         Err(format!("stopped after {MAX_REQUESTS} redirects"))
     };
-    let outcome = tokio::time::timeout(asking.timeout, exchange).await;
-    let late = || Err("context deadline exceeded (Client.Timeout exceeded while awaiting headers)".into());
-    outcome.unwrap_or_else(|_| late()).map_err(|error| format!("Get {:?}: {error}", first.to_string()))
+    let outcome = tokio::time::timeout(options.timeout, exchange).await;
+    let timed_out = || Err("context deadline exceeded (Client.Timeout exceeded while awaiting headers)".into());
+    outcome.unwrap_or_else(|_| timed_out()).map_err(|error| format!("Get {:?}: {error}", first.to_string()))
 }
 
-async fn once(
+async fn send_once(
     target: &Target,
-    asking: &RequestOptions<'_>,
-    own_host: bool,
+    options: &RequestOptions<'_>,
+    keeps_host_header: bool,
 ) -> Result<(ProbeResponse, Option<String>), String> {
-    let stream = connect(&target.host, target.port, asking.timeout).await?;
-    let request = request(target, asking, own_host)?;
+    let stream = connect(&target.host, target.port, options.timeout).await?;
+    let request = request(target, options, keeps_host_header)?;
     if target.https {
         send(tls::connect(stream, &target.host).await?, request).await
     } else {
@@ -186,15 +187,15 @@ async fn once(
 
 fn request(
     target: &Target,
-    asking: &RequestOptions<'_>,
-    own_host: bool,
+    options: &RequestOptions<'_>,
+    keeps_host_header: bool,
 ) -> Result<http::Request<Empty<Bytes>>, String> {
     let mut builder = http::Request::get(&target.path);
-    let headers = asking.action.http_headers.as_deref().unwrap_or_default();
-    let headers = || headers.iter().filter(|h| own_host || !h.name.eq_ignore_ascii_case("host"));
+    let headers = options.action.http_headers.as_deref().unwrap_or_default();
+    let headers = || headers.iter().filter(|h| keeps_host_header || !h.name.eq_ignore_ascii_case("host"));
     let has = |name: &str| headers().any(|h| h.name.eq_ignore_ascii_case(name));
     let authority = target.authority();
-    for (name, value) in [("host", authority.as_str()), ("user-agent", asking.user_agent), ("accept", "*/*")] {
+    for (name, value) in [("host", authority.as_str()), ("user-agent", options.user_agent), ("accept", "*/*")] {
         if !has(name) {
             builder = builder.header(name, value);
         }
@@ -211,21 +212,21 @@ where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     // Writes and parses headers as Go does, because many probed servers are short shell scripts.
-    let mut lenient = hyper::client::conn::http1::Builder::new();
-    lenient
+    let mut builder = hyper::client::conn::http1::Builder::new();
+    builder
         .title_case_headers(true)
         .max_headers(MAX_HEADERS)
         .ignore_invalid_headers_in_responses(true)
         .allow_spaces_after_header_name_in_responses(true)
         .allow_obsolete_multiline_headers_in_responses(true);
-    let (mut sender, connection) = lenient.handshake(TokioIo::new(stream)).await.map_err(|e| e.to_string())?;
+    let (mut sender, connection) = builder.handshake(TokioIo::new(stream)).await.map_err(|e| e.to_string())?;
     let driver = tokio::spawn(connection);
     let answer = async {
-        let response = sender.send_request(request).await.map_err(|e| failure(&e))?;
+        let response = sender.send_request(request).await.map_err(|e| request_error_text(&e))?;
         let status = response.status().as_u16();
         let location = response.headers().get(http::header::LOCATION).and_then(|l| l.to_str().ok());
         let location = location.map(ToOwned::to_owned);
-        Ok((ProbeResponse { status, body: text(response.into_body()).await? }, location))
+        Ok((ProbeResponse { status, body: read_body(response.into_body()).await? }, location))
     };
     let answer = answer.await;
     driver.abort();
@@ -233,7 +234,7 @@ where
 }
 
 /// Formats an error as Go's HTTP client does.
-fn failure(error: &hyper::Error) -> String {
+fn request_error_text(error: &hyper::Error) -> String {
     if error.is_canceled() || error.is_incomplete_message() {
         return "EOF".into();
     }
@@ -245,7 +246,7 @@ fn failure(error: &hyper::Error) -> String {
 }
 
 /// Reads the body up to [`MAX_BODY`]. A short body is read to its end, so that the server sees no connection reset.
-async fn text(mut body: Incoming) -> Result<String, String> {
+async fn read_body(mut body: Incoming) -> Result<String, String> {
     // Go accepts a body without a declared length that ends without a TLS `close_notify`.
     let has_length = hyper::body::Body::size_hint(&body).exact().is_some();
     let mut read = Vec::new();
@@ -318,9 +319,9 @@ pub(crate) mod tests {
     async fn ask(https: bool, answers: &[&str]) -> Result<(u16, String), String> {
         let target = target(https, "127.0.0.1", serve(answers).await, "/");
         let action = HTTPGetAction::default();
-        let asking =
+        let options =
             RequestOptions { action: &action, user_agent: "kube-probe/1.36", timeout: Duration::from_secs(30) };
-        get(&target, &asking).await.map(|answer| (answer.status, answer.body))
+        get(&target, &options).await.map(|answer| (answer.status, answer.body))
     }
 
     const OK: &str = "HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nok";
@@ -328,7 +329,7 @@ pub(crate) mod tests {
     const AWAY: &str = "HTTP/1.1 302 Found\r\nlocation: http://example.com/\r\ncontent-length: 4\r\n\r\ngone";
 
     #[tokio::test]
-    async fn follows_and_gives_up() {
+    async fn redirects_are_followed_up_to_a_limit() {
         assert_eq!(ask(false, &[ON, ON, OK]).await, Ok((200, "ok".into())));
         assert_eq!(ask(false, &[ON, AWAY]).await, Ok((302, "gone".into())));
         assert!(ask(false, &[""]).await.expect_err("no answer").ends_with(": EOF"));

@@ -19,7 +19,7 @@ use podsync::{Outcome, PodRuntime, State, pod as spec};
 use tokio::task::AbortHandle;
 
 use crate::clock;
-use crate::entry::Entry;
+use crate::entry::PodEntry;
 
 dependencies! {
     /// Dependencies of container probes.
@@ -29,13 +29,13 @@ dependencies! {
 /// The total number of attempts for a probe that cannot be executed. Retries are immediate.
 const ATTEMPTS: usize = 3;
 
-pub struct Manager {
+pub struct ProbeManager {
     deps: Arc<dyn ProbeDeps>,
-    entry: Arc<Entry>,
+    entry: Arc<PodEntry>,
     running: BTreeMap<(String, Kind), AbortHandle>,
 }
 
-impl Drop for Manager {
+impl Drop for ProbeManager {
     fn drop(&mut self) {
         self.running.values().for_each(AbortHandle::abort);
     }
@@ -49,35 +49,41 @@ fn probe_of(container: &Container, kind: Kind) -> Option<&Probe> {
     }
 }
 
-impl Manager {
-    pub fn new(deps: Arc<dyn ProbeDeps>, entry: Arc<Entry>) -> Manager {
-        Manager { deps, entry, running: BTreeMap::new() }
+impl ProbeManager {
+    pub fn new(deps: Arc<dyn ProbeDeps>, entry: Arc<PodEntry>) -> ProbeManager {
+        ProbeManager { deps, entry, running: BTreeMap::new() }
     }
 
     /// Starts and stops probe tasks to match the running containers. A terminating pod keeps only its readiness probes.
     /// A container in its postStart hook is not probed yet.
-    pub fn sync(&mut self, pod: &Arc<Pod>, runtime: &PodRuntime, launching: &BTreeSet<String>, alive: bool) {
+    pub fn sync(
+        &mut self,
+        pod: &Arc<Pod>,
+        runtime: &PodRuntime,
+        starting_containers: &BTreeSet<String>,
+        is_pod_running: bool,
+    ) {
         let ids: Vec<&String> = runtime.containers.iter().filter(|c| c.is_running()).map(|c| &c.id).collect();
         self.running.retain(|(id, kind), task| {
-            let keep = ids.contains(&id) && (alive || *kind == Kind::Readiness) && !task.is_finished();
+            let keep = ids.contains(&id) && (is_pod_running || *kind == Kind::Readiness) && !task.is_finished();
             if !keep {
                 task.abort();
             }
             keep || task.is_finished() && ids.contains(&id)
         });
         self.entry.probes.lock().retain(|id, _| runtime.containers.iter().any(|c| &c.id == id) || ids.is_empty());
-        for instance in runtime.containers.iter().filter(|c| !launching.contains(&c.name)) {
+        for instance in runtime.containers.iter().filter(|c| !starting_containers.contains(&c.name)) {
             let State::Running { started_at } = instance.state else { continue };
             let Some(container) = spec::container(pod, &instance.name) else { continue };
             for kind in [Kind::Startup, Kind::Readiness, Kind::Liveness] {
-                if !alive && kind != Kind::Readiness {
+                if !is_pod_running && kind != Kind::Readiness {
                     continue;
                 }
                 let key = (instance.id.clone(), kind);
                 let Some(probe) = probe_of(&container, kind).filter(|_| !self.running.contains_key(&key)) else {
                     continue;
                 };
-                let task = Task {
+                let task = ProbeTask {
                     deps: self.deps.clone(),
                     entry: self.entry.clone(),
                     container: container.clone(),
@@ -92,9 +98,9 @@ impl Manager {
     }
 }
 
-struct Task {
+struct ProbeTask {
     deps: Arc<dyn ProbeDeps>,
-    entry: Arc<Entry>,
+    entry: Arc<PodEntry>,
     container: Container,
     probe: Probe,
     id: String,
@@ -102,21 +108,21 @@ struct Task {
     started_at: Timestamp,
 }
 
-impl Task {
+impl ProbeTask {
     async fn run(self) {
         let timing = Timing::of(&self.probe);
-        let mut machine = ProbeState::new(self.kind, timing);
-        self.first_pause(timing).await;
+        let mut state = ProbeState::new(self.kind, timing);
+        self.initial_delay(timing).await;
         let mut ticks = tokio::time::interval(timing.period);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             ticks.tick().await;
             let started = self.is_started();
-            if machine.is_over(started) {
+            if state.is_finished(started) {
                 return;
             }
-            if machine.due(started, self.started_at, clock::now()) {
-                self.once(&mut machine, timing).await;
+            if state.is_due(started, self.started_at, clock::now()) {
+                self.probe_and_record(&mut state, timing).await;
             } else if !started && self.kind != Kind::Startup {
                 // Checks again soon, so that probing begins right after the startup probe succeeds instead of a period
                 // later.
@@ -125,9 +131,9 @@ impl Task {
         }
     }
 
-    /// A container that has just started is probed after its delay; after a kubelet restart the
-    /// probes of a full node are spread over their period.
-    async fn first_pause(&self, timing: Timing) {
+    /// Waits before the first probe. A new container waits for its initial delay. After a kubelet restart, probes are
+    /// spread over their period, so that they do not all run at once.
+    async fn initial_delay(&self, timing: Timing) {
         let age = clock::now().duration_since(self.started_at);
         let age = Duration::try_from(age).unwrap_or_default();
         let delay = if self.kind == Kind::Liveness { timing.first_period_after_delay() } else { timing.initial_delay };
@@ -144,7 +150,7 @@ impl Task {
             || self.entry.probes.lock().get(&self.id).is_some_and(|p| p.startup == Some(Outcome::Success))
     }
 
-    async fn once(&self, machine: &mut ProbeState, timing: Timing) {
+    async fn probe_and_record(&self, state: &mut ProbeState, timing: Timing) {
         let (timeout, age) = (timing.timeout, clock::now().duration_since(self.started_at).unsigned_abs());
         let mut report = self.probe(timeout).await;
         for _ in 1..ATTEMPTS {
@@ -153,7 +159,7 @@ impl Task {
             }
             report = self.probe(timeout).await;
         }
-        let (outcome, event) = judge(self.kind, report);
+        let (outcome, event) = outcome_and_event(self.kind, report);
         // Early startup probes only let a fast container become ready sooner, so their failures do not count.
         if self.kind == Kind::Startup && outcome != Some(Outcome::Success) && age < timing.first_period_after_delay() {
             return;
@@ -161,34 +167,34 @@ impl Task {
         let result =
             outcome.map_or("unknown", |outcome| if outcome == Outcome::Success { "successful" } else { "failed" });
         let labels = (self.container.name.clone(), self.kind.name(), result);
-        *self.entry.probed.lock().entry(labels).or_default() += 1;
+        *self.entry.probe_counts.lock().entry(labels).or_default() += 1;
         if let Some((reason, text)) = event {
             let pod = self.entry.desired().pod;
             self.deps.events().container(&pod, &self.container.name, Type::Warning, reason, &text);
         }
-        if let Some(verdict) = outcome.and_then(|outcome| machine.step(outcome)) {
-            self.entry.probes.lock().entry(self.id.clone()).or_default().set(self.kind, verdict);
+        if let Some(result_change) = outcome.and_then(|outcome| state.record(outcome)) {
+            self.entry.probes.lock().entry(self.id.clone()).or_default().set(self.kind, result_change);
             self.entry.wake();
         }
     }
 
-    async fn probe(&self, timeout: Duration) -> Result<Report, String> {
+    async fn probe(&self, timeout: Duration) -> Result<ProbeResult, String> {
         if let Some(exec) = &self.probe.exec {
             // Only variables with literal values in the pod's spec are expanded.
             let variables = || self.container.env.iter().flatten();
             let value = |name: &str| Some(variables().rfind(|var| var.name == name)?.value.clone().unwrap_or_default());
             let command = podsync::expand::expand_all(&exec.command, value)?;
             let answer = self.deps.cri().exec_sync(&self.id, command.clone(), timeout).await;
-            return judge_exec(answer, &command, timeout);
+            return exec_result(answer, &command, timeout);
         }
         let ips = self.entry.view().status.and_then(|s| s.pod_ip);
         let ip = ips.unwrap_or_default();
         if let Some(action) = &self.probe.http_get {
             let target = http::Target::of(&self.container, action, &ip)?;
-            let asking = http::RequestOptions { action, user_agent: &http::probe_agent(), timeout };
-            return Ok(judge_http(http::get(&target, &asking).await));
+            let options = http::RequestOptions { action, user_agent: &http::probe_agent(), timeout };
+            return Ok(http_result(http::get(&target, &options).await));
         }
-        let failed = |result: Result<(), String>| result.map_or_else(Report::Failure, |()| Report::Success);
+        let failed = |result: Result<(), String>| result.map_or_else(ProbeResult::Failure, |()| ProbeResult::Success);
         if let Some(tcp) = &self.probe.tcp_socket {
             let host = tcp.host.clone().filter(|h| !h.is_empty()).unwrap_or(ip);
             let port = http::port(&self.container, &tcp.port)?;
@@ -203,7 +209,7 @@ impl Task {
 /// The result of an executed probe. A probe that could not be executed is an `Err`, and says nothing about the
 /// container.
 #[derive(Debug, PartialEq, Eq)]
-enum Report {
+enum ProbeResult {
     Success,
     /// A success that the user probably did not intend, which is reported as an event.
     Warning(String),
@@ -212,14 +218,17 @@ enum Report {
 
 /// Returns the outcome that counts toward the thresholds, and the event to record. A probe that could not be executed
 /// has no outcome, so that a runtime outage kills no container.
-fn judge(kind: Kind, report: Result<Report, String>) -> (Option<Outcome>, Option<(&'static str, String)>) {
+fn outcome_and_event(
+    kind: Kind,
+    report: Result<ProbeResult, String>,
+) -> (Option<Outcome>, Option<(&'static str, String)>) {
     let kind = kind.name();
     match report {
-        Ok(Report::Success) => (Some(Outcome::Success), None),
-        Ok(Report::Warning(text)) => {
+        Ok(ProbeResult::Success) => (Some(Outcome::Success), None),
+        Ok(ProbeResult::Warning(text)) => {
             (Some(Outcome::Success), Some(("ProbeWarning", format!("{kind} probe warning: {text}"))))
         }
-        Ok(Report::Failure(text)) => {
+        Ok(ProbeResult::Failure(text)) => {
             (Some(Outcome::Failure), Some(("Unhealthy", format!("{kind} probe failed: {text}"))))
         }
         Err(error) => {
@@ -229,31 +238,35 @@ fn judge(kind: Kind, report: Result<Report, String>) -> (Option<Outcome>, Option
     }
 }
 
-fn judge_exec(answer: cri::Result<ExecSyncResponse>, command: &[String], timeout: Duration) -> Result<Report, String> {
+fn exec_result(
+    answer: cri::Result<ExecSyncResponse>,
+    command: &[String],
+    timeout: Duration,
+) -> Result<ProbeResult, String> {
     match answer {
-        Ok(result) if result.exit_code == 0 => Ok(Report::Success),
+        Ok(result) if result.exit_code == 0 => Ok(ProbeResult::Success),
         Ok(result) => {
-            let said = Vec::from_iter(result.stdout.into_iter().chain(result.stderr).take(http::MAX_BODY));
-            Ok(Report::Failure(String::from_utf8_lossy(&said).into_owned()))
+            let output = Vec::from_iter(result.stdout.into_iter().chain(result.stderr).take(http::MAX_BODY));
+            Ok(ProbeResult::Failure(String::from_utf8_lossy(&output).into_owned()))
         }
         Err(error) if error.is_timeout() => {
             let (command, timeout) = (command.join(" "), podsync::duration::go(timeout));
-            Ok(Report::Failure(format!("command timed out: {command:?} timed out after {timeout}")))
+            Ok(ProbeResult::Failure(format!("command timed out: {command:?} timed out after {timeout}")))
         }
         Err(error) => Err(error.to_string()),
     }
 }
 
-fn judge_http(answer: Result<http::ProbeResponse, String>) -> Report {
+fn http_result(answer: Result<http::ProbeResponse, String>) -> ProbeResult {
     match answer {
-        Ok(http::ProbeResponse { status: 200..300, .. }) => Report::Success,
+        Ok(http::ProbeResponse { status: 200..300, .. }) => ProbeResult::Success,
         Ok(http::ProbeResponse { status: 300..400, body }) => {
-            Report::Warning(format!("Probe terminated redirects, Response body: {body}"))
+            ProbeResult::Warning(format!("Probe terminated redirects, Response body: {body}"))
         }
         Ok(http::ProbeResponse { status, .. }) => {
-            Report::Failure(format!("HTTP probe failed with statuscode: {status}"))
+            ProbeResult::Failure(format!("HTTP probe failed with statuscode: {status}"))
         }
-        Err(error) => Report::Failure(error),
+        Err(error) => ProbeResult::Failure(error),
     }
 }
 
@@ -262,8 +275,8 @@ mod tests {
     use super::*;
 
     /// Returns the outcome and a summary of the event.
-    fn told(report: Result<Report, String>) -> (Option<Outcome>, String) {
-        let (outcome, event) = judge(Kind::Liveness, report);
+    fn told(report: Result<ProbeResult, String>) -> (Option<Outcome>, String) {
+        let (outcome, event) = outcome_and_event(Kind::Liveness, report);
         (outcome, event.map(|(reason, text)| format!("{reason}: {text}")).unwrap_or_default())
     }
 
@@ -277,7 +290,7 @@ mod tests {
         };
         let check = |answer: cri::Result<ExecSyncResponse>, outcome: Option<Outcome>, event: &str| {
             let command = ["sleep".to_owned(), "9".to_owned()];
-            assert_eq!(told(judge_exec(answer, &command, Duration::from_secs(1))), (outcome, event.to_owned()));
+            assert_eq!(told(exec_result(answer, &command, Duration::from_secs(1))), (outcome, event.to_owned()));
         };
         check(exit(0), Some(Outcome::Success), "");
         check(exit(1), Some(Outcome::Failure), "Unhealthy: Liveness probe failed: out err");
@@ -293,7 +306,7 @@ mod tests {
         let check = |answer: Result<u16, &str>, outcome: Outcome, event: &str| {
             let answer =
                 answer.map(|status| http::ProbeResponse { status, body: "text".into() }).map_err(ToOwned::to_owned);
-            assert_eq!(told(Ok(judge_http(answer))), (Some(outcome), event.to_owned()));
+            assert_eq!(told(Ok(http_result(answer))), (Some(outcome), event.to_owned()));
         };
         check(Ok(200), Outcome::Success, "");
         let away = "ProbeWarning: Liveness probe warning: Probe terminated redirects, Response body: text";

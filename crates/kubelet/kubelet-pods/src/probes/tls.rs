@@ -17,10 +17,13 @@ pub async fn connect(stream: TcpStream, host: &str) -> Result<tokio_rustls::clie
         .with_custom_certificate_verifier(Arc::new(daemon::skip_verify::SkipVerify))
         .with_no_client_auth();
     let name = ServerName::try_from(host.to_owned()).map_err(|e| e.to_string())?;
-    tokio_rustls::TlsConnector::from(Arc::new(config)).connect(name, stream).await.map_err(|e| unencrypted(&e))
+    tokio_rustls::TlsConnector::from(Arc::new(config))
+        .connect(name, stream)
+        .await
+        .map_err(|e| handshake_error_message(&e))
 }
 
-fn unencrypted(error: &std::io::Error) -> String {
+fn handshake_error_message(error: &std::io::Error) -> String {
     let cause = error.get_ref().and_then(|cause| cause.downcast_ref::<rustls::Error>());
     match cause {
         // The first byte of the response is not a TLS record type.

@@ -94,7 +94,7 @@ pub fn create_pod(world: &mut World, rng: &mut StdRng) {
         "status": {"phase": "Pending", "qosClass": "Guaranteed"},
     });
     let mut pod = serde_json::from_value(pod).expect("a pod");
-    podsync::pod::take_from_api(&mut pod);
+    podsync::pod::prepare_from_api(&mut pod);
     world.store_pod(pod);
 }
 

@@ -160,9 +160,12 @@ pub fn may_report(world: &World, old: &Pod, new: &Pod) -> Result<()> {
     let has_succeeded = |main: &Container| runs(world, uid, &main.name).last().is_some_and(|it| it.has_succeeded());
     ensure!(phase(new) != "Succeeded" || spec::containers(new).iter().all(has_succeeded), "reported a false success");
     let is_rejected = statuses(new).next().is_none() && world.instances.iter().all(|it| it.uid != uid);
-    let may_end =
+    let is_evictable =
         is_rejected || new.metadata.deletion_timestamp.is_some() || spec::restart_policy(new) == RestartPolicy::Never;
-    ensure!(phase(new) != "Failed" || may_end || world.is_evicting, "failed although its containers should restart");
+    ensure!(
+        phase(new) != "Failed" || is_evictable || world.is_evicting,
+        "failed although its containers should restart"
+    );
     Ok(())
 }
 

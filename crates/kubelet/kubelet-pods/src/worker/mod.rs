@@ -26,7 +26,7 @@ use kubelet_common::{dependencies, spans};
 use kubelet_devices::device_manager;
 use kubelet_volumes::volume;
 use kubelet_volumes::volume_manager::CleanupDeps;
-use podsync::{Input, Job, Kill, Part, Plan, PodCgroup, PodRuntime, Resize, Stage, SyncState, pod as spec};
+use podsync::{Input, Kill, KillSteps, Plan, PodCgroup, PodRuntime, Resize, Stage, StartJob, SyncState, pod as spec};
 use tokio::sync::{mpsc, watch};
 use tokio::task::{AbortHandle, JoinSet};
 
@@ -35,8 +35,8 @@ use self::reporting::Reported;
 use self::termination::Termination;
 use self::volumes::VolumeSync;
 use crate::admission::{self, AdmissionDeps};
-use crate::entry::{Entry, View};
-use crate::housekeeping::collect;
+use crate::entry::{PodEntry, SyncResult};
+use crate::housekeeping::collect_garbage;
 use crate::lifecycle_checkpoint::LifecycleStore;
 use crate::manager::Pods;
 use crate::mirror::MirrorDeps;
@@ -63,7 +63,7 @@ const FINISH_RETRY: Duration = Duration::from_secs(1);
 /// The pause before a failed checkpoint write is retried.
 const CHECKPOINT_RETRY: Duration = Duration::from_secs(5);
 
-enum Done {
+enum TaskResult {
     Job,
     Killed(Kill),
     /// The IDs of the sandboxes that were stopped.
@@ -84,7 +84,7 @@ struct RunningJob {
 
 /// The background tasks of a worker. The end of each wakes it.
 struct Tasks {
-    running: JoinSet<Done>,
+    running: JoinSet<TaskResult>,
     /// The task that starts the sandbox and containers. There is at most one.
     job: Option<RunningJob>,
     progress_sender: mpsc::Sender<Progress>,
@@ -97,17 +97,17 @@ struct Tasks {
 pub struct Worker {
     deps: Arc<dyn WorkerDeps>,
     pods: Arc<Pods>,
-    entry: Arc<Entry>,
+    entry: Arc<PodEntry>,
     lifecycle: Lifecycle,
     cleanup: Cleanup,
     /// The pods that were preempted for this one and still run. Nothing is started until they have stopped.
-    preempted: Vec<Arc<Entry>>,
+    preempted: Vec<Arc<PodEntry>>,
     sync_state: SyncState,
     checkpoint: Arc<LifecycleStore>,
     observer: Observer,
     /// The ID of the sandbox whose kind of IPAM is known.
     classified_sandbox: Option<String>,
-    probes: probes::Manager,
+    probes: probes::ProbeManager,
     tasks: Tasks,
     termination: Termination,
     volumes: VolumeSync,
@@ -115,17 +115,18 @@ pub struct Worker {
 }
 
 impl Worker {
-    pub fn new(deps: Arc<dyn WorkerDeps>, pods: Arc<Pods>, entry: Arc<Entry>) -> Worker {
+    pub fn new(deps: Arc<dyn WorkerDeps>, pods: Arc<Pods>, entry: Arc<PodEntry>) -> Worker {
         let (states, receiver) = watch::channel(None);
         tokio::spawn(status_manager::run(deps.clone(), entry.clone(), receiver));
         let (progress_sender, progress) = mpsc::channel(PROGRESS_CAPACITY);
-        let crashes =
-            podsync::backoff::Backoff::up_to(deps.settings().config.crash_loop_back_off.max_container_restart_period);
+        let crash_backoff = podsync::backoff::Backoff::with_max_delay(
+            deps.settings().config.crash_loop_back_off.max_container_restart_period,
+        );
         Worker {
-            probes: probes::Manager::new(deps.clone(), entry.clone()),
+            probes: probes::ProbeManager::new(deps.clone(), entry.clone()),
             sync_state: SyncState {
-                crashes,
-                seen: pod_state::instances(deps.settings(), &entry.uid),
+                crash_backoff,
+                last_instances: pod_state::instances(deps.settings(), &entry.uid),
                 ..SyncState::default()
             },
             checkpoint: Arc::new(LifecycleStore::open(deps.settings().pod_dir(&entry.uid), entry.checkpoints.clone())),
@@ -157,15 +158,15 @@ impl Worker {
         let is_new = phase(&self.entry.desired().pod.status).is_none_or(|phase| phase == "Pending");
         let mut seen = is_new.then(std::time::Instant::now);
         loop {
-            let next = deps.metrics().step("sync", Box::pin(self.step())).await;
+            let next = deps.metrics().time_pod_worker("sync", Box::pin(self.sync())).await;
             if let Some(seen) =
                 seen.take_if(|_| phase(&self.reported.status.borrow()).is_some_and(|phase| phase == "Running"))
             {
-                deps.metrics().starts.observe(seen.elapsed().as_secs_f64());
+                deps.metrics().pod_start_durations.observe(seen.elapsed().as_secs_f64());
             }
             let wake_at = match next {
-                Next::Gone => return,
-                Next::At(wake_at) => wake_at,
+                NextSync::Gone => return,
+                NextSync::At(wake_at) => wake_at,
             };
             let retry_at = (!self.entry.checkpoints.flush()).then(|| clock::now() + CHECKPOINT_RETRY);
             self.wait(wake_at.into_iter().chain(retry_at).min()).await;
@@ -191,13 +192,13 @@ impl Worker {
                 done => self.apply_result(done.ok()),
             },
         }
-        self.observer.forget();
+        self.observer.invalidate();
     }
 
     fn apply_progress(&mut self, update: Progress) {
         let now = clock::now();
         if !matches!(update, Progress::Launching(_)) {
-            self.observer.forget();
+            self.observer.invalidate();
         }
         match update {
             Progress::Volumes(volumes) => self.apply_volumes(volumes),
@@ -216,22 +217,22 @@ impl Worker {
             {
                 self.lifecycle.reject(why)
             }
-            Progress::Blocked(shown) => self.sync_state.record_job_failure(shown, now),
+            Progress::Blocked(object) => self.sync_state.record_job_failure(object, now),
         }
     }
 
-    fn apply_result(&mut self, done: Option<Done>) {
+    fn apply_result(&mut self, done: Option<TaskResult>) {
         match done {
-            Some(Done::Killed(Kill { id, part, .. })) => {
-                self.sync_state.hooked.extend((part == Part::Hook).then(|| id.clone()));
+            Some(TaskResult::Killed(Kill { id, steps, .. })) => {
+                self.sync_state.finished_pre_stop.extend((steps == KillSteps::Hook).then(|| id.clone()));
                 self.sync_state.killing.remove(&id);
                 self.termination.kills.remove(&id);
             }
-            Some(Done::Stopped(ids)) => {
+            Some(TaskResult::Stopped(ids)) => {
                 self.tasks.is_stopping_sandboxes = false;
                 self.sync_state.stopped.extend(ids);
             }
-            Some(Done::Refreshed(result)) => {
+            Some(TaskResult::Refreshed(result)) => {
                 self.volumes.is_refreshing = false;
                 match result {
                     Ok(volumes) => self.apply_volumes(volumes),
@@ -239,39 +240,39 @@ impl Worker {
                     Err(message) => self.retry_volumes(&[message]),
                 }
             }
-            Some(Done::Resized(resizes, pod_cgroup, failure)) => {
+            Some(TaskResult::Resized(resizes, pod_cgroup, failure)) => {
                 self.tasks.is_resizing = failure.is_some();
                 if self.tasks.is_resizing {
                     let pause =
                         tokio::time::timeout(resizer::RETRY, self.termination.finished.clone().cancelled_owned());
-                    self.tasks.running.spawn(pause.map(|_| Done::ResizeBackoffOver));
+                    self.tasks.running.spawn(pause.map(|_| TaskResult::ResizeBackoffOver));
                 }
                 self.sync_state.resize_failure = failure;
                 // Downward API files may contain the container's resources.
                 if !resizes.is_empty() {
-                    self.pods.mark(&self.entry);
+                    self.pods.request_refresh(&self.entry);
                 }
                 self.sync_state.pod_cgroup = pod_cgroup.or(self.sync_state.pod_cgroup.take());
             }
-            Some(Done::ResizeBackoffOver) => self.tasks.is_resizing = false,
-            Some(Done::Job) | None => {}
+            Some(TaskResult::ResizeBackoffOver) => self.tasks.is_resizing = false,
+            Some(TaskResult::Job) | None => {}
         }
         if self.tasks.job.as_ref().is_some_and(|job| job.task.is_finished()) {
             while let Ok(update) = self.tasks.progress.try_recv() {
                 self.apply_progress(update);
             }
             self.tasks.job = None;
-            self.sync_state.busy = false;
-            self.sync_state.launching.clear();
+            self.sync_state.is_job_running = false;
+            self.sync_state.starting_containers.clear();
         }
     }
 
-    async fn step(&mut self) -> Next {
+    async fn sync(&mut self) -> NextSync {
         let runtime = match self.observe().await {
             Ok(runtime) => runtime,
             Err(error) => {
                 tracing::warn!(%error, pod = self.entry.uid, "failed to get pod status from the container runtime");
-                return Next::At(Some(clock::now() + RUNTIME_RETRY));
+                return NextSync::At(Some(clock::now() + RUNTIME_RETRY));
             }
         };
         self.admit(&runtime).await;
@@ -281,9 +282,12 @@ impl Worker {
         if !self.cleanup.is_released() {
             pod_state::save_instances(self.deps.settings(), &self.entry, changed);
         }
-        // A job or refresh in progress may have read the old objects, so the stale mark stays until it has finished.
-        let marked = !self.volumes.is_refreshing && !self.sync_state.busy && self.pods.take_stale(&self.entry.uid);
-        if marked {
+        // A job or refresh in progress may have read the old objects, so the refresh request stays until it has
+        // finished.
+        let needs_refresh = !self.volumes.is_refreshing
+            && !self.sync_state.is_job_running
+            && self.pods.take_refresh_request(&self.entry.uid);
+        if needs_refresh {
             // The object that the last job was missing may exist now.
             self.sync_state.retry_at = None;
         }
@@ -291,34 +295,40 @@ impl Worker {
         let pod =
             admission::apply_resize(&*self.deps, &self.pods, &self.entry, pod, &mut self.sync_state.pending_resize);
         self.sync_state.record_specs(&pod);
-        self.hold_unstarted(&runtime);
-        let verdicts = self.entry.probes.lock().clone();
-        let input =
-            Input { pod: &pod, stage: &stage, runtime: &runtime, sync_state: &self.sync_state, probes: &verdicts, now };
+        self.mark_pending_post_starts(&runtime);
+        let probe_results = self.entry.probes.lock().clone();
+        let input = Input {
+            pod: &pod,
+            stage: &stage,
+            runtime: &runtime,
+            sync_state: &self.sync_state,
+            probes: &probe_results,
+            now,
+        };
         let mut plan = podsync::plan(&input);
         let mut status = match self.lifecycle.rejection() {
-            Some(why) => podsync::admit::rejected(&pod, why, now),
+            Some(why) => podsync::admit::rejected_status(&pod, why, now),
             None => podsync::status(&input, &plan, &self.deps.host_ips(), self.observer.runtime_name()),
         };
         device_manager::add_health(self.deps.settings(), self.deps.plugins(), &pod, &mut status);
         podsync::resize::hide_inherited_limits(&self.entry.desired().pod, &mut status);
         self.observer.resolve_recursive_mounts(&mut status);
         self.report_transitions(&pod, &runtime, &status, &plan);
-        self.entry.set_view(View { runtime: runtime.clone(), status: Some(status.clone()) });
+        self.entry.set_view(SyncResult { runtime: runtime.clone(), status: Some(status.clone()) });
         self.publish(&self.status_to_publish(&status));
-        self.probes.sync(&pod, &runtime, &self.sync_state.launching, !plan.tears_down);
-        self.act(&pod, &stage, &runtime, &mut plan).await;
+        self.probes.sync(&pod, &runtime, &self.sync_state.starting_containers, !plan.stops_pod);
+        self.execute_plan(&pod, &stage, &runtime, &mut plan).await;
         if plan.finished && self.tasks.running.is_empty() {
             return self.finish(&pod, &runtime, &status).await;
         }
         // Volumes are still refreshed during a grace period, which can outlast a token. A removed pod gets no new
         // tokens.
         if !matches!(stage, Stage::Run) && (!runtime.any_running() || self.entry.desired().removed) {
-            return Next::At(plan.wake_at);
+            return NextSync::At(plan.wake_at);
         }
-        self.volumes.refresher.start(self.deps.clone(), &self.entry, marked);
-        self.refresh_volumes(&pod, &runtime, marked, now);
-        Next::At([plan.wake_at, self.refresh_at()].into_iter().flatten().min())
+        self.volumes.refresher.start(self.deps.clone(), &self.entry, needs_refresh);
+        self.refresh_volumes(&pod, &runtime, needs_refresh, now);
+        NextSync::At([plan.wake_at, self.refresh_at()].into_iter().flatten().min())
     }
 
     async fn admit(&mut self, runtime: &PodRuntime) {
@@ -331,10 +341,10 @@ impl Worker {
         self.preempted.retain(|other| other.blocks(&self.entry));
     }
 
-    async fn act(&mut self, pod: &Arc<Pod>, stage: &Stage, runtime: &PodRuntime, plan: &mut Plan) {
+    async fn execute_plan(&mut self, pod: &Arc<Pod>, stage: &Stage, runtime: &PodRuntime, plan: &mut Plan) {
         match stage {
             Stage::Terminate { .. } => self.termination.started.cancel(),
-            Stage::Run => self.termination.grace_seconds = plan.tears_down.then(|| spec::grace_period(pod)),
+            Stage::Run => self.termination.grace_seconds = plan.stops_pod.then(|| spec::grace_period(pod)),
         }
         self.cancel_obsolete_work(pod, runtime, plan);
         for (name, reason) in plan.backed_off.drain(..) {
@@ -358,25 +368,25 @@ impl Worker {
             let (deps, pod, resizes) = (self.deps.clone(), pod.clone(), std::mem::take(&mut plan.resizes));
             self.tasks.running.spawn(async move {
                 let (resizes, pod_cgroup, failure) = resizer::run(&*deps, &pod, resizes).await;
-                Done::Resized(resizes, pod_cgroup, failure)
+                TaskResult::Resized(resizes, pod_cgroup, failure)
             });
         }
         if !plan.stop_sandboxes.is_empty() && !self.tasks.is_stopping_sandboxes {
             self.stop_sandboxes(std::mem::take(&mut plan.stop_sandboxes));
         }
         if !plan.remove_containers.is_empty() || !plan.remove_sandboxes.is_empty() {
-            self.observer.forget();
-            collect(self.deps.settings(), self.deps.cri(), pod, runtime, plan).await;
+            self.observer.invalidate();
+            collect_garbage(self.deps.settings(), self.deps.cri(), pod, runtime, plan).await;
         }
-        if !plan.tears_down && !self.sync_state.busy {
+        if !plan.stops_pod && !self.sync_state.is_job_running {
             self.resume_post_start(pod, runtime);
         }
-        if let Some(job) = plan.job.take().filter(|_| self.preempted.is_empty() && !self.sync_state.busy) {
+        if let Some(job) = plan.job.take().filter(|_| self.preempted.is_empty() && !self.sync_state.is_job_running) {
             self.start(pod, runtime, job);
         }
     }
 
-    fn starter(&self, pod: &Arc<Pod>, runtime: &PodRuntime, job: Job) -> Starter {
+    fn starter(&self, pod: &Arc<Pod>, runtime: &PodRuntime, job: StartJob) -> Starter {
         let current = runtime.current_sandbox(spec::host_network(pod));
         let ips = |s: &podsync::Sandbox| if spec::host_network(pod) { self.deps.host_ips() } else { s.ips.clone() };
         let sandbox = current.map(|s| (s.id.clone(), ips(s), s.attempt));
@@ -389,19 +399,19 @@ impl Worker {
         Starter { deps, pod: pod.clone(), job, sandbox, volumes, instances, progress, cancel }
     }
 
-    fn start(&mut self, pod: &Arc<Pod>, runtime: &PodRuntime, job: Job) {
+    fn start(&mut self, pod: &Arc<Pod>, runtime: &PodRuntime, job: StartJob) {
         if job.create_sandbox.is_some() {
             self.sync_state.pod_cgroup = Some(PodCgroup::of(pod));
             self.update_qos_cgroups(pod);
         }
         let (deps, starter) = (self.deps.clone(), self.starter(pod, runtime, job));
-        self.sync_state.busy = true;
+        self.sync_state.is_job_running = true;
         let obsolete = self.termination.started.child_token();
         let work = Box::pin(starter.run(obsolete.clone(), self.checkpoint.clone(), self.pods.clone()));
         let traced = pod.clone();
         let task = self.tasks.running.spawn(async move {
-            deps.metrics().step("create", spans::pod("syncPod", &traced, work)).await;
-            Done::Job
+            deps.metrics().time_pod_worker("create", spans::pod("syncPod", &traced, work)).await;
+            TaskResult::Job
         });
         self.tasks.job = Some(RunningJob { task, pod: pod.clone(), obsolete });
     }
@@ -418,8 +428,8 @@ impl Worker {
         self.tasks.running.spawn(async move {
             let mut stopped = Vec::new();
             for id in ids {
-                let asked = deps.cri().stop_pod_sandbox(StopPodSandboxRequest { pod_sandbox_id: id.clone() }).await;
-                match asked {
+                let result = deps.cri().stop_pod_sandbox(StopPodSandboxRequest { pod_sandbox_id: id.clone() }).await;
+                match result {
                     Err(error) if !error.is_not_found() => {
                         tracing::warn!(%error, sandbox = id, "failed to stop pod sandbox");
                         tokio::time::sleep(RUNTIME_RETRY).await;
@@ -427,12 +437,12 @@ impl Worker {
                     _ => stopped.push(id),
                 }
             }
-            Done::Stopped(stopped)
+            TaskResult::Stopped(stopped)
         });
     }
 }
 
-enum Next {
+enum NextSync {
     At(Option<Timestamp>),
     Gone,
 }

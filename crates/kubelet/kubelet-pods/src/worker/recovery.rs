@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Pod;
-use podsync::{Container, Job, Kill, Outcome, Part, Plan, PodRuntime, ProbeResults, pod as spec};
+use podsync::{Container, Kill, KillSteps, Outcome, Plan, PodRuntime, ProbeResults, StartJob, pod as spec};
 
-use super::{Done, RunningJob, Worker};
+use super::{RunningJob, TaskResult, Worker};
 
 impl Worker {
     pub(super) fn restore(mut self) -> Self {
@@ -28,9 +28,9 @@ impl Worker {
         if plan.finished {
             return;
         }
-        let verdicts = self.entry.probes.lock().clone();
+        let probe_results = self.entry.probes.lock().clone();
         let probes = runtime.containers.iter().filter(|instance| instance.is_running()).filter_map(|instance| {
-            let known = verdicts.get(&instance.id)?;
+            let known = probe_results.get(&instance.id)?;
             let has_startup = || spec::container(pod, &instance.name).is_some_and(|it| it.startup_probe.is_some());
             let results = ProbeResults {
                 startup: known.startup.filter(|_| has_startup()),
@@ -46,27 +46,27 @@ impl Worker {
             saved.grace_period =
                 self.sync_state.stopping_since.zip(self.termination.grace_seconds).filter(|_| runtime.any_running());
             // A job can be stopping a container that `runtime` does not list yet.
-            if !self.sync_state.busy {
-                saved.stops.retain(|id, stop| runtime.has(id) && (plan.tears_down || !stop.is_deferred));
+            if !self.sync_state.is_job_running {
+                saved.stops.retain(|id, stop| runtime.has(id) && (plan.stops_pod || !stop.is_deferred));
             }
         });
     }
 
     /// Keeps containers from being probed or reported as started until their postStart hook has succeeded.
-    pub(super) fn hold_unstarted(&mut self, runtime: &PodRuntime) {
+    pub(super) fn mark_pending_post_starts(&mut self, runtime: &PodRuntime) {
         if self.tasks.job.is_none() {
-            self.sync_state.launching.clear();
+            self.sync_state.starting_containers.clear();
         }
         let saved = self.checkpoint.get();
         let unstarted = runtime.containers.iter().filter(|it| it.is_running() && saved.awaits_post_start(&it.id));
-        self.sync_state.launching.extend(unstarted.map(|instance| instance.name.clone()));
+        self.sync_state.starting_containers.extend(unstarted.map(|instance| instance.name.clone()));
     }
 
     /// Returns the stops that have begun. They are completed even if their cause has gone.
     pub(super) fn unfinished_kills(&self, runtime: &PodRuntime) -> Vec<Kill> {
         let saved = self.checkpoint.get();
         let is_unfinished = |instance: &&Container| {
-            let belongs_to_job = self.sync_state.busy && saved.awaits_post_start(&instance.id);
+            let belongs_to_job = self.sync_state.is_job_running && saved.awaits_post_start(&instance.id);
             instance.may_run() && !belongs_to_job && saved.stops.get(&instance.id).is_some_and(|stop| !stop.is_deferred)
         };
         let kill = |instance: &Container| Kill {
@@ -74,7 +74,7 @@ impl Worker {
             name: instance.name.clone(),
             message: String::new(),
             grace_seconds: self.termination.grace_seconds.unwrap_or(i64::MAX),
-            part: Part::Whole,
+            steps: KillSteps::HookAndSignal,
         };
         runtime.containers.iter().filter(is_unfinished).map(kill).collect()
     }
@@ -85,13 +85,13 @@ impl Worker {
         let is_interrupted =
             |it: &&Container| it.is_running() && saved.awaits_post_start(&it.id) && !saved.stops.contains_key(&it.id);
         let Some(instance) = runtime.containers.iter().rfind(is_interrupted).cloned() else { return };
-        let starter = self.starter(pod, runtime, Job { create_sandbox: None, start: Vec::new() });
+        let starter = self.starter(pod, runtime, StartJob { create_sandbox: None, start: Vec::new() });
         let lifecycle = self.checkpoint.clone();
         let task = self.tasks.running.spawn(async move {
             Box::pin(starter.resume_post_start(&instance, &lifecycle)).await;
-            Done::Job
+            TaskResult::Job
         });
-        self.sync_state.busy = true;
+        self.sync_state.is_job_running = true;
         self.tasks.job = Some(RunningJob { task, pod: pod.clone(), obsolete: self.termination.started.child_token() });
     }
 }

@@ -36,7 +36,7 @@ impl Worker {
         let Some(old) = &pod.status else { return };
         for (kind, exit) in transitions::terminations(old, new) {
             let reason = exit.reason.as_deref().unwrap_or_default();
-            self.deps.metrics().terminated(kind, exit.exit_code, reason);
+            self.deps.metrics().record_termination(kind, exit.exit_code, reason);
             let is_failure = reason == "OOMKilled" || (exit.exit_code != 0 && !self.lifecycle.is_terminating());
             let id = exit.container_id.as_deref().unwrap_or_default();
             if let Some(container) = runtime.containers.iter().find(|it| is_failure && id.ends_with(&it.id)) {
@@ -44,7 +44,7 @@ impl Worker {
                 self.deps.events().log_failure(pod, &container.name, reason, &message);
             }
         }
-        if let Some(event) = transitions::resize_event(pod, old, new).filter(|_| !plan.tears_down) {
+        if let Some(event) = transitions::resize_event(pod, old, new).filter(|_| !plan.stops_pod) {
             self.deps.events().pod(pod, Type::Normal, &event.reason, &event.message);
         }
     }
@@ -52,9 +52,11 @@ impl Worker {
     /// Returns the status to publish. A terminal phase frees the pod's ResourceClaims for other pods, so it is withheld
     /// until the DRA drivers have unprepared the devices.
     pub(super) fn status_to_publish(&self, status: &PodStatus) -> PodStatus {
-        let is_held = spec::has_terminal_phase(status) && dra::are_held(self.deps.settings(), &self.entry.uid);
-        let said = is_held.then(|| self.entry.desired().pod.status.as_ref().and_then(|said| said.phase.clone()));
-        PodStatus { phase: said.unwrap_or_else(|| status.phase.clone()), ..status.clone() }
+        let is_withheld =
+            spec::has_terminal_phase(status) && dra::has_checkpoints(self.deps.settings(), &self.entry.uid);
+        let stored_phase = is_withheld
+            .then(|| self.entry.desired().pod.status.as_ref().and_then(|stored_phase| stored_phase.phase.clone()));
+        PodStatus { phase: stored_phase.unwrap_or_else(|| status.phase.clone()), ..status.clone() }
     }
 
     pub(super) fn publish(&mut self, status: &PodStatus) {

@@ -1,4 +1,4 @@
-//! Replaces a sandbox whose address a store restore has taken from the CNI plugin's records.
+//! Replaces a sandbox whose IP address is missing from the CNI plugin's records after a store restore.
 
 use client::recorder::Type;
 use k8s_openapi::api::core::v1::Pod;

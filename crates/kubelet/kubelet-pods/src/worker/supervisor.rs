@@ -11,7 +11,7 @@ use kubelet_volumes::volume_manager;
 use podsync::pod as spec;
 
 use super::{Worker, WorkerDeps};
-use crate::entry::{Entry, notify_change};
+use crate::entry::{PodEntry, notify_change};
 use crate::manager::{Pods, is_same, key};
 use crate::{admission, mirror, pod_state, status_manager};
 
@@ -25,7 +25,7 @@ impl Pods {
         if spec::is_mirror(pod) {
             return self.apply_mirror(deps, pod, deleted);
         }
-        let _starting = self.starting.lock();
+        let _starting = self.start_lock.lock();
         self.table.lock().restored.remove(spec::uid(pod));
         match self.get(spec::uid(pod)) {
             Some(entry) if entry.desired().removed && !deleted => {
@@ -39,7 +39,7 @@ impl Pods {
                     desired.removed |= deleted;
                 });
                 if volume_manager::needs_refresh(&old, pod) {
-                    self.mark(&entry);
+                    self.request_refresh(&entry);
                 }
             }
             None if deleted => {}
@@ -50,7 +50,7 @@ impl Pods {
     /// Applies the current static pods, which must have unique names. Static pods that are not among them are
     /// terminated.
     pub fn apply_static(self: &Arc<Self>, deps: &Arc<dyn WorkerDeps>, pods: Vec<Pod>) {
-        let starting = self.starting.lock();
+        let starting = self.start_lock.lock();
         for entry in self.all() {
             let desired = entry.desired();
             if spec::is_static(&desired.pod) && !desired.removed && !pods.iter().any(|pod| is_same(pod, &desired.pod)) {
@@ -66,7 +66,7 @@ impl Pods {
     /// Continues to terminate the static pods that the previous kubelet was removing. Call it before reading manifests.
     pub(crate) fn resume_removals(self: &Arc<Self>, deps: &Arc<dyn WorkerDeps>) {
         for pod in pod_state::unfinished_removals(deps.settings()) {
-            let entry = Arc::new(Entry::new(Arc::new(pod)));
+            let entry = Arc::new(PodEntry::new(Arc::new(pod)));
             entry.update(|desired| desired.removed = true);
             self.spawn(deps, entry);
         }
@@ -75,14 +75,14 @@ impl Pods {
     /// Starts each new static pod once its predecessor has no running containers, because both may use the same host
     /// files.
     fn start_static(self: &Arc<Self>, deps: &Arc<dyn WorkerDeps>) {
-        let _starting = self.starting.lock();
+        let _starting = self.start_lock.lock();
         let (manifests, ended) = {
             let table = self.table.lock();
             (table.manifests.clone(), table.ended.clone())
         };
         for pod in manifests.into_iter().filter(|pod| self.get(spec::uid(pod)).is_none()) {
-            let is_in_the_way = |other: &Pod| spec::is_static(other) && key(other) == key(&pod);
-            if !self.all().iter().any(|other| !ended.contains(&other.uid) && is_in_the_way(&other.desired().pod)) {
+            let is_predecessor = |other: &Pod| spec::is_static(other) && key(other) == key(&pod);
+            if !self.all().iter().any(|other| !ended.contains(&other.uid) && is_predecessor(&other.desired().pod)) {
                 self.start(deps, pod);
             }
         }
@@ -90,13 +90,13 @@ impl Pods {
 
     /// Records that a removed pod has no running containers, and starts its successor. The successor does not wait for
     /// the remaining cleanup, which needs the API server.
-    pub fn start_successor(self: &Arc<Self>, deps: &Arc<dyn WorkerDeps>, entry: &Entry) {
+    pub fn start_successor(self: &Arc<Self>, deps: &Arc<dyn WorkerDeps>, entry: &PodEntry) {
         self.table.lock().ended.insert(entry.uid.clone());
         self.start_static(deps);
     }
 
     fn start(self: &Arc<Self>, deps: &Arc<dyn WorkerDeps>, pod: Arc<Pod>) {
-        let entry = Arc::new(Entry::new(pod.clone()));
+        let entry = Arc::new(PodEntry::new(pod.clone()));
         if let Some(allocation) = admission::read_allocation(deps.settings(), &entry.uid) {
             *entry.allocation.lock() = allocation;
         }
@@ -109,7 +109,7 @@ impl Pods {
         self.spawn(deps, entry);
     }
 
-    fn spawn(self: &Arc<Self>, deps: &Arc<dyn WorkerDeps>, entry: Arc<Entry>) {
+    fn spawn(self: &Arc<Self>, deps: &Arc<dyn WorkerDeps>, entry: Arc<PodEntry>) {
         self.table.lock().entries.insert(entry.uid.clone(), entry.clone());
         notify_change();
         tokio::spawn(self.clone().supervise(deps.clone(), entry));
@@ -117,7 +117,7 @@ impl Pods {
 
     /// Runs a worker, and restarts it after a panic, because the pod could otherwise never terminate. The new worker
     /// recovers as after a kubelet restart.
-    async fn supervise(self: Arc<Self>, deps: Arc<dyn WorkerDeps>, entry: Arc<Entry>) {
+    async fn supervise(self: Arc<Self>, deps: Arc<dyn WorkerDeps>, entry: Arc<PodEntry>) {
         let work = || AssertUnwindSafe(Worker::new(deps.clone(), self.clone(), entry.clone()).run()).catch_unwind();
         while work().await.is_err() {
             tracing::error!(pod = entry.uid, "pod worker panicked; restarting it");
@@ -154,10 +154,10 @@ impl Pods {
 
     /// Removes a pod from the table. Its worker calls this when the cleanup is complete.
     pub fn forget(self: &Arc<Self>, deps: &Arc<dyn WorkerDeps>, uid: &str) {
-        let starting = self.starting.lock();
+        let starting = self.start_lock.lock();
         let mut table = self.table.lock();
         table.entries.remove(uid);
-        table.stale.remove(uid);
+        table.needs_refresh.remove(uid);
         table.ended.remove(uid);
         let restored = table.restored.remove(uid);
         drop(table);

@@ -7,16 +7,16 @@ use kubelet_volumes::volume_manager;
 use podsync::{PodRuntime, pod as spec};
 
 use super::lifecycle::Cleanup;
-use super::{FINISH_RETRY, MAX_BACKOFF, Next, Worker};
-use crate::entry::Desired;
-use crate::housekeeping::remove_remains;
+use super::{FINISH_RETRY, MAX_BACKOFF, NextSync, Worker};
+use crate::entry::DesiredPod;
+use crate::housekeeping::remove_runtime_state;
 use crate::{clock, pod_state, status_manager};
 
 impl Worker {
     /// Releases the resources of a pod whose containers have all stopped. Removes the pod itself only if it is being
     /// deleted.
-    pub(super) async fn finish(&mut self, pod: &Pod, runtime: &PodRuntime, status: &PodStatus) -> Next {
-        self.observer.forget();
+    pub(super) async fn finish(&mut self, pod: &Pod, runtime: &PodRuntime, status: &PodStatus) -> NextSync {
+        self.observer.invalidate();
         let desired = self.entry.desired();
         if desired.removed {
             self.pods.start_successor(&self.deps, &self.entry);
@@ -25,7 +25,7 @@ impl Worker {
         // drivers.
         let is_evicted = status.reason.as_deref() == Some(podsync::victim::EVICTED);
         let is_cleared = !is_evicted
-            || remove_remains(self.deps.settings(), self.deps.cri(), self.deps.cgroups(), pod, runtime).await;
+            || remove_runtime_state(self.deps.settings(), self.deps.cri(), self.deps.cgroups(), pod, runtime).await;
         // The Pod object is kept until all drivers have released it, so that its volumes stay attached and its devices
         // reserved.
         if !self.cleanup.is_released() {
@@ -34,28 +34,28 @@ impl Worker {
         self.publish(&self.status_to_publish(status));
         if let Cleanup::Pending { backoff } = self.cleanup {
             self.cleanup = Cleanup::Pending { backoff: (backoff * 2).min(MAX_BACKOFF) };
-            return Next::At(Some(clock::now() + backoff));
+            return NextSync::At(Some(clock::now() + backoff));
         }
         let deleted = pod.metadata.deletion_timestamp.is_some() || desired.removed;
-        let again = Next::At(Some(clock::now() + FINISH_RETRY));
+        let again = NextSync::At(Some(clock::now() + FINISH_RETRY));
         if !deleted {
-            return if is_cleared { Next::At(None) } else { again };
+            return if is_cleared { NextSync::At(None) } else { again };
         }
         // If a successor waits for this entry, it may be the API server itself. The successor then takes over the
         // mirror pod.
-        if self.cleanup == Cleanup::Released && !self.pods.is_awaited(&self.entry) {
+        if self.cleanup == Cleanup::Released && !self.pods.blocks_successor(&self.entry) {
             if let Err(error) = self.delete_from_api(&desired, status).await {
                 tracing::warn!(%error, pod = self.entry.uid, "failed to complete pod deletion in the API server");
                 return again;
             }
             self.cleanup = Cleanup::Deleted;
         }
-        if !remove_remains(self.deps.settings(), self.deps.cri(), self.deps.cgroups(), pod, runtime).await {
+        if !remove_runtime_state(self.deps.settings(), self.deps.cri(), self.deps.cgroups(), pod, runtime).await {
             return again;
         }
         pod_state::discard(self.deps.settings(), &self.entry.uid);
         self.pods.forget(&self.deps, &self.entry.uid);
-        Next::Gone
+        NextSync::Gone
     }
 
     async fn release(&mut self, pod: &Pod, status: &PodStatus) {
@@ -75,9 +75,9 @@ impl Worker {
         *self.entry.volumes.lock() = None;
     }
 
-    async fn delete_from_api(&mut self, desired: &Desired, status: &PodStatus) -> kube::Result<()> {
-        let shown = if spec::is_static(&desired.pod) { desired.mirror.clone() } else { Some(desired.pod.clone()) };
-        let Some(object) = shown.filter(|_| !desired.removed || spec::is_static(&desired.pod)) else {
+    async fn delete_from_api(&mut self, desired: &DesiredPod, status: &PodStatus) -> kube::Result<()> {
+        let object = if spec::is_static(&desired.pod) { desired.mirror.clone() } else { Some(desired.pod.clone()) };
+        let Some(object) = object.filter(|_| !desired.removed || spec::is_static(&desired.pod)) else {
             return Ok(());
         };
         status_manager::write(self.deps.api(), &self.entry, status).await?;

@@ -12,7 +12,7 @@ use podsync::plan::is_past_deadline;
 use podsync::{Kill, Plan, PodRuntime, Reason, Stage, pod as spec};
 
 use super::lifecycle::{Cause, Lifecycle};
-use super::{Done, RUNTIME_RETRY, Worker};
+use super::{RUNTIME_RETRY, TaskResult, Worker};
 use crate::killer::{self, GracePeriod};
 use crate::{clock, pod_state};
 
@@ -86,8 +86,12 @@ impl Worker {
         self.termination.kills.values().for_each(|grace| grace.shorten(grace_seconds));
         // Sidecars count the new period from now, or from the earlier time that keeps their deadline.
         let previous = self.termination.grace_seconds.replace(grace_seconds);
-        let cut = previous.map(|given| SignedDuration::from_secs(given - grace_seconds));
-        let since = self.sync_state.stopping_since.zip(cut).and_then(|(since, cut)| since.checked_add(cut).ok());
+        let reduction = previous.map(|given| SignedDuration::from_secs(given - grace_seconds));
+        let since = self
+            .sync_state
+            .stopping_since
+            .zip(reduction)
+            .and_then(|(since, reduction)| since.checked_add(reduction).ok());
         self.sync_state.stopping_since = since.filter(|since| *since < clock::now());
     }
 
@@ -107,7 +111,7 @@ impl Worker {
                 tracing::warn!(%error, container = kill.id, "failed to stop container");
                 tokio::time::sleep(RUNTIME_RETRY).await;
             }
-            Done::Killed(kill)
+            TaskResult::Killed(kill)
         });
     }
 
@@ -118,9 +122,11 @@ impl Worker {
         }
         let Some(job) = &self.tasks.job else { return };
         // A plan also tears down while the job's own sandbox is not ready yet.
-        let has_completed = plan.tears_down && runtime.current_sandbox(spec::host_network(pod)).is_some();
+        let has_completed = plan.stops_pod && runtime.current_sandbox(spec::host_network(pod)).is_some();
         let image = |of: &Pod, name: &str| spec::container(of, name).and_then(|container| container.image);
-        if has_completed || self.sync_state.launching.iter().any(|name| image(pod, name) != image(&job.pod, name)) {
+        if has_completed
+            || self.sync_state.starting_containers.iter().any(|name| image(pod, name) != image(&job.pod, name))
+        {
             job.obsolete.cancel();
         }
     }

@@ -10,7 +10,7 @@ use kubelet_common::interrupt;
 use kubelet_volumes::{volume, volume_manager};
 use podsync::PodRuntime;
 
-use super::{Done, MAX_BACKOFF, Worker};
+use super::{MAX_BACKOFF, TaskResult, Worker};
 use crate::clock;
 use crate::container::config;
 use crate::volume_refresh::VolumeRefresher;
@@ -54,14 +54,20 @@ impl Worker {
     }
 
     /// Starts a refresh if a referenced object changed, one is due, or the volumes are unknown after a kubelet restart.
-    pub(super) fn refresh_volumes(&mut self, pod: &Arc<Pod>, runtime: &PodRuntime, marked: bool, now: Timestamp) {
+    pub(super) fn refresh_volumes(
+        &mut self,
+        pod: &Arc<Pod>,
+        runtime: &PodRuntime,
+        needs_refresh: bool,
+        now: Timestamp,
+    ) {
         // A job that has just started sets up the volumes itself.
-        if self.volumes.is_refreshing || self.sync_state.busy {
+        if self.volumes.is_refreshing || self.sync_state.is_job_running {
             return;
         }
         let due = self.refresh_at().is_some_and(|at| at <= now);
         let stale = match *self.entry.volumes.lock() {
-            Some(_) => marked || due,
+            Some(_) => needs_refresh || due,
             None => runtime.any_running() && (due || self.volumes.retry_at.is_none()),
         };
         if !stale {
@@ -74,8 +80,8 @@ impl Worker {
         let ips: Vec<String> = ips.into_iter().map(|ip| ip.ip).collect();
         self.tasks.running.spawn(interrupt::scope(self.termination.finished.clone(), async move {
             let downward = config::downward_values(&*deps, &ips);
-            Done::Refreshed(
-                volume_manager::setup(&*deps, &pod, &downward, earlier.as_ref()).await.map_err(|lack| lack.message),
+            TaskResult::Refreshed(
+                volume_manager::setup(&*deps, &pod, &downward, earlier.as_ref()).await.map_err(|error| error.message),
             )
         }));
     }
@@ -83,6 +89,6 @@ impl Worker {
     /// Returns when the next refresh is due. `None` during a job or refresh, whose end wakes the worker anyway.
     pub(super) fn refresh_at(&self) -> Option<Timestamp> {
         let next = self.volumes.retry_at.or_else(|| self.entry.volumes.lock().as_ref().and_then(|v| v.refresh_at));
-        next.filter(|_| !self.volumes.is_refreshing && !self.sync_state.busy)
+        next.filter(|_| !self.volumes.is_refreshing && !self.sync_state.is_job_running)
     }
 }

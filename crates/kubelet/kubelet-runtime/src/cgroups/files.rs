@@ -13,41 +13,41 @@ const CONTROLLERS: [&str; 8] = ["cpu", "cpuacct", "cpuset", "memory", "pids", "b
 
 #[derive(Debug, Clone)]
 pub enum Hierarchy {
-    Unified,
-    Split(Vec<&'static str>),
+    V2,
+    V1(Vec<&'static str>),
 }
 
 impl Hierarchy {
     pub fn mounted() -> Self {
         let root = Path::new(ROOT);
         if root.join("cgroup.controllers").exists() {
-            return Self::Unified;
+            return Self::V2;
         }
-        Self::Split(CONTROLLERS.into_iter().filter(|name| root.join(name).is_dir()).collect())
+        Self::V1(CONTROLLERS.into_iter().filter(|name| root.join(name).is_dir()).collect())
     }
 
     fn dir(&self, controller: &str, path: &str) -> PathBuf {
-        let below = if matches!(self, Self::Unified) { "" } else { controller };
+        let below = if matches!(self, Self::V2) { "" } else { controller };
         Path::new(ROOT).join(below).join(path.trim_start_matches('/'))
     }
 
     /// Creates a cgroup, or updates its limits.
     pub fn create(&self, path: &str, limits: Limits, pids: Option<i64>) -> anyhow::Result<()> {
         match self {
-            Self::Unified => create_unified(ROOT.as_ref(), path, limits)?,
-            Self::Split(controllers) => {
+            Self::V2 => create_v2(ROOT.as_ref(), path, limits)?,
+            Self::V1(controllers) => {
                 // A CPU limit that cannot shrink yet must not keep the memory limit from growing.
                 let mut outcome = Ok(());
                 for name in controllers {
                     let dir = self.dir(name, path);
-                    let set = create_split(name, &self.dir(name, ""), &dir, limits);
+                    let set = create_v1(name, &self.dir(name, ""), &dir, limits);
                     outcome = outcome.and(set.with_context(|| format!("failed to set up cgroup {}", dir.display())));
                 }
                 outcome?;
             }
         }
         let file = self.dir("pids", path).join("pids.max");
-        let set = pids.map_or(Ok(()), |most| std::fs::write(&file, most.to_string()));
+        let set = pids.map_or(Ok(()), |limit| std::fs::write(&file, limit.to_string()));
         set.with_context(|| format!("failed to write cgroup file {}", file.display()))
     }
 
@@ -58,8 +58,8 @@ impl Hierarchy {
     }
 
     /// Fails if the cgroup's working set is larger than `limit`.
-    pub fn leaves_room(&self, path: &str, limit: i64) -> anyhow::Result<()> {
-        leaves_room(&self.dir("memory", path), limit)
+    pub fn check_memory_limit(&self, path: &str, limit: i64) -> anyhow::Result<()> {
+        check_memory_limit(&self.dir("memory", path), limit)
     }
 
     /// Returns the working set in bytes, or 0 if the cgroup does not exist.
@@ -68,8 +68,8 @@ impl Hierarchy {
     }
 
     /// Returns whether swap accounting is on. The v2 root has no swap files, so this process's own cgroup is checked.
-    pub fn counts_swap(&self) -> bool {
-        if !matches!(self, Self::Unified) {
+    pub fn has_swap_accounting(&self) -> bool {
+        if !matches!(self, Self::V2) {
             return self.dir("memory", "memory.memsw.limit_in_bytes").exists();
         }
         let own = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
@@ -111,7 +111,7 @@ impl Hierarchy {
     }
 
     fn dirs(&self, path: &str) -> Vec<PathBuf> {
-        if matches!(self, Self::Unified) {
+        if matches!(self, Self::V2) {
             return vec![self.dir("", path)];
         }
         // The runtime creates its cgroups in every hierarchy, including those in which the kubelet sets nothing.
@@ -140,7 +140,7 @@ fn enable_controller(dir: &Path, controller: &str) -> std::io::Result<()> {
     std::fs::write(dir.join("cgroup.subtree_control"), format!("+{controller}"))
 }
 
-fn create_unified(root: &Path, path: &str, limits: Limits) -> anyhow::Result<()> {
+fn create_v2(root: &Path, path: &str, limits: Limits) -> anyhow::Result<()> {
     let mut dir = root.to_owned();
     for part in path.split('/').filter(|part| !part.is_empty()) {
         // A controller must be enabled at every level above a cgroup before that can use it.
@@ -166,7 +166,7 @@ fn create_unified(root: &Path, path: &str, limits: Limits) -> anyhow::Result<()>
         set("cpu.max", format!("{} {}", limits.cpu_quota, limits.cpu_period))?;
     }
     if limits.memory_bytes > 0 {
-        leaves_room(&dir, limits.memory_bytes)?;
+        check_memory_limit(&dir, limits.memory_bytes)?;
         set("memory.max", limits.memory_bytes.to_string())?;
     }
     Ok(())
@@ -190,7 +190,7 @@ fn limit_huge_pages(root: &Path, path: &str, size: &str, bytes: u64) -> std::io:
 
 /// Fails if the working set is above `limit`. On cgroups v1 the kernel refuses such a limit, but on v2 it kills a
 /// process.
-fn leaves_room(dir: &Path, limit: i64) -> anyhow::Result<()> {
+fn check_memory_limit(dir: &Path, limit: i64) -> anyhow::Result<()> {
     let used = working_set(dir);
     anyhow::ensure!(used <= limit, "attempting to set pod memory limit ({limit}) below current usage ({used})");
     Ok(())
@@ -201,26 +201,26 @@ fn working_set(dir: &Path) -> i64 {
     let text = ["memory.current", "memory.usage_in_bytes"].into_iter().find_map(read).unwrap_or_default();
     // Inactive page cache is subtracted, because the kernel can simply drop it.
     let stat = read("memory.stat").unwrap_or_default();
-    let idle = stat.lines().filter_map(|line| line.split_once("inactive_file ")?.1.parse::<i64>().ok()).max();
-    (text.trim().parse::<i64>().unwrap_or(0) - idle.unwrap_or(0)).max(0)
+    let inactive = stat.lines().filter_map(|line| line.split_once("inactive_file ")?.1.parse::<i64>().ok()).max();
+    (text.trim().parse::<i64>().unwrap_or(0) - inactive.unwrap_or(0)).max(0)
 }
 
-fn create_split(controller: &str, root: &Path, dir: &Path, limits: Limits) -> anyhow::Result<()> {
+fn create_v1(controller: &str, root: &Path, dir: &Path, limits: Limits) -> anyhow::Result<()> {
     std::fs::create_dir_all(dir)?;
     match controller {
         "cpu" => {
-            write_if(limits.cpu_shares, dir, "cpu.shares")?;
-            write_if(limits.cpu_period, dir, "cpu.cfs_period_us")?;
-            write_if(limits.cpu_quota, dir, "cpu.cfs_quota_us")
+            write_if_set(limits.cpu_shares, dir, "cpu.shares")?;
+            write_if_set(limits.cpu_period, dir, "cpu.cfs_period_us")?;
+            write_if_set(limits.cpu_quota, dir, "cpu.cfs_quota_us")
         }
-        "memory" => write_if(limits.memory_bytes, dir, "memory.limit_in_bytes")
-            .or_else(|error| leaves_room(dir, limits.memory_bytes).and(Err(error))),
+        "memory" => write_if_set(limits.memory_bytes, dir, "memory.limit_in_bytes")
+            .or_else(|error| check_memory_limit(dir, limits.memory_bytes).and(Err(error))),
         "cpuset" => inherit_cpuset(root, dir),
         _ => Ok(()),
     }
 }
 
-fn write_if(value: i64, dir: &Path, file: &str) -> anyhow::Result<()> {
+fn write_if_set(value: i64, dir: &Path, file: &str) -> anyhow::Result<()> {
     let path = dir.join(file);
     // A missing file, as on a kernel without CFS bandwidth control, does not fail the pod.
     if (value > 0 || value == NO_QUOTA) && path.exists() {
@@ -270,14 +270,16 @@ mod tests {
     }
 
     #[test]
-    fn a_limit_leaves_room() {
+    fn a_memory_limit_below_the_working_set_is_refused() {
         let dir = tempfile::tempdir().expect("a temporary directory");
-        assert!(leaves_room(dir.path(), 1).is_ok(), "a group that is new");
+        assert!(check_memory_limit(dir.path(), 1).is_ok(), "a group that is new");
         std::fs::write(dir.path().join("memory.current"), "4096\n").expect("writable");
-        assert!(leaves_room(dir.path(), 4096).is_ok());
-        assert!(leaves_room(dir.path(), 4095).is_err_and(|error| error.to_string().contains("below current usage")));
+        assert!(check_memory_limit(dir.path(), 4096).is_ok());
+        assert!(
+            check_memory_limit(dir.path(), 4095).is_err_and(|error| error.to_string().contains("below current usage"))
+        );
         std::fs::write(dir.path().join("memory.stat"), "anon 1024\ninactive_file 3072\n").expect("writable");
-        assert!(leaves_room(dir.path(), 1024).is_ok() && leaves_room(dir.path(), 1023).is_err());
+        assert!(check_memory_limit(dir.path(), 1024).is_ok() && check_memory_limit(dir.path(), 1023).is_err());
     }
 
     #[test]

@@ -16,7 +16,8 @@ pub(super) struct MemoryQos {
     policy: Policy,
     /// The node's allocatable memory in bytes.
     allocatable: i64,
-    /// The values that `kubepods` and the Burstable class need. They stay as they are until pods have been counted.
+    /// The values that `kubepods` and the Burstable cgroup need. While this is `None`, the pods are not known yet, and
+    /// nothing is written.
     wanted: Mutex<Option<[Values; 2]>>,
     applied: Mutex<Option<[Values; 2]>>,
 }
@@ -27,7 +28,7 @@ impl Cgroups {
     #[must_use]
     pub fn with_memory_qos(self, policy: Policy, allocatable: i64) -> Self {
         let state = MemoryQos { policy, allocatable, wanted: Mutex::default(), applied: Mutex::default() };
-        Self { memory_qos: matches!(self.hierarchy, Hierarchy::Unified).then_some(state), ..self }
+        Self { memory_qos: matches!(self.hierarchy, Hierarchy::V2).then_some(state), ..self }
     }
 
     /// Returns the policy, if this kubelet manages the files of memory QoS.
@@ -46,7 +47,7 @@ impl Cgroups {
     /// Fails if the kernel or systemd refuses the values.
     pub async fn apply_memory_qos(&self, pod: &Pod) -> anyhow::Result<()> {
         let Some(state) = &self.memory_qos else { return Ok(()) };
-        self.set_memory_values(&self.of(pod), state.policy.pod(pod)).await
+        self.set_memory_values(&self.pod_path(pod), state.policy.pod(pod)).await
     }
 
     pub(super) fn count_memory_requests(&self, pods: &[Arc<Pod>]) {
@@ -55,13 +56,13 @@ impl Cgroups {
         }
     }
 
-    /// Writes the ancestors' values if they have changed, or if the ancestors `are_new`.
-    pub(super) async fn protect_ancestors(&self, are_new: bool) -> anyhow::Result<()> {
+    /// Writes the values of `kubepods` and the Burstable cgroup if they have changed, and always at the first sync.
+    pub(super) async fn sync_ancestor_protection(&self, is_first_sync: bool) -> anyhow::Result<()> {
         let Some(state) = &self.memory_qos else { return Ok(()) };
         let (wanted, applied) = (*state.wanted.lock(), state.applied.lock().take());
-        if are_new || wanted != applied {
+        if is_first_sync || wanted != applied {
             for (class, values) in [GUARANTEED, BURSTABLE].into_iter().zip(wanted.into_iter().flatten()) {
-                self.set_memory_values(&self.class(class), values).await?;
+                self.set_memory_values(&self.qos_path(class), values).await?;
             }
         }
         *state.applied.lock() = wanted;
@@ -99,14 +100,14 @@ mod tests {
                 cgroups = cgroups.with_memory_qos(policy, 1000);
             }
             cgroups
-                .for_container(&Pod::default(), &Container::default(), Limits::default())
+                .container_resources(&Pod::default(), &Container::default(), Limits::default())
                 .unified
                 .remove("memory.high")
         };
         let throttling = Policy { throttling_factor: Some(0.5), ..Policy::default() };
-        assert_eq!(high(Hierarchy::Unified, Some(throttling)).as_deref(), Some("500"));
-        assert_eq!(high(Hierarchy::Unified, Some(Policy::default())).as_deref(), Some("max"));
-        assert_eq!(high(Hierarchy::Unified, None), None);
-        assert_eq!(high(Hierarchy::Split(Vec::new()), Some(throttling)), None);
+        assert_eq!(high(Hierarchy::V2, Some(throttling)).as_deref(), Some("500"));
+        assert_eq!(high(Hierarchy::V2, Some(Policy::default())).as_deref(), Some("max"));
+        assert_eq!(high(Hierarchy::V2, None), None);
+        assert_eq!(high(Hierarchy::V1(Vec::new()), Some(throttling)), None);
     }
 }

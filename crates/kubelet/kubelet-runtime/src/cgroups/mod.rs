@@ -18,7 +18,7 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use kubelet_common::{accessors, machine, metrics};
 use kubelet_config::fields::{Driver, KubeletConfiguration};
 use parking_lot::Mutex;
-use podsync::eviction::Level;
+use podsync::eviction::SignalLevel;
 use podsync::qos::{self, Qos};
 use podsync::resources::{self, Limits};
 
@@ -35,13 +35,13 @@ const BEST_EFFORT: &str = "/besteffort";
 const CLASSES: [&str; 3] = [GUARANTEED, BURSTABLE, BEST_EFFORT];
 
 /// Converts a cgroup path to the naming scheme of `driver`.
-fn driver_path(driver: Driver, group: &str) -> String {
-    if driver == Driver::Systemd { slices::path(group) } else { group.to_owned() }
+fn driver_path(driver: Driver, cgroup: &str) -> String {
+    if driver == Driver::Systemd { slices::path(cgroup) } else { cgroup.to_owned() }
 }
 
 /// Whether containers can swap, which needs `LimitedSwap` and the swap controller of cgroups v2.
 pub fn allows_swap(config: &KubeletConfiguration) -> bool {
-    config.limits_swap() && matches!(Hierarchy::mounted(), Hierarchy::Unified) && Hierarchy::Unified.counts_swap()
+    config.limits_swap() && matches!(Hierarchy::mounted(), Hierarchy::V2) && Hierarchy::V2.has_swap_accounting()
 }
 
 /// Returns `capacity` less the `pid` reservations, if any are enforced.
@@ -104,21 +104,21 @@ impl Cgroups {
         }
     }
 
-    fn class(&self, class: &str) -> String {
+    fn qos_path(&self, class: &str) -> String {
         format!("{}/kubepods{class}", self.root)
     }
 
-    fn of(&self, pod: &Pod) -> String {
+    fn pod_path(&self, pod: &Pod) -> String {
         let class = match qos::class(pod) {
             Qos::Guaranteed => GUARANTEED,
             Qos::Burstable => BURSTABLE,
             Qos::BestEffort => BEST_EFFORT,
         };
-        format!("{}/pod{}", self.class(class), podsync::pod::uid(pod))
+        format!("{}/pod{}", self.qos_path(class), podsync::pod::uid(pod))
     }
 
     /// Applies `cpuCFSQuota` and `cpuCFSQuotaPeriod`.
-    pub fn enforced(&self, limits: Limits) -> Limits {
+    pub fn apply_quota_settings(&self, limits: Limits) -> Limits {
         const MIN_QUOTA: i64 = 1000;
         if !self.has_quotas {
             return Limits { cpu_quota: 0, cpu_period: 0, ..limits };
@@ -132,25 +132,32 @@ impl Cgroups {
 
     /// Converts a container's limits for CRI. It gets no swap, and on cgroups v2 an OOM kill ends all its processes
     /// unless `singleProcessOOMKill` is set.
-    pub fn for_runtime(&self, limits: Limits) -> cri::v1::LinuxContainerResources {
-        let Limits { cpu_shares, cpu_quota, cpu_period, memory_bytes } = self.enforced(limits);
-        let (is_unified, counts_swap) = (matches!(self.hierarchy, Hierarchy::Unified), self.hierarchy.counts_swap());
-        let unified = [("memory.oom.group", "1", !self.single_process_oom_kill), ("memory.swap.max", "0", counts_swap)];
-        let unified = unified.into_iter().filter(|(.., is_due)| is_unified && *is_due);
+    pub fn cri_resources(&self, limits: Limits) -> cri::v1::LinuxContainerResources {
+        let Limits { cpu_shares, cpu_quota, cpu_period, memory_bytes } = self.apply_quota_settings(limits);
+        let (is_unified, has_swap_accounting) =
+            (matches!(self.hierarchy, Hierarchy::V2), self.hierarchy.has_swap_accounting());
+        let unified =
+            [("memory.oom.group", "1", !self.single_process_oom_kill), ("memory.swap.max", "0", has_swap_accounting)];
+        let unified = unified.into_iter().filter(|(.., is_enabled)| is_unified && *is_enabled);
         cri::v1::LinuxContainerResources {
             cpu_shares,
             cpu_quota,
             cpu_period,
             memory_limit_in_bytes: memory_bytes,
-            memory_swap_limit_in_bytes: if counts_swap { memory_bytes } else { 0 },
+            memory_swap_limit_in_bytes: if has_swap_accounting { memory_bytes } else { 0 },
             unified: unified.map(|(file, value, _)| (file.to_owned(), value.to_owned())).collect(),
             ..Default::default()
         }
     }
 
-    /// Returns [`Cgroups::for_runtime`] with the container's share of swap and its memory QoS.
-    pub fn for_container(&self, pod: &Pod, container: &Container, limits: Limits) -> cri::v1::LinuxContainerResources {
-        let mut linux = self.for_runtime(limits);
+    /// Returns [`Cgroups::cri_resources`] with the container's share of swap and its memory QoS.
+    pub fn container_resources(
+        &self,
+        pod: &Pod,
+        container: &Container,
+        limits: Limits,
+    ) -> cri::v1::LinuxContainerResources {
+        let mut linux = self.cri_resources(limits);
         linux.unified.extend(self.memory_qos_files(pod, container, limits.memory_bytes));
         if self.allows_swap {
             let [node_memory, node_swap] = machine::meminfo(["MemTotal", "SwapTotal"]);
@@ -169,7 +176,7 @@ impl Cgroups {
     }
 
     /// Returns the `resources` of a pod's sandbox configuration.
-    pub(crate) fn for_sandbox(&self, pod: &Pod) -> cri::v1::LinuxContainerResources {
+    pub(crate) fn sandbox_resources(&self, pod: &Pod) -> cri::v1::LinuxContainerResources {
         let mut limits = resources::sandbox_limits(pod);
         if pod_limits(pod, self.has_static_cpu_policy).cpu_quota == NO_QUOTA {
             limits.cpu_quota = NO_QUOTA;
@@ -178,12 +185,12 @@ impl Cgroups {
     }
 
     /// Returns the `overhead` of a pod's sandbox configuration.
-    pub(crate) fn for_overhead(&self, pod: &Pod) -> cri::v1::LinuxContainerResources {
+    pub(crate) fn overhead_resources(&self, pod: &Pod) -> cri::v1::LinuxContainerResources {
         resources::overhead_limits(pod).map(|limits| self.without_swap(limits)).unwrap_or_default()
     }
 
     fn without_swap(&self, limits: Limits) -> cri::v1::LinuxContainerResources {
-        let mut linux = self.for_runtime(limits);
+        let mut linux = self.cri_resources(limits);
         linux.unified.remove("memory.swap.max");
         let cpu_period = if self.has_quotas { self.cpu_period } else { 0 };
         cri::v1::LinuxContainerResources { cpu_period, memory_swap_limit_in_bytes: 0, ..linux }
@@ -191,11 +198,11 @@ impl Cgroups {
 
     /// Returns the `cgroup_parent` of the pod's sandbox.
     pub fn parent(&self, pod: &Pod) -> String {
-        driver_path(*self.driver.lock(), &if self.per_qos { self.of(pod) } else { self.root.clone() })
+        driver_path(*self.driver.lock(), &if self.per_qos { self.pod_path(pod) } else { self.root.clone() })
     }
 
     /// Makes the next sync query the driver again, because a restarted runtime may have another.
-    pub async fn forget_driver(&self) {
+    pub async fn invalidate_driver(&self) {
         *self.applied_burstable_shares.lock().await = None;
     }
 
@@ -210,11 +217,11 @@ impl Cgroups {
 
     /// Creates or updates `kubepods` and the QoS cgroups.
     pub async fn sync_qos_cgroups(&self) -> anyhow::Result<()> {
-        let settled = self.try_sync_qos_cgroups().await;
+        let result = self.try_sync_qos_cgroups().await;
         // An unreachable runtime is reported separately.
-        let failure = settled.as_ref().err().filter(|error| !error.is::<cri::Error>());
+        let failure = result.as_ref().err().filter(|error| !error.is::<cri::Error>());
         *self.setup_error.lock() = failure.map(|error| format!("failed to set up pod cgroups: {error:#}"));
-        settled
+        result
     }
 
     /// Returns the error that prevents all pods from starting, after retrying the setup.
@@ -228,34 +235,35 @@ impl Cgroups {
 
     async fn try_sync_qos_cgroups(&self) -> anyhow::Result<()> {
         let mut applied_burstable_shares = self.applied_burstable_shares.lock().await;
-        let weighing = |cpu_shares| Limits { cpu_shares, ..Limits::default() };
-        let are_new = applied_burstable_shares.is_none();
-        if are_new {
-            let told = containerd::cgroup_driver(&self.cri)
+        let with_shares = |cpu_shares| Limits { cpu_shares, ..Limits::default() };
+        let is_first_sync = applied_burstable_shares.is_none();
+        if is_first_sync {
+            let reported = containerd::cgroup_driver(&self.cri)
                 .await
                 .context("failed to get the cgroup driver from the container runtime")?;
-            told.into_iter().for_each(|told| *self.driver.lock() = told);
-            self.create(&self.class(GUARANTEED), self.allocatable, self.allocatable_pids).await?;
-            self.create(&self.class(BEST_EFFORT), weighing(resources::MIN_SHARES), None).await?;
+            reported.into_iter().for_each(|reported| *self.driver.lock() = reported);
+            self.create(&self.qos_path(GUARANTEED), self.allocatable, self.allocatable_pids).await?;
+            self.create(&self.qos_path(BEST_EFFORT), with_shares(resources::MIN_SHARES), None).await?;
             tracing::info!(driver = ?*self.driver.lock(), "pod cgroups initialized");
         }
         let shares = self.burstable_shares.load(Ordering::Relaxed);
         if *applied_burstable_shares != Some(shares) {
-            self.create(&self.class(BURSTABLE), weighing(shares), None).await?;
+            self.create(&self.qos_path(BURSTABLE), with_shares(shares), None).await?;
             *applied_burstable_shares = Some(shares);
         }
-        self.protect_ancestors(are_new).await
+        self.sync_ancestor_protection(is_first_sync).await
     }
 
     /// Creates a pod's cgroup, or updates its limits.
     pub async fn create_pod(&self, pod: &Pod) -> anyhow::Result<()> {
         self.sync_qos_cgroups().await?;
-        let (group, limits) = (self.of(pod), self.enforced(pod_limits(pod, self.has_static_cpu_policy)));
+        let (cgroup, limits) =
+            (self.pod_path(pod), self.apply_quota_settings(pod_limits(pod, self.has_static_cpu_policy)));
         // systemd does not report it when the kernel refuses a limit.
         if limits.memory_bytes > 0 && *self.driver.lock() == Driver::Systemd {
-            self.hierarchy.leaves_room(&slices::path(&group), limits.memory_bytes)?;
+            self.hierarchy.check_memory_limit(&slices::path(&cgroup), limits.memory_bytes)?;
         }
-        self.create(&group, limits, self.pod_pids).await?;
+        self.create(&cgroup, limits, self.pod_pids).await?;
         self.apply_memory_qos(pod).await?;
         // systemd does not manage the hugetlb controller, so both drivers write its files.
         for (size, bytes) in resources::pod_huge_page_limits(pod).into_iter().filter(|_| self.per_qos) {
@@ -264,24 +272,24 @@ impl Cgroups {
         Ok(())
     }
 
-    async fn create(&self, group: &str, limits: Limits, pids: Option<i64>) -> anyhow::Result<()> {
-        let (driver, is_unified) = (*self.driver.lock(), matches!(self.hierarchy, Hierarchy::Unified));
-        let exists = self.hierarchy.file("cpu", &driver_path(driver, group), "cgroup.procs").exists();
+    async fn create(&self, cgroup: &str, limits: Limits, pids: Option<i64>) -> anyhow::Result<()> {
+        let (driver, is_unified) = (*self.driver.lock(), matches!(self.hierarchy, Hierarchy::V2));
+        let exists = self.hierarchy.file("cpu", &driver_path(driver, cgroup), "cgroup.procs").exists();
         let began = Instant::now();
         let outcome = match driver {
             _ if !self.per_qos => return Ok(()),
-            Driver::Cgroupfs => self.hierarchy.create(group, limits, pids),
-            Driver::Systemd => Box::pin(slices::create(&slices::path(group), limits, pids, is_unified)).await,
+            Driver::Cgroupfs => self.hierarchy.create(cgroup, limits, pids),
+            Driver::Systemd => Box::pin(slices::create(&slices::path(cgroup), limits, pids, is_unified)).await,
         };
         metrics::cgroup_operation(if exists { "update" } else { "create" }, began.elapsed());
         outcome
     }
 
     /// Returns the available memory of all pods together.
-    pub fn memory(&self) -> Level {
-        let path = driver_path(*self.driver.lock(), &self.class(GUARANTEED));
+    pub fn memory(&self) -> SignalLevel {
+        let path = driver_path(*self.driver.lock(), &self.qos_path(GUARANTEED));
         let capacity = self.allocatable.memory_bytes.unsigned_abs();
-        Level { available: capacity.saturating_sub(self.hierarchy.working_set(&path)), capacity }
+        SignalLevel { available: capacity.saturating_sub(self.hierarchy.working_set(&path)), capacity }
     }
 
     /// Returns the working set of a pod's cgroup. It includes memory that no running container is charged for, such as
@@ -308,15 +316,15 @@ impl Cgroups {
     /// Removes a pod's cgroup from every QoS class, since its class may no longer be known. Returns whether it is gone.
     pub async fn remove_pod(&self, uid: &str) -> bool {
         let (mut gone, began) = (true, Instant::now());
-        for group in CLASSES.map(|class| format!("{}/pod{uid}", self.class(class))) {
-            let slice = slices::path(&group);
+        for cgroup in CLASSES.map(|class| format!("{}/pod{uid}", self.qos_path(class))) {
+            let slice = slices::path(&cgroup);
             if self.hierarchy.exists(&slice) {
                 // This can fail if systemd has forgotten the slice, and it remains only in a hierarchy that systemd
                 // does not manage.
                 let _ = Box::pin(slices::stop(&slice)).await;
                 gone &= self.hierarchy.remove(&slice);
             }
-            gone &= self.hierarchy.remove(&group);
+            gone &= self.hierarchy.remove(&cgroup);
         }
         metrics::cgroup_operation("destroy", began.elapsed());
         gone
@@ -324,12 +332,15 @@ impl Cgroups {
 
     /// Returns the UIDs of the pods that have a cgroup.
     pub fn pods(&self) -> BTreeSet<String> {
-        let in_class = |group: String| {
-            let slices =
-                self.hierarchy.children(&slices::path(&group)).into_iter().filter_map(|name| slices::part(&name));
-            slices.chain(self.hierarchy.children(&group))
+        let in_class = |cgroup: String| {
+            let slices = self
+                .hierarchy
+                .children(&slices::path(&cgroup))
+                .into_iter()
+                .filter_map(|name| slices::cgroup_name(&name));
+            slices.chain(self.hierarchy.children(&cgroup))
         };
-        let names = CLASSES.into_iter().filter(|_| self.per_qos).flat_map(|class| in_class(self.class(class)));
+        let names = CLASSES.into_iter().filter(|_| self.per_qos).flat_map(|class| in_class(self.qos_path(class)));
         names.filter_map(|name| Some(name.strip_prefix("pod")?.to_owned())).collect()
     }
 }
@@ -338,9 +349,10 @@ impl Cgroups {
 /// it has a pod-level limit. Its other containers have their own quotas.
 fn pod_limits(pod: &Pod, has_static_cpu_policy: bool) -> Limits {
     let limits = resources::pod_limits(pod);
-    let is_whole = pod.spec.as_ref().and_then(|spec| spec.resources.as_ref()?.limits.as_ref()?.get("cpu")).is_some();
-    let is_free = has_static_cpu_policy && !is_whole && podsync::cpus::is_exclusive(pod);
-    if is_free { Limits { cpu_quota: NO_QUOTA, ..limits } } else { limits }
+    let has_pod_level_limit =
+        pod.spec.as_ref().and_then(|spec| spec.resources.as_ref()?.limits.as_ref()?.get("cpu")).is_some();
+    let is_unlimited = has_static_cpu_policy && !has_pod_level_limit && podsync::cpus::is_exclusive(pod);
+    if is_unlimited { Limits { cpu_quota: NO_QUOTA, ..limits } } else { limits }
 }
 
 accessors! {

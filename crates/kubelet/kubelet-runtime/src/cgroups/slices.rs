@@ -41,7 +41,7 @@ pub fn path(of: &str) -> String {
 }
 
 /// Returns the last component of the cgroup path from which a slice's name was derived.
-pub fn part(name: &str) -> Option<String> {
+pub fn cgroup_name(name: &str) -> Option<String> {
     Some(name.strip_suffix(".slice")?.rsplit('-').next()?.replace('_', "-"))
 }
 
@@ -51,21 +51,21 @@ fn name(path: &str) -> &str {
 
 /// Returns a slice's properties. Unlimited values are included, to clear earlier limits.
 fn properties(limits: Limits, pids: Option<i64>, is_unified: bool) -> Vec<(&'static str, u64)> {
-    let given = |value: i64| u64::try_from(value).ok().filter(|value| *value > 0);
-    let quota = given(limits.cpu_quota).zip(given(limits.cpu_period));
+    let positive = |value: i64| u64::try_from(value).ok().filter(|value| *value > 0);
+    let quota = positive(limits.cpu_quota).zip(positive(limits.cpu_period));
     let quota =
         quota.map(|(quota, period)| (quota.saturating_mul(1_000_000) / period).next_multiple_of(QUOTA_STEP_USEC));
     let (weight, memory) = match is_unified {
-        true => (("CPUWeight", given(resources::cpu_weight(limits.cpu_shares))), "MemoryMax"),
-        false => (("CPUShares", given(limits.cpu_shares)), "MemoryLimit"),
+        true => (("CPUWeight", positive(resources::cpu_weight(limits.cpu_shares))), "MemoryMax"),
+        false => (("CPUShares", positive(limits.cpu_shares)), "MemoryLimit"),
     };
     let all = [
         weight,
         ("CPUQuotaPerSecUSec", quota),
-        (memory, given(limits.memory_bytes)),
-        ("TasksMax", pids.and_then(given)),
+        (memory, positive(limits.memory_bytes)),
+        ("TasksMax", pids.and_then(positive)),
     ];
-    let period = given(limits.cpu_period).filter(|_| limits.cpu_period != resources::CPU_PERIOD);
+    let period = positive(limits.cpu_period).filter(|_| limits.cpu_period != resources::CPU_PERIOD);
     let period = period.map(|period| ("CPUQuotaPeriodUSec", period));
     all.into_iter().map(|(name, value)| (name, value.unwrap_or(u64::MAX))).chain(period).collect()
 }
@@ -114,7 +114,7 @@ mod tests {
     fn names_are_upstreams() {
         let pod = "/kubepods.slice/kubepods-burstable.slice/kubepods-burstable-pod1_2.slice";
         assert_eq!(path("/kubepods/burstable/pod1-2"), pod);
-        assert_eq!((part(name(pod)).as_deref(), part("cpu.max")), (Some("pod1-2"), None));
+        assert_eq!((cgroup_name(name(pod)).as_deref(), cgroup_name("cpu.max")), (Some("pod1-2"), None));
     }
 
     #[test]
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_may_name_any_limit() {
+    fn extreme_limits_do_not_overflow() {
         let limits = Limits { cpu_quota: 1 << 58, cpu_period: 100_000, ..Limits::default() };
         assert!(properties(limits, None, true)[1].1 > 1 << 40);
     }

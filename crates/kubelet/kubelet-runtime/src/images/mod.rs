@@ -28,7 +28,7 @@ pub struct Images {
     cri: cri::Client,
     events: Events,
     objects: ObjectCache,
-    slots: Semaphore,
+    pull_slots: Semaphore,
     root_dir: PathBuf,
     providers: Vec<credential_provider::Provider>,
     pub pulls: PullRecords,
@@ -36,8 +36,8 @@ pub struct Images {
     backoff: parking_lot::Mutex<Backoff>,
 }
 
-/// The credentials for one pull attempt, and the proofs of access to record if it succeeds.
-type Attempt = (Option<AuthConfig>, Vec<String>);
+/// The credentials for one pull attempt, and the proofs of access (see [`pull_records`]) to record if it succeeds.
+type PullAttempt = (Option<AuthConfig>, Vec<String>);
 
 /// Returns the default pull policy. An image without tag or digest counts as `latest`.
 fn default_policy(image: &str) -> &'static str {
@@ -87,7 +87,7 @@ impl Images {
             dir: root_dir.join("image_manager"),
             policy: settings.config.image_pull_credentials_verification_policy,
             allowlist: settings.config.preloaded_images_verification_allowlist.clone(),
-            writing: Default::default(),
+            write_lock: Default::default(),
         };
         Images {
             api,
@@ -96,18 +96,18 @@ impl Images {
             cri,
             events,
             objects,
-            slots: Semaphore::new(settings.config.max_parallel_pulls()),
+            pull_slots: Semaphore::new(settings.config.max_parallel_pulls()),
             root_dir,
             providers,
         }
     }
 
-    pub async fn ensure(&self, wanted: &ImageRequest<'_>, sandbox: &PodSandboxConfig) -> Result<LocalImage, Reason> {
-        let image = wanted.image;
+    pub async fn ensure(&self, request: &ImageRequest<'_>, sandbox: &PodSandboxConfig) -> Result<LocalImage, Reason> {
+        let image = request.image;
         // As upstream, one event gives the cause, and a second one the waiting reason.
         let fail = |event: &str, text: &str, reason: Reason| {
-            self.record_event(wanted, Type::Warning, event, text);
-            self.record_event(wanted, Type::Warning, "Failed", &format!("Error: {}", reason.reason));
+            self.record_event(request, Type::Warning, event, text);
+            self.record_event(request, Type::Warning, "Failed", &format!("Error: {}", reason.reason));
             reason
         };
         if let Err(why) = image_name::check(image) {
@@ -115,11 +115,11 @@ impl Images {
                 format!("Failed to apply default image tag {image:?}: couldn't parse image name {image:?}: {why}");
             return Err(fail("InspectFailed", &message, Reason::new("InvalidImageName", message.clone())));
         }
-        let present = self.accessible(wanted).await.map_err(|error| {
+        let present = self.accessible_image(request).await.map_err(|error| {
             let message = format!("Failed to inspect image {image:?}: {error}");
             fail("InspectFailed", &message, Reason::new("ImageInspectError", message.clone()))
         })?;
-        let policy = wanted.policy.unwrap_or_else(|| default_policy(image));
+        let policy = request.policy.unwrap_or_else(|| default_policy(image));
         match (policy, present) {
             ("Never", None) => {
                 let message = format!("Container image {image:?} is not present with pull policy of Never");
@@ -128,10 +128,10 @@ impl Images {
             ("Never" | "IfNotPresent", Some(present)) => {
                 let message =
                     format!("Container image {image:?} already present on machine and can be accessed by the pod");
-                self.record_event(wanted, Type::Normal, "Pulled", &message);
+                self.record_event(request, Type::Normal, "Pulled", &message);
                 Ok(present.into())
             }
-            _ => Box::pin(self.pull(wanted, sandbox)).await.map_err(|reason| {
+            _ => Box::pin(self.pull(request, sandbox)).await.map_err(|reason| {
                 fail("Failed", &format!("Failed to pull image {image:?}: {}", reason.message), reason)
             }),
         }
@@ -140,18 +140,18 @@ impl Images {
     /// Like [`Images::ensure`], with a back-off after failed pulls. Used for image volumes.
     pub async fn ensure_with_backoff(
         &self,
-        wanted: &ImageRequest<'_>,
+        request: &ImageRequest<'_>,
         sandbox: &PodSandboxConfig,
     ) -> Result<LocalImage, Reason> {
-        let key = format!("{}/{}", podsync::pod::uid(wanted.pod), wanted.image);
-        if self.backoff.lock().until_since_update(&key, jiff::Timestamp::now()).is_some() {
-            return Err(Reason::new("ImagePullBackOff", format!("Back-off pulling image {:?}", wanted.image)));
+        let key = format!("{}/{}", podsync::pod::uid(request.pod), request.image);
+        if self.backoff.lock().retry_at_since_update(&key, jiff::Timestamp::now()).is_some() {
+            return Err(Reason::new("ImagePullBackOff", format!("Back-off pulling image {:?}", request.image)));
         }
-        self.ensure(wanted, sandbox).await.inspect_err(|failure| {
+        self.ensure(request, sandbox).await.inspect_err(|failure| {
             let (mut backoff, now) = (self.backoff.lock(), jiff::Timestamp::now());
-            backoff.forget_old(now);
+            backoff.remove_expired(now);
             if failure.reason == "ErrImagePull" {
-                backoff.next(&key, now, now);
+                backoff.increase(&key, now, now);
             }
         })
     }
@@ -162,29 +162,29 @@ impl Images {
     }
 
     /// Returns the local image if it exists and the pod may use it without proving access to its registry.
-    async fn accessible(&self, wanted: &ImageRequest<'_>) -> cri::Result<Option<Image>> {
-        let Some(found) = self.status(wanted.image).await? else { return Ok(None) };
-        let Some(demanded) = self.pulls.required_proofs(wanted.image, &found) else { return Ok(Some(found)) };
-        let own = Box::pin(self.of_secrets(wanted.pod, wanted.image)).await;
-        let has_secret = own.iter().flat_map(|(_, proofs)| proofs).any(|proof| demanded.contains(proof));
-        Ok((has_secret || Box::pin(self.service_account_has_pulled(wanted.pod, &demanded)).await).then_some(found))
+    async fn accessible_image(&self, request: &ImageRequest<'_>) -> cri::Result<Option<Image>> {
+        let Some(found) = self.status(request.image).await? else { return Ok(None) };
+        let Some(required) = self.pulls.required_proofs(request.image, &found) else { return Ok(Some(found)) };
+        let own = Box::pin(self.secret_credentials(request.pod, request.image)).await;
+        let has_secret = own.iter().flat_map(|(_, proofs)| proofs).any(|proof| required.contains(proof));
+        Ok((has_secret || Box::pin(self.service_account_has_pulled(request.pod, &required)).await).then_some(found))
     }
 
-    fn record_event(&self, wanted: &ImageRequest<'_>, kind: Type, reason: &str, message: &str) {
-        match wanted.container {
-            Some(name) => self.events.container(wanted.pod, name, kind, reason, message),
-            None => self.events.pod(wanted.pod, kind, reason, message),
+    fn record_event(&self, request: &ImageRequest<'_>, kind: Type, reason: &str, message: &str) {
+        match request.container {
+            Some(name) => self.events.container(request.pod, name, kind, reason, message),
+            None => self.events.pod(request.pod, kind, reason, message),
         }
     }
 
-    async fn pull(&self, wanted: &ImageRequest<'_>, sandbox: &PodSandboxConfig) -> Result<LocalImage, Reason> {
-        let image = wanted.image;
+    async fn pull(&self, request: &ImageRequest<'_>, sandbox: &PodSandboxConfig) -> Result<LocalImage, Reason> {
+        let image = request.image;
         let error = |message: String| Reason::new("ErrImagePull", message);
-        self.record_event(wanted, Type::Normal, "Pulling", &format!("Pulling image {image:?}"));
+        self.record_event(request, Type::Normal, "Pulling", &format!("Pulling image {image:?}"));
         let waiting = Instant::now();
-        let _slot = self.slots.acquire().await.map_err(|e| error(e.to_string()))?;
+        let _slot = self.pull_slots.acquire().await.map_err(|e| error(e.to_string()))?;
         let pulling = Instant::now();
-        let present = self.pull_on_record(wanted.pod, image, sandbox).await.map_err(error)?;
+        let present = self.pull_and_record(request.pod, image, sandbox).await.map_err(error)?;
         let rounded = |since: Instant| go(std::time::Duration::from_millis(since.elapsed().as_millis() as u64));
         let size = present.size;
         let message = format!(
@@ -192,41 +192,44 @@ impl Images {
             rounded(pulling),
             rounded(waiting)
         );
-        self.record_event(wanted, Type::Normal, "Pulled", &message);
+        self.record_event(request, Type::Normal, "Pulled", &message);
         Ok(present.into())
     }
 
-    async fn pull_on_record(&self, pod: &Pod, image: &str, sandbox: &PodSandboxConfig) -> Result<Image, String> {
+    async fn pull_and_record(&self, pod: &Pod, image: &str, sandbox: &PodSandboxConfig) -> Result<Image, String> {
         let before = self.cri.list_images(ListImagesRequest::default()).await.map_err(|e| e.to_string())?.images;
-        let mut own = self.of_secrets(pod, image).await;
-        own.extend(Box::pin(self.of_service_account(pod, image)).await);
+        let mut own = self.secret_credentials(pod, image).await;
+        own.extend(Box::pin(self.service_account_credentials(pod, image)).await);
         // A pull without the pod's own credentials needs no intent record, because any pod may use that image.
         let pull = own.first().map(|_| self.pulls.begin(image, &before, jiff::Timestamp::now())).transpose()?;
-        let proofs = self.pull_with_any(pod, own, image, sandbox).await;
+        let proofs = self.try_credentials(pod, own, image, sandbox).await;
         let found = self.status(image).await.map_err(|e| e.to_string())?;
         // A preloaded image stays available to all pods, because they may have no registry to pull from.
-        let was_free = |found: &Image| {
+        let was_preloaded = |found: &Image| {
             before.iter().any(|one| one.id == found.id) && self.pulls.required_proofs(image, found).is_none()
         };
         // The call can fail after the image has been downloaded.
-        if let Some(found) = found.as_ref().filter(|found| !was_free(found) && (proofs.is_ok() || pull.is_some())) {
-            self.pulls.grant(image, &found.id, proofs.as_deref().unwrap_or_default())?;
+        if let Some(found) = found.as_ref().filter(|found| !was_preloaded(found) && (proofs.is_ok() || pull.is_some()))
+        {
+            self.pulls.add_proofs(image, &found.id, proofs.as_deref().unwrap_or_default())?;
         }
         pull.map_or(Ok(()), |pull| self.pulls.end(&pull)).and(proofs)?;
         found.ok_or_else(|| "image not found in the container runtime after a successful pull".into())
     }
 
-    /// Tries each matching credential in turn, and then none. Returns what the attempt that worked proves.
+    /// Tries each matching credential in turn, and then none. Returns the proofs of access of the attempt that
+    /// succeeded.
     ///
     /// containerd uses its own credentials, such as a mirror's, only for a request that has none.
-    async fn pull_with_any(
+    async fn try_credentials(
         &self,
         pod: &Pod,
-        mut attempts: Vec<Attempt>,
+        mut attempts: Vec<PullAttempt>,
         image: &str,
         sandbox: &PodSandboxConfig,
     ) -> Result<Vec<String>, String> {
-        attempts.extend(self.of_node(pod, image).await.into_iter().map(|auth| (Some(auth), vec![ANY_POD.into()])));
+        attempts
+            .extend(self.node_credentials(pod, image).await.into_iter().map(|auth| (Some(auth), vec![ANY_POD.into()])));
         attempts.push((None, vec![ANY_POD.into()]));
         let mut last = String::new();
         for (auth, proofs) in attempts {
@@ -248,7 +251,7 @@ impl Images {
 
     /// Returns the matching credentials from the pod's pull secrets. A missing Secret is no error, as the image may be
     /// public.
-    async fn of_secrets(&self, pod: &Pod, image: &str) -> Vec<Attempt> {
+    async fn secret_credentials(&self, pod: &Pod, image: &str) -> Vec<PullAttempt> {
         let references = pod.spec.as_ref().and_then(|s| s.image_pull_secrets.as_deref()).unwrap_or_default();
         let mut found = Vec::new();
         for reference in references.iter().filter(|reference| !reference.name.is_empty()) {
@@ -271,7 +274,7 @@ impl Images {
         found
     }
 
-    async fn of_node(&self, pod: &Pod, image: &str) -> Vec<AuthConfig> {
+    async fn node_credentials(&self, pod: &Pod, image: &str) -> Vec<AuthConfig> {
         let mut found = keyring::matching(&keyring::of_node(&self.root_dir), image);
         for provider in &self.providers {
             if provider.token_attributes(image).and(service_account::name(pod)).is_none() {

@@ -1,5 +1,6 @@
 //! Records the credentials with which each image was pulled (KEP-2535). A pod can use a private image that another pod
-//! pulled only if it has the same credentials, or pulls it successfully itself.
+//! pulled only if it has the same credentials, or pulls it successfully itself. Credentials are stored as proofs of
+//! access: strings that identify them without revealing them.
 //!
 //! An image without a record counts as preloaded. So a pull is recorded before it begins, because the runtime may
 //! finish it while the kubelet is down.
@@ -18,18 +19,18 @@ use sha2::{Digest, Sha256};
 
 /// The maximum number of proofs per image. The oldest are dropped, so their pods pull again.
 const MAX_PROOFS: usize = 200;
-const LONGEST_PULL_SECONDS: i64 = 2 * 3600;
+const MAX_PULL_SECONDS: i64 = 2 * 3600;
 /// The proof of a pull without credentials, or with the node's.
 pub const ANY_POD: &str = "";
 
 /// The pull record of an image, stored under the hash of its ID.
 #[derive(Default, Deserialize, Serialize)]
-struct Pulled {
+struct PullRecord {
     /// The proofs of access, each with the repository that accepted it.
     proofs: Vec<(String, String)>,
 }
 
-impl Checkpoint for Pulled {
+impl Checkpoint for PullRecord {
     const FOLDER: &str = "pulled";
 }
 
@@ -58,7 +59,7 @@ pub struct PullRecords {
     pub policy: Verification,
     /// Repository names, or prefixes that end in `/*`.
     pub allowlist: Vec<String>,
-    pub writing: Mutex<()>,
+    pub write_lock: Mutex<()>,
 }
 
 fn hash(text: &str) -> String {
@@ -77,22 +78,22 @@ impl PullRecords {
         if self.policy == Verification::NeverVerify {
             return None;
         }
-        let (asked, _still) = (repository(image), self.writing.lock());
-        let Some(pulled) = checkpoint::read::<Pulled>(&self.dir, &hash(&found.id)) else {
-            let is_suspect =
-                checkpoint::of_pod::<PullIntent>(&self.dir).iter().any(|(_, pull)| pull.may_have_pulled(found));
-            return (!self.trusts_preloaded(&asked) || is_suspect).then(Vec::new);
+        let (wanted, _guard) = (repository(image), self.write_lock.lock());
+        let Some(pulled) = checkpoint::read::<PullRecord>(&self.dir, &hash(&found.id)) else {
+            let may_be_private =
+                checkpoint::read_all::<PullIntent>(&self.dir).iter().any(|(_, pull)| pull.may_have_pulled(found));
+            return (!self.trusts_preloaded(&wanted) || may_be_private).then(Vec::new);
         };
-        let proofs = Vec::from_iter(pulled.proofs.into_iter().filter(|(at, _)| *at == asked).map(|(_, proof)| proof));
+        let proofs = Vec::from_iter(pulled.proofs.into_iter().filter(|(at, _)| *at == wanted).map(|(_, proof)| proof));
         proofs.iter().all(|proof| proof != ANY_POD).then_some(proofs)
     }
 
     fn trusts_preloaded(&self, repository: &str) -> bool {
-        let lists =
+        let matches_entry =
             |entry: &String| entry.strip_suffix('*').map_or(entry == repository, |start| repository.starts_with(start));
         match self.policy {
             Verification::AlwaysVerify => false,
-            Verification::NeverVerifyAllowlistedImages => self.allowlist.iter().any(lists),
+            Verification::NeverVerifyAllowlistedImages => self.allowlist.iter().any(matches_entry),
             _ => true,
         }
     }
@@ -108,20 +109,20 @@ impl PullRecords {
     /// Removes the intents of pulls that were abandoned long ago, and marks the images that they may have downloaded as
     /// private.
     pub fn expire(&self, all: &[Image], now: Timestamp) -> Result<(), String> {
-        for (name, pull) in checkpoint::of_pod::<PullIntent>(&self.dir) {
-            if pull.at_second + LONGEST_PULL_SECONDS < now.as_second() {
+        for (name, pull) in checkpoint::read_all::<PullIntent>(&self.dir) {
+            if pull.at_second + MAX_PULL_SECONDS < now.as_second() {
                 all.iter()
                     .filter(|one| pull.may_have_pulled(one))
-                    .try_for_each(|one| self.grant(&pull.repository, &one.id, &[]))?;
+                    .try_for_each(|one| self.add_proofs(&pull.repository, &one.id, &[]))?;
                 self.end(&name)?;
             }
         }
         Ok(())
     }
 
-    pub fn grant(&self, image: &str, id: &str, proofs: &[String]) -> Result<(), String> {
-        let _writing = self.writing.lock();
-        let mut pulled = checkpoint::read::<Pulled>(&self.dir, &hash(id)).unwrap_or_default();
+    pub fn add_proofs(&self, image: &str, id: &str, proofs: &[String]) -> Result<(), String> {
+        let _writing = self.write_lock.lock();
+        let mut pulled = checkpoint::read::<PullRecord>(&self.dir, &hash(id)).unwrap_or_default();
         let new = proofs.iter().map(|proof| (repository(image), proof.clone()));
         let new = Vec::from_iter(new.filter(|one| !pulled.proofs.contains(one)));
         if new.is_empty() && !pulled.proofs.is_empty() {
@@ -134,13 +135,13 @@ impl PullRecords {
 
     /// Removes a pull's intent. Call it once the runtime has responded and the image's record is written.
     pub fn end(&self, pull: &str) -> Result<(), String> {
-        let _writing = self.writing.lock();
+        let _writing = self.write_lock.lock();
         checkpoint::remove::<PullIntent>(&self.dir, pull)
     }
 
     /// Removes the record of a deleted image.
-    pub fn forget(&self, id: &str) {
-        let _ = checkpoint::remove::<Pulled>(&self.dir, &hash(id));
+    pub fn remove(&self, id: &str) {
+        let _ = checkpoint::remove::<PullRecord>(&self.dir, &hash(id));
     }
 }
 
@@ -159,7 +160,7 @@ mod tests {
             dir: dir.path().into(),
             policy,
             allowlist: vec!["example.com/team/*".into()],
-            writing: Mutex::new(()),
+            write_lock: Mutex::new(()),
         }
     }
 
@@ -170,15 +171,15 @@ mod tests {
         let demanded = |image, id| pulls.required_proofs(image, &found(id));
         let pull = pulls.begin(IMAGE, &[found("preloaded")], Timestamp::UNIX_EPOCH).expect("noted");
         assert_eq!((demanded(IMAGE, "preloaded"), demanded("sha256:new", "new")), (None, Some(vec![])));
-        pulls.grant(IMAGE, "new", &["mine".into()]).and_then(|()| pulls.end(&pull)).expect("noted");
+        pulls.add_proofs(IMAGE, "new", &["mine".into()]).and_then(|()| pulls.end(&pull)).expect("noted");
         assert_eq!(demanded("example.com/team/app@sha256:1", "new"), Some(vec!["mine".into()]));
         assert_eq!((demanded("sha256:new", "new"), demanded(IMAGE, "loaded later")), (Some(vec![]), None));
-        pulls.grant(IMAGE, "new", &[ANY_POD.into()]).expect("noted");
+        pulls.add_proofs(IMAGE, "new", &[ANY_POD.into()]).expect("noted");
         assert_eq!(demanded(IMAGE, "new"), None);
     }
 
     #[test]
-    fn preloaded_images_go_by_the_policy() {
+    fn preloaded_images_follow_the_verification_policy() {
         let dir = tempfile::tempdir().expect("a directory");
         let is_free = |policy| {
             [IMAGE, "example.com/teams/app"]

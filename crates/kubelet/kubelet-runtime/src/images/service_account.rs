@@ -7,7 +7,7 @@ use kube::api::{Api, PostParams};
 use kubelet_config::credential_provider::{TokenAttributes, Workload};
 use podsync::pod as spec;
 
-use super::{Attempt, Images};
+use super::{Images, PullAttempt};
 
 pub(super) fn name(pod: &Pod) -> Option<&str> {
     pod.spec.as_ref()?.service_account_name.as_deref().filter(|name| !name.is_empty())
@@ -17,7 +17,7 @@ fn proof(uid: &str) -> String {
     format!("serviceaccount {uid}")
 }
 
-fn logged<T>(pod: &Pod, result: kube::Result<T>) -> Option<T> {
+fn log_error<T>(pod: &Pod, result: kube::Result<T>) -> Option<T> {
     if let Err(error) = &result {
         tracing::warn!(%error, pod = spec::full_name(pod), "failed to get ServiceAccount or token for image pull");
     }
@@ -33,11 +33,11 @@ impl Images {
     pub(super) async fn service_account_has_pulled(&self, pod: &Pod, proofs: &[String]) -> bool {
         let accounts = self.service_accounts(pod).filter(|_| proofs.iter().any(|one| one.starts_with(&proof(""))));
         let Some((accounts, name)) = accounts.zip(name(pod)) else { return false };
-        let uid = logged(pod, accounts.get(name).await).and_then(|account| account.metadata.uid);
+        let uid = log_error(pod, accounts.get(name).await).and_then(|account| account.metadata.uid);
         uid.is_some_and(|uid| proofs.contains(&proof(&uid)))
     }
 
-    pub(super) async fn of_service_account(&self, pod: &Pod, image: &str) -> Vec<Attempt> {
+    pub(super) async fn service_account_credentials(&self, pod: &Pod, image: &str) -> Vec<PullAttempt> {
         let mut attempts = Vec::new();
         for provider in &self.providers {
             let Some(attributes) = provider.token_attributes(image) else { continue };
@@ -51,7 +51,7 @@ impl Images {
 
     async fn workload(&self, pod: &Pod, attributes: &TokenAttributes) -> Option<Workload> {
         let (accounts, name) = (self.service_accounts(pod)?, name(pod)?);
-        let account = logged(pod, accounts.get(name).await)?.metadata;
+        let account = log_error(pod, accounts.get(name).await)?.metadata;
         let annotations = attributes.select(account.annotations.unwrap_or_default())?;
         let mut request = TokenRequest::default();
         request.metadata.uid.clone_from(&account.uid);
@@ -66,7 +66,7 @@ impl Images {
             }),
             expiration_seconds: None,
         });
-        let issued = logged(pod, accounts.create_token_request(name, &PostParams::default(), &request).await)?;
+        let issued = log_error(pod, accounts.create_token_request(name, &PostParams::default(), &request).await)?;
         Some(Workload { service_account_uid: account.uid?, annotations, token: issued.status?.token? })
     }
 }

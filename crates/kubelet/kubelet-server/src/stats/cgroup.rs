@@ -30,7 +30,7 @@ impl Swap {
 
 /// Counters of a cgroup that the runtime does not report.
 #[derive(Debug, Default, PartialEq)]
-pub struct Totals {
+pub struct CgroupCounters {
     pub user_seconds: Option<f64>,
     pub system_seconds: Option<f64>,
     /// With cgroups v2, only since Linux 5.19.
@@ -38,7 +38,7 @@ pub struct Totals {
     pub threads: Option<f64>,
 }
 
-impl Totals {
+impl CgroupCounters {
     /// `read` returns a file, given its controller and name.
     pub fn of_cgroup(read: &dyn Fn(&str, &str) -> Option<String>) -> Self {
         const TICKS_PER_SECOND: f64 = 100.0;
@@ -186,11 +186,11 @@ mod tests {
             [("cpu.stat", "user_usec 1500000\nsystem_usec 250000\n"), ("memory.peak", "7\n"), ("pids.current", "3\n")];
         for version in [v1, v2] {
             let version = version.map(|(name, text)| (name, text.to_owned()));
-            let all = Totals::of_cgroup(&|_, file| files(&version)(file));
+            let all = CgroupCounters::of_cgroup(&|_, file| files(&version)(file));
             let values = [all.user_seconds, all.system_seconds, all.peak_memory_bytes, all.threads];
             assert_eq!(values, [1.5, 0.25, 7.0, 3.0].map(Some));
         }
-        assert_eq!(Totals::of_cgroup(&|_, _| None), Totals::default());
+        assert_eq!(CgroupCounters::of_cgroup(&|_, _| None), CgroupCounters::default());
     }
 
     #[test]

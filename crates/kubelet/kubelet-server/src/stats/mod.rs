@@ -17,7 +17,7 @@ use k8s_openapi::api::core::v1::Pod;
 use kubelet_common::deps::{HasCri, HasMachine, HasSettings};
 use kubelet_common::{accessors, dependencies};
 use kubelet_devices::plugins::HasPlugins;
-use kubelet_pods::entry::Entry;
+use kubelet_pods::entry::PodEntry;
 use kubelet_pods::manager::Pods;
 use kubelet_runtime::cgroups::{Cgroups, HasCgroups};
 use parking_lot::Mutex;
@@ -35,45 +35,45 @@ dependencies! {
 pub const CONCURRENT_PODS: usize = 8;
 
 /// A running pod, with the statistics of its containers.
-pub struct Running {
-    pub entry: Arc<Entry>,
+pub struct RunningPod {
+    pub entry: Arc<PodEntry>,
     pub pod: Arc<Pod>,
     pub sandbox: Option<Sandbox>,
-    pub containers: Vec<Sample>,
+    pub containers: Vec<ContainerSample>,
     /// The working set of the pod's cgroup or, without one, the sum of its containers'.
     pub working_set: Option<u64>,
 }
 
 /// A running container and its statistics.
-pub struct Sample {
+pub struct ContainerSample {
     pub container: Container,
     pub stats: ContainerStats,
 }
 
-pub async fn running(cri: &cri::Client, cgroups: &Cgroups, pods: &Pods) -> cri::Result<Vec<Running>> {
+pub async fn running(cri: &cri::Client, cgroups: &Cgroups, pods: &Pods) -> cri::Result<Vec<RunningPod>> {
     let listed = cri.list_container_stats(ListContainerStatsRequest::default()).await?.stats;
     let by_id = |stats: ContainerStats| stats.cpu.and(Some((stats.attributes.as_ref()?.id.clone(), stats)));
     let mut stats: HashMap<String, ContainerStats> = listed.into_iter().filter_map(by_id).collect();
     add_cpu_rates(&mut stats, &mut CONTAINER_CPU_RATES.lock());
-    let of_pod = |entry: Arc<Entry>| {
+    let of_pod = |entry: Arc<PodEntry>| {
         let (pod, runtime) = (entry.desired().pod, entry.view().runtime);
         let sandbox = runtime.current_sandbox(spec::host_network(&pod)).cloned();
-        let sample = |container: Container| Some(Sample { stats: stats.remove(&container.id)?, container });
+        let sample = |container: Container| Some(ContainerSample { stats: stats.remove(&container.id)?, container });
         let containers =
             Vec::from_iter(runtime.containers.into_iter().filter(Container::is_running).filter_map(sample));
         let each = containers.iter().filter_map(|sample| Some(sample.memory().working_set_bytes?.value));
         let working_set = cgroups.working_set(&pod).or_else(|| each.reduce(u64::saturating_add));
         let is_running = sandbox.is_some() || !containers.is_empty();
-        is_running.then_some(Running { entry, pod, sandbox, containers, working_set })
+        is_running.then_some(RunningPod { entry, pod, sandbox, containers, working_set })
     };
     Ok(pods.all().into_iter().filter_map(of_pod).collect())
 }
 
 /// The previous CPU sample of each container, by ID.
-static CONTAINER_CPU_RATES: LazyLock<Mutex<HashMap<String, Rate>>> = LazyLock::new(Mutex::default);
+static CONTAINER_CPU_RATES: LazyLock<Mutex<HashMap<String, CpuRate>>> = LazyLock::new(Mutex::default);
 
 /// Computes the CPU usage rate where the runtime reports only a counter, as CRI-O does.
-fn add_cpu_rates(stats: &mut HashMap<String, ContainerStats>, rates: &mut HashMap<String, Rate>) {
+fn add_cpu_rates(stats: &mut HashMap<String, ContainerStats>, rates: &mut HashMap<String, CpuRate>) {
     rates.retain(|id, _| stats.contains_key(id));
     for (id, stats) in stats {
         if let Some(cpu) = stats.cpu.as_mut().filter(|cpu| cpu.usage_nano_cores.is_none())
@@ -86,7 +86,7 @@ fn add_cpu_rates(stats: &mut HashMap<String, ContainerStats>, rates: &mut HashMa
     }
 }
 
-impl Running {
+impl RunningPod {
     /// Reads the network counters through a process of the pod. CRI-O's sandboxes usually have no process.
     pub fn network(&self, deps: &dyn HasCgroups) -> Option<Network> {
         let containers = self.containers.iter().map(|sample| &sample.container.id);
@@ -97,7 +97,7 @@ impl Running {
     }
 
     /// Returns a container's memory cgroup counters as `NAME VALUE` lines.
-    pub fn memory_counters(&self, deps: &dyn HasCgroups, of: &Sample) -> String {
+    pub fn memory_counters(&self, deps: &dyn HasCgroups, of: &ContainerSample) -> String {
         ["memory.stat", "memory.events", "memory.oom_control"]
             .iter()
             .filter_map(|file| deps.cgroups().read(&self.pod, &of.container.id, "memory", file))
@@ -105,7 +105,7 @@ impl Running {
     }
 
     /// Returns the swap of each container. On a node without swap, no cgroup file is read.
-    pub(crate) fn swap(&self, deps: &dyn HasCgroups, node: Swap) -> Vec<(&Sample, Swap)> {
+    pub(crate) fn swap(&self, deps: &dyn HasCgroups, node: Swap) -> Vec<(&ContainerSample, Swap)> {
         let of = |id: &str| match node.limit {
             Some(0) => Some(node),
             _ => Swap::of_cgroup(&|file| deps.cgroups().read(&self.pod, id, "memory", file)),
@@ -114,16 +114,16 @@ impl Running {
     }
 
     /// Returns a container's PSI for one of [`Pressure::RESOURCES`]. Only cgroups v2 has it.
-    pub(crate) fn pressure(&self, deps: &dyn HasCgroups, of: &Sample, resource: &str) -> Option<Pressure> {
+    pub(crate) fn pressure(&self, deps: &dyn HasCgroups, of: &ContainerSample, resource: &str) -> Option<Pressure> {
         Pressure::parse(&deps.cgroups().read(&self.pod, &of.container.id, resource, &format!("{resource}.pressure"))?)
     }
 
-    pub fn throttling(&self, deps: &dyn HasCgroups, of: &Sample) -> Option<Throttling> {
+    pub fn throttling(&self, deps: &dyn HasCgroups, of: &ContainerSample) -> Option<Throttling> {
         Throttling::parse(&deps.cgroups().read(&self.pod, &of.container.id, "cpu", "cpu.stat")?)
     }
 }
 
-impl Sample {
+impl ContainerSample {
     pub fn cpu(&self) -> CpuUsage {
         self.stats.cpu.unwrap_or_default()
     }
@@ -135,9 +135,9 @@ impl Sample {
 
 /// Computes CPU nanoseconds per second from successive readings of a counter.
 #[derive(Default)]
-pub struct Rate(Mutex<Option<(Timestamp, u64, Option<u64>)>>);
+pub struct CpuRate(Mutex<Option<(Timestamp, u64, Option<u64>)>>);
 
-impl Rate {
+impl CpuRate {
     /// Returns the rate since the previous reading. Within one second of it the last rate is repeated, because the
     /// kernel counts only in hundredths of a second.
     pub fn rate(&self, now: Timestamp, count: u64) -> Option<u64> {
@@ -152,7 +152,7 @@ impl Rate {
 
 accessors! {
     /// Provides the node's CPU usage rate.
-    pub trait HasCpuRate { fn cpu_rate(&self) -> &Rate; }
+    pub trait HasCpuRate { fn cpu_rate(&self) -> &CpuRate; }
 }
 
 #[cfg(test)]
@@ -161,7 +161,7 @@ mod tests {
 
     #[test]
     fn a_rate_takes_two_counts_a_second_apart() {
-        let (rate, at) = (Rate::default(), |millis| Timestamp::from_millisecond(millis).expect("in range"));
+        let (rate, at) = (CpuRate::default(), |millis| Timestamp::from_millisecond(millis).expect("in range"));
         assert_eq!(rate.rate(at(0), 7_000_000), None);
         assert_eq!(rate.rate(at(2000), 9_000_000), Some(1_000_000));
         assert_eq!(rate.rate(at(2001), 99_000_000), Some(1_000_000));

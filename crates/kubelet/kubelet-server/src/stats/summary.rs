@@ -10,14 +10,14 @@ use kubelet_config::settings::Settings;
 use kubelet_node::pressure;
 use kubelet_pods::runtime_status::timestamp;
 use kubelet_runtime::sandbox;
-use kubelet_volumes::disk::{Disk, Used};
+use kubelet_volumes::disk::{DirectoryUsage, Disk};
 use kubelet_volumes::usage_cache::directory;
 use podsync::pod as spec;
 use serde_json::{Value, json};
 
 use super::cgroup::{Pressure, Swap};
 use super::kernel::{self, Network};
-use super::{CONCURRENT_PODS, Rate, Running, Sample, StatsDeps, system_containers, volumes};
+use super::{CONCURRENT_PODS, ContainerSample, CpuRate, RunningPod, StatsDeps, system_containers, volumes};
 
 /// The node's file systems.
 struct Disks {
@@ -28,16 +28,16 @@ struct Disks {
     containers: Option<Disk>,
 }
 
-/// Builds the summary. Unless `whole` is set, it is limited to CPU and memory.
-pub async fn summary(deps: &Arc<dyn StatsDeps>, running: &[Running], whole: bool) -> Value {
-    let disks = if whole { disks(deps.settings(), deps.cri()).await } else { None };
+/// Builds the summary. Unless `is_full` is set, it is limited to CPU and memory.
+pub async fn summary(deps: &Arc<dyn StatsDeps>, running: &[RunningPod], is_full: bool) -> Value {
+    let disks = if is_full { disks(deps.settings(), deps.cri()).await } else { None };
     let node_swap = Swap::of_node();
     let pods = Vec::from_iter(running.iter().map(|running| pod(deps, running, disks.as_ref(), node_swap)));
     let pods: Vec<Value> = stream::iter(pods).buffered(CONCURRENT_PODS).collect().await;
     let node = node(deps.settings(), deps.cpu_rate(), running, disks.as_ref()).await;
     let mut summary = json!({"node": node, "pods": pods});
     summary["node"]["swap"] = swap(node_swap);
-    if whole {
+    if is_full {
         add_pressure(&mut summary["node"], &|resource| {
             Pressure::parse(&std::fs::read_to_string(format!("/proc/pressure/{resource}")).ok()?)
         });
@@ -66,13 +66,17 @@ async fn disks(settings: &Settings, cri: &cri::Client) -> Option<Disks> {
     let info = info
         .inspect_err(|error| tracing::warn!(%error, "failed to get image filesystem stats for the stats summary"))
         .unwrap_or_default();
-    let [images, containers] =
-        info.primary().map(|usage| Some(Disk::at(usage?.fs_id.as_ref()?.mountpoint.as_ref())?.with(used(usage?))));
+    let [images, containers] = info
+        .primary()
+        .map(|usage| Some(Disk::at(usage?.fs_id.as_ref()?.mountpoint.as_ref())?.with_usage(used(usage?))));
     Some(Disks { node, images, containers })
 }
 
-fn used(usage: &cri::v1::FilesystemUsage) -> Used {
-    Used { bytes: usage.used_bytes.map_or(0, |it| it.value), inodes: usage.inodes_used.map_or(0, |it| it.value) }
+fn used(usage: &cri::v1::FilesystemUsage) -> DirectoryUsage {
+    DirectoryUsage {
+        bytes: usage.used_bytes.map_or(0, |it| it.value),
+        inodes: usage.inodes_used.map_or(0, |it| it.value),
+    }
 }
 
 fn node_memory(now: Timestamp) -> Value {
@@ -90,13 +94,13 @@ fn node_memory(now: Timestamp) -> Value {
     })
 }
 
-async fn node(settings: &Settings, cpu_rate: &Rate, running: &[Running], disks: Option<&Disks>) -> Value {
+async fn node(settings: &Settings, cpu_rate: &CpuRate, running: &[RunningPod], disks: Option<&Disks>) -> Value {
     let (now, (busy, booted)) = (Timestamp::now(), kernel::host_cpu_time());
     let mut system = system_containers::collect(&settings.config.container_runtime_endpoint, booted).await;
     let mut pods = total(&Vec::from_iter(running.iter().flat_map(|pod| &pod.containers)));
     (pods["name"], pods["startTime"]) = ("pods".into(), json!(booted));
     system.insert(0, pods);
-    let processes = |level: podsync::eviction::Level| json!({"time": now, "maxpid": level.capacity, "curproc": level.capacity - level.available});
+    let processes = |level: podsync::eviction::SignalLevel| json!({"time": now, "maxpid": level.capacity, "curproc": level.capacity - level.available});
     json!({
         "nodeName": settings.node_name, "startTime": booted, "systemContainers": system,
         "cpu": {"time": now, "usageCoreNanoSeconds": busy, "usageNanoCores": cpu_rate.rate(now, busy)},
@@ -108,8 +112,8 @@ async fn node(settings: &Settings, cpu_rate: &Rate, running: &[Running], disks: 
     })
 }
 
-async fn pod(deps: &Arc<dyn StatsDeps>, running: &Running, disks: Option<&Disks>, node_swap: Swap) -> Value {
-    let (Running { entry, pod, .. }, samples) = (running, Vec::from_iter(&running.containers));
+async fn pod(deps: &Arc<dyn StatsDeps>, running: &RunningPod, disks: Option<&Disks>, node_swap: Swap) -> Value {
+    let (RunningPod { entry, pod, .. }, samples) = (running, Vec::from_iter(&running.containers));
     let mut containers = Vec::from_iter(samples.iter().map(|sample| container(sample)));
     let mut stats = total(&samples);
     stats["memory"]["workingSetBytes"] = json!(running.working_set);
@@ -128,16 +132,20 @@ async fn pod(deps: &Arc<dyn StatsDeps>, running: &Running, disks: Option<&Disks>
             Pressure::parse(&deps.cgroups().read_pod(pod, resource, &format!("{resource}.pressure"))?)
         });
         let volumes = volumes::of(deps, entry, |_| true).await;
-        let mut parts = Vec::from_iter(volumes.iter().filter(|it| it.is_on_the_node).map(|it| it.disk));
+        let mut parts = Vec::from_iter(volumes.iter().filter(|it| it.is_ephemeral_storage).map(|it| it.disk));
         for (sample, container) in samples.iter().zip(&mut containers) {
             add_pressure(container, &|resource| running.pressure(&**deps, sample, resource));
-            let rootfs =
-                sample.stats.writable_layer.as_ref().zip(disks.containers).map(|(layer, on)| on.with(used(layer)));
+            let rootfs = sample
+                .stats
+                .writable_layer
+                .as_ref()
+                .zip(disks.containers)
+                .map(|(layer, on)| on.with_usage(used(layer)));
             let logs = logs(deps.settings(), running, pod, &sample.container.name).await;
             (container["rootfs"], container["logs"]) = (json!(rootfs), json!(logs));
             parts.extend(rootfs.into_iter().chain(logs));
         }
-        stats["ephemeral-storage"] = json!(disks.node.with_all(parts.iter()));
+        stats["ephemeral-storage"] = json!(disks.node.with_total_usage(parts.iter()));
         stats["volume"] = json!(Some(volumes).filter(|all| !all.is_empty()));
         stats["network"] = json!(running.network(&**deps));
         stats["process_stats"] = json!({"process_count": deps.cgroups().pids(pod)});
@@ -146,12 +154,12 @@ async fn pod(deps: &Arc<dyn StatsDeps>, running: &Running, disks: Option<&Disks>
     stats
 }
 
-async fn logs(settings: &Settings, running: &Running, pod: &Pod, container: &str) -> Option<Disk> {
+async fn logs(settings: &Settings, running: &RunningPod, pod: &Pod, container: &str) -> Option<Disk> {
     let dir = sandbox::log_dir(settings, pod).join(container);
-    running.entry.measured.get(format!("logs/{container}"), directory(dir)).await
+    running.entry.usage_cache.get(format!("logs/{container}"), directory(dir)).await
 }
 
-fn container(sample: &Sample) -> Value {
+fn container(sample: &ContainerSample) -> Value {
     let mut stats = total(&[sample]);
     (stats["name"], stats["startTime"]) = (json!(sample.container.name), json!(sample.container.started_at()));
     // Without a limit the runtime reports 0.
@@ -160,8 +168,8 @@ fn container(sample: &Sample) -> Value {
 }
 
 /// Sums the CPU and memory statistics of the containers.
-fn total(samples: &[&Sample]) -> Value {
-    let sum = |read: fn(&Sample) -> Option<cri::v1::UInt64Value>| {
+fn total(samples: &[&ContainerSample]) -> Value {
+    let sum = |read: fn(&ContainerSample) -> Option<cri::v1::UInt64Value>| {
         samples.iter().filter_map(|sample| read(sample)).map(|it| it.value).reduce(u64::saturating_add)
     };
     let time =

@@ -9,13 +9,13 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 use tokio::net::UnixStream;
 
-use super::Rate;
+use super::CpuRate;
 
 /// The unit of the times in `/proc/PID/stat`.
 const NANOS_PER_TICK: u64 = 10_000_000;
 
 /// The CPU usage rates of the kubelet and the runtime.
-static CPU_RATES: LazyLock<[Rate; 2]> = LazyLock::new(Default::default);
+static CPU_RATES: LazyLock<[CpuRate; 2]> = LazyLock::new(Default::default);
 
 #[derive(Debug, PartialEq)]
 struct Process {
@@ -51,7 +51,7 @@ impl Process {
         })
     }
 
-    fn stats(&self, name: &str, booted: Option<Timestamp>, rate: &Rate) -> Value {
+    fn stats(&self, name: &str, booted: Option<Timestamp>, rate: &CpuRate) -> Value {
         let now = Timestamp::now();
         json!({
             "name": name,

@@ -33,13 +33,13 @@ pub const PROTOCOLS: [&str; 5] =
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Subprotocol {
     reports_success: bool,
-    encoded: bool,
+    is_base64: bool,
 }
 
 impl Subprotocol {
     pub fn of(protocol: Option<&str>) -> Self {
         let protocol = protocol.unwrap_or_default();
-        Self { reports_success: protocol.starts_with('v'), encoded: protocol.contains("base64") }
+        Self { reports_success: protocol.starts_with('v'), is_base64: protocol.contains("base64") }
     }
 
     /// Encodes a message to the client. Returns `None` for a success that the subprotocol does not report.
@@ -51,7 +51,7 @@ impl Subprotocol {
         } else {
             data
         };
-        Some(if self.encoded {
+        Some(if self.is_base64 {
             Message::text(format!("{channel}{}", BASE64.encode(data)))
         } else {
             Message::binary([&[channel], data].concat())
@@ -62,7 +62,7 @@ impl Subprotocol {
     fn read(self, message: Message) -> Option<Bytes> {
         match message {
             Message::Binary(bytes) => Some(bytes),
-            Message::Text(text) if self.encoded => {
+            Message::Text(text) if self.is_base64 => {
                 let (channel, data) = text.split_at_checked(1)?;
                 let data = BASE64.decode(data).ok()?;
                 Some([&[channel.parse().ok()?], data.as_slice()].concat().into())
@@ -87,7 +87,7 @@ const ERROR: u8 = 3;
 const RESIZE: u8 = 4;
 const CLOSE: u8 = 255;
 /// Input is passed on in frames of at most this size.
-const CHUNK: usize = 32 << 10;
+const MAX_FRAME_BYTES: usize = 32 << 10;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Streams {
@@ -112,7 +112,7 @@ impl Streams {
 }
 
 /// The maximum number of the runtime's pings that wait for a reply.
-const PINGS: usize = 16;
+const MAX_PENDING_PINGS: usize = 16;
 
 /// How much output is discarded after the client has left, before the process loses its streams.
 const MAX_DISCARDED: u64 = 64 << 20;
@@ -130,7 +130,7 @@ pub async fn run<A: Connection, B: Connection>(
     client: WebSocketStream<A>,
     runtime: B,
     streams: Streams,
-    form: Subprotocol,
+    subprotocol: Subprotocol,
 ) -> anyhow::Result<()> {
     let (mut reader, mut writer) = tokio::io::split(runtime);
     let (mut sink, mut source) = client.split();
@@ -141,11 +141,11 @@ pub async fn run<A: Connection, B: Connection>(
         ids.insert(channel, id);
         writer.write_all(&encoder.syn_stream(id, &[("streamtype", name)], false)).await?;
     }
-    let (pings, answers) = mpsc::channel(PINGS);
+    let (pings, pending_pings) = mpsc::channel(MAX_PENDING_PINGS);
     let (result, has_pending_input) = {
-        let inbound = inbound(&mut source, &mut writer, &ids, answers, form);
+        let inbound = inbound(&mut source, &mut writer, &ids, pending_pings, subprotocol);
         let outbound = async {
-            let result = outbound(&mut reader, &mut sink, &ids, pings, form).await;
+            let result = outbound(&mut reader, &mut sink, &ids, pings, subprotocol).await;
             close(&mut sink, result.is_ok()).await;
             result
         };
@@ -167,15 +167,15 @@ pub async fn run<A: Connection, B: Connection>(
         }
         drop((reader, writer));
     };
-    tokio::join!(upgrade::end(sink, source), finish_runtime);
+    tokio::join!(upgrade::close_websocket(sink, source), finish_runtime);
     result
 }
 
 /// Keeps the runtime's connection working until the process has ended. The runtime drops queued input as soon as it
 /// fails to write anything, even its reply to the opening of a stream.
 async fn discard_output(runtime: impl AsyncRead + Unpin) {
-    let (mut output, mut nowhere) = (runtime.take(MAX_DISCARDED), tokio::io::sink());
-    let _ = tokio::time::timeout(DRAIN_TIMEOUT, tokio::io::copy(&mut output, &mut nowhere)).await;
+    let (mut output, mut sink) = (runtime.take(MAX_DISCARDED), tokio::io::sink());
+    let _ = tokio::time::timeout(DRAIN_TIMEOUT, tokio::io::copy(&mut output, &mut sink)).await;
 }
 
 /// Forwards the client's input and answers the runtime's pings until the client leaves, then closes stdin.
@@ -185,29 +185,29 @@ async fn inbound<A: Connection, B: Connection>(
     writer: &mut WriteHalf<B>,
     ids: &BTreeMap<u8, u32>,
     mut pings: mpsc::Receiver<u32>,
-    form: Subprotocol,
+    subprotocol: Subprotocol,
 ) -> bool {
-    let (mut listens, mut has_input) = (true, false);
+    let (mut is_writable, mut has_input) = (true, false);
     loop {
         let frames = tokio::select! {
             Some(id) = pings.recv() => vec![spdy::ping(id)],
             message = source.next() => match message {
                 Some(Ok(Message::Close(_)) | Err(_)) | None => break,
                 Some(Ok(message)) => {
-                    let message = form.read(message).unwrap_or_default();
+                    let message = subprotocol.read(message).unwrap_or_default();
                     has_input |= message.first() == Some(&STDIN) && ids.contains_key(&STDIN);
                     frames(&message, ids)
                 }
             },
         };
         for frame in frames {
-            listens = listens && writer.write_all(&frame).await.is_ok();
+            is_writable = is_writable && writer.write_all(&frame).await.is_ok();
         }
     }
     for frame in frames(&[CLOSE, STDIN], ids) {
-        listens = listens && writer.write_all(&frame).await.is_ok();
+        is_writable = is_writable && writer.write_all(&frame).await.is_ok();
     }
-    has_input && listens
+    has_input && is_writable
 }
 
 /// Converts one client message to SPDY frames for the runtime.
@@ -217,7 +217,7 @@ fn frames(message: &[u8], ids: &BTreeMap<u8, u32>) -> Vec<Bytes> {
         Some((&CLOSE, [closed])) => id(closed).map(|id| spdy::data(id, &[], true)).into_iter().collect(),
         Some((channel @ &(STDIN | RESIZE), payload)) => {
             let Some(id) = id(channel) else { return Vec::new() };
-            payload.chunks(CHUNK).map(|chunk| spdy::data(id, chunk, false)).collect()
+            payload.chunks(MAX_FRAME_BYTES).map(|chunk| spdy::data(id, chunk, false)).collect()
         }
         _ => Vec::new(),
     }
@@ -229,7 +229,7 @@ async fn outbound<A: Connection, B: Connection>(
     sink: &mut SplitSink<WebSocketStream<A>, Message>,
     ids: &BTreeMap<u8, u32>,
     pings: mpsc::Sender<u32>,
-    form: Subprotocol,
+    subprotocol: Subprotocol,
 ) -> anyhow::Result<OutputEnd> {
     let channels: BTreeMap<u32, u8> = ids.iter().map(|(channel, id)| (*id, *channel)).collect();
     let mut open: Vec<u8> = ids.keys().copied().filter(|c| matches!(*c, STDOUT | STDERR | ERROR)).collect();
@@ -239,7 +239,7 @@ async fn outbound<A: Connection, B: Connection>(
             match frame {
                 Frame::Data { stream, data, fin } => {
                     let Some(channel) = channels.get(&stream) else { continue };
-                    if let Some(message) = form.write(*channel, &data).filter(|_| !data.is_empty())
+                    if let Some(message) = subprotocol.write(*channel, &data).filter(|_| !data.is_empty())
                         && sink.send(message).await.is_err()
                     {
                         return Ok(OutputEnd::ClientGone);
@@ -284,7 +284,7 @@ mod tests {
     const ALL: Streams = Streams { stdin: true, stdout: true, stderr: false, tty: false };
 
     #[test]
-    fn forms_of_messages() {
+    fn each_subprotocol_encodes_messages() {
         let failed = br#"{"status":"Failure","message":"exit 3"}"#;
         let check = |protocol: Option<&str>, channel: u8, data: &[u8], expected: Option<Message>| {
             assert_eq!(Subprotocol::of(protocol).write(channel, data), expected, "{protocol:?}");
@@ -294,9 +294,9 @@ mod tests {
         check(None, ERROR, br#"{"status":"Success"}"#, None);
         check(Some("channel.k8s.io"), ERROR, failed, Some(Message::binary(b"\x03exit 3".to_vec())));
         check(Some(V4), ERROR, failed, Some(Message::binary([b"\x03", &failed[..]].concat())));
-        let form = Subprotocol::of(Some("v4.base64.channel.k8s.io"));
-        assert_eq!(form.read(Message::text("0YQ==")).as_deref(), Some(&[STDIN, b'a'][..]));
-        assert_eq!((form.read(Message::text("")), form.read(Message::text("x"))), (None, None));
+        let subprotocol = Subprotocol::of(Some("v4.base64.channel.k8s.io"));
+        assert_eq!(subprotocol.read(Message::text("0YQ==")).as_deref(), Some(&[STDIN, b'a'][..]));
+        assert_eq!((subprotocol.read(Message::text("")), subprotocol.read(Message::text("x"))), (None, None));
     }
 
     /// A runtime that accepts the opening of streams but reads no input, and writes output once input has arrived.
@@ -323,7 +323,7 @@ mod tests {
         }
     }
 
-    impl AsyncWrite for StalledRuntime {
+    impl tokio::io::AsyncWrite for StalledRuntime {
         fn poll_write(mut self: Pin<&mut Self>, _: &mut Context<'_>, bytes: &[u8]) -> Poll<Result<usize>> {
             if self.opened > 0 {
                 self.opened -= 1;
@@ -408,7 +408,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_process_that_never_ends_is_left_and_only_input_is_waited_for() {
+    async fn a_disconnect_waits_only_for_pending_input() {
         for (message, expected) in [(vec![STDIN, b'x'], DRAIN_TIMEOUT), (vec![RESIZE], Duration::ZERO)] {
             let ((client, server), (runtime, _process)) = (tokio::io::duplex(1 << 10), tokio::io::duplex(1 << 10));
             let started = tokio::time::Instant::now();

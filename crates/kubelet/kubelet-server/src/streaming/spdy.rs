@@ -22,7 +22,7 @@ pub enum Error {
     #[error("unsupported SPDY version {0}")]
     Version(u16),
     #[error("truncated SPDY frame")]
-    Short,
+    Truncated,
     #[error("invalid SPDY header block")]
     Headers,
 }
@@ -106,9 +106,9 @@ impl Encoder {
             plain.put_slice(value.as_bytes());
         }
         // A sync flush ends with all input taken in and some room left in the output.
-        let mut packed = Vec::with_capacity(plain.len() + 128);
-        self.deflate.compress_vec(&plain, &mut packed, FlushCompress::Sync).expect("deflate takes any input");
-        packed
+        let mut compressed = Vec::with_capacity(plain.len() + 128);
+        self.deflate.compress_vec(&plain, &mut compressed, FlushCompress::Sync).expect("deflate takes any input");
+        compressed
     }
 }
 
@@ -178,19 +178,19 @@ impl Decoder {
     }
 
     fn control(&mut self, kind: u16, fin: bool, mut body: Bytes) -> Result<Frame, Error> {
-        let stream = |body: &mut Bytes| body.try_get_u32().map(|id| id & 0x7fff_ffff).map_err(|_| Error::Short);
+        let stream = |body: &mut Bytes| body.try_get_u32().map(|id| id & 0x7fff_ffff).map_err(|_| Error::Truncated);
         match kind {
             1 => {
                 let id = stream(&mut body)?;
                 if body.len() < 6 {
-                    return Err(Error::Short);
+                    return Err(Error::Truncated);
                 }
                 body.advance(6);
                 Ok(Frame::SynStream { stream: id, headers: self.block(&body)?, fin })
             }
             2 => Ok(Frame::SynReply { stream: stream(&mut body)?, headers: self.block(&body)?, fin }),
             3 => Ok(Frame::Reset { stream: stream(&mut body)?, status: body.try_get_u32().unwrap_or(0) }),
-            6 => Ok(Frame::Ping(body.try_get_u32().map_err(|_| Error::Short)?)),
+            6 => Ok(Frame::Ping(body.try_get_u32().map_err(|_| Error::Truncated)?)),
             7 => Ok(Frame::GoAway),
             8 => {
                 stream(&mut body)?;
@@ -201,8 +201,8 @@ impl Decoder {
         }
     }
 
-    fn block(&mut self, packed: &[u8]) -> Result<Headers, Error> {
-        let mut plain = self.inflate_all(packed)?;
+    fn block(&mut self, compressed: &[u8]) -> Result<Headers, Error> {
+        let mut plain = self.inflate_all(compressed)?;
         let count = plain.try_get_u32().map_err(|_| Error::Headers)?;
         let mut headers = Headers::new();
         for _ in 0..count {
@@ -211,9 +211,9 @@ impl Decoder {
         Ok(headers)
     }
 
-    fn inflate_all(&mut self, packed: &[u8]) -> Result<Bytes, Error> {
+    fn inflate_all(&mut self, compressed: &[u8]) -> Result<Bytes, Error> {
         let mut plain = Vec::new();
-        let mut input = packed;
+        let mut input = compressed;
         loop {
             let before = (self.inflate.total_in(), self.inflate.total_out());
             plain.reserve(1024);

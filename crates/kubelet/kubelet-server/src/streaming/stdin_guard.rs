@@ -26,7 +26,7 @@ const CREATION_TIMEOUT: Duration = Duration::from_secs(30);
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The execs whose FIFOs are held. Nothing links a request to its FIFOs, so concurrent guards may hold each other's.
-static HELD: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
+static GUARDED_EXECS: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
 
 /// Guards the next exec with stdin in one container.
 pub(crate) struct StdinGuard {
@@ -35,15 +35,15 @@ pub(crate) struct StdinGuard {
 }
 
 /// The open output FIFOs of one exec.
-struct Hold {
+struct OpenFifos {
     /// The path of its FIFOs, without their suffixes.
     prefix: PathBuf,
     _fifos: [File; 2],
 }
 
-impl Drop for Hold {
+impl Drop for OpenFifos {
     fn drop(&mut self) {
-        HELD.lock().remove(&self.prefix);
+        GUARDED_EXECS.lock().remove(&self.prefix);
     }
 }
 
@@ -62,7 +62,7 @@ fn open_reader(prefix: &Path, stream: &str) -> io::Result<File> {
     File::options().read(true).custom_flags(OFlag::O_NONBLOCK.bits()).open(fifo(prefix, stream))
 }
 
-impl Hold {
+impl OpenFifos {
     /// Lets the output of an exited process end, and then discards its unread input.
     async fn finish(self) -> io::Result<()> {
         let prefix = self.prefix.clone();
@@ -100,30 +100,30 @@ impl StdinGuard {
         Self { earlier: execs_with_stdin(&io_dir), io_dir }
     }
 
-    fn try_hold(&self) -> Option<Hold> {
+    fn try_open(&self) -> Option<OpenFifos> {
         let execs = execs_with_stdin(&self.io_dir);
-        let mut held = HELD.lock();
+        let mut held = GUARDED_EXECS.lock();
         let prefix = execs.difference(&self.earlier).find(|prefix| !held.contains(*prefix))?;
         // With both modes, opening a FIFO does not block.
         let open = |stream| File::options().read(true).write(true).open(fifo(prefix, stream)).ok();
         let fifos = [open("stdout")?, open("stderr")?];
         held.insert(prefix.clone());
-        Some(Hold { prefix: prefix.clone(), _fifos: fifos })
+        Some(OpenFifos { prefix: prefix.clone(), _fifos: fifos })
     }
 
     /// Holds the FIFOs until `wait`, given the exec's ID, reports its exit or fails. containerd sends the exit status
     /// only after that.
     pub(crate) async fn run<F: Future<Output = cri::Result<()>>>(self, wait: impl Fn(String) -> F) {
         let deadline = Instant::now() + CREATION_TIMEOUT;
-        let hold = loop {
-            match self.try_hold() {
-                Some(hold) => break hold,
+        let fifos_guard = loop {
+            match self.try_open() {
+                Some(fifos_guard) => break fifos_guard,
                 None if Instant::now() < deadline => sleep(POLL_INTERVAL).await,
                 None => return,
             }
         };
-        let id = hold.prefix.file_name().unwrap_or_default().to_string_lossy().into_owned();
-        let may_be_created = || Instant::now() < deadline && fifo(&hold.prefix, "stdin").exists();
+        let id = fifos_guard.prefix.file_name().unwrap_or_default().to_string_lossy().into_owned();
+        let may_be_created = || Instant::now() < deadline && fifo(&fifos_guard.prefix, "stdin").exists();
         loop {
             match wait(id.clone()).await {
                 Ok(()) => break,
@@ -132,7 +132,7 @@ impl StdinGuard {
             }
         }
         // The FIFOs are missing if containerd has already finished.
-        if let Err(error) = hold.finish().await {
+        if let Err(error) = fifos_guard.finish().await {
             tracing::debug!(%error, "did not discard the unread input of an exec process");
         }
     }

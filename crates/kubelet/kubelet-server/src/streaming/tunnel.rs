@@ -1,4 +1,4 @@
-//! SPDY inside a WebSocket's messages (port-forward): its bytes are carried unparsed.
+//! Port-forwarding with SPDY tunneled in WebSocket messages. The SPDY frames are relayed without being parsed.
 
 use daemon::join;
 use futures::{SinkExt, StreamExt};
@@ -8,7 +8,7 @@ use tokio_tungstenite::tungstenite::Message;
 
 use super::upgrade::{self, Connection};
 
-const BUFFER: usize = 32 << 10;
+const BUFFER_BYTES: usize = 32 << 10;
 
 /// Relays bytes between the WebSocket and the runtime. Message boundaries have no meaning.
 pub async fn websocket<A: Connection, B: Connection>(client: WebSocketStream<A>, runtime: B) {
@@ -26,7 +26,7 @@ pub async fn websocket<A: Connection, B: Connection>(client: WebSocketStream<A>,
         let _ = writer.shutdown().await;
     };
     let outbound = async {
-        let mut buffer = vec![0; BUFFER];
+        let mut buffer = vec![0; BUFFER_BYTES];
         let mut client_reads = true;
         // Reads to the end even if the client is gone: unread output would reset the connection and discard input.
         while let Ok(count @ 1..) = reader.read(&mut buffer).await {
@@ -35,5 +35,5 @@ pub async fn websocket<A: Connection, B: Connection>(client: WebSocketStream<A>,
         let _ = sink.close().await;
     };
     join::both(inbound, outbound).await;
-    upgrade::end(sink, source).await;
+    upgrade::close_websocket(sink, source).await;
 }

@@ -30,7 +30,7 @@ pub enum UpgradeProtocol {
     Spdy,
 }
 
-pub fn wanted(headers: &HeaderMap) -> Option<UpgradeProtocol> {
+pub fn requested_protocol(headers: &HeaderMap) -> Option<UpgradeProtocol> {
     let upgrade = headers.get(header::UPGRADE)?.to_str().ok()?.to_ascii_lowercase();
     match upgrade.as_str() {
         "websocket" => Some(UpgradeProtocol::WebSocket),
@@ -74,14 +74,17 @@ pub(crate) async fn open_websocket<A: Connection>(client: A) -> WebSocketStream<
 
 /// Closes a WebSocket and the sending side of its connection, then waits for the client to close its side.
 /// Closing the socket earlier could reset the connection and discard output that the client has not read yet.
-pub async fn end<A: Connection>(sink: SplitSink<WebSocketStream<A>, Message>, source: SplitStream<WebSocketStream<A>>) {
+pub async fn close_websocket<A: Connection>(
+    sink: SplitSink<WebSocketStream<A>, Message>,
+    source: SplitStream<WebSocketStream<A>>,
+) {
     let Ok(mut client) = sink.reunite(source) else { return };
-    let ending = async {
+    let closing = async {
         let _ = SinkExt::close(&mut client).await;
         let _ = client.get_mut().shutdown().await;
         let _ = tokio::io::copy(client.get_mut(), &mut tokio::io::sink()).await;
     };
-    let _ = tokio::time::timeout(DRAIN_TIMEOUT, ending).await;
+    let _ = tokio::time::timeout(DRAIN_TIMEOUT, closing).await;
 }
 
 /// An upgraded connection to the runtime's streaming server, with the headers of its response.
@@ -93,16 +96,17 @@ pub struct RuntimeStream {
 /// Connects to the runtime with SPDY.
 pub async fn connect(url: &str, protocols: &[&str]) -> anyhow::Result<RuntimeStream> {
     let request = Request::builder().method("POST").header(header::UPGRADE, "SPDY/3.1");
-    ask(url, protocols.iter().fold(request, |request, protocol| request.header(STREAM_PROTOCOL, *protocol))).await
+    send_upgrade(url, protocols.iter().fold(request, |request, protocol| request.header(STREAM_PROTOCOL, *protocol)))
+        .await
 }
 
 /// Connects to the runtime by forwarding the client's WebSocket handshake.
-pub async fn connect_as(url: &str, client: &HeaderMap) -> anyhow::Result<RuntimeStream> {
+pub async fn connect_websocket(url: &str, client: &HeaderMap) -> anyhow::Result<RuntimeStream> {
     let own = client.iter().filter(|(name, _)| *name == header::UPGRADE || name.as_str().starts_with("sec-websocket-"));
-    ask(url, own.fold(Request::builder(), |request, (name, value)| request.header(name, value))).await
+    send_upgrade(url, own.fold(Request::builder(), |request, (name, value)| request.header(name, value))).await
 }
 
-async fn ask(url: &str, request: http::request::Builder) -> anyhow::Result<RuntimeStream> {
+async fn send_upgrade(url: &str, request: http::request::Builder) -> anyhow::Result<RuntimeStream> {
     use anyhow::Context;
     let uri: Uri = url.parse().context("the container runtime returned an invalid streaming URL")?;
     let authority = uri.authority().context("the container runtime's streaming URL has no host")?;

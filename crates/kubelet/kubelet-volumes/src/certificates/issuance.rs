@@ -26,15 +26,15 @@ use tokio::time::{sleep, timeout};
 use crate::volume::Result;
 
 const FIRST_RETRY: Duration = Duration::from_secs(1);
-const LONGEST_RETRY: Duration = Duration::from_secs(60);
+const MAX_RETRY: Duration = Duration::from_secs(60);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 /// A request that the watch has not shown after this time counts as deleted.
-const ASSUME_DELETED: Duration = Duration::from_secs(600);
+const ASSUME_DELETED_AFTER: Duration = Duration::from_secs(600);
 /// Spreads the renewals of certificates that were issued together.
 const MAX_JITTER_SECONDS: u64 = 300;
 const OVERDUE_AFTER: SignedDuration = SignedDuration::from_mins(10);
 /// How often a wait checks the wall clock. It is also the minimum time between renewals, even if that clock jumps.
-const CLOCK_CHECK: Duration = Duration::from_secs(60);
+const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Limits RSA key generation to one CPU.
 static RSA_GENERATION: Semaphore = Semaphore::const_new(1);
@@ -155,7 +155,7 @@ async fn sleep_until(time: Timestamp) {
     while let Ok(left) = Duration::try_from(time.duration_since(Timestamp::now()))
         && !left.is_zero()
     {
-        sleep(left.min(CLOCK_CHECK)).await;
+        sleep(left.min(CLOCK_CHECK_INTERVAL)).await;
     }
 }
 
@@ -190,7 +190,7 @@ impl Issuer {
             current = Some((credential.overdue_at(), credential.expires));
             state.send_modify(|state| state.credential = Some(credential.clone()));
             drop(self.changes.send(spec::uid(&self.pod).to_owned()));
-            sleep(CLOCK_CHECK).await;
+            sleep(CLOCK_CHECK_INTERVAL).await;
             sleep_until(credential.refresh_at).await;
         }
     }
@@ -237,7 +237,7 @@ impl Issuer {
             tracing::warn!(pod = spec::uid(&self.pod), error, "failed to obtain a pod certificate; retrying");
             state.send_modify(|state| state.progress = error);
             sleep(pause).await;
-            pause = (pause * 2).min(LONGEST_RETRY);
+            pause = (pause * 2).min(MAX_RETRY);
         }
     }
 
@@ -301,7 +301,7 @@ impl Issuer {
         };
         let informer = Informer::builder(self.requests(), config).on_change(notify).start(token);
         loop {
-            let has_ended = match timeout(ASSUME_DELETED, receiver.changed()).await {
+            let has_ended = match timeout(ASSUME_DELETED_AFTER, receiver.changed()).await {
                 Ok(changed) => changed.is_err(),
                 Err(_) => informer.is_empty(),
             };

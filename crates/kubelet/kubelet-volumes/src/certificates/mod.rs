@@ -27,9 +27,9 @@ use crate::volume::Result;
 /// How long the setup of a volume waits for the API server or a signer. The pod is woken when the answer arrives later.
 const SETUP_WAIT: Duration = Duration::from_secs(3);
 /// The capacity of the channel of changed pods. If a receiver lags behind, it refreshes all pods.
-const CHANGES: usize = 256;
+const CHANGES_CAPACITY: usize = 256;
 
-/// By pod UID, then by volume name and index of the source.
+/// The running issuers by pod UID, then by volume name and index of the source.
 type Issuances = Mutex<BTreeMap<String, BTreeMap<(String, usize), Handle>>>;
 
 /// Watches trust bundles and renews pod certificates for the pods that use them.
@@ -42,7 +42,7 @@ pub struct Certificates {
 
 impl Certificates {
     pub(crate) fn new(api: Option<kube::Client>) -> Self {
-        let changes = broadcast::Sender::new(CHANGES);
+        let changes = broadcast::Sender::new(CHANGES_CAPACITY);
         Self { api, bundles: TrustBundles::new(changes.clone()), issuances: Arc::default(), changes }
     }
 

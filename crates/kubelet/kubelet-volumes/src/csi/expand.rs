@@ -18,13 +18,13 @@ use podsync::{pod as spec, quantity};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::{CALL_TIMEOUT, CsiDeps, Result, Source, VolumeState, is_final_error, source, text};
+use super::{CALL_TIMEOUT, CsiDeps, Result, Source, VolumeState, is_final_error, path_text, source};
 
 /// The condition of a PVC that waits for node expansion.
-const PENDING: &str = "FileSystemResizePending";
-const FAILED: &str = "NodeResizeError";
+const RESIZE_PENDING: &str = "FileSystemResizePending";
+const RESIZE_ERROR: &str = "NodeResizeError";
 /// The resizer sets this PVC annotation if the driver has no work to do on nodes.
-const NOT_REQUIRED: &str = "volume.kubernetes.io/node-expansion-not-required";
+const EXPANSION_NOT_REQUIRED: &str = "volume.kubernetes.io/node-expansion-not-required";
 
 /// The size of a `ReadWriteMany` volume on this node. The PVC's status only shows that one node has expanded it.
 #[derive(Deserialize, Serialize)]
@@ -59,7 +59,7 @@ impl NodeSize {
 fn shared_capacity(source: &Source) -> Option<i64> {
     let (claim, _) = source.claim.as_deref().filter(|_| !source.read_only)?;
     let is_shared = claim.spec.as_ref()?.access_modes.iter().flatten().any(|mode| mode == "ReadWriteMany");
-    let is_exempt = claim.metadata.annotations.as_ref().is_some_and(|all| all.contains_key(NOT_REQUIRED));
+    let is_exempt = claim.metadata.annotations.as_ref().is_some_and(|all| all.contains_key(EXPANSION_NOT_REQUIRED));
     claim.status.as_ref()?.capacity.as_ref()?.get("storage").filter(|_| is_shared && !is_exempt).map(quantity::value)
 }
 
@@ -75,25 +75,32 @@ fn is_lowered(claim: &PersistentVolumeClaim) -> bool {
 }
 
 /// Returns the PV's size if the PVC waits for this node to grow its file system to it.
-pub(crate) fn due<'v>(claim: &PersistentVolumeClaim, volume: &'v PersistentVolume) -> Option<&'v Quantity> {
+pub(crate) fn pending_size<'v>(claim: &PersistentVolumeClaim, volume: &'v PersistentVolume) -> Option<&'v Quantity> {
     let (status, size) = (claim.status.as_ref()?, volume.spec.as_ref()?.capacity.as_ref()?.get("storage")?);
-    let is_ours = match state(claim) {
+    let is_waiting_for_node = match state(claim) {
         Some(state) => matches!(state, "NodeResizePending" | "NodeResizeInProgress"),
-        None => status.conditions.iter().flatten().any(|condition| condition.type_ == PENDING),
+        None => status.conditions.iter().flatten().any(|condition| condition.type_ == RESIZE_PENDING),
     };
-    (is_ours && quantity::value(size) > quantity::value(status.capacity.as_ref()?.get("storage")?)).then_some(size)
+    (is_waiting_for_node && quantity::value(size) > quantity::value(status.capacity.as_ref()?.get("storage")?))
+        .then_some(size)
 }
 
-/// Whether [`if_due`] has to expand the volume or record its size.
-pub(super) fn is_due(source: &Source, pod_dir: &Path) -> bool {
-    source.claim.as_deref().is_some_and(|(claim, volume)| due(claim, volume).is_some())
+/// Whether [`expand_if_needed`] has to expand the volume or record its size.
+pub(super) fn is_needed(source: &Source, pod_dir: &Path) -> bool {
+    source.claim.as_deref().is_some_and(|(claim, volume)| pending_size(claim, volume).is_some())
         || shared_capacity(source).is_some_and(|bytes| NodeSize::of_pod(source, pod_dir) < Some(bytes))
 }
 
 /// Expands a published volume if necessary. A failure becomes an event, and does not block the pod.
-pub(super) async fn if_due(deps: &dyn CsiDeps, pod: &Pod, source: &Source, driver: &CsiDriver, held: &VolumeState) {
+pub(super) async fn expand_if_needed(
+    deps: &dyn CsiDeps,
+    pod: &Pod,
+    source: &Source,
+    driver: &CsiDriver,
+    volume_state: &VolumeState,
+) {
     let (api, pod_dir) = (deps.api(), deps.settings().pod_dir(spec::uid(pod)));
-    if source.read_only || !is_due(source, &pod_dir) {
+    if source.read_only || !is_needed(source, &pod_dir) {
         return;
     }
     if !driver.capabilities.contains(&NodeCapability::ExpandVolume) {
@@ -101,15 +108,15 @@ pub(super) async fn if_due(deps: &dyn CsiDeps, pod: &Pod, source: &Source, drive
     }
     let grow = |required_bytes| -> BoxFuture<'_, Result<()>> {
         Box::pin(async move {
-            let asked = NodeExpandVolumeRequest {
-                volume_id: held.handle.clone(),
-                volume_path: text(Some(&held.target)),
+            let request = NodeExpandVolumeRequest {
+                volume_id: volume_state.handle.clone(),
+                volume_path: path_text(Some(&volume_state.target)),
                 capacity_range: Some(CapacityRange { required_bytes }),
-                staging_target_path: text(held.staging.as_ref()),
-                volume_capability: Some(source.capability(pod, driver, held)),
+                staging_target_path: path_text(volume_state.staging.as_ref()),
+                volume_capability: Some(source.capability(pod, driver, volume_state)),
                 secrets: source::secret(api, source.expand_secret.as_ref()).await?,
             };
-            call(CALL_TIMEOUT, driver.client.clone().node_expand_volume(asked)).await.map(drop)
+            call(CALL_TIMEOUT, driver.client.clone().node_expand_volume(request)).await.map(drop)
         })
     };
     expand(api, deps.events(), pod, source, &pod_dir, grow).await;
@@ -128,7 +135,7 @@ async fn expand<'a>(
     let capacity = shared_capacity(source);
     // The node's first pod mounts the volume at its current size.
     let mut on_node = capacity.map(|bytes| NodeSize::of_node(source, pod_dir).unwrap_or(bytes));
-    if let Some(size) = due(claim, volume) {
+    if let Some(size) = pending_size(claim, volume) {
         let bytes = quantity::value(size);
         let growing = grow(bytes);
         let recorded = async { growing.await.inspect(|()| on_node = on_node.and(Some(bytes))) };
@@ -153,27 +160,29 @@ pub(crate) async fn run(
     let grown = async {
         let in_progress = json!({"allocatedResourceStatuses": {"storage": "NodeResizeInProgress"}});
         let claim = &match state(claim) {
-            Some("NodeResizePending") => note(api, spec::namespace(pod), claim, in_progress).await?,
+            Some("NodeResizePending") => patch_status(api, spec::namespace(pod), claim, in_progress).await?,
             _ => Box::new(claim.clone()),
         };
-        let answer = grow.await;
-        let status = answer.as_ref().map_or_else(|why| failure(claim, why, Timestamp::now()), |_| success(claim, size));
-        let noted = note(api, spec::namespace(pod), claim, status).await;
-        answer.and(noted.map(drop))
+        let result = grow.await;
+        let status = result
+            .as_ref()
+            .map_or_else(|why| failure_status(claim, why, Timestamp::now()), |_| success_status(claim, size));
+        let patched = patch_status(api, spec::namespace(pod), claim, status).await;
+        result.and(patched.map(drop))
     };
     report(events, pod, claim, grown.await);
 }
 
 fn report(events: &Events, pod: &Pod, claim: &PersistentVolumeClaim, outcome: Result<()>) {
     let name = api::volumes::volume_name(claim);
-    let (kind, reason, how) = match outcome {
+    let (kind, reason, text) = match outcome {
         Ok(()) => (Type::Normal, "FileSystemResizeSuccessful", format!("succeeded for volume {name:?}")),
         Err(why) => (Type::Warning, "FileSystemResizeFailed", format!("failed for volume {name:?} : {why}")),
     };
-    events.pod(pod, kind, reason, &format!("MountVolume.NodeExpandVolume {how}"));
+    events.pod(pod, kind, reason, &format!("MountVolume.NodeExpandVolume {text}"));
 }
 
-fn success(claim: &PersistentVolumeClaim, size: &Quantity) -> Value {
+fn success_status(claim: &PersistentVolumeClaim, size: &Quantity) -> Value {
     let conditions = claim.status.iter().flat_map(|status| status.conditions.iter().flatten());
     let left: Vec<_> = conditions.filter(|condition| !condition.type_.contains("Resiz")).collect();
     json!({"capacity": {"storage": size}, "conditions": left, "allocatedResourceStatuses": {"storage": null}})
@@ -181,24 +190,25 @@ fn success(claim: &PersistentVolumeClaim, size: &Quantity) -> Value {
 
 /// Returns the PVC status after a failure. A size that the driver will never accept is marked infeasible, because only
 /// then does the resize controller honor a smaller request.
-fn failure(claim: &PersistentVolumeClaim, why: &str, now: Timestamp) -> Value {
+fn failure_status(claim: &PersistentVolumeClaim, why: &str, now: Timestamp) -> Value {
     let all = || claim.status.iter().flat_map(|status| status.conditions.iter().flatten());
-    let since = all().find(|it| it.type_ == FAILED).and_then(|it| it.last_transition_time.clone()).unwrap_or(Time(now));
-    let mut conditions = Vec::from_iter(all().filter(|it| it.type_ != FAILED).map(|it| json!(it)));
+    let since =
+        all().find(|it| it.type_ == RESIZE_ERROR).and_then(|it| it.last_transition_time.clone()).unwrap_or(Time(now));
+    let mut conditions = Vec::from_iter(all().filter(|it| it.type_ != RESIZE_ERROR).map(|it| json!(it)));
     let message = format!("failed to expand pvc with {why}");
-    conditions.push(json!({"type": FAILED, "status": "True", "lastTransitionTime": since, "message": message}));
+    conditions.push(json!({"type": RESIZE_ERROR, "status": "True", "lastTransitionTime": since, "message": message}));
     let mut status = json!({"conditions": conditions});
     let code = why.strip_prefix("rpc error: code = ").and_then(|rest| rest.split(' ').next());
     // An older resize controller does not know these states, and would never clear this one.
     let has_states = claim.status.as_ref().is_some_and(|status| status.allocated_resource_statuses.is_some());
-    let is_given_up = is_lowered(claim) && is_final_error(why);
-    if has_states && (is_given_up || matches!(code, Some("InvalidArgument" | "OutOfRange" | "NotFound"))) {
+    let is_abandoned = is_lowered(claim) && is_final_error(why);
+    if has_states && (is_abandoned || matches!(code, Some("InvalidArgument" | "OutOfRange" | "NotFound"))) {
         status["allocatedResourceStatuses"] = json!({"storage": "NodeResizeInfeasible"});
     }
     status
 }
 
-async fn note(
+async fn patch_status(
     api: Option<&kube::Client>,
     namespace: &str,
     claim: &PersistentVolumeClaim,
@@ -219,24 +229,24 @@ mod tests {
     #[test]
     fn a_file_system_grows_after_its_volume() {
         let volume = serde_json::from_value(json!({"spec": {"capacity": {"storage": "2Gi"}}})).expect("a volume");
-        let is_due = |has: &str, mut status: Value| {
+        let is_needed = |has: &str, mut status: Value| {
             status["capacity"] = json!({"storage": has});
-            due(&serde_json::from_value(json!({"status": status})).expect("a claim"), &volume).is_some()
+            pending_size(&serde_json::from_value(json!({"status": status})).expect("a claim"), &volume).is_some()
         };
         let state = |state: &str| json!({"allocatedResourceStatuses": {"storage": state}});
-        assert!(is_due("1Gi", state("NodeResizePending")));
-        assert!(is_due("1Gi", json!({"conditions": [{"type": PENDING, "status": "True"}]})));
-        assert!(!is_due("1Gi", state("ControllerResizeInProgress")) && !is_due("1Gi", json!({})));
-        assert!(!is_due("2048Mi", state("NodeResizePending")));
+        assert!(is_needed("1Gi", state("NodeResizePending")));
+        assert!(is_needed("1Gi", json!({"conditions": [{"type": RESIZE_PENDING, "status": "True"}]})));
+        assert!(!is_needed("1Gi", state("ControllerResizeInProgress")) && !is_needed("1Gi", json!({})));
+        assert!(!is_needed("2048Mi", state("NodeResizePending")));
     }
 
     #[test]
-    fn a_claim_tells_why_it_does_not_grow() {
+    fn a_failed_expansion_is_reported_in_the_pvc() {
         let claim = json!({"status": {"allocatedResourceStatuses": {"storage": "NodeResizePending"}}});
         let claim: PersistentVolumeClaim = serde_json::from_value(claim).expect("a claim");
         for (code, state) in [("Internal", None), ("OutOfRange", Some("NodeResizeInfeasible"))] {
-            let status = failure(&claim, &format!("rpc error: code = {code} desc = no"), Timestamp::UNIX_EPOCH);
-            assert_eq!(status["conditions"][0]["type"], FAILED);
+            let status = failure_status(&claim, &format!("rpc error: code = {code} desc = no"), Timestamp::UNIX_EPOCH);
+            assert_eq!(status["conditions"][0]["type"], RESIZE_ERROR);
             assert_eq!(status["allocatedResourceStatuses"]["storage"].as_str(), state);
         }
     }
@@ -247,7 +257,7 @@ mod tests {
         let claim = json!({"spec": {"resources": {"requests": {"storage": "5Gi"}}}, "status": status});
         let claim: PersistentVolumeClaim = serde_json::from_value(claim).expect("a claim");
         for (code, state) in [("Aborted", None), ("PermissionDenied", Some("NodeResizeInfeasible"))] {
-            let status = failure(&claim, &format!("rpc error: code = {code} desc = no"), Timestamp::UNIX_EPOCH);
+            let status = failure_status(&claim, &format!("rpc error: code = {code} desc = no"), Timestamp::UNIX_EPOCH);
             assert_eq!(status["allocatedResourceStatuses"]["storage"].as_str(), state);
         }
     }
@@ -277,13 +287,17 @@ mod tests {
             ("b/1", "2", "2", true, None),
             ("c/1", "2", "2", true, None),
         ] {
-            let (dir, mut asked) = (nodes.path().join(dir), None);
+            let (dir, mut request) = (nodes.path().join(dir), None);
             expand(None, &events, &pod, &shared(capacity, size), &dir, |bytes| {
-                asked = Some(bytes);
+                request = Some(bytes);
                 Box::pin(std::future::ready(succeeds.then_some(()).ok_or_else(String::new)))
             })
             .await;
-            assert_eq!((asked, is_due(&shared(size, size), &dir)), (expected, !succeeds), "{dir:?} {capacity} {size}");
+            assert_eq!(
+                (request, is_needed(&shared(size, size), &dir)),
+                (expected, !succeeds),
+                "{dir:?} {capacity} {size}"
+            );
         }
     }
 
@@ -292,7 +306,7 @@ mod tests {
         let mut source = shared("2", "2");
         assert_eq!(shared_capacity(&source), Some(2));
         source.claim.as_mut().expect("a PVC").0.metadata.annotations =
-            Some([(NOT_REQUIRED.into(), "true".into())].into());
+            Some([(EXPANSION_NOT_REQUIRED.into(), "true".into())].into());
         assert_eq!(shared_capacity(&source), None);
     }
 }

@@ -31,7 +31,7 @@ use podsync::pod as spec;
 use serde::{Deserialize, Serialize};
 
 use crate::directory::ensure_dir;
-use crate::mounts::{describe, file_system, is_mount};
+use crate::mounts::{error_with_path, file_system, is_mount};
 use crate::token::HasTokens;
 use crate::volume::is_read_only_pvc;
 use crate::volume::{Result, VolumePath};
@@ -52,7 +52,7 @@ const RESOURCE_EXHAUSTED: i32 = 8;
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long one attempt waits for a volume to be attached. The pod is woken when it is.
-const ATTACH: Duration = Duration::from_secs(10);
+const ATTACH_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The checkpoint of a pod's CSI volume, stored under the volume's name in the pod.
 #[derive(Serialize, Deserialize)]
@@ -64,7 +64,8 @@ struct VolumeState {
     target: PathBuf,
     read_only: bool,
     /// Whether the driver has been called for this volume, and so may have something to undo.
-    is_asked: bool,
+    #[serde(rename = "is_asked")]
+    has_called_driver: bool,
     /// The ID of the boot in which the volume was published.
     published: Option<String>,
     /// Whether the driver mounted something at the target, which CSI does not require.
@@ -91,15 +92,15 @@ impl VolumeState {
     }
 }
 
-fn text(path: Option<&PathBuf>) -> String {
+fn path_text(path: Option<&PathBuf>) -> String {
     path.map(|path| path.to_string_lossy().into_owned()).unwrap_or_default()
 }
 
 /// Returns the volumes to list in the node's `volumesInUse`.
 pub fn in_use(settings: &Settings) -> BTreeSet<String> {
-    let mut all = checkpoint::of_node::<VolumeState>(&settings.pods_dir());
+    let mut all = checkpoint::read_all_pods::<VolumeState>(&settings.pods_dir());
     all.extend(unstage::pending(settings));
-    all.iter().filter(|held| held.is_attached).map(VolumeState::unique_name).collect()
+    all.iter().filter(|volume_state| volume_state.is_attached).map(VolumeState::unique_name).collect()
 }
 
 /// Whether the setup of this volume through a CSI driver has begun.
@@ -109,45 +110,53 @@ pub(crate) fn is_known(volume: &Volume, pod_dir: &Path) -> bool {
 
 /// Returns the volume's path if it is published.
 pub fn published_path(volume: &Volume, pod_dir: &Path) -> Option<VolumePath> {
-    let held = checkpoint::read::<VolumeState>(pod_dir, &volume.name).filter(VolumeState::is_published)?;
-    Some((held.target, held.read_only))
+    let volume_state = checkpoint::read::<VolumeState>(pod_dir, &volume.name).filter(VolumeState::is_published)?;
+    Some((volume_state.target, volume_state.read_only))
 }
 
 /// Whether a published volume supports SELinux labels and was mounted without a context.
 pub(crate) fn needs_relabel(volume: &Volume, pod_dir: &Path) -> bool {
-    let held = checkpoint::read::<VolumeState>(pod_dir, &volume.name);
-    let Some(held) = held.filter(|held| held.selinux_context.is_none() && selinux::is_enabled()) else { return false };
+    let volume_state = checkpoint::read::<VolumeState>(pod_dir, &volume.name);
+    let Some(volume_state) =
+        volume_state.filter(|volume_state| volume_state.selinux_context.is_none() && selinux::is_enabled())
+    else {
+        return false;
+    };
     // A driver need not mount anything at the target.
-    let mount = held.target.ancestors().find_map(file_system);
+    let mount = volume_state.target.ancestors().find_map(file_system);
     mount.is_some_and(|(_, options)| options.split(',').any(|option| option == "seclabel"))
 }
 
 /// Whether any pod has had this volume mounted without an SELinux context.
 pub(crate) fn is_mounted_without_context(settings: &Settings, source: &Source) -> bool {
-    let is_same = |held: &VolumeState| held.driver == source.driver && held.handle == source.handle;
-    let all = checkpoint::of_node::<VolumeState>(&settings.pods_dir());
-    all.iter().any(|held| is_same(held) && held.is_asked && held.selinux_context.is_none())
+    let is_same =
+        |volume_state: &VolumeState| volume_state.driver == source.driver && volume_state.handle == source.handle;
+    let all = checkpoint::read_all_pods::<VolumeState>(&settings.pods_dir());
+    all.iter().any(|volume_state| {
+        is_same(volume_state) && volume_state.has_called_driver && volume_state.selinux_context.is_none()
+    })
 }
 
 /// Returns the usage of a published volume, if its driver reports that.
 pub async fn usage(settings: &Settings, plugins: &Plugins, uid: &str, volume: &str) -> Option<Vec<VolumeUsage>> {
-    let held = checkpoint::read::<VolumeState>(&settings.pod_dir(uid), volume).filter(VolumeState::is_published)?;
+    let volume_state =
+        checkpoint::read::<VolumeState>(&settings.pod_dir(uid), volume).filter(VolumeState::is_published)?;
     let driver =
-        plugins.csi.get(&held.driver).filter(|it| it.capabilities.contains(&NodeCapability::GetVolumeStats))?;
-    let asked = NodeGetVolumeStatsRequest {
-        volume_id: held.handle,
-        volume_path: text(Some(&held.target)),
-        staging_target_path: text(held.staging.as_ref()),
+        plugins.csi.get(&volume_state.driver).filter(|it| it.capabilities.contains(&NodeCapability::GetVolumeStats))?;
+    let request = NodeGetVolumeStatsRequest {
+        volume_id: volume_state.handle,
+        volume_path: path_text(Some(&volume_state.target)),
+        staging_target_path: path_text(volume_state.staging.as_ref()),
     };
-    let answer = call(CALL_TIMEOUT, driver.client.clone().node_get_volume_stats(asked)).await;
-    answer
+    let response = call(CALL_TIMEOUT, driver.client.clone().node_get_volume_stats(request)).await;
+    response
         .inspect_err(|why| tracing::debug!(why, volume, "failed to get volume stats from CSI driver"))
         .ok()
-        .map(|said| said.usage)
+        .map(|stats| stats.usage)
 }
 
-pub fn are_held(settings: &Settings, uid: &str) -> bool {
-    !checkpoint::of_pod::<VolumeState>(&settings.pod_dir(uid)).is_empty()
+pub fn has_checkpoints(settings: &Settings, uid: &str) -> bool {
+    !checkpoint::read_all::<VolumeState>(&settings.pod_dir(uid)).is_empty()
 }
 
 fn driver(plugins: &Plugins, name: &str) -> Result<std::sync::Arc<CsiDriver>> {
@@ -160,65 +169,67 @@ pub async fn setup(deps: &dyn CsiDeps, pod: &Pod, volume: &Volume, source: &Sour
     let dir = deps.settings().pod_dir(spec::uid(pod));
     // The checkpoint counts only once the driver has been called, because the CSIDriver object may be created after the
     // pod.
-    let known = checkpoint::read::<VolumeState>(&dir, &volume.name).filter(|held| held.is_asked);
+    let known =
+        checkpoint::read::<VolumeState>(&dir, &volume.name).filter(|volume_state| volume_state.has_called_driver);
     // A published volume that needs no driver call keeps working while its driver is being replaced.
-    let is_content = source.rules.requires_republish != Some(true) && !expand::is_due(source, &dir);
-    if let Some(held) = known.as_ref().filter(|held| is_content && held.is_published()) {
+    let needs_no_call = source.driver_spec.requires_republish != Some(true) && !expand::is_needed(source, &dir);
+    if let Some(volume_state) = known.as_ref().filter(|volume_state| needs_no_call && volume_state.is_published()) {
         // An earlier release may have published it.
-        if let Err(error) = vol_data::write(deps.settings(), source, held) {
+        if let Err(error) = vol_data::write(deps.settings(), source, volume_state) {
             tracing::warn!(error, volume = source.name, "failed to write vol_data.json");
         }
-        return Ok((held.target.clone(), held.read_only));
+        return Ok((volume_state.target.clone(), volume_state.read_only));
     }
     let driver = driver(deps.plugins(), &source.driver)?;
-    let mut held = known.unwrap_or_else(|| new(deps.settings(), pod, volume, source, &driver));
-    let is_new = !held.is_published();
-    if is_new && held.is_attached {
-        checkpoint::write(&dir, &volume.name, &held)?;
-        if let Err(why) = interruptible(await_attachment(deps.node(), &held.unique_name())).await? {
-            let is_full =
-                source.rules.node_allocatable_update_period_seconds.is_some() && is_over_limit(deps, &held).await;
-            if is_full {
-                deps.plugins().refresh_csi_info(&held.driver).await;
+    let mut volume_state = known.unwrap_or_else(|| new_state(deps.settings(), pod, volume, source, &driver));
+    let is_new = !volume_state.is_published();
+    if is_new && volume_state.is_attached {
+        checkpoint::write(&dir, &volume.name, &volume_state)?;
+        if let Err(why) = interruptible(await_attachment(deps.node(), &volume_state.unique_name())).await? {
+            let is_at_limit = source.driver_spec.node_allocatable_update_period_seconds.is_some()
+                && is_over_limit(deps, &volume_state).await;
+            if is_at_limit {
+                deps.plugins().refresh_csi_info(&volume_state.driver).await;
             }
-            return Err(if is_full { ATTACHMENT_LIMIT.to_owned() } else { why });
+            return Err(if is_at_limit { ATTACHMENT_LIMIT.to_owned() } else { why });
         }
     }
-    let _guard = interruptible(deps.locks().take(&held.unique_name())).await?;
-    if is_new || source.rules.requires_republish == Some(true) {
-        let publish_context = attachment(deps.settings(), deps.api(), &held).await?;
-        let request = interruptible(source.publication(deps, pod, &driver, &held, publish_context)).await??;
+    let _guard = interruptible(deps.locks().lock(&volume_state.unique_name())).await?;
+    if is_new || source.driver_spec.requires_republish == Some(true) {
+        let publish_context = publish_context_of(deps.settings(), deps.api(), &volume_state).await?;
+        let request =
+            interruptible(source.publish_request(deps, pod, &driver, &volume_state, publish_context)).await??;
         if is_new {
-            if !held.is_asked {
-                unstage::if_context_differs(deps.settings(), deps.plugins(), &held).await?;
+            if !volume_state.has_called_driver {
+                unstage::unstage_if_context_differs(deps.settings(), deps.plugins(), &volume_state).await?;
             }
-            vol_data::write(deps.settings(), source, &held)?;
+            vol_data::write(deps.settings(), source, &volume_state)?;
             if source.is_block {
-                layout::link_device(&dir, "csi", &source.name, &held.target)?;
+                layout::link_device(&dir, "csi", &source.name, &volume_state.target)?;
             }
-            let was_asked = std::mem::replace(&mut held.is_asked, true);
-            checkpoint::write(&dir, &volume.name, &held)?;
-            deps.node().report();
-            let staged = stage(deps.api(), source, &driver, &held, &request).await;
-            if !was_asked && staged.as_ref().is_err_and(|why| is_final_error(why)) {
+            let had_called_driver = std::mem::replace(&mut volume_state.has_called_driver, true);
+            checkpoint::write(&dir, &volume.name, &volume_state)?;
+            deps.node().request_status_sync();
+            let staged = stage(deps.api(), source, &driver, &volume_state, &request).await;
+            if !had_called_driver && staged.as_ref().is_err_and(|why| is_final_error(why)) {
                 // The driver has nothing to undo, so deleting the pod will not depend on it.
-                held.is_asked = false;
-                checkpoint::write(&dir, &volume.name, &held)?;
+                volume_state.has_called_driver = false;
+                checkpoint::write(&dir, &volume.name, &volume_state)?;
             }
             staged?;
         }
-        publish(&driver, &held, request).await?;
+        publish(&driver, &volume_state, request).await?;
     }
     if is_new {
-        fs_group::apply_fs_group(&held.target, source.group(pod, &driver)).await?;
-        (held.published, held.is_mount) = (Some(BOOT_ID.clone()), is_mount(&held.target)?);
-        checkpoint::write(&dir, &volume.name, &held)?;
+        fs_group::apply_fs_group(&volume_state.target, source.group(pod, &driver)).await?;
+        (volume_state.published, volume_state.is_mount) = (Some(BOOT_ID.clone()), is_mount(&volume_state.target)?);
+        checkpoint::write(&dir, &volume.name, &volume_state)?;
     }
-    expand::if_due(deps, pod, source, &driver, &held).await;
-    Ok((held.target, held.read_only))
+    expand::expand_if_needed(deps, pod, source, &driver, &volume_state).await;
+    Ok((volume_state.target, volume_state.read_only))
 }
 
-fn new(settings: &Settings, pod: &Pod, volume: &Volume, source: &Source, driver: &CsiDriver) -> VolumeState {
+fn new_state(settings: &Settings, pod: &Pod, volume: &Volume, source: &Source, driver: &CsiDriver) -> VolumeState {
     let (all, uid) = (settings.root_dir.join("plugins/kubernetes.io/csi"), spec::uid(pod));
     let (staging, target) = if source.is_block {
         let devices = all.join("volumeDevices");
@@ -228,15 +239,15 @@ fn new(settings: &Settings, pod: &Pod, volume: &Volume, source: &Source, driver:
         let own = settings.pod_dir(uid).join("volumes/kubernetes.io~csi").join(name);
         (all.join(&source.driver).join(source::hash(&source.handle)).join("globalmount"), own.join("mount"))
     };
-    let can = |ability| source.is_persistent() && driver.capabilities.contains(&ability);
+    let can = |capability| source.is_persistent() && driver.capabilities.contains(&capability);
     VolumeState {
         driver: source.driver.clone(),
         handle: source.handle.clone(),
-        is_attached: source.is_persistent() && source.rules.attach_required != Some(false),
+        is_attached: source.is_persistent() && source.driver_spec.attach_required != Some(false),
         staging: can(NodeCapability::StageUnstageVolume).then_some(staging),
         target,
         read_only: source.read_only || is_read_only_pvc(volume),
-        is_asked: false,
+        has_called_driver: false,
         published: None,
         is_mount: false,
         selinux_context: selinux::mount_context(&settings.pod_dir(uid), &volume.name),
@@ -251,8 +262,8 @@ async fn await_attachment(node: &NodeCache, name: &str) -> Result<()> {
         let is_used = status.volumes_in_use.iter().flatten().any(|used| used == name);
         Some(is_used && status.volumes_attached.iter().flatten().any(|attached| attached.name == name))
     };
-    node.report();
-    let attached = tokio::time::timeout(ATTACH, node.until(|node| has(node) == Some(true))).await;
+    node.request_status_sync();
+    let attached = tokio::time::timeout(ATTACH_TIMEOUT, node.wait_for(|node| has(node) == Some(true))).await;
     attached.map_err(|_| "Volume not attached according to node status".to_owned())
 }
 
@@ -265,25 +276,25 @@ fn is_final_error(error: &str) -> bool {
     })
 }
 
-fn attachment_name(settings: &Settings, held: &VolumeState) -> String {
-    format!("csi-{}", source::hash(&format!("{}{}{}", held.handle, held.driver, settings.node_name)))
+fn attachment_name(settings: &Settings, volume_state: &VolumeState) -> String {
+    format!("csi-{}", source::hash(&format!("{}{}{}", volume_state.handle, volume_state.driver, settings.node_name)))
 }
 
 /// Whether the driver refused to attach the volume because the node has too many (KEP-4876).
-async fn is_over_limit(deps: &dyn CsiDeps, held: &VolumeState) -> bool {
+async fn is_over_limit(deps: &dyn CsiDeps, volume_state: &VolumeState) -> bool {
     let Some(client) = deps.api().cloned() else { return false };
-    let found = Api::<VolumeAttachment>::all(client).get(&attachment_name(deps.settings(), held)).await;
+    let found = Api::<VolumeAttachment>::all(client).get(&attachment_name(deps.settings(), volume_state)).await;
     found.ok().and_then(|it| it.status?.attach_error?.error_code) == Some(RESOURCE_EXHAUSTED)
 }
 
 /// Returns the publish context from the volume's VolumeAttachment.
-async fn attachment(
+async fn publish_context_of(
     settings: &Settings,
     api: Option<&kube::Client>,
-    held: &VolumeState,
+    volume_state: &VolumeState,
 ) -> Result<HashMap<String, String>> {
-    let Some(client) = api.cloned().filter(|_| held.is_attached) else { return Ok(HashMap::new()) };
-    let name = attachment_name(settings, held);
+    let Some(client) = api.cloned().filter(|_| volume_state.is_attached) else { return Ok(HashMap::new()) };
+    let name = attachment_name(settings, volume_state);
     let found = Api::<VolumeAttachment>::all(client).get(&name).await.map_err(|error| error.to_string())?;
     let status = found.status.filter(|status| status.attached && found.metadata.deletion_timestamp.is_none());
     let status = status.ok_or_else(|| format!("VolumeAttachment {name} is not attached"))?;
@@ -295,70 +306,81 @@ async fn stage(
     api: Option<&kube::Client>,
     source: &Source,
     driver: &CsiDriver,
-    held: &VolumeState,
+    volume_state: &VolumeState,
     of: &NodePublishVolumeRequest,
 ) -> Result<()> {
-    let Some(staging) = &held.staging else { return Ok(()) };
+    let Some(staging) = &volume_state.staging else { return Ok(()) };
     ensure_dir(staging)?;
-    let asked = NodeStageVolumeRequest {
-        volume_id: held.handle.clone(),
+    let request = NodeStageVolumeRequest {
+        volume_id: volume_state.handle.clone(),
         publish_context: of.publish_context.clone(),
         staging_target_path: of.staging_target_path.clone(),
         volume_capability: of.volume_capability.clone(),
         secrets: source::secret(api, source.stage_secret.as_ref()).await?,
         volume_context: source.attributes.clone(),
     };
-    call(CALL_TIMEOUT, driver.client.clone().node_stage_volume(asked))
+    call(CALL_TIMEOUT, driver.client.clone().node_stage_volume(request))
         .await
         .map(drop)
         .map_err(|why| format!("NodeStageVolume: {why}"))
 }
 
 /// Calls `NodePublishVolume`. Creates only the target's parent, since the driver creates the target.
-async fn publish(driver: &CsiDriver, held: &VolumeState, request: NodePublishVolumeRequest) -> Result<()> {
-    held.target.parent().map_or(Ok(()), std::fs::create_dir_all).map_err(describe(&held.target))?;
+async fn publish(driver: &CsiDriver, volume_state: &VolumeState, request: NodePublishVolumeRequest) -> Result<()> {
+    volume_state
+        .target
+        .parent()
+        .map_or(Ok(()), std::fs::create_dir_all)
+        .map_err(error_with_path(&volume_state.target))?;
     call(CALL_TIMEOUT, driver.client.clone().node_publish_volume(request)).await.map(drop)
 }
 
 /// Unpublishes and unstages the volumes of a stopped pod. A failure of one does not hold back the others.
 pub async fn release(deps: &dyn CsiDeps, uid: &str) -> Result<()> {
     let (dir, mut outcome) = (deps.settings().pod_dir(uid), Ok(()));
-    for (name, held) in checkpoint::of_pod::<VolumeState>(&dir) {
-        let _guard = deps.locks().take(&held.unique_name()).await;
-        let undone = if held.is_asked { undo(deps.settings(), deps.plugins(), &held).await } else { Ok(()) };
-        let undone = undone.and_then(|()| checkpoint::remove::<VolumeState>(&dir, &name));
-        outcome = outcome.and(undone.map_err(|why| format!("UnmountVolume failed for volume {name:?} : {why}")));
-        deps.node().report();
+    for (name, volume_state) in checkpoint::read_all::<VolumeState>(&dir) {
+        let _guard = deps.locks().lock(&volume_state.unique_name()).await;
+        let released = if volume_state.has_called_driver {
+            unpublish_and_unstage(deps.settings(), deps.plugins(), &volume_state).await
+        } else {
+            Ok(())
+        };
+        let released = released.and_then(|()| checkpoint::remove::<VolumeState>(&dir, &name));
+        outcome = outcome.and(released.map_err(|why| format!("UnmountVolume failed for volume {name:?} : {why}")));
+        deps.node().request_status_sync();
     }
     outcome
 }
 
-async fn undo(settings: &Settings, plugins: &Plugins, held: &VolumeState) -> Result<()> {
-    let mut client = driver(plugins, &held.driver)?.client.clone();
-    let all = checkpoint::of_node::<VolumeState>(&settings.pods_dir());
-    let users =
-        |is_same: &dyn Fn(&VolumeState) -> bool| all.iter().filter(|other| other.is_asked && is_same(other)).count();
+async fn unpublish_and_unstage(settings: &Settings, plugins: &Plugins, volume_state: &VolumeState) -> Result<()> {
+    let mut client = driver(plugins, &volume_state.driver)?.client.clone();
+    let all = checkpoint::read_all_pods::<VolumeState>(&settings.pods_dir());
+    let users = |is_same: &dyn Fn(&VolumeState) -> bool| {
+        all.iter().filter(|other| other.has_called_driver && is_same(other)).count()
+    };
     // A pod can use one PVC in two volumes.
-    if users(&|other| other.target == held.target) <= 1 {
-        let asked =
-            NodeUnpublishVolumeRequest { volume_id: held.handle.clone(), target_path: text(Some(&held.target)) };
-        ignore_not_found(call(CALL_TIMEOUT, client.node_unpublish_volume(asked)).await)?;
-        clear(&held.target)?;
-        vol_data::remove_for_block(&held.target);
+    if users(&|other| other.target == volume_state.target) <= 1 {
+        let request = NodeUnpublishVolumeRequest {
+            volume_id: volume_state.handle.clone(),
+            target_path: path_text(Some(&volume_state.target)),
+        };
+        ignore_not_found(call(CALL_TIMEOUT, client.node_unpublish_volume(request)).await)?;
+        remove_unmounted(&volume_state.target)?;
+        vol_data::remove_for_block(&volume_state.target);
     }
-    if users(&|other| other.staging == held.staging) <= 1 {
-        unstage::unstage_or_defer(settings, plugins, held).await?;
+    if users(&|other| other.staging == volume_state.staging) <= 1 {
+        unstage::unstage_or_defer(settings, plugins, volume_state).await?;
     }
     Ok(())
 }
 
 /// Treats `NotFound` as success, because the driver has nothing to undo for an unknown volume.
-fn ignore_not_found<T>(answer: Result<T>) -> Result<()> {
-    answer.map(drop).or_else(|why| if why.starts_with("rpc error: code = NotFound ") { Ok(()) } else { Err(why) })
+fn ignore_not_found<T>(response: Result<T>) -> Result<()> {
+    response.map(drop).or_else(|why| if why.starts_with("rpc error: code = NotFound ") { Ok(()) } else { Err(why) })
 }
 
 /// Removes an unpublished or unstaged path if it is empty, then its `vol_data.json` and its parent.
-fn clear(path: &Path) -> Result<()> {
+fn remove_unmounted(path: &Path) -> Result<()> {
     if is_mount(path)? {
         return Err(format!("the CSI driver did not unmount {}", path.display()));
     }

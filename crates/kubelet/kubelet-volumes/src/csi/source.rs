@@ -19,11 +19,11 @@ use podsync::pod as spec;
 use serde_json::json;
 use sha2::{Digest, Sha256};
 
-use super::{CsiDeps, Result, VolumeState, text};
+use super::{CsiDeps, Result, VolumeState, path_text};
 use crate::fs_group::Group;
 use crate::volume::{is_read_only_pvc, list};
 
-const TOKENS: &str = "csi.storage.k8s.io/serviceAccount.tokens";
+const TOKENS_KEY: &str = "csi.storage.k8s.io/serviceAccount.tokens";
 
 #[derive(Default)]
 pub struct Source {
@@ -34,7 +34,7 @@ pub struct Source {
     pub attributes: HashMap<String, String>,
     pub read_only: bool,
     pub is_block: bool,
-    pub rules: CSIDriverSpec,
+    pub driver_spec: CSIDriverSpec,
     /// `None` for a volume that the pod defines inline.
     pub claim: Option<Box<(PersistentVolumeClaim, PersistentVolume)>>,
     pub stage_secret: Option<Key>,
@@ -61,15 +61,15 @@ pub async fn secret(api: Option<&kube::Client>, key: Option<&Key>) -> Result<Has
 }
 
 /// Returns the CSIDriver's spec, or the defaults if there is none. Fails if it does not support the lifecycle `mode`.
-async fn rules(api: Option<&kube::Client>, driver: &str, mode: &str) -> Result<CSIDriverSpec> {
+async fn driver_spec(api: Option<&kube::Client>, driver: &str, mode: &str) -> Result<CSIDriverSpec> {
     let client = api.cloned().ok_or("CSI volumes are not supported in standalone mode (no --kubeconfig)")?;
     let found = Api::<CSIDriver>::all(client).get_opt(driver).await.map_err(|error| error.to_string())?;
-    let rules = found.map(|driver| driver.spec).unwrap_or_default();
-    let modes = rules.volume_lifecycle_modes.clone().unwrap_or_else(|| vec!["Persistent".to_owned()]);
+    let driver_spec = found.map(|driver| driver.spec).unwrap_or_default();
+    let modes = driver_spec.volume_lifecycle_modes.clone().unwrap_or_else(|| vec!["Persistent".to_owned()]);
     if !modes.iter().any(|known| known == mode) {
         return Err(format!("volume mode {mode:?} not supported by driver {driver} (only supports {modes:?})"));
     }
-    Ok(rules)
+    Ok(driver_spec)
 }
 
 impl Source {
@@ -80,7 +80,7 @@ impl Source {
             handle: format!("csi-{}", hash(&format!("{}{}", spec::uid(pod), volume.name))),
             attributes: csi.volume_attributes.clone().into_iter().flatten().collect(),
             read_only: csi.read_only == Some(true),
-            rules: rules(deps.api(), &csi.driver, "Ephemeral").await?,
+            driver_spec: driver_spec(deps.api(), &csi.driver, "Ephemeral").await?,
             publish_secret: csi.node_publish_secret_ref.as_ref().map(|of| Key::new(spec::namespace(pod), &of.name)),
             fs_type: csi.fs_type.clone().unwrap_or_default(),
             ..Self::default()
@@ -94,15 +94,15 @@ impl Source {
         (claim, bound): (PersistentVolumeClaim, PersistentVolume),
         csi: CSIPersistentVolumeSource,
     ) -> Result<Self> {
-        let said = bound.spec.clone().unwrap_or_default();
+        let pv_spec = bound.spec.clone().unwrap_or_default();
         // A PVC that the pod uses in two volumes is published once, so it is read-only only if both are.
         let mut uses = list(pod).iter().filter(|other| claim_of(pod, other) == claim_of(pod, volume));
-        let is_only_read = uses.all(is_read_only_pvc);
+        let is_read_only = uses.all(is_read_only_pvc);
         Ok(Self {
             name: bound.metadata.name.clone().unwrap_or_default(),
-            read_only: is_only_read || csi.read_only == Some(true),
+            read_only: is_read_only || csi.read_only == Some(true),
             claim: Some(Box::new((claim, bound))),
-            ..Self::of_spec(deps, said, csi).await?
+            ..Self::of_spec(deps, pv_spec, csi).await?
         })
     }
 
@@ -119,40 +119,44 @@ impl Source {
         self.claim.is_some() || self.is_migrated_inline
     }
 
-    async fn of_spec(deps: &dyn CsiDeps, said: PersistentVolumeSpec, csi: CSIPersistentVolumeSource) -> Result<Self> {
+    async fn of_spec(
+        deps: &dyn CsiDeps,
+        pv_spec: PersistentVolumeSpec,
+        csi: CSIPersistentVolumeSource,
+    ) -> Result<Self> {
         let key =
             |of: Option<SecretReference>| of.and_then(|of| Some(Key { namespace: of.namespace?, name: of.name? }));
         Ok(Self {
-            rules: rules(deps.api(), &csi.driver, "Persistent").await?,
+            driver_spec: driver_spec(deps.api(), &csi.driver, "Persistent").await?,
             driver: csi.driver,
             handle: csi.volume_handle,
             attributes: csi.volume_attributes.into_iter().flatten().collect(),
             read_only: csi.read_only == Some(true),
-            is_block: said.volume_mode.as_deref() == Some("Block"),
+            is_block: pv_spec.volume_mode.as_deref() == Some("Block"),
             stage_secret: key(csi.node_stage_secret_ref),
             expand_secret: key(csi.node_expand_secret_ref),
             publish_secret: key(csi.node_publish_secret_ref),
             fs_type: csi.fs_type.unwrap_or_default(),
-            mount_options: said.mount_options.unwrap_or_default(),
-            access_modes: said.access_modes.unwrap_or_default(),
+            mount_options: pv_spec.mount_options.unwrap_or_default(),
+            access_modes: pv_spec.access_modes.unwrap_or_default(),
             ..Self::default()
         })
     }
 
-    pub(super) fn capability(&self, pod: &Pod, driver: &CsiDriver, held: &VolumeState) -> VolumeCapability {
-        let context = held.selinux_context.as_ref().map(|label| format!("context=\"{label}\""));
+    pub(super) fn capability(&self, pod: &Pod, driver: &CsiDriver, volume_state: &VolumeState) -> VolumeCapability {
+        let context = volume_state.selinux_context.as_ref().map(|label| format!("context=\"{label}\""));
         let group = Group::of(pod).filter(|_| driver.capabilities.contains(&NodeCapability::VolumeMountGroup));
         let mount = MountVolume {
             fs_type: self.fs_type.clone(),
             mount_flags: self.mount_options.iter().cloned().chain(context).collect(),
             volume_mount_group: group.map(|group| group.id.to_string()).unwrap_or_default(),
         };
-        let counts_writers = driver.capabilities.contains(&NodeCapability::SingleNodeMultiWriter);
+        let supports_multi_writer = driver.capabilities.contains(&NodeCapability::SingleNodeMultiWriter);
         let mode = match self.access_modes.first().map(String::as_str) {
             Some("ReadOnlyMany") => Mode::MultiNodeReaderOnly,
             Some("ReadWriteMany") => Mode::MultiNodeMultiWriter,
-            Some("ReadWriteOncePod") if counts_writers => Mode::SingleNodeSingleWriter,
-            _ if counts_writers => Mode::SingleNodeMultiWriter,
+            Some("ReadWriteOncePod") if supports_multi_writer => Mode::SingleNodeSingleWriter,
+            _ if supports_multi_writer => Mode::SingleNodeMultiWriter,
             _ => Mode::SingleNodeWriter,
         };
         VolumeCapability {
@@ -164,40 +168,41 @@ impl Source {
     /// Returns the `fsGroup`, if the kubelet has to apply it:
     /// <https://kubernetes-csi.github.io/docs/support-fsgroup.html>
     pub(super) fn group(&self, pod: &Pod, driver: &CsiDriver) -> Option<Group> {
-        let is_own = !self.is_persistent() || self.access_modes.iter().any(|mode| mode.starts_with("ReadWriteOnce"));
-        let is_wanted = match self.rules.fs_group_policy.as_deref() {
+        let is_single_node =
+            !self.is_persistent() || self.access_modes.iter().any(|mode| mode.starts_with("ReadWriteOnce"));
+        let is_wanted = match self.driver_spec.fs_group_policy.as_deref() {
             Some("File") => true,
             Some("None") => false,
-            _ => is_own && !self.fs_type.is_empty(),
+            _ => is_single_node && !self.fs_type.is_empty(),
         };
-        let is_ours =
+        let is_kubelet_responsible =
             !self.read_only && !self.is_block && !driver.capabilities.contains(&NodeCapability::VolumeMountGroup);
-        Group::of(pod).filter(|_| is_wanted && is_ours)
+        Group::of(pod).filter(|_| is_wanted && is_kubelet_responsible)
     }
 
-    pub(super) async fn publication(
+    pub(super) async fn publish_request(
         &self,
         deps: &dyn CsiDeps,
         pod: &Pod,
         driver: &CsiDriver,
-        held: &VolumeState,
+        volume_state: &VolumeState,
         publish_context: HashMap<String, String>,
     ) -> Result<NodePublishVolumeRequest> {
         let (mut secrets, mut context) =
             (secret(deps.api(), self.publish_secret.as_ref()).await?, self.attributes.clone());
-        if self.rules.pod_info_on_mount == Some(true) {
+        if self.driver_spec.pod_info_on_mount == Some(true) {
             context.extend(self.pod_info(pod));
         }
         if let Some(tokens) = self.tokens(deps, pod).await? {
-            let are_secret = self.rules.service_account_token_in_secrets == Some(true);
-            (if are_secret { &mut secrets } else { &mut context }).insert(TOKENS.to_owned(), tokens);
+            let are_secret = self.driver_spec.service_account_token_in_secrets == Some(true);
+            (if are_secret { &mut secrets } else { &mut context }).insert(TOKENS_KEY.to_owned(), tokens);
         }
         Ok(NodePublishVolumeRequest {
             volume_id: self.handle.clone(),
             publish_context,
-            staging_target_path: text(held.staging.as_ref()),
-            target_path: text(Some(&held.target)),
-            volume_capability: Some(self.capability(pod, driver, held)),
+            staging_target_path: path_text(volume_state.staging.as_ref()),
+            target_path: path_text(Some(&volume_state.target)),
+            volume_capability: Some(self.capability(pod, driver, volume_state)),
             readonly: self.read_only,
             secrets,
             volume_context: context,
@@ -218,17 +223,17 @@ impl Source {
 
     async fn tokens(&self, deps: &dyn CsiDeps, pod: &Pod) -> Result<Option<String>> {
         let mut tokens = serde_json::Map::new();
-        for asked in self.rules.token_requests.iter().flatten() {
-            let (audience, expiration_seconds) = (Some(asked.audience.clone()), asked.expiration_seconds);
+        for request in self.driver_spec.token_requests.iter().flatten() {
+            let (audience, expiration_seconds) = (Some(request.audience.clone()), request.expiration_seconds);
             // The path is only a cache key. It is absolute, so it cannot collide with that of a projected file.
             let wanted = ServiceAccountTokenProjection {
                 audience,
                 expiration_seconds,
-                path: format!("/{}", asked.audience),
+                path: format!("/{}", request.audience),
                 user: None,
             };
             let token = deps.tokens().get(pod, &self.name, &wanted).await.map_err(|error| error.to_string())?;
-            tokens.insert(asked.audience.clone(), json!({"token": token.text, "expirationTimestamp": token.expires}));
+            tokens.insert(request.audience.clone(), json!({"token": token.text, "expirationTimestamp": token.expires}));
         }
         Ok((!tokens.is_empty()).then(|| json!(tokens).to_string()))
     }

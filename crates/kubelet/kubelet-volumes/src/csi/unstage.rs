@@ -7,8 +7,10 @@ use kubelet_config::settings::Settings;
 use kubelet_devices::plugins::wire::csi::NodeUnstageVolumeRequest;
 use kubelet_devices::plugins::{Plugins, call};
 
-use super::{CALL_TIMEOUT, CsiDeps, Result, VolumeState, clear, driver, ignore_not_found, source, text};
-use crate::mounts::{describe, mounts_below};
+use super::{
+    CALL_TIMEOUT, CsiDeps, Result, VolumeState, driver, ignore_not_found, path_text, remove_unmounted, source,
+};
+use crate::mounts::{error_with_path, mounts_below};
 
 fn dir(settings: &Settings) -> PathBuf {
     settings.root_dir.join("unstaging")
@@ -16,28 +18,30 @@ fn dir(settings: &Settings) -> PathBuf {
 
 /// Returns the volumes that failed to unstage. They stay in the node's `volumesInUse`.
 pub(super) fn pending(settings: &Settings) -> Vec<VolumeState> {
-    checkpoint::of_pod(&dir(settings)).into_iter().map(|(_, held)| held).collect()
+    checkpoint::read_all(&dir(settings)).into_iter().map(|(_, volume_state)| volume_state).collect()
 }
 
 /// Unstages a volume that no other pod uses, or schedules a retry. The caller holds the volume's lock.
-pub(super) async fn unstage_or_defer(settings: &Settings, plugins: &Plugins, held: &VolumeState) -> Result<()> {
-    let Some(staging) = &held.staging else { return Ok(()) };
-    let name = source::hash(&text(Some(staging)));
+pub(super) async fn unstage_or_defer(settings: &Settings, plugins: &Plugins, volume_state: &VolumeState) -> Result<()> {
+    let Some(staging) = &volume_state.staging else { return Ok(()) };
+    let name = source::hash(&path_text(Some(staging)));
     let attempt = async {
-        if let Some(path) = pod_mount(&settings.pods_dir(), staging).map_err(describe(staging))? {
+        if let Some(path) = pod_mount(&settings.pods_dir(), staging).map_err(error_with_path(staging))? {
             return Err(format!("the volume is still mounted at {}", path.display()));
         }
-        let request =
-            NodeUnstageVolumeRequest { volume_id: held.handle.clone(), staging_target_path: text(Some(staging)) };
-        let mut client = driver(plugins, &held.driver)?.client.clone();
+        let request = NodeUnstageVolumeRequest {
+            volume_id: volume_state.handle.clone(),
+            staging_target_path: path_text(Some(staging)),
+        };
+        let mut client = driver(plugins, &volume_state.driver)?.client.clone();
         ignore_not_found(call(CALL_TIMEOUT, client.node_unstage_volume(request)).await)?;
-        clear(staging)
+        remove_unmounted(staging)
     };
     match attempt.await {
         Ok(()) => checkpoint::remove::<VolumeState>(&dir(settings), &name),
         Err(error) => {
-            tracing::warn!(error, volume = held.unique_name(), "failed to unstage volume; retrying");
-            checkpoint::write(&dir(settings), &name, held)
+            tracing::warn!(error, volume = volume_state.unique_name(), "failed to unstage volume; retrying");
+            checkpoint::write(&dir(settings), &name, volume_state)
         }
     }
 }
@@ -53,7 +57,11 @@ fn pod_mount(pods_dir: &Path, staging: &Path) -> std::io::Result<Option<PathBuf>
 
 /// Completes a pending unstage if the volume is now needed with another SELinux context, which a mount cannot change.
 /// The caller holds the volume's lock.
-pub(super) async fn if_context_differs(settings: &Settings, plugins: &Plugins, new: &VolumeState) -> Result<()> {
+pub(super) async fn unstage_if_context_differs(
+    settings: &Settings,
+    plugins: &Plugins,
+    new: &VolumeState,
+) -> Result<()> {
     let differs = |old: &VolumeState| old.staging == new.staging && old.selinux_context != new.selinux_context;
     let Some(old) = pending(settings).into_iter().find(differs) else { return Ok(()) };
     if !is_used(settings, &old) {
@@ -65,23 +73,25 @@ pub(super) async fn if_context_differs(settings: &Settings, plugins: &Plugins, n
     Ok(())
 }
 
-fn is_used(settings: &Settings, held: &VolumeState) -> bool {
-    let all = checkpoint::of_node::<VolumeState>(&settings.pods_dir());
-    all.iter().any(|other| other.is_asked && other.staging == held.staging)
+fn is_used(settings: &Settings, volume_state: &VolumeState) -> bool {
+    let all = checkpoint::read_all_pods::<VolumeState>(&settings.pods_dir());
+    all.iter().any(|other| other.has_called_driver && other.staging == volume_state.staging)
 }
 
 /// Retries the volumes that failed to unstage, except those that a pod uses again.
 pub async fn retry_unstaging(deps: &dyn CsiDeps) {
     let settings = deps.settings();
-    for held in pending(settings) {
-        let _guard = deps.locks().take(&held.unique_name()).await;
-        if is_used(settings, &held) || !pending(settings).iter().any(|other| other.staging == held.staging) {
+    for volume_state in pending(settings) {
+        let _guard = deps.locks().lock(&volume_state.unique_name()).await;
+        if is_used(settings, &volume_state)
+            || !pending(settings).iter().any(|other| other.staging == volume_state.staging)
+        {
             continue;
         }
-        if let Err(error) = unstage_or_defer(settings, deps.plugins(), &held).await {
-            tracing::warn!(error, volume = held.unique_name(), "failed to checkpoint volume");
+        if let Err(error) = unstage_or_defer(settings, deps.plugins(), &volume_state).await {
+            tracing::warn!(error, volume = volume_state.unique_name(), "failed to checkpoint volume");
         }
-        deps.node().report();
+        deps.node().request_status_sync();
     }
 }
 

@@ -1,4 +1,5 @@
-//! Measures how much space a node can give to limited volumes, and whether it can enforce their sizes. All of it blocks.
+//! Measures how much space a node has for size-limited volumes, and whether it can enforce their sizes. All functions
+//! block.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
@@ -10,11 +11,12 @@ use nix::sys::statfs::{self, EXT4_SUPER_MAGIC, OVERLAYFS_SUPER_MAGIC, TMPFS_MAGI
 use podsync::eviction::{Signal, Thresholds};
 
 use crate::disk::Disk;
-use crate::mounts::describe;
+use crate::mounts::error_with_path;
 use crate::volume::Result;
 
 /// The programs that limited volumes need, with their Debian packages.
-const PROGRAMS: [(&str, &str); 3] = [("losetup", "mount"), ("mkfs.ext4", "e2fsprogs"), ("resize2fs", "e2fsprogs")];
+const REQUIRED_PROGRAMS: [(&str, &str); 3] =
+    [("losetup", "mount"), ("mkfs.ext4", "e2fsprogs"), ("resize2fs", "e2fsprogs")];
 
 /// The kubelet's settings that determine the free capacity.
 #[derive(Clone)]
@@ -31,13 +33,13 @@ impl Limits {
     /// Returns the bytes that `dir` can grow by. This leaves 1% of its file system free and, if that is the kubelet's,
     /// the hard eviction threshold too.
     pub fn free_bytes(&self, dir: &Path) -> Result<u64> {
-        let dir = existing(dir);
+        let dir = nearest_existing_dir(dir);
         let disk = Disk::at(dir).ok_or_else(|| format!("{} is not a directory", dir.display()))?;
         let device = |path: &Path| path.metadata().map(|found| found.dev()).ok();
         let signals = [Signal::NodefsAvailable, Signal::ImagefsAvailable].into_iter();
-        let kept = signals.map(|signal| self.eviction.kept(signal, disk.capacity_bytes)).max();
-        let kept = kept.filter(|_| device(dir) == device(&self.root)).unwrap_or(0);
-        Ok(disk.available_bytes.saturating_sub(kept.saturating_add(disk.capacity_bytes / 100)))
+        let threshold = signals.map(|signal| self.eviction.hard_threshold(signal, disk.capacity_bytes)).max();
+        let threshold = threshold.filter(|_| device(dir) == device(&self.root)).unwrap_or(0);
+        Ok(disk.available_bytes.saturating_sub(threshold.saturating_add(disk.capacity_bytes / 100)))
     }
 
     pub fn room(&self, dir: &Path) -> Room {
@@ -46,7 +48,7 @@ impl Limits {
 
     /// Fails unless the image files in `dir` can grow by `bytes`.
     pub fn check(&self, dir: &Path, bytes: u64) -> Result<()> {
-        problem()
+        missing_requirement()
             .map_or_else(|| check_file_system(dir), Err)
             .map_err(|why| format!("cannot enforce volume sizes: {why}"))?;
         let free = self.free_bytes(dir)?;
@@ -59,8 +61,8 @@ impl Limits {
 }
 
 /// Returns why this node cannot have limited volumes at all.
-pub fn problem() -> Option<String> {
-    if let Some((program, package)) = PROGRAMS.into_iter().find(|(program, _)| !is_installed(program)) {
+pub fn missing_requirement() -> Option<String> {
+    if let Some((program, package)) = REQUIRED_PROGRAMS.into_iter().find(|(program, _)| !is_installed(program)) {
         return Some(format!("{program} is missing; install the package {package}"));
     }
     let control = std::fs::File::options().read(true).write(true).open("/dev/loop-control");
@@ -73,7 +75,7 @@ pub fn is_installed(program: &str) -> bool {
 
 /// A copy-on-write file system needs new blocks for every write, so a full disk would break the volume.
 fn check_file_system(dir: &Path) -> Result<()> {
-    let found = statfs::statfs(existing(dir)).map_err(|error| describe(dir)(error.into()))?;
+    let found = statfs::statfs(nearest_existing_dir(dir)).map_err(|error| error_with_path(dir)(error.into()))?;
     let is_suitable =
         [EXT4_SUPER_MAGIC, XFS_SUPER_MAGIC, OVERLAYFS_SUPER_MAGIC, TMPFS_MAGIC].contains(&found.filesystem_type());
     if is_suitable {
@@ -84,6 +86,6 @@ fn check_file_system(dir: &Path) -> Result<()> {
 }
 
 /// Returns the directory, or the ancestor in which it would be created.
-fn existing(dir: &Path) -> &Path {
+fn nearest_existing_dir(dir: &Path) -> &Path {
     dir.ancestors().find(|it| it.exists()).unwrap_or(dir)
 }

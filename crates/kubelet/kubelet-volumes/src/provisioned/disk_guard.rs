@@ -13,8 +13,8 @@ use kubelet_config::settings::Settings;
 use local_volumes::RECORD_COPIES;
 use local_volumes::limited::is_limited;
 use nix::fcntl::{FallocateFlags, fallocate};
-use podsync::eviction::{Level, Thresholds};
-use podsync::volume_pressure::{Amounts, Filesystem, is_stoppable_writer};
+use podsync::eviction::{SignalLevel, Thresholds};
+use podsync::volume_pressure::{Amounts, Filesystem, is_evictable_writer};
 
 use crate::directory::run_with_timeout;
 use crate::disk::{self, Disk};
@@ -22,9 +22,9 @@ use crate::usage_cache;
 use crate::volume::Result;
 
 /// Folder in the kubelet's root directory with a file per stopped volume, named after the PV. It holds the request.
-const STOPPED: &str = "stopped-volumes";
+const STOPPED_VOLUMES_DIR: &str = "stopped-volumes";
 /// Folder with one file per node, because the nodes of a local cluster share their volumes' directory.
-const RESERVES: &str = "volume-reserve";
+const RESERVES_DIR: &str = "volume-reserve";
 /// The block count of a file is not exact, so smaller differences are ignored.
 const RESERVE_SLACK: u64 = 64 << 10;
 
@@ -32,12 +32,12 @@ const RESERVE_SLACK: u64 = 64 << 10;
 pub async fn filesystem(settings: &Settings, locks: &KeyedMutex, dir: &Path) -> Option<(u64, Filesystem)> {
     let (path, root) = (dir.to_owned(), settings.root_dir.clone());
     let device = |path: &Path| path.metadata().ok().map(|found| found.dev());
-    let look = move || Ok(device(&path).zip(Disk::at(&path)).zip(device(&root)));
-    let ((device, disk), nodefs) = run_with_timeout(locks, dir, look).await.ok()??;
-    // A disk of its own causes no evictions, so volumes may use nearly all of it.
+    let measure = move || Ok(device(&path).zip(Disk::at(&path)).zip(device(&root)));
+    let ((device, disk), nodefs) = run_with_timeout(locks, dir, measure).await.ok()??;
+    // A file system other than the kubelet's causes no evictions, so volumes may use nearly all of it.
     let thresholds = if device == nodefs { &settings.eviction } else { &Thresholds::default() };
-    let bytes = Level { available: disk.available_bytes, capacity: disk.capacity_bytes };
-    let inodes = Level { available: disk.inodes_free, capacity: disk.inodes };
+    let bytes = SignalLevel { available: disk.available_bytes, capacity: disk.capacity_bytes };
+    let inodes = SignalLevel { available: disk.inodes_free, capacity: disk.inodes };
     Some((device, Filesystem::new([bytes, inodes], thresholds)))
 }
 
@@ -50,7 +50,7 @@ pub async fn walk(dir: &Path) -> Option<Amounts> {
 
 /// Records that a volume's pods were stopped, and forgets the volumes for which `exists` is false.
 pub fn mark_stopped(root: &Path, name: &str, requested: u64, exists: impl Fn(&str) -> bool) -> io::Result<()> {
-    let folder = root.join(STOPPED);
+    let folder = root.join(STOPPED_VOLUMES_DIR);
     fs::create_dir_all(&folder)?;
     for marker in folder.read_dir()?.flatten().filter(|marker| !exists(&marker.file_name().to_string_lossy())) {
         fs::remove_file(marker.path())?;
@@ -69,16 +69,17 @@ pub async fn check_mount(
     let (Some(dir), Some(requested)) = (local_volumes::directory(volume), local_volumes::capacity(volume)) else {
         return Ok(());
     };
-    if is_limited(volume) || !is_stoppable_writer(pod, name) {
+    if is_limited(volume) || !is_evictable_writer(pod, name) {
         return Ok(());
     }
     let Some((_, disk)) = filesystem(settings, locks, dir).await else { return Ok(()) };
-    let marker = settings.root_dir.join(STOPPED).join(dir.file_name().unwrap_or_default());
+    let marker = settings.root_dir.join(STOPPED_VOLUMES_DIR).join(dir.file_name().unwrap_or_default());
     // A full disk may have had no room for the marker yet, or for its content.
     let stopped_at = fs::read_to_string(&marker).ok().map(|text| text.parse().unwrap_or(u64::MAX));
     if !disk.has_recovered()
         && (stopped_at.is_some() || disk.is_nearly_full())
-        && let Some(why) = interruptible(walk(dir)).await?.and_then(|used| disk.refusal(requested, used, stopped_at))
+        && let Some(why) =
+            interruptible(walk(dir)).await?.and_then(|used| disk.mount_refusal(requested, used, stopped_at))
     {
         return Err(why);
     }
@@ -86,13 +87,13 @@ pub async fn check_mount(
     Ok(())
 }
 
-/// A file that keeps space from the volumes on its file system. All of its methods block.
+/// A preallocated file that reserves space on a file system with volumes. All of its methods block.
 #[derive(Clone)]
 pub struct Reserve(pub PathBuf);
 
 impl Reserve {
     pub fn in_dir(dir: &Path, node: &str) -> Self {
-        Self(dir.join(RESERVES).join(node))
+        Self(dir.join(RESERVES_DIR).join(node))
     }
 
     /// Prefers the kubelet's directory, which a reset removes. Returns `None` for a volume that is a mount point.
@@ -104,17 +105,17 @@ impl Reserve {
 
     /// Gives the file the size that `wanted` returns for its current one, and returns the bytes that were released.
     pub fn resize(&self, wanted: impl FnOnce(u64) -> u64) -> io::Result<u64> {
-        let held = self.0.metadata().map_or(0, |file| file.blocks() * 512);
-        let size = wanted(held);
-        if size.abs_diff(held) < RESERVE_SLACK {
+        let current = self.0.metadata().map_or(0, |file| file.blocks() * 512);
+        let size = wanted(current);
+        if size.abs_diff(current) < RESERVE_SLACK {
             return Ok(0);
         }
-        // Not recursive: the disk may have been unmounted.
+        // Parent directories are not created, because the disk may have been unmounted.
         let _ = self.0.parent().map(fs::create_dir);
         let file = File::options().append(true).create(true).open(&self.0)?;
-        if size < held {
+        if size < current {
             // Only a file that gets shorter loses the blocks beyond its end.
-            return file.set_len(held).and_then(|()| file.set_len(size)).map(|()| held - size);
+            return file.set_len(current).and_then(|()| file.set_len(size)).map(|()| current - size);
         }
         // The file stays empty, so that copies and archives of it take no space.
         fallocate(&file, FallocateFlags::FALLOC_FL_KEEP_SIZE, 0, i64::try_from(size).map_err(io::Error::other)?)?;
@@ -136,10 +137,10 @@ mod tests {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let flags = ["kubelet", "--fail-swap-on=false", "--eviction-hard=nodefs.available<1Ei"];
         let mut settings = Settings::load(&clap::Parser::parse_from(flags)).expect("valid flags");
-        for (root, is_short) in [(dir.path(), true), ("/proc".as_ref(), false)] {
+        for (root, is_low) in [(dir.path(), true), ("/proc".as_ref(), false)] {
             settings.root_dir = root.to_owned();
             let (_, disk) = filesystem(&settings, &KeyedMutex::default(), dir.path()).await.expect("a disk");
-            assert_eq!(disk.is_short(), is_short, "{}", root.display());
+            assert_eq!(disk.is_low(), is_low, "{}", root.display());
         }
     }
 

@@ -19,41 +19,43 @@ use nix::mount::MsFlags;
 use super::capacity::Limits;
 use super::work_dir::WorkDir;
 use crate::directory::make_writable;
-use crate::local_device::{check, run};
-use crate::mounts::describe;
+use crate::local_device::{fsck, run};
+use crate::mounts::error_with_path;
 use crate::volume::Result;
 
 /// The directory in the file system that pods see. It hides `lost+found`, which databases refuse in a new directory.
-const DATA: &str = "data";
+const DATA_DIR: &str = "data";
 /// Discarding or lazily zeroing blocks would return them to the host.
 const EXTENDED_OPTIONS: &str = "nodiscard,lazy_itable_init=0,lazy_journal_init=0";
-/// The ratios of a large file system, because a small volume may grow.
+/// `mkfs.ext4` options. The block size and inode ratio are those of a large file system, because a small volume may
+/// grow.
 const FORMAT_OPTIONS: [&str; 7] = ["-q", "-F", "-m0", "-b4096", "-I256", "-i16384", "-eremount-ro"];
 
 /// Makes a check of the free capacity and the following allocation atomic.
-static ALLOCATING: parking_lot::Mutex<()> = parking_lot::Mutex::new(());
+static ALLOCATION_LOCK: parking_lot::Mutex<()> = parking_lot::Mutex::new(());
 
-/// Creates the image as `draft`, and then renames it to `path`.
-pub fn create(limits: &Limits, path: &Path, draft: &Path, capacity: u64, fs_group: Option<i64>) -> Result<()> {
+/// Creates the image as `temp_path`, and then renames it to `path`.
+pub fn create(limits: &Limits, path: &Path, temp_path: &Path, capacity: u64, fs_group: Option<i64>) -> Result<()> {
     let (parent, bytes) = (path.parent().unwrap_or(path), image_bytes(capacity));
-    let _ = std::fs::remove_file(draft);
-    let file = File::options().write(true).create_new(true).mode(0o600).open(draft).map_err(describe(draft))?;
+    let _ = std::fs::remove_file(temp_path);
+    let file =
+        File::options().write(true).create_new(true).mode(0o600).open(temp_path).map_err(error_with_path(temp_path))?;
     let format = || {
-        file.lock().map_err(describe(draft))?;
-        allocate(limits, &file, draft, bytes)?;
+        file.lock().map_err(error_with_path(temp_path))?;
+        allocate(limits, &file, temp_path, bytes)?;
         let content = WorkDir::new(&limits.root)?;
-        make_writable(&content.subdirectory(DATA)?, fs_group)?;
+        make_writable(&content.subdirectory(DATA_DIR)?, fs_group)?;
         let mut mkfs = Command::new("mkfs.ext4");
-        run(mkfs.args(FORMAT_OPTIONS).args(["-E", EXTENDED_OPTIONS, "-d"]).args([content.path(), draft]), 0)?;
-        fill_holes(&file, draft)?;
-        let published = file.sync_all().and_then(|()| std::fs::rename(draft, path));
-        published.and_then(|()| File::open(parent)?.sync_all()).map_err(describe(path))
+        run(mkfs.args(FORMAT_OPTIONS).args(["-E", EXTENDED_OPTIONS, "-d"]).args([content.path(), temp_path]), 0)?;
+        fill_holes(&file, temp_path)?;
+        let published = file.sync_all().and_then(|()| std::fs::rename(temp_path, path));
+        published.and_then(|()| File::open(parent)?.sync_all()).map_err(error_with_path(path))
     };
-    format().inspect_err(|_| drop(std::fs::remove_file(draft)))
+    format().inspect_err(|_| drop(std::fs::remove_file(temp_path)))
 }
 
-/// Removes the drafts in `parent` that a crash left behind.
-pub fn remove_drafts(parent: &Path) {
+/// Removes the temporary files in `parent` that a crash left behind.
+pub fn remove_temp_files(parent: &Path) {
     let entries = parent.read_dir().into_iter().flatten().flatten();
     for entry in entries.filter(|entry| entry.file_name().to_string_lossy().starts_with(".pvc-")) {
         let is_file = entry.metadata().is_ok_and(|found| found.is_file() && found.len() > 0);
@@ -65,7 +67,7 @@ pub fn remove_drafts(parent: &Path) {
 
 /// Extends the file to `bytes`, or leaves it as it was.
 fn allocate(limits: &Limits, file: &File, path: &Path, bytes: u64) -> Result<()> {
-    let (_guard, old) = (ALLOCATING.lock(), file.metadata().map_err(describe(path))?.len());
+    let (_guard, old) = (ALLOCATION_LOCK.lock(), file.metadata().map_err(error_with_path(path))?.len());
     if bytes <= old {
         return Ok(());
     }
@@ -80,42 +82,42 @@ fn reserve(file: &File, path: &Path, bytes: u64) -> Result<()> {
 
 /// Allocates the blocks that a sparse copy or a discard has freed.
 fn fill_holes(file: &File, path: &Path) -> Result<()> {
-    let found = file.metadata().map_err(describe(path))?;
+    let found = file.metadata().map_err(error_with_path(path))?;
     if found.blocks() * 512 < found.len() { reserve(file, path, found.len()) } else { Ok(()) }
 }
 
 /// Like [`fill_holes`], but does nothing while another operation holds the image's lock.
 pub fn keep_reserved(path: &Path) -> Result<()> {
-    let file = File::options().write(true).open(path).map_err(describe(path))?;
+    let file = File::options().write(true).open(path).map_err(error_with_path(path))?;
     if file.try_lock().is_ok() { fill_holes(&file, path) } else { Ok(()) }
 }
 
 /// An image that is mounted in a private directory until this is dropped. Bind mounts of it outlive that.
-pub struct Mounted {
+pub struct MountedImage {
     dir: WorkDir,
     device: PathBuf,
     /// Holds the lock.
     file: File,
 }
 
-impl Mounted {
+impl MountedImage {
     /// `root` is the kubelet's root directory.
     pub fn new(root: &Path, path: &Path) -> Result<Self> {
-        let file = File::options().write(true).open(path).map_err(describe(path))?;
-        file.lock().map_err(describe(path))?;
+        let file = File::options().write(true).open(path).map_err(error_with_path(path))?;
+        file.lock().map_err(error_with_path(path))?;
         fill_holes(&file, path)?;
         // The file system of a deleted pod can still be active, because pods are unmounted lazily.
         if run(Command::new("losetup").arg("--associated").arg(path), 0)?.stdout.is_empty() {
-            check(path)?;
+            fsck(path)?;
         }
         let dir = WorkDir::new(root)?;
         let attach = ["--find", "--show", "--nooverlap", "--sector-size=4096"];
         let device = run(Command::new("losetup").args(attach).arg(path), 0)?.stdout;
         let device = PathBuf::from(String::from_utf8_lossy(&device).trim());
         // While the device is open, a detach only marks it to be detached when its last user is gone.
-        let _open = File::open(&device).map_err(describe(&device))?;
+        let _open = File::open(&device).map_err(error_with_path(&device))?;
         run(Command::new("losetup").arg("--detach").arg(&device), 0)?;
-        tune(&device);
+        tune_loop_device(&device);
         let point = dir.subdirectory("image")?;
         nix::mount::mount(Some(&device), &point, Some("ext4"), MsFlags::empty(), Some("noinit_itable"))
             .map_err(|error| format!("failed to mount {}: {error}", path.display()))?;
@@ -124,16 +126,16 @@ impl Mounted {
 
     /// Returns the volume's top directory.
     pub fn data(&self) -> PathBuf {
-        self.dir.path().join("image").join(DATA)
+        self.dir.path().join("image").join(DATA_DIR)
     }
 }
 
 /// Avoids caching each page twice, and keeps `fstrim` from freeing the image's blocks. The device works without either.
-fn tune(device: &Path) {
+fn tune_loop_device(device: &Path) {
     let queue = Path::new("/sys/block").join(device.file_name().unwrap_or_default()).join("queue");
     let results = [
         run(Command::new("losetup").arg("--direct-io=on").arg(device), 0).map(drop),
-        std::fs::write(queue.join("discard_max_bytes"), "0").map_err(describe(&queue)),
+        std::fs::write(queue.join("discard_max_bytes"), "0").map_err(error_with_path(&queue)),
     ];
     for error in results.into_iter().filter_map(Result::err) {
         tracing::debug!(error, device = %device.display(), "failed to tune the loop device of a volume");
@@ -142,10 +144,10 @@ fn tune(device: &Path) {
 
 /// Grows the image and its file system while it is mounted. An interrupted call can be repeated.
 pub fn grow(limits: &Limits, path: &Path, capacity: u64) -> Result<()> {
-    let mounted = Mounted::new(&limits.root, path)?;
+    let mounted = MountedImage::new(&limits.root, path)?;
     allocate(limits, &mounted.file, path, image_bytes(capacity))?;
     // After a power cut, the file system must not be larger than its file.
-    mounted.file.sync_all().map_err(describe(path))?;
+    mounted.file.sync_all().map_err(error_with_path(path))?;
     run(Command::new("losetup").arg("--set-capacity").arg(&mounted.device), 0)?;
     let grown = run(Command::new("resize2fs").arg(&mounted.device), 0).map_err(|error| {
         let advice = "a kubelet that lacks CAP_SYS_RESOURCE; use `volumes move --size` instead";
@@ -189,7 +191,7 @@ mod tests {
     #[test]
     fn as_root_a_volume_fills_up_safely_on_a_full_host_disk() {
         let (_scratch, limits, image) = host();
-        let mounted = Mounted::new(&limits.root, &image).expect("mounted");
+        let mounted = MountedImage::new(&limits.root, &image).expect("mounted");
         let top = mounted.data().metadata().expect("present");
         assert_eq!(
             (top.gid(), top.mode() & 0o7777, mounted.data().read_dir().expect("readable").count()),
@@ -206,7 +208,7 @@ mod tests {
         drop(mounted);
 
         run(Command::new("e2fsck").arg("-fn").arg(&image), 0).expect("consistent");
-        let rows = std::fs::read(Mounted::new(&limits.root, &image).expect("mounted").data().join("rows"));
+        let rows = std::fs::read(MountedImage::new(&limits.root, &image).expect("mounted").data().join("rows"));
         assert!(rows.expect("readable") == vec![1; written.try_into().expect("small")]);
     }
 
@@ -214,7 +216,7 @@ mod tests {
     fn as_root_mounts_of_one_image_share_its_device() {
         let (scratch, limits, image) = host();
         let pods = ["a", "b"].map(|name| {
-            let (mounted, pod) = (Mounted::new(&limits.root, &image).expect("mounted"), scratch.dir(name));
+            let (mounted, pod) = (MountedImage::new(&limits.root, &image).expect("mounted"), scratch.dir(name));
             nix::mount::mount(Some(&mounted.data()), &pod, None::<&str>, MsFlags::MS_BIND, None::<&str>)
                 .expect("bound");
             pod.metadata().expect("mounted").dev()
@@ -225,9 +227,9 @@ mod tests {
     #[test]
     fn as_root_what_does_not_fit_is_refused_and_leaves_nothing() {
         let (_scratch, limits, image) = host();
-        let (other, draft) = (image.with_file_name("pvc-2"), image.with_file_name(".pvc-2"));
-        assert!(create(&limits, &other, &draft, 100 * MIB, None).expect_err("too large").contains("room for only"));
-        assert!(!other.exists() && !draft.exists());
+        let (other, temp_path) = (image.with_file_name("pvc-2"), image.with_file_name(".pvc-2"));
+        assert!(create(&limits, &other, &temp_path, 100 * MIB, None).expect_err("too large").contains("room for only"));
+        assert!(!other.exists() && !temp_path.exists());
         assert!(grow(&limits, &image, 200 * MIB).expect_err("too large").contains("needs 168Mi more"));
         assert_eq!(image.metadata().expect("present").len(), 32 * MIB);
     }
@@ -236,7 +238,7 @@ mod tests {
     fn as_root_a_sparse_copy_is_allocated_again() {
         let (_scratch, limits, image) = host();
         run(Command::new("fallocate").arg("--dig-holes").arg(&image), 0).expect("sparse");
-        let _mounted = Mounted::new(&limits.root, &image).expect("mounted");
+        let _mounted = MountedImage::new(&limits.root, &image).expect("mounted");
         assert!(image.metadata().expect("present").blocks() * 512 >= 32 * MIB);
     }
 }

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use tokio::sync::OwnedMutexGuard;
 
 /// By PV name: the token of the latest receiver, which is cancelled once that has ended.
-static LATEST: Mutex<BTreeMap<String, CancellationToken>> = Mutex::new(BTreeMap::new());
+static LATEST_RECEIVERS: Mutex<BTreeMap<String, CancellationToken>> = Mutex::new(BTreeMap::new());
 static LOCKS: LazyLock<KeyedMutex> = LazyLock::new(KeyedMutex::default);
 
 /// Exclusive write access to a volume. Its holder must stop when `token` is cancelled.
@@ -23,11 +23,11 @@ impl Receiver {
     pub async fn replace(name: &str) -> Self {
         let token = CancellationToken::new();
         {
-            let mut latest = LATEST.lock();
+            let mut latest = LATEST_RECEIVERS.lock();
             latest.insert(name.to_owned(), token.clone()).inspect(CancellationToken::cancel);
             latest.retain(|_, token| !token.is_cancelled());
         }
-        Self { token, _lock: LOCKS.take(name).await }
+        Self { token, _lock: LOCKS.lock(name).await }
     }
 }
 

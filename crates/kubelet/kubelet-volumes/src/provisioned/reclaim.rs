@@ -24,26 +24,26 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::capacity::{self, Limits};
 use super::receivers::Receiver;
-use super::records::{LOCKS, RECORDS_CHANGED, Records, restrict};
+use super::records::{LOCKS, RECORDS_CHANGED, Records, restrict_access};
 use super::{image_file, work_dir};
 use crate::directory::run_with_timeout;
 use crate::layout;
 use crate::volume::Result;
 
 /// The poll interval doubles from the first to the second after a pod ends, when its PVC is most likely deleted.
-const POLL: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs(30)];
+const POLL_INTERVALS: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs(30)];
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 /// Orphans are reported again before their Event expires.
-const REMINDER: Duration = Duration::from_secs(30 * 60);
+const EVENT_REPEAT_INTERVAL: Duration = Duration::from_secs(30 * 60);
 /// Keeps the Node's annotations below their size limit. Further volumes may become orphans instead of being deleted.
 const MAX_LISTED: usize = 4000;
 /// The same limit for the stale copies of moved volumes. An interrupted move of a further volume has to be rerun.
 const MAX_SUPERSEDED: usize = 1000;
 const STARTUP_ATTEMPTS: usize = 5;
 /// How often the free capacity for limited volumes is measured.
-const ROOM_INTERVAL: Duration = Duration::from_secs(15);
+const CAPACITY_INTERVAL: Duration = Duration::from_secs(15);
 /// A Node annotation in which an administrator names further directories of limited volumes, separated by commas.
-const DIRECTORIES: &str = "local.coxswain.io/directories";
+const DIRECTORIES_ANNOTATION: &str = "local.coxswain.io/directories";
 /// In a node of a local cluster, a link to the directory that the built-in classes name.
 const LOCAL_CLUSTER_PARENT: &str = "/run/coxswain-volumes";
 const MAX_DIRECTORIES: usize = 32;
@@ -63,14 +63,14 @@ impl Reclaimer<'_> {
 
     /// Runs until it is dropped.
     pub async fn run(&self, node: &NodeCache) {
-        node.until(|_| true).await;
+        node.wait_for(|_| true).await;
         // A list without the migrated volumes would let their PVs be deleted too early.
         for _ in 0..STARTUP_ATTEMPTS {
             let Err(error) = self.load().await else { break };
             tracing::warn!(error, "failed to load the records of local volumes");
-            sleep(POLL[0]).await;
+            sleep(POLL_INTERVALS[0]).await;
         }
-        futures::future::join(self.keep_listing(node), self.keep_polling()).await;
+        futures::future::join(self.sync_node_annotations(node), self.poll_volumes()).await;
     }
 
     async fn load(&self) -> Result<()> {
@@ -81,15 +81,15 @@ impl Reclaimer<'_> {
         for record in records.all() {
             parents.extend(record.path.parent().map(PathBuf::from));
             if record.legacy_created.is_some() {
-                let _lock = LOCKS.take(record.name()).await;
-                self.look_up(record.name()).await?;
+                let _lock = LOCKS.lock(record.name()).await;
+                self.fetch_record_and_pv(record.name()).await?;
             }
         }
         for parent in &parents {
             let (records, node, dir) = (records.clone(), node.clone(), parent.clone());
             let repair = move || {
-                restrict(&dir);
-                image_file::remove_drafts(&dir);
+                restrict_access(&dir);
+                image_file::remove_temp_files(&dir);
                 records.recover(&dir, &node)
             };
             run_with_timeout(&LOCKS, parent, repair).await?;
@@ -109,7 +109,7 @@ impl Reclaimer<'_> {
     /// Measures the free capacity for limited volumes, and allocates any blocks that their images have lost.
     async fn measure(&self, node: Option<&Node>) -> Report {
         let (records, mut report) = (self.records().all(), Report::default());
-        let named = node.and_then(|node| node.metadata.annotations.as_ref()?.get(DIRECTORIES));
+        let named = node.and_then(|node| node.metadata.annotations.as_ref()?.get(DIRECTORIES_ANNOTATION));
         let named = named.into_iter().flat_map(|list| list.split(',')).map(|dir| dir.trim().trim_end_matches('/'));
         let default = std::fs::read_link(LOCAL_CLUSTER_PARENT).into_iter().chain([DEFAULT_PARENT.into()]);
         let recorded = records.iter().filter_map(|record| record.path.parent().map(PathBuf::from));
@@ -129,7 +129,7 @@ impl Reclaimer<'_> {
             let room = run_with_timeout(&LOCKS, &dir, measure).await.unwrap_or_else(Room::Problem);
             report.directories.insert(dir.to_string_lossy().into_owned(), room);
         }
-        report.problem = capacity::problem();
+        report.problem = capacity::missing_requirement();
         report
     }
 
@@ -142,7 +142,7 @@ impl Reclaimer<'_> {
     }
 
     /// Keeps the Node's list of volumes and its free capacity up to date.
-    async fn keep_listing(&self, cache: &NodeCache) {
+    async fn sync_node_annotations(&self, cache: &NodeCache) {
         loop {
             // In this order, the free capacity never includes the space of a listed volume.
             let list = self.list();
@@ -154,8 +154,8 @@ impl Reclaimer<'_> {
             tokio::select! {
                 biased;
                 () = RECORDS_CHANGED.notified() => continue,
-                () = cache.until(differs) => {}
-                () = sleep(ROOM_INTERVAL) => continue,
+                () = cache.wait_for(differs) => {}
+                () = sleep(CAPACITY_INTERVAL) => continue,
             }
             match self.publish(&list, &room).await {
                 Ok(node) => cache.update(node.into()),
@@ -163,18 +163,18 @@ impl Reclaimer<'_> {
             }
             // The write failed, or a webhook undid it.
             if cache.get().is_some_and(|node| differs(&node)) {
-                sleep(POLL[0]).await;
+                sleep(POLL_INTERVALS[0]).await;
             }
         }
     }
 
-    async fn keep_polling(&self) {
-        let (mut orphans, mut interval) = (BTreeMap::new(), POLL[0]);
+    async fn poll_volumes(&self) {
+        let (mut orphans, mut interval) = (BTreeMap::new(), POLL_INTERVALS[0]);
         loop {
             self.poll(&mut orphans).await;
-            sleep(POLL[0]).await;
-            let is_woken = timeout(interval - POLL[0], POD_REMOVED.notified()).await.is_ok();
-            interval = if is_woken { POLL[0] } else { POLL[1].min(interval * 2) };
+            sleep(POLL_INTERVALS[0]).await;
+            let is_woken = timeout(interval - POLL_INTERVALS[0], POD_REMOVED.notified()).await.is_ok();
+            interval = if is_woken { POLL_INTERVALS[0] } else { POLL_INTERVALS[1].min(interval * 2) };
         }
     }
 
@@ -189,7 +189,7 @@ impl Reclaimer<'_> {
         orphans.retain(|path, _| idle.iter().any(|record| record.path == *path));
         for record in idle {
             match Box::pin(self.check(record.name())).await {
-                Ok(true) if orphans.get(&record.path).is_some_and(|last| last.elapsed() < REMINDER) => {}
+                Ok(true) if orphans.get(&record.path).is_some_and(|last| last.elapsed() < EVENT_REPEAT_INTERVAL) => {}
                 Ok(true) => {
                     self.report_orphan(&record);
                     orphans.insert(record.path, Instant::now());
@@ -202,7 +202,7 @@ impl Reclaimer<'_> {
     }
 
     /// Returns a volume's record and PV, and completes a migrated or moved record. The caller holds the volume's lock.
-    async fn look_up(&self, name: &str) -> Result<(Record, Option<PersistentVolume>)> {
+    async fn fetch_record_and_pv(&self, name: &str) -> Result<(Record, Option<PersistentVolume>)> {
         let record = self.records().get(name).ok_or("its record was removed")?;
         let volumes = Api::<PersistentVolume>::all(self.client.clone());
         let answer =
@@ -224,23 +224,23 @@ impl Reclaimer<'_> {
 
     /// Deletes a volume if its PV's state and reclaim policy require that. Returns whether the directory is orphaned.
     async fn check(&self, name: &str) -> Result<bool> {
-        let _lock = LOCKS.take(name).await;
-        let (record, volume) = self.look_up(name).await?;
+        let _lock = LOCKS.lock(name).await;
+        let (record, volume) = self.fetch_record_and_pv(name).await?;
         let (decision, path) = (decide(&record, volume.as_ref()), record.path.clone());
         if decision == Decision::Keep || layout::paths_in_use(&self.settings.pods_dir()).contains(&path) {
             return Ok(false);
         }
         // This also keeps a deletion from starting on a file system that hangs.
         let exists = run_with_timeout(&LOCKS, &record.path, move || Ok(path.exists())).await?;
-        let Some(about) = volume.as_ref().filter(|_| decision != Decision::Orphaned).map(reference) else {
+        let Some(object) = volume.as_ref().filter(|_| decision != Decision::Orphaned).map(reference) else {
             return Ok(exists);
         };
-        let _no_copy = Receiver::replace(name).await;
+        let _receiver = Receiver::replace(name).await;
         let (records, place) =
             (self.records(), format!("{} on node {}", record.path.display(), self.settings.node_name));
         let reclaim = move || match decision == Decision::Delete && records.delete(&record)? {
             true => Ok(true),
-            false => records.disown(record).map(|()| false),
+            false => records.clear_pv_uid(record).map(|()| false),
         };
         let (kind, reason, message) = match blocking::spawn(reclaim).await.map_err(|e| e.to_string())? {
             Ok(true) => (Type::Normal, "VolumeDeleted", format!("Deleted {place}")),
@@ -250,7 +250,7 @@ impl Reclaimer<'_> {
             }
             Err(error) => (Type::Warning, "VolumeFailedDelete", error),
         };
-        self.events.object(&about, kind, reason, &message);
+        self.events.object(&object, kind, reason, &message);
         RECORDS_CHANGED.notify_one();
         Ok(false)
     }

@@ -16,7 +16,7 @@ use tokio::sync::Notify;
 use super::capacity::Limits;
 use super::image_file;
 use crate::directory::{create_private, make_writable, run_with_timeout};
-use crate::mounts::{describe, mounts_below, remove_tree};
+use crate::mounts::{error_with_path, mounts_below, remove_tree};
 use crate::volume::Result;
 
 /// Keyed by PV name while a record is read and acted on, and by path during IO that may hang.
@@ -41,7 +41,7 @@ impl Records {
     }
 
     /// Whether this node has had a volume of the directory's name, even if the record is damaged or not migrated yet.
-    pub fn knows(&self, directory: &Path) -> bool {
+    pub fn has_record(&self, directory: &Path) -> bool {
         let is_in = |folder| directory.file_name().is_some_and(|name| self.0.join(folder).join(name).exists());
         is_in(LEGACY_RECORDS) || is_in(RECORDS)
     }
@@ -58,7 +58,7 @@ impl Records {
 
     /// Merges a record built from a PV with the stored one. Fails if the PV is older than a move that this node has
     /// recorded.
-    pub fn renewed(&self, mut record: Record, volume: &PersistentVolume) -> Result<Record> {
+    pub fn merge_with_stored(&self, mut record: Record, volume: &PersistentVolume) -> Result<Record> {
         // After a reset, a pod can start before the records are recovered from their copies.
         for old in self.get(record.name()).into_iter().chain(read(&Record::copy_path(&record.path))) {
             old.objection(volume).map_or(Ok(()), Err)?;
@@ -72,8 +72,8 @@ impl Records {
     /// Creates the directory or image of a new volume, or checks that of a used one. `has_existed` comes from the PV.
     pub fn prepare(&self, record: &Record, has_existed: bool, fs_group: Option<i64>, limits: &Limits) -> Result<()> {
         let (path, kind) = (&record.path, if record.is_limited { "image file" } else { "directory" });
-        if !path.try_exists().map_err(describe(path))? {
-            if has_existed || self.knows(path) || Record::copy_path(path).exists() {
+        if !path.try_exists().map_err(error_with_path(path))? {
+            if has_existed || self.has_record(path) || Record::copy_path(path).exists() {
                 return Err(format!(
                     "{kind} {} of PersistentVolume {} is missing: mount its disk or restore it; to start with no \
                      data, recreate the PVC",
@@ -87,7 +87,7 @@ impl Records {
         if path.is_file() != record.is_limited {
             return Err(format!("PersistentVolume {} has no {kind} at {}", record.name(), path.display()));
         }
-        path.parent().inspect(|parent| restrict(parent));
+        path.parent().inspect(|parent| restrict_access(parent));
         self.save(record)
     }
 
@@ -97,31 +97,31 @@ impl Records {
         let (path, copy) = (&record.path, Record::copy_path(&record.path));
         let is_ours = match read(&copy) {
             Some(copy) => (&copy.uid, &copy.claim_uid) == (&record.uid, &record.claim_uid),
-            None => path.try_exists().map_err(describe(path))?,
+            None => path.try_exists().map_err(error_with_path(path))?,
         };
         if !is_ours {
             return Ok(false);
         }
-        if let Some(mount) = mounts_below(path).map_err(describe(path))?.first() {
+        if let Some(mount) = mounts_below(path).map_err(error_with_path(path))?.first() {
             return Err(format!("refusing to delete {}: unmount {} first", path.display(), mount.display()));
         }
         tracing::info!(
             pv = record.name(), uid = record.uid, pvc = record.claim, path = %path.display(),
             "deleting volume directory: its PersistentVolume is Released with reclaim policy Delete"
         );
-        remove_tree(path).map_err(describe(path))?;
+        remove_tree(path).map_err(error_with_path(path))?;
         if record.moved_to.is_some() {
             let mut tombstone = record.clone();
             tombstone.uid.clear();
             let _ = write(&copy, &tombstone);
-            return self.disown(tombstone).map(|()| true);
+            return self.clear_pv_uid(tombstone).map(|()| true);
         }
         let _ = std::fs::remove_file(copy);
-        std::fs::remove_file(self.file(record.name())).map(|()| true).map_err(describe(path))
+        std::fs::remove_file(self.file(record.name())).map(|()| true).map_err(error_with_path(path))
     }
 
     /// Clears the record's PV UID, so that no PV can cause the deletion until a pod mounts the directory again.
-    pub fn disown(&self, mut record: Record) -> Result<()> {
+    pub fn clear_pv_uid(&self, mut record: Record) -> Result<()> {
         record.uid.clear();
         write(&self.file(record.name()), &record)
     }
@@ -134,9 +134,9 @@ impl Records {
                 continue;
             }
             record.node = node.to_owned();
-            record.legacy_created = Some(file.metadata().map_err(describe(&file))?.mtime());
+            record.legacy_created = Some(file.metadata().map_err(error_with_path(&file))?.mtime());
             self.add(&record)?;
-            std::fs::remove_file(&file).map_err(describe(&file))?;
+            std::fs::remove_file(&file).map_err(error_with_path(&file))?;
             let _ = std::fs::remove_dir(self.0.join("retained").join(record.name()));
         }
         Ok(())
@@ -166,9 +166,9 @@ pub async fn prepare(
     let record = Record::of(volume, &settings.node_name).ok_or("it is not a volume of a built-in StorageClass")?;
     let has_existed = was_linked || volume.metadata.annotations.as_ref().is_some_and(|all| all.contains_key(CREATED));
     let (records, limits, path) = (Records(settings.root_dir.clone()), Limits::of(settings), record.path.clone());
-    let _lock = interruptible(LOCKS.take(record.name())).await?;
+    let _lock = interruptible(LOCKS.lock(record.name())).await?;
     let volume = Box::new(volume.clone());
-    let prepare = move || match records.renewed(record, &volume)? {
+    let prepare = move || match records.merge_with_stored(record, &volume)? {
         stale if stale.moved_to.is_some() => records.save(&stale),
         record => records.prepare(&record, has_existed, fs_group, &limits),
     };
@@ -178,7 +178,7 @@ pub async fn prepare(
 }
 
 /// Keeps other users of the host out of the directory that holds the volumes, which are writable by any container user.
-pub fn restrict(parent: &Path) {
+pub fn restrict_access(parent: &Path) {
     let Some(mode) = parent.metadata().ok().map(|found| found.mode()).filter(|mode| mode & 0o007 != 0) else { return };
     let is_ours = |entry: PathBuf| {
         let name = entry.file_name().unwrap_or_default().to_string_lossy();
@@ -197,21 +197,21 @@ pub fn restrict(parent: &Path) {
 /// Creates the volume under another name first, so that a crash cannot leave it incomplete.
 fn create(record: &Record, fs_group: Option<i64>, limits: &Limits) -> Result<()> {
     let path = &record.path;
-    let (parent, draft) = (path.parent().unwrap_or(path), draft_of(path));
+    let (parent, temp_path) = (path.parent().unwrap_or(path), temp_path_of(path));
     if !parent.exists() {
-        create_private(parent).map_err(describe(parent))?;
+        create_private(parent).map_err(error_with_path(parent))?;
     }
     if record.is_limited {
         let capacity = local_volumes::bytes(&record.capacity).ok_or("the PersistentVolume has no capacity")?;
-        return image_file::create(limits, path, &draft, capacity, fs_group);
+        return image_file::create(limits, path, &temp_path, capacity, fs_group);
     }
-    let _ = std::fs::remove_dir(&draft);
-    std::fs::create_dir(&draft).map_err(describe(path))?;
-    make_writable(&draft, fs_group)?;
-    std::fs::rename(&draft, path).and_then(|()| File::open(parent)?.sync_all()).map_err(describe(path))
+    let _ = std::fs::remove_dir(&temp_path);
+    std::fs::create_dir(&temp_path).map_err(error_with_path(path))?;
+    make_writable(&temp_path, fs_group)?;
+    std::fs::rename(&temp_path, path).and_then(|()| File::open(parent)?.sync_all()).map_err(error_with_path(path))
 }
 
-fn draft_of(path: &Path) -> PathBuf {
+fn temp_path_of(path: &Path) -> PathBuf {
     path.with_file_name(format!(".{}", path.file_name().unwrap_or_default().display()))
 }
 
@@ -229,7 +229,7 @@ fn write(file: &Path, record: &Record) -> Result<()> {
 
 /// Replaces the file atomically and durably, if `is_due` accepts its current record.
 fn write_if(file: &Path, record: &Record, is_due: impl Fn(Option<&Record>) -> bool) -> Result<()> {
-    let (folder, draft) = (file.parent().unwrap_or(file), draft_of(file));
+    let (folder, temp_path) = (file.parent().unwrap_or(file), temp_path_of(file));
     let replace = || -> io::Result<()> {
         std::fs::DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
         // In a shared directory, another user could have created the folder and put links in it.
@@ -242,11 +242,11 @@ fn write_if(file: &Path, record: &Record, is_due: impl Fn(Option<&Record>) -> bo
         if !is_due(read(file).as_ref()) {
             return Ok(());
         }
-        let mut out = File::create(&draft)?;
+        let mut out = File::create(&temp_path)?;
         out.write_all(&serde_json::to_vec(record)?)?;
         out.sync_all()?;
-        std::fs::rename(&draft, file)?;
+        std::fs::rename(&temp_path, file)?;
         folder.sync_all()
     };
-    replace().map_err(describe(file))
+    replace().map_err(error_with_path(file))
 }

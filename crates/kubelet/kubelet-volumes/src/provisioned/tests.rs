@@ -39,7 +39,7 @@ fn a_directory_that_another_cluster_has_used_since_is_not_deleted() {
     adopted.uid = "w".into();
     other_node.prepare(&adopted, true, None, &limits()).expect("adopted");
     assert_eq!(records.delete(&record), Ok(false));
-    records.disown(record.clone()).expect("saved");
+    records.clear_pv_uid(record.clone()).expect("saved");
     assert!(record.path.join("rows").exists());
     assert_eq!(other_node.delete(&adopted), Ok(true));
     assert!(!record.path.exists() && other_node.all().is_empty());
@@ -61,7 +61,7 @@ fn records_of_format_versions_1_and_2_are_migrated() {
     let (records, old) = (Records(dir.path().into()), dir.path().join("provisioned"));
     fs::create_dir(&old).expect("writable");
     fs::write(old.join("pvc-1"), "/data/pvc-1").and(fs::write(old.join("pvc-2"), "/etc")).expect("writable");
-    assert!(records.knows("/data/pvc-1".as_ref()));
+    assert!(records.has_record("/data/pvc-1".as_ref()));
     records.migrate("n").expect("migrated");
     let [record] = &records.all()[..] else { panic!("one record is valid") };
     assert_eq!((record.path.to_str(), &*record.uid), (Some("/data/pvc-1"), ""));
@@ -94,12 +94,14 @@ fn a_moved_volume_is_refused_also_after_its_deletion_and_a_reset() {
     let restored = serde_json::json!({"metadata": {"name": "pvc-1", "uid": "u", "annotations": annotations},
         "spec": {"local": {"path": current.path}}});
     let (restored, mut stale) = (serde_json::from_value(restored).expect("a PV"), current.clone());
-    assert_eq!(records.renewed(current.clone(), &restored).as_ref(), Ok(&current));
+    assert_eq!(records.merge_with_stored(current.clone(), &restored).as_ref(), Ok(&current));
     stale.moved_to = Some(local_volumes::Successor { volume: "pvc-2".into(), node: "b".into() });
     records.save(&stale).expect("saved");
     let check = || {
         for records in [&records, &Records(dir.path().join("reset"))] {
-            assert!(records.renewed(current.clone(), &restored).expect_err("refused").contains("adopt pvc-2"));
+            assert!(
+                records.merge_with_stored(current.clone(), &restored).expect_err("refused").contains("adopt pvc-2")
+            );
         }
     };
     check();

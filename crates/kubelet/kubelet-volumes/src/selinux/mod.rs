@@ -76,7 +76,7 @@ enum Sharing<'a> {
 }
 
 /// Decides for a pod that needs `label`. `wants_context` is whether it would mount an unused volume with that label.
-fn share<'a>(label: Option<&'a str>, wants_context: bool, others: &'a [Reservation]) -> Sharing<'a> {
+fn decide_sharing<'a>(label: Option<&'a str>, wants_context: bool, others: &'a [Reservation]) -> Sharing<'a> {
     if let Some(mounted) = others.iter().find_map(Reservation::context) {
         return if label == Some(mounted) { Sharing::Context(mounted) } else { Sharing::Conflict(mounted) };
     }
@@ -123,7 +123,7 @@ pub fn reserve(
     let mut label = label::of_volume(pod, name, &default).or_else(|it| report(it, wants_context).map(|()| None))?;
 
     let _guard = LOCK.lock();
-    let mut others = checkpoint::of_node::<Reservation>(&settings.pods_dir());
+    let mut others = checkpoint::read_all_pods::<Reservation>(&settings.pods_dir());
     others.retain(|other| other.volume == id);
     if !wants_context && others.iter().any(|other| other.context().is_some()) {
         // With the gate off, `Recursive` changes nothing, so it must not keep a pod from a volume that has its label.
@@ -136,7 +136,7 @@ pub fn reserve(
     let sharing = if others.is_empty() && wants_context && is_mounted_without_context() {
         Sharing::Relabel
     } else {
-        share(label.as_deref(), wants_context, &others)
+        decide_sharing(label.as_deref(), wants_context, &others)
     };
     let differing = others.iter().find(|other| other.label != label);
     match (&sharing, differing) {
@@ -160,7 +160,7 @@ mod tests {
 
     /// Decides for pods with the labels `a`, `b` and none.
     fn outcomes(wants_context: bool, others: &[Reservation]) -> [Sharing<'_>; 3] {
-        [Some("a"), Some("b"), None].map(|label| share(label, wants_context, others))
+        [Some("a"), Some("b"), None].map(|label| decide_sharing(label, wants_context, others))
     }
 
     #[test]

@@ -19,9 +19,9 @@ pub use self::rsync::{Copy, Pass};
 use crate::disk::{self, Disk};
 use crate::layout;
 use crate::local_device::blocking;
-use crate::mounts::{describe, mounts_below};
+use crate::mounts::{error_with_path, mounts_below};
 use crate::provisioned::capacity::{self, Limits};
-use crate::provisioned::image_file::Mounted;
+use crate::provisioned::image_file::MountedImage;
 use crate::provisioned::receivers::Receiver;
 use crate::provisioned::records;
 use crate::provisioned::work_dir::{self, WorkDir};
@@ -30,7 +30,7 @@ use crate::volume::Result;
 /// Kernels before 5.10 ignore this flag.
 const NO_SYMLINKS: MsFlags = MsFlags::from_bits_retain(256);
 
-/// A built-in volume of this node, as the API server has it now.
+/// A built-in volume of this node, with its current PV.
 pub struct Volume<'a> {
     settings: &'a Settings,
     object: PersistentVolume,
@@ -44,12 +44,12 @@ impl PrivateMount {
     fn new(root: &Path, record: &Record, is_writable: bool) -> Result<Self> {
         let (dir, path) = (WorkDir::new(root)?, &record.path);
         if let Some(mount) =
-            mounts_below(path).map_err(describe(path))?.iter().find(|it| it.file_name() != path.file_name())
+            mounts_below(path).map_err(error_with_path(path))?.iter().find(|it| it.file_name() != path.file_name())
         {
             return Err(format!("the volume contains the mount {}; unmount it first", mount.display()));
         }
-        let image = record.is_limited.then(|| Mounted::new(root, path)).transpose()?;
-        let (source, target) = (image.as_ref().map_or(path.clone(), Mounted::data), dir.subdirectory("data")?);
+        let image = record.is_limited.then(|| MountedImage::new(root, path)).transpose()?;
+        let (source, target) = (image.as_ref().map_or(path.clone(), MountedImage::data), dir.subdirectory("data")?);
         let mut flags = MsFlags::MS_REMOUNT | MsFlags::MS_NODEV | MsFlags::MS_NOSUID | MsFlags::MS_NOEXEC | NO_SYMLINKS;
         flags.set(MsFlags::MS_RDONLY, !is_writable);
         for flags in [MsFlags::empty(), flags] {
@@ -64,7 +64,7 @@ impl PrivateMount {
     }
 
     fn sync(&self) -> Result<()> {
-        let top = std::fs::File::open(self.data()).map_err(describe(&self.data()))?;
+        let top = std::fs::File::open(self.data()).map_err(error_with_path(&self.data()))?;
         nix::unistd::syncfs(top).map_err(|error| format!("failed to write the volume to disk: {error}"))
     }
 }
@@ -83,7 +83,7 @@ impl<'a> Volume<'a> {
         Ok(Self { settings, object, record })
     }
 
-    /// Checks that `run` drives the move of this source, and that no pod uses it once it is paused.
+    /// Checks that this volume is the source of the move with the ID `run`, and that no pod uses it once it is paused.
     fn as_source(&self, run: &str) -> Result<Phase> {
         let state = Move::of(&self.object).and_then(std::result::Result::ok);
         let state = state.filter(|it| it.run == run && matches!(it.phase, Phase::Copying | Phase::Paused));
@@ -94,7 +94,7 @@ impl<'a> Volume<'a> {
         Ok(phase)
     }
 
-    async fn with_view<T: Send + 'static>(
+    async fn with_private_mount<T: Send + 'static>(
         &self,
         is_writable: bool,
         work: impl FnOnce(PrivateMount) -> Result<T> + Send + 'static,
@@ -126,7 +126,7 @@ impl<'a> Volume<'a> {
             };
             Ok(space)
         };
-        self.with_view(false, measure).await
+        self.with_private_mount(false, measure).await
     }
 
     /// Records the state of the source's files, so that [`Self::changes`] can tell which ones were written since.
@@ -134,7 +134,10 @@ impl<'a> Volume<'a> {
         self.as_source(run)?;
         let (file, salt) = (self.inventory_file()?, run.to_owned());
         // After the sync, a write through a memory mapping faults again, which updates the file's times.
-        self.with_view(false, move |view| view.sync().and_then(|()| inventory::take(&view.data(), &salt, &file))).await
+        self.with_private_mount(false, move |view| {
+            view.sync().and_then(|()| inventory::write_inventory(&view.data(), &salt, &file))
+        })
+        .await
     }
 
     /// Returns the paused source's files that may differ from the inventory, each followed by a NUL. Returns `None` if
@@ -144,7 +147,7 @@ impl<'a> Volume<'a> {
             return Err("the volume is not paused".to_owned());
         }
         let (file, salt) = (self.inventory_file()?, run.to_owned());
-        self.with_view(false, move |view| Ok(inventory::changes(&view.data(), &salt, &file))).await
+        self.with_private_mount(false, move |view| Ok(inventory::changes(&view.data(), &salt, &file))).await
     }
 
     fn inventory_file(&self) -> Result<PathBuf> {
@@ -156,15 +159,15 @@ impl<'a> Volume<'a> {
         let is_target = moves::is_incoming(&self.object);
         let finish = move |view: PrivateMount| {
             is_target.then(|| view.sync()).transpose()?;
-            inventory::link_digest(&view.data()).map_err(describe(&view.data()))
+            inventory::link_digest(&view.data()).map_err(error_with_path(&view.data()))
         };
-        self.with_view(false, finish).await
+        self.with_private_mount(false, finish).await
     }
 
     /// Prepares to serve the source's files.
     pub async fn send(&self, run: &str) -> Result<Copy> {
         self.as_source(run)?;
-        self.with_view(false, Copy::sender).await
+        self.with_private_mount(false, Copy::sender).await
     }
 
     /// Prepares to write to the target of a move, in place of any earlier copy.
@@ -179,10 +182,10 @@ impl<'a> Volume<'a> {
         }
         let start = move |view: PrivateMount| {
             if pass == Pass::Relink {
-                inventory::remove_linked(&view.data()).map_err(describe(&view.data()))?;
+                inventory::remove_linked(&view.data()).map_err(error_with_path(&view.data()))?;
             }
             Ok(Copy::receiver(view, pass, receiver))
         };
-        volume.with_view(true, start).await
+        volume.with_private_mount(true, start).await
     }
 }

@@ -27,8 +27,8 @@ const DAEMON_CONFIG: &str = "use chroot = yes\nuid = 0\ngid = 0\nnumeric ids = y
 const OPTIONS: &str = "--archive --hard-links --acls --xattrs --sparse --inplace --numeric-ids --modify-window=-1 \
                        --compress --compress-level=1 --no-motd --no-human-readable --info=progress2,flist0";
 /// Leaves the connection on descriptors 3 and 4, and all of rsync's own output on standard error.
-const CLIENT: &str = r#"exec rsync "$@" 3<&0 4>&1 >&2 </dev/null"#;
-const CONNECT: &str = "exec 5<&0; cat <&5 >&4 & exec cat <&3 4>&- 5<&-";
+const CLIENT_SCRIPT: &str = r#"exec rsync "$@" 3<&0 4>&1 >&2 </dev/null"#;
+const CONNECT_SCRIPT: &str = "exec 5<&0; cat <&5 >&4 & exec cat <&3 4>&- 5<&-";
 const LIST_FILE: &str = "changed-files";
 const BUFFER_BYTES: usize = 64 << 10;
 const HEARTBEAT: Duration = Duration::from_secs(1);
@@ -106,13 +106,13 @@ impl Copy {
         }
         last.messages.extend(code.as_ref().err().map(|error| format!("failed to run rsync: {error}")));
         last.exit_code = Some(code.unwrap_or(-1));
-        let farewell = async {
+        let finish = async {
             send_progress(&mut output, &last).await?;
             output.shutdown().await?;
             // Closing with unread input would reset the connection, and could discard the last frame.
             io::copy(&mut input, &mut io::sink()).await
         };
-        let _ = timeout(LAST_FRAME_TIMEOUT, farewell).await;
+        let _ = timeout(LAST_FRAME_TIMEOUT, finish).await;
     }
 
     async fn spawn(&self, input: &mut (impl AsyncRead + Unpin)) -> io::Result<Child> {
@@ -123,7 +123,7 @@ impl Copy {
                 input.read_exact(&mut list).await?;
                 tokio::fs::write(self.view.0.path().join(LIST_FILE), list).await?;
             }
-            command.args(["-c", CLIENT, "sh"]).args(OPTIONS.split_whitespace()).args(pass.options());
+            command.args(["-c", CLIENT_SCRIPT, "sh"]).args(OPTIONS.split_whitespace()).args(pass.options());
             command.arg(format!("--out-format={CHANGED}%i")).args(["rsync://source/volume/", "data/"]);
         } else {
             command.args(["--server", "--daemon", "--config=rsyncd.conf", "."]);
@@ -132,7 +132,7 @@ impl Copy {
         command
             .env_clear()
             .envs(std::env::var_os("PATH").map(|path| ("PATH", path)))
-            .env("RSYNC_CONNECT_PROG", CONNECT);
+            .env("RSYNC_CONNECT_PROG", CONNECT_SCRIPT);
         command.current_dir(self.view.0.path()).process_group(0);
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()
     }

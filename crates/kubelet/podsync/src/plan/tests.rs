@@ -87,9 +87,9 @@ fn a_new_pod_gets_a_sandbox_and_its_containers() {
     init.runtime.sandboxes.clear();
     check(init, "sandbox#0, start i1#0");
     check(case(two()).with(vec![running("a", 0), running("b", 0)]), "");
-    let mut busy = case(two());
-    busy.sync_state.busy = true;
-    check(busy, "");
+    let mut is_job_running = case(two());
+    is_job_running.sync_state.is_job_running = true;
+    check(is_job_running, "");
 }
 
 #[test]
@@ -108,9 +108,9 @@ fn restart_policies() {
 }
 
 #[test]
-fn crash_loops_wait() {
+fn crash_loops_back_off() {
     let mut looping = case(with_policy("Always")).with(vec![exited("a", 1, 1, 95)]);
-    looping.sync_state.crashes.next("a", at(80), at(90));
+    looping.sync_state.crash_backoff.increase("a", at(80), at(90));
     let plan = looping.plan();
     let message = "back-off 10s restarting failed container=a pod=p_ns(u)";
     assert_eq!(plan.waiting["a"], Reason::new("CrashLoopBackOff", message));
@@ -123,7 +123,7 @@ fn crash_loops_wait() {
 fn a_resize_ends_the_wait_of_a_crash_loop() {
     let mut looping = case(with_policy("Always")).with(vec![exited("a", 1, 137, 95)]);
     looping.sync_state.record_specs(&looping.pod);
-    looping.sync_state.crashes.next("a", at(80), at(90));
+    looping.sync_state.crash_backoff.increase("a", at(80), at(90));
     looping.sync_state.record_specs(&looping.pod);
     assert_eq!(looping.words(), "a: CrashLoopBackOff");
     looping.pod.spec.get_or_insert_default().containers[0].resources =
@@ -149,15 +149,15 @@ fn a_restart_under_way_is_no_crash_loop() {
     let mut restarting = case(with_policy("Always")).with(vec![exited("a", 0, 1, 95)]);
     let job = restarting.plan().job.expect("the first crash restarts at once");
     restarting.sync_state.record_start(&job.start[0], at(100));
-    restarting.sync_state.busy = true;
+    restarting.sync_state.is_job_running = true;
     assert_eq!(restarting.words(), "");
     restarting.sync_state.record_started("a");
-    restarting.sync_state.busy = false;
+    restarting.sync_state.is_job_running = false;
     check(restarting.with(vec![exited("a", 1, 1, 101)]), "a: CrashLoopBackOff");
 }
 
 #[test]
-fn pulls_wait() {
+fn failed_pulls_back_off() {
     let mut pulling = case(two()).with(vec![running("b", 0)]);
     pulling.sync_state.record_failure("a", Reason::new("ErrImagePull", "no such host"), at(95));
     let plan = pulling.plan();
@@ -218,7 +218,7 @@ fn a_sidecar_holds_the_next_until_its_startup_probe_passes() {
 }
 
 #[test]
-fn probes_kill() {
+fn failed_probes_kill_the_container() {
     let check = |probed: ProbeResults, policy: &str, expected: Option<&str>| {
         let mut case = case(with_policy(policy)).with(vec![running("a", 0)]);
         case.probes.insert("a-0".into(), probed);
@@ -280,7 +280,7 @@ fn a_lost_sandbox_is_replaced_once_its_containers_are_gone() {
 #[test]
 fn a_sandbox_that_is_being_created_is_not_reported_as_lost() {
     let mut starting = lost(two(), Vec::new());
-    starting.sync_state.busy = true;
+    starting.sync_state.is_job_running = true;
     assert_eq!(starting.plan().lost_sandbox, None);
 }
 
@@ -300,11 +300,11 @@ fn a_pod_that_is_done_gets_no_other_sandbox() {
 #[test]
 fn a_displaced_container_has_not_crashed() {
     let mut displaced = lost(with_policy("Always"), vec![running("a", 1), exited("a", 0, 1, 80)]);
-    displaced.sync_state.crashes.next("a", at(80), at(82));
+    displaced.sync_state.crash_backoff.increase("a", at(80), at(82));
     displaced.carry_out(143);
     check(displaced, "sandbox#1, start a#2, remove a-0");
     let mut crashed = lost(with_policy("Always"), vec![exited("a", 1, 1, 95)]);
-    crashed.sync_state.crashes.next("a", at(80), at(82));
+    crashed.sync_state.crash_backoff.increase("a", at(80), at(82));
     crashed.carry_out(143);
     check(crashed, "sandbox#1, a: CrashLoopBackOff");
 }
@@ -434,17 +434,17 @@ fn a_container_killed_by_its_probe_has_not_succeeded() {
 }
 
 #[test]
-fn a_sidecar_has_its_hook_at_once_and_what_is_left_of_the_time() {
+fn a_sidecar_runs_its_hook_at_once_and_gets_the_remaining_grace() {
     let sidecar = json!({"name": "s", "image": "i", "restartPolicy": "Always", "lifecycle": {"preStop": {}}});
     let mut ending = case(json!({"initContainers": [sidecar], "containers": [{"name": "a", "image": "i"}]}));
     ending = ending.with(vec![running("a", 0), running("s", 0)]);
     ending.stage = Stage::Terminate { grace_seconds: 8, failed: None };
-    let kills = |case: &Case| Vec::from_iter(case.plan().kills.iter().map(|kill| (kill.part, kill.grace_seconds)));
-    assert_eq!(kills(&ending), [(Part::Whole, 8), (Part::Hook, 8)]);
+    let kills = |case: &Case| Vec::from_iter(case.plan().kills.iter().map(|kill| (kill.steps, kill.grace_seconds)));
+    assert_eq!(kills(&ending), [(KillSteps::HookAndSignal, 8), (KillSteps::Hook, 8)]);
     ending.sync_state.record_kills(&ending.plan(), &ending.runtime, at(100));
-    (ending.sync_state.hooked, ending.second) = (["s-0".to_owned()].into(), 105);
-    assert_eq!(kills(&ending), [(Part::Whole, 8)]);
-    assert_eq!(kills(&ending.with(vec![running("s", 0)])), [(Part::Signal, 3)]);
+    (ending.sync_state.finished_pre_stop, ending.second) = (["s-0".to_owned()].into(), 105);
+    assert_eq!(kills(&ending), [(KillSteps::HookAndSignal, 8)]);
+    assert_eq!(kills(&ending.with(vec![running("s", 0)])), [(KillSteps::Signal, 3)]);
 }
 
 #[test]
@@ -483,13 +483,14 @@ fn another_image_is_started_whatever_the_policy() {
 #[test]
 fn a_count_outlives_its_container_and_a_failed_pull_is_no_crash() {
     let mut pruned = case(with_policy("Always"));
-    let said = json!({"containerStatuses": [{"name": "a", "restartCount": 2, "containerID": "x"}]});
-    pruned.pod.status = serde_json::from_value(said).ok();
+    let reported = json!({"containerStatuses": [{"name": "a", "restartCount": 2, "containerID": "x"}]});
+    pruned.pod.status = serde_json::from_value(reported).ok();
     check(pruned, "start a#3");
     let mut changed = case(with_policy("Always")).with(vec![exited("a", 0, 0, 99)]);
-    changed
-        .sync_state
-        .record_start(&Start { name: "a".into(), restart_count: 1, crashed_at: Some(at(99)), round: None }, at(99));
+    changed.sync_state.record_start(
+        &ContainerStart { name: "a".into(), restart_count: 1, crashed_at: Some(at(99)), round: None },
+        at(99),
+    );
     changed.sync_state.record_failure("a", Reason::new("ErrImagePull", ""), at(99));
     check(changed, "a: ImagePullBackOff");
 }
@@ -504,8 +505,8 @@ fn an_init_container_that_may_still_run_is_not_started_twice() {
 fn a_completed_container_does_not_rerun_after_it_is_pruned() {
     let pruned = |policy: &str, state: Value| {
         let mut pruned = case(with_policy(policy));
-        let said = json!({"containerStatuses": [{"name": "a", "containerID": "x", "state": state}]});
-        pruned.pod.status = serde_json::from_value(said).ok();
+        let reported = json!({"containerStatuses": [{"name": "a", "containerID": "x", "state": state}]});
+        pruned.pod.status = serde_json::from_value(reported).ok();
         pruned
     };
     check(pruned("Never", json!({"running": {}})), "stop sb");

@@ -79,11 +79,11 @@ fn phases_states_and_conditions() {
     check(case(one("Never"), vec![exited("a", 0, 2, 50)]), "Failed; a=exit 2; Ready ContainersReady");
     check(case(one("OnFailure"), vec![exited("a", 0, 2, 50)]), "Running; a=exit 2; Ready ContainersReady");
     let mut crashing = case(one("Always"), vec![exited("a", 1, 1, 95), exited("a", 0, 1, 40)]);
-    crashing.sync_state.crashes.next("a", at(80), at(90));
+    crashing.sync_state.crash_backoff.increase("a", at(80), at(90));
     check(crashing, "Running; a=CrashLoopBackOff<1; Ready ContainersReady");
-    let mut hooked = case(one("Always"), vec![running("a", 1), exited("a", 0, 3, 50)]);
-    hooked.sync_state.launching.insert("a".into());
-    check(hooked, "Running; a=ContainerCreating<3; Ready ContainersReady");
+    let mut finished_pre_stop = case(one("Always"), vec![running("a", 1), exited("a", 0, 3, 50)]);
+    finished_pre_stop.sync_state.starting_containers.insert("a".into());
+    check(finished_pre_stop, "Running; a=ContainerCreating<3; Ready ContainersReady");
     let mut unpullable = case(one("Always"), vec![]);
     unpullable.sync_state.failures.insert("a".into(), Reason::new("ErrImagePull", "x"));
     check(unpullable, "Pending; a=ErrImagePull; Ready ContainersReady");
@@ -208,7 +208,7 @@ fn one_address_of_each_family_is_reported() {
 }
 
 #[test]
-fn an_init_container_that_runs_again_is_reported_so_only_where_the_api_takes_it() {
+fn a_rerun_init_container_is_reported_only_if_the_api_accepts_it() {
     let reported = |policy: &str| {
         let mut spec = one(policy);
         spec["initContainers"] = json!([{"name": "i", "image": "i"}]);
@@ -220,7 +220,7 @@ fn an_init_container_that_runs_again_is_reported_so_only_where_the_api_takes_it(
 }
 
 #[test]
-fn a_pod_has_not_ended_while_anything_runs_or_is_to_return() {
+fn a_pod_is_not_terminal_while_a_container_runs_or_will_restart() {
     let phase = |case: &Case| case.status().phase.unwrap_or_default();
     let mut spec = one("OnFailure");
     spec["initContainers"] = json!([{"name": "s", "image": "i", "restartPolicy": "Always"}]);
@@ -236,9 +236,9 @@ fn a_pod_has_not_ended_while_anything_runs_or_is_to_return() {
 fn a_pending_restart_survives_a_kubelet_restart() {
     let mut killed = case(one("OnFailure"), vec![exited("a", 0, 0, 50)]);
     killed.sync_state.restarting.insert("a-0".into());
-    let said = killed.status();
+    let reported = killed.status();
     killed.sync_state = SyncState::default();
-    let phases = [Some(said), None].map(|old| killed.status_after(old).phase.unwrap_or_default());
+    let phases = [Some(reported), None].map(|old| killed.status_after(old).phase.unwrap_or_default());
     assert_eq!(phases, ["Running", "Succeeded"]);
 }
 
@@ -250,11 +250,11 @@ fn ruled(name: &str, policy: &str, action: &str) -> Value {
 #[test]
 fn a_pending_restart_survives_the_removal_of_the_instance() {
     let mut crashing = case(json!({"containers": [ruled("a", "Never", "Restart")]}), vec![exited("a", 1, 42, 95)]);
-    crashing.sync_state.crashes.next("a", at(80), at(90));
-    let said = crashing.status();
+    crashing.sync_state.crash_backoff.increase("a", at(80), at(90));
+    let reported = crashing.status();
     crashing.containers.clear();
-    assert_eq!(crashing.status_after(Some(said.clone())), said);
-    assert_eq!(words(&said), "Running; a=CrashLoopBackOff<42; Ready ContainersReady");
+    assert_eq!(crashing.status_after(Some(reported.clone())), reported);
+    assert_eq!(words(&reported), "Running; a=CrashLoopBackOff<42; Ready ContainersReady");
 }
 
 #[test]
@@ -264,21 +264,21 @@ fn whole_seconds_do_not_put_a_removed_container_before_its_round() {
     let within = |millis| at(1) + jiff::SignedDuration::from_millis(millis);
     let anew = |one| Container { created_at: within(600), round: Some(within(300)), ..one };
     let mut second = case(spec, vec![anew(running("a", 1)), anew(exited("i", 1, 0, 2))]);
-    let said = second.status();
+    let reported = second.status();
     second.sync_state.record_instances(
         &Pod::default(),
         &PodRuntime { containers: second.containers.clone(), sandboxes: vec![] },
         at(99),
     );
     second.containers.pop();
-    assert_eq!(words(&second.status_after(Some(said.clone()))), words(&said));
+    assert_eq!(words(&second.status_after(Some(reported.clone()))), words(&reported));
 }
 
 #[test]
 fn an_exit_without_a_checkpoint_is_known_from_the_status() {
     let mut done = case(one("OnFailure"), vec![exited("a", 0, 0, 50)]);
     let pod = Pod { status: Some(done.status()), ..Pod::default() };
-    done.sync_state.seen.insert("a".into(), running("a", 0));
+    done.sync_state.last_instances.insert("a".into(), running("a", 0));
     let news = done.sync_state.record_instances(&pod, &PodRuntime::default(), at(99));
     assert_eq!(news, done.containers);
 }
@@ -334,7 +334,7 @@ fn containers_share_the_termination_message_limit() {
 }
 
 #[test]
-fn a_container_that_is_given_another_image_returns_though_it_is_never_restarted() {
+fn a_new_image_restarts_a_container_with_policy_never() {
     let mut replaced = case(one("Never"), vec![exited("a", 0, 143, 50)]);
     assert_eq!(replaced.status().phase.as_deref(), Some("Failed"));
     replaced.sync_state.restarting.insert(replaced.containers[0].id.clone());
@@ -356,13 +356,13 @@ fn a_termination_message_outlives_its_file() {
     let mut talker = exited("a", 0, 0, 50);
     let State::Exited(exit) = &mut talker.state else { panic!("it has exited") };
     exit.message = "bye".into();
-    let said = case(one("Never"), vec![talker]).status();
-    let again = case(one("Never"), vec![exited("a", 0, 0, 50)]).status_after(Some(said.clone()));
-    assert_eq!(again.container_statuses, said.container_statuses);
+    let reported = case(one("Never"), vec![talker]).status();
+    let again = case(one("Never"), vec![exited("a", 0, 0, 50)]).status_after(Some(reported.clone()));
+    assert_eq!(again.container_statuses, reported.container_statuses);
 }
 
 #[test]
-fn a_pod_does_not_fail_between_the_making_and_the_start_of_a_container() {
+fn a_pod_does_not_fail_between_container_creation_and_start() {
     let made = crate::testing::container("a", 1, State::Created);
     assert_eq!(case(one("Never"), vec![made, exited("a", 0, 143, 50)]).status().phase.as_deref(), Some("Running"));
 }
@@ -370,8 +370,8 @@ fn a_pod_does_not_fail_between_the_making_and_the_start_of_a_container() {
 #[test]
 fn a_resize_that_fails_says_why() {
     let sync_state = SyncState { resize_failure: Some("in use".into()), ..SyncState::default() };
-    let said = conditions::resizes(&Pod::default(), &sync_state, true, at(0)).remove(0);
-    assert_eq!((said.reason.as_deref(), said.message.as_deref()), (Some("Error"), Some("in use")));
+    let reported = conditions::resize_conditions(&Pod::default(), &sync_state, true, at(0)).remove(0);
+    assert_eq!((reported.reason.as_deref(), reported.message.as_deref()), (Some("Error"), Some("in use")));
 }
 
 #[test]
@@ -417,7 +417,7 @@ fn a_restart_is_reported_only_once_the_new_instance_has_started() {
     let old = case(one("Always"), vec![exited("a", 0, 3, 50)]).status();
     for new in [crate::testing::container("a", 1, State::Created), running("a", 1)] {
         let mut restarting = case(one("Always"), vec![new, exited("a", 0, 3, 50)]);
-        restarting.sync_state.launching.insert("a".into());
+        restarting.sync_state.starting_containers.insert("a".into());
         assert_eq!(restarting.status_after(Some(old.clone())).container_statuses, old.container_statuses);
     }
     let started = case(one("Always"), vec![running("a", 1), exited("a", 0, 3, 50)]).status_after(Some(old));

@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, VecDeque};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use podsync::Part;
+use podsync::KillSteps;
 use podsync::{
-    Container, Exit, Input, Job, Kill, Plan, PodCgroup, PodRuntime, ProbeResults, Reason, Sandbox, Stage, Start, State,
-    SyncState, pod as spec,
+    Container, ContainerStart, Exit, Input, Kill, Plan, PodCgroup, PodRuntime, ProbeResults, Reason, Sandbox, Stage,
+    StartJob, State, SyncState, pod as spec,
 };
 use rand::RngExt as _;
 use rand::rngs::StdRng;
@@ -18,7 +18,7 @@ use crate::invariants;
 /// A step of a job.
 enum Step {
     Sandbox(u32),
-    Create(Start),
+    Create(ContainerStart),
     Start(String),
     Started(String),
     Done,
@@ -123,7 +123,7 @@ impl Node {
         // The kubelet knows no pod until the API server is back.
         self.published = serde_json::from_value(serde_json::json!(self.published)).expect("a status");
         (self.pod.status, self.is_cut_off) = (self.published.clone(), false);
-        self.sync_state = SyncState { seen: self.kept.clone(), ..SyncState::default() };
+        self.sync_state = SyncState { last_instances: self.kept.clone(), ..SyncState::default() };
         self.ending = self.pod.metadata.deletion_timestamp.as_ref().map(|_| None);
         (self.job, self.kills, self.stops, self.probes) = Default::default();
     }
@@ -181,20 +181,20 @@ impl Node {
         }
         self.runtime.containers.retain(|one| !plan.remove_containers.contains(&one.id));
         self.runtime.sandboxes.retain(|one| !plan.remove_sandboxes.contains(&one.id));
-        if let Some(Job { create_sandbox, start }) = plan.job {
+        if let Some(StartJob { create_sandbox, start }) = plan.job {
             let steps = create_sandbox.map(Step::Sandbox).into_iter().chain(start.into_iter().map(Step::Create));
             self.job = steps.chain([Step::Done]).collect();
-            (self.sync_state.busy, self.wanted) = (true, self.pod.clone());
+            (self.sync_state.is_job_running, self.wanted) = (true, self.pod.clone());
         }
     }
 
     /// Advances one of the operations in progress.
     pub fn progress(&mut self, rng: &mut StdRng) -> Result<(), String> {
         if !self.kills.is_empty() && rng.random_bool(0.7) {
-            let Kill { id, part, .. } = self.kills.swap_remove(rng.random_range(0..self.kills.len()));
+            let Kill { id, steps, .. } = self.kills.swap_remove(rng.random_range(0..self.kills.len()));
             self.sync_state.killing.remove(&id);
-            if part == Part::Hook {
-                self.sync_state.hooked.insert(id);
+            if steps == KillSteps::Hook {
+                self.sync_state.finished_pre_stop.insert(id);
             } else {
                 self.tell(format!("{id} is killed"));
                 self.exit(&id, if rng.random() { 0 } else { 137 });
@@ -219,12 +219,12 @@ impl Node {
             Step::Create(start) => self.create(&start),
             Step::Start(name) => return self.start(name),
             Step::Started(name) => self.sync_state.record_started(&name),
-            Step::Done => (self.sync_state.busy, self.sync_state.launching) = Default::default(),
+            Step::Done => (self.sync_state.is_job_running, self.sync_state.starting_containers) = Default::default(),
         }
         Ok(())
     }
 
-    fn create(&mut self, start: &Start) {
+    fn create(&mut self, start: &ContainerStart) {
         self.sync_state.record_start(start, self.now);
         let obstacle = self.obstacle.take();
         let Some(sandbox) = self.runtime.current_sandbox(false).filter(|_| obstacle.is_none()) else {
