@@ -262,9 +262,8 @@ impl Metrics {
 
     pub async fn time_pod_worker<T>(&self, operation: &'static str, work: impl Future<Output = T>) -> T {
         let (started, done) = (Instant::now(), work.await);
-        self.pod_worker_durations
-            .get_or_create(&[("operation_type", operation)])
-            .observe(started.elapsed().as_secs_f64());
+        let seconds = started.elapsed().as_secs_f64();
+        self.pod_worker_durations.get_or_create(&[("operation_type", operation)]).observe(seconds);
         done
     }
 

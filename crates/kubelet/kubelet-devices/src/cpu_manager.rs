@@ -124,7 +124,7 @@ pub fn exclusive_cpus(settings: &Settings, uid: &str, container: &str) -> Option
     checkpoint::read::<CpuAssignments>(&settings.pod_dir(uid), CHECKPOINT_NAME)?.0.remove(container)
 }
 
-pub fn release(pod_dir: &std::path::Path) -> Result<(), String> {
+pub(crate) fn release(pod_dir: &std::path::Path) -> Result<(), String> {
     checkpoint::remove::<CpuAssignments>(pod_dir, CHECKPOINT_NAME)
 }
 
@@ -156,7 +156,7 @@ impl<'a> Transaction<'a> {
     }
 
     /// Fails if `full-pcpus-only` is set and a container requests part of a core.
-    pub fn check_full_cores(&self, entries: &[ContainerEntry<'_>]) -> Result<(), String> {
+    pub(crate) fn check_full_cores(&self, entries: &[ContainerEntry<'_>]) -> Result<(), String> {
         let threads = self.manager.layout.granularity();
         let partial = entries.iter().map(|entry| count(entry.container)).find(|count| !count.is_multiple_of(threads));
         let Some(count) = partial else { return Ok(()) };
@@ -199,7 +199,7 @@ impl<'a> Transaction<'a> {
     }
 }
 
-pub fn configure_container(
+pub(crate) fn configure_container(
     settings: &Settings,
     cpu_manager: Option<&CpuManager>,
     pod: &Pod,

@@ -89,7 +89,7 @@ pub(crate) fn assigned(settings: &Settings, pod: &Pod, container: &str) -> Vec<(
     own.map(|allocation| (allocation.resource, allocation.ids)).collect()
 }
 
-pub fn release(pod_dir: &std::path::Path) -> Result<(), String> {
+pub(crate) fn release(pod_dir: &std::path::Path) -> Result<(), String> {
     checkpoint::remove::<PodDevices>(pod_dir, CHECKPOINT_NAME)
 }
 
@@ -234,7 +234,7 @@ async fn preferred(plugin: &Plugin, count: usize, spare: &[String], free: &[Stri
     Ok(response.container_responses.into_iter().next().unwrap_or_default().device_ids)
 }
 
-pub async fn configure_container(
+pub(crate) async fn configure_container(
     settings: &Settings,
     plugins: &Plugins,
     pod: &Pod,

@@ -68,10 +68,8 @@ impl ClaimState {
     /// The prepared devices of one request or of all, each with its driver.
     fn devices_for_request(&self, request: Option<&str>) -> Vec<(&str, &Device)> {
         let drivers = self.device_drivers.iter().map(String::as_str).chain(std::iter::repeat(""));
-        drivers
-            .zip(self.devices().unwrap_or_default())
-            .filter(|(_, device)| belongs_to_request(device, request))
-            .collect()
+        let devices = drivers.zip(self.devices().unwrap_or_default());
+        devices.filter(|(_, device)| belongs_to_request(device, request)).collect()
     }
 }
 
@@ -100,7 +98,7 @@ fn check_predecessor(settings: &Settings, new: &ClaimState) -> Result<(), String
 
 /// Prepares the pod's claims. With `force`, claims that were already prepared are prepared again, because whatever
 /// destroyed the pod's sandbox may have undone that without a reboot.
-pub async fn prepare(deps: &dyn DraDeps, pod: &Pod, force: bool) -> Result<(), String> {
+pub(crate) async fn prepare(deps: &dyn DraDeps, pod: &Pod, force: bool) -> Result<(), String> {
     let dir = deps.settings().pod_dir(spec::uid(pod));
     let for_extended =
         extended::status(pod).map(|status| (EXTENDED_RESOURCE_CLAIM, Named::Own(&status.resource_claim_name)));
@@ -123,15 +121,11 @@ pub async fn prepare(deps: &dyn DraDeps, pod: &Pod, force: bool) -> Result<(), S
                 Driver::V1(mut client) => call(CALL_TIMEOUT, client.node_prepare_resources(request)).await?,
                 Driver::V1Beta1(mut client) => call(CALL_TIMEOUT, client.node_prepare_resources(request)).await?,
             };
-            let response =
-                response.claims.remove(&state.uid).ok_or("NodePrepareResources skipped the ResourceClaim")?;
-            if !response.error.is_empty() {
-                return Err(format!(
-                    "NodePrepareResources failed for ResourceClaim {}: {}",
-                    state.name, response.error
-                ));
+            let result = response.claims.remove(&state.uid).ok_or("NodePrepareResources skipped the ResourceClaim")?;
+            if !result.error.is_empty() {
+                return Err(format!("NodePrepareResources failed for ResourceClaim {}: {}", state.name, result.error));
             }
-            devices.extend(response.devices);
+            devices.extend(result.devices);
             state.device_drivers.resize(devices.len(), name.clone());
         }
         state.prepared = Some((BOOT_ID.clone(), devices));
@@ -185,7 +179,7 @@ fn claims_of<'a>(
 }
 
 /// Returns the CDI device names of the claims, or single requests of claims, that a container uses.
-pub fn devices(settings: &Settings, pod: &Pod, container: &Container) -> Vec<String> {
+pub(crate) fn devices(settings: &Settings, pod: &Pod, container: &Container) -> Vec<String> {
     let claims = claims_of(settings, pod, container);
     let devices = claims.iter().flat_map(|(_, request, state)| state.devices_for_request(*request));
     devices.flat_map(|(_, device)| device.cdi_device_ids.clone()).collect()
@@ -258,12 +252,12 @@ pub async fn release(deps: &dyn DraDeps, uid: &str) -> Result<(), String> {
                 Driver::V1(mut client) => call(CALL_TIMEOUT, client.node_unprepare_resources(request)).await?,
                 Driver::V1Beta1(mut client) => call(CALL_TIMEOUT, client.node_unprepare_resources(request)).await?,
             };
-            let response =
+            let result =
                 response.claims.remove(&state.uid).ok_or("NodeUnprepareResources skipped the ResourceClaim")?;
-            if !response.error.is_empty() {
+            if !result.error.is_empty() {
                 return Err(format!(
                     "NodeUnprepareResources failed for ResourceClaim {}: {}",
-                    state.name, response.error
+                    state.name, result.error
                 ));
             }
         }

@@ -7,7 +7,7 @@ pub mod cpu_manager;
 pub mod device_manager;
 pub mod dra;
 pub mod memory_manager;
-pub mod metrics;
+mod metrics;
 mod numa;
 pub mod plugin_watcher;
 pub mod plugins;

@@ -28,10 +28,14 @@ const CHECKPOINT_NAME: &str = "all";
 const INSUFFICIENT_MEMORY: &str = "no NUMA nodes with enough memory available";
 
 #[derive(Deserialize, Serialize)]
-struct MemoryAssignments(Vec<Block>);
+struct PodMemory(Vec<Block>);
 
-impl Checkpoint for MemoryAssignments {
+impl Checkpoint for PodMemory {
     const FOLDER: &str = "memory";
+}
+
+fn read_checkpoint(settings: &Settings, pod: &Pod) -> Option<PodMemory> {
+    checkpoint::read(&settings.pod_dir(spec::uid(pod)), CHECKPOINT_NAME)
 }
 
 fn is_enabled(settings: &Settings) -> bool {
@@ -95,11 +99,8 @@ pub fn check_resize(settings: &Settings, resize_request: &ResizeRequest) -> Opti
 }
 
 pub(crate) fn assigned(settings: &Settings, pod: &Pod, container: &str) -> Option<Block> {
-    let dir = is_enabled(settings).then(|| settings.pod_dir(spec::uid(pod)))?;
-    checkpoint::read::<MemoryAssignments>(&dir, CHECKPOINT_NAME)?
-        .0
-        .into_iter()
-        .find(|block| block.container == container)
+    let blocks = is_enabled(settings).then(|| read_checkpoint(settings, pod))??.0;
+    blocks.into_iter().find(|block| block.container == container)
 }
 
 pub(crate) fn configure_container(settings: &Settings, pod: &Pod, container: &str, config: &mut ContainerConfig) {
@@ -110,7 +111,7 @@ pub(crate) fn configure_container(settings: &Settings, pod: &Pod, container: &st
 }
 
 pub(crate) fn release(pod_dir: &Path) -> Result<(), String> {
-    checkpoint::remove::<MemoryAssignments>(pod_dir, CHECKPOINT_NAME)
+    checkpoint::remove::<PodMemory>(pod_dir, CHECKPOINT_NAME)
 }
 
 /// The allocation of one pod's memory. Other pods wait until it is committed or dropped.
@@ -122,16 +123,12 @@ pub(crate) struct Transaction<'a> {
 impl<'a> Transaction<'a> {
     /// Returns `None` if the pod needs no pinned memory or already has it.
     pub async fn begin(settings: &Settings, locks: &KeyedMutex, capacity: &'a Capacity, pod: &Pod) -> Option<Self> {
-        if !needs_pinning(settings, pod)
-            || checkpoint::read::<MemoryAssignments>(&settings.pod_dir(spec::uid(pod)), CHECKPOINT_NAME).is_some()
-        {
+        if !needs_pinning(settings, pod) || read_checkpoint(settings, pod).is_some() {
             return None;
         }
-        let _lock = locks.lock(MemoryAssignments::FOLDER).await;
-        let others = checkpoint::read_all_pods::<MemoryAssignments>(&settings.pods_dir())
-            .into_iter()
-            .map(|blocks| blocks.0)
-            .collect();
+        let _lock = locks.lock(PodMemory::FOLDER).await;
+        let others =
+            checkpoint::read_all_pods::<PodMemory>(&settings.pods_dir()).into_iter().map(|blocks| blocks.0).collect();
         Some(Self { pool: Pool { capacity, others, own: Vec::new() }, _lock })
     }
 
@@ -140,11 +137,7 @@ impl<'a> Transaction<'a> {
         let names: BTreeSet<_> = entries.iter().flat_map(|entry| request(entry.container).into_keys()).collect();
         let peak = |name: &str| numa::peak(entries, |container| request(container).remove(name).unwrap_or(0));
         let total = names.iter().map(|name| (name.clone(), peak(name))).collect();
-        if self.pool.has_room(&total, Mask::MAX) {
-            Ok(self.pool.hints(&total))
-        } else {
-            Err(INSUFFICIENT_MEMORY.to_owned())
-        }
+        self.pool.has_room(&total, Mask::MAX).then(|| self.pool.hints(&total)).ok_or(INSUFFICIENT_MEMORY.to_owned())
     }
 
     pub fn take(&mut self, entry: ContainerEntry<'_>, affinity: Mask) -> Result<(), String> {
@@ -155,7 +148,7 @@ impl<'a> Transaction<'a> {
     }
 
     pub fn commit(self, pod_dir: &Path) -> Result<(), String> {
-        checkpoint::write(pod_dir, CHECKPOINT_NAME, &MemoryAssignments(self.pool.own))
+        checkpoint::write(pod_dir, CHECKPOINT_NAME, &PodMemory(self.pool.own))
     }
 }
 

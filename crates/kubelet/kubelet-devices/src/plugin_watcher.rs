@@ -78,13 +78,8 @@ impl Watcher {
             unregister(&self.deps, &socket);
         }
         for (socket, identity) in found {
-            let begin = || {
-                (
-                    identity,
-                    tokio::spawn(register_with_retries(self.deps.clone(), socket.clone(), first_attempt.clone())),
-                )
-            };
-            self.known.entry(socket.clone()).or_insert_with(begin);
+            let register = || register_with_retries(self.deps.clone(), socket.clone(), first_attempt.clone());
+            self.known.entry(socket.clone()).or_insert_with(|| (identity, tokio::spawn(register())));
         }
     }
 

@@ -115,7 +115,7 @@ fn kubelet_version(emulated: features::Version) -> String {
     daemon::build_info::version().replacen(daemon::VERSION, &emulated.git_version(), 1)
 }
 
-pub fn system_info(runtime_version: String) -> NodeSystemInfo {
+pub(crate) fn system_info(runtime_version: String) -> NodeSystemInfo {
     let os = daemon::text::read_lossy("/etc/os-release").unwrap_or_default();
     let pretty = os.lines().find_map(|line| line.strip_prefix("PRETTY_NAME=")).unwrap_or("Linux").trim_matches('"');
     let uuid = read_trimmed("/sys/class/dmi/id/product_uuid");

@@ -113,10 +113,8 @@ async fn enforce_storage_limits(deps: &dyn EvictionDeps, pods: &Pods) {
         // No container can have this name, so the file counts only toward the pod's total.
         let hosts = deps.settings().pod_dir(uid).join("etc-hosts").metadata();
         usage.containers.insert("/etc/hosts".to_owned(), hosts.map_or(0, |found| found.blocks() * 512));
-        for (container, termination_messages) in
-            subdirectory_sizes(deps.settings().pod_dir(uid).join("containers")).await
-        {
-            *usage.containers.entry(container).or_default() += termination_messages;
+        for (container, bytes) in subdirectory_sizes(deps.settings().pod_dir(uid).join("containers")).await {
+            *usage.containers.entry(container).or_default() += bytes;
         }
         for container in stats.get(uid).into_iter().flat_map(|usage| &usage.containers) {
             *usage.containers.entry(container.name.clone()).or_default() += container.disk;

@@ -46,7 +46,7 @@ pub async fn run(deps: Arc<dyn ImageGcDeps>, pods: Arc<Pods>) {
 }
 
 /// Tries to free `wanted` bytes, and returns how many were freed.
-pub async fn collect(deps: &dyn ImageGcDeps, pods: &Pods, wanted: u64) -> u64 {
+pub(crate) async fn collect(deps: &dyn ImageGcDeps, pods: &Pods, wanted: u64) -> u64 {
     let now = Timestamp::now();
     let (images, in_use) = match list_images(deps.cri(), deps.images(), pods).await {
         Ok(found) => found,

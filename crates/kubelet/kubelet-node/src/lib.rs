@@ -16,4 +16,4 @@ mod pinned_images;
 pub mod pressure;
 pub mod register;
 pub mod shutdown;
-pub mod status;
+mod status;

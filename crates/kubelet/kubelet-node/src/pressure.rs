@@ -19,7 +19,7 @@ dependencies! {
 }
 
 /// Observes the signals. Returns the node's pressure conditions, and the thresholds that require evictions.
-pub async fn observe(deps: &dyn PressureDeps) -> (Vec<Pressure>, Vec<CrossedThreshold>) {
+pub(crate) async fn observe(deps: &dyn PressureDeps) -> (Vec<Pressure>, Vec<CrossedThreshold>) {
     let levels = levels(deps).await;
     let transition = deps.settings().config.eviction_pressure_transition_period;
     deps.pressure().lock().observe(&deps.settings().eviction, &levels, transition, Timestamp::now())
@@ -74,7 +74,7 @@ async fn image_path(cri: &cri::Client) -> Option<PathBuf> {
 }
 
 /// Returns the available bytes and capacity of the image filesystem.
-pub async fn image_disk(cri: &cri::Client) -> Option<SignalLevel> {
+pub(crate) async fn image_disk(cri: &cri::Client) -> Option<SignalLevel> {
     let levels = disk(&image_path(cri).await?, Signal::ImagefsAvailable, Signal::ImagefsInodesFree);
     levels.first().map(|(_, level)| *level)
 }

@@ -341,9 +341,8 @@ impl Registrar {
         let images = self.deps.cri().list_images(ListImagesRequest::default()).await;
         observed.images = images.map(|list| list.images).unwrap_or_default();
         observed.images.sort_by(|a, b| (b.size, &a.id).cmp(&(a.size, &b.id)));
-        observed
-            .images
-            .truncate(usize::try_from(self.deps.settings().config.node_status_max_images).unwrap_or(usize::MAX));
+        let max_images = self.deps.settings().config.node_status_max_images;
+        observed.images.truncate(usize::try_from(max_images).unwrap_or(usize::MAX));
         observed
     }
 }

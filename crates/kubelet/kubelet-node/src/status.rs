@@ -27,7 +27,7 @@ const FEATURES: [&str; 4] = [
 
 /// The current state of the runtime and the host.
 #[derive(Debug, Clone, Default)]
-pub struct ObservedState {
+pub(crate) struct ObservedState {
     /// `None` when the runtime cannot be reached.
     pub runtime_version: Option<String>,
     /// Why the runtime, or its network, is not ready.
@@ -194,7 +194,7 @@ fn condition(
 
 /// Returns the event reasons for changes of the pressure and Ready conditions. For a new node, every condition is a
 /// change.
-pub fn condition_events(old: &NodeStatus, new: &NodeStatus) -> Vec<&'static str> {
+pub(crate) fn condition_events(old: &NodeStatus, new: &NodeStatus) -> Vec<&'static str> {
     let condition_status = |status: &NodeStatus, kind: &str| {
         let found = status.conditions.iter().flatten().find(|c| c.type_ == kind);
         found.map(|c| c.status == "True")
@@ -211,7 +211,7 @@ pub fn condition_events(old: &NodeStatus, new: &NodeStatus) -> Vec<&'static str>
 }
 
 /// Whether two statuses differ in more than their heartbeats.
-pub fn differs(one: &NodeStatus, other: &NodeStatus) -> bool {
+pub(crate) fn differs(one: &NodeStatus, other: &NodeStatus) -> bool {
     let without_heartbeats = |status: &NodeStatus| {
         let mut status = status.clone();
         for condition in status.conditions.iter_mut().flatten() {

@@ -33,7 +33,7 @@ const CHECKPOINT_NAME: &str = "pod";
 
 /// Runs admission. Returns the pods that are preempted for this one, or the reason for its rejection. A pod that
 /// already has a sandbox was admitted before a kubelet restart, and is not checked again.
-pub async fn admit_pod(
+pub(crate) async fn admit_pod(
     deps: &dyn AdmissionDeps,
     pods: &Pods,
     pod: &Pod,
@@ -48,10 +48,10 @@ pub async fn admit_pod(
     {
         tracing::warn!(%error, pod = spec::name(pod), "failed to find or stop previous instances of static pod");
     }
-    let admission_state = pods.admission_lock.lock();
-    let result = if is_new { check_admission(deps, pods, pod, &admission_state) } else { Ok(Vec::new()) };
+    let state = pods.admission_lock.lock();
+    let result = if is_new { check_admission(deps, pods, pod, &state) } else { Ok(Vec::new()) };
     pods.get(spec::uid(pod)).inspect(|entry| *entry.is_admitted.lock() = Some(result.is_ok()));
-    drop(admission_state);
+    drop(state);
     // The allocation is checkpointed because a restarted kubelet may find a resized spec and an outdated status. The
     // write is not synced, so after a power loss the status is used instead.
     if result.is_ok()
@@ -87,10 +87,10 @@ fn check_admission(
     deps: &dyn AdmissionDeps,
     pods: &Pods,
     pod: &Pod,
-    admission_state: &AdmissionState,
+    state: &AdmissionState,
 ) -> Result<Vec<Arc<PodEntry>>, Reason> {
     let (mut others, node) = (pods.competing_with_admission(pod), deps.node().get());
-    if spec::is_static(pod) && !admission_state.has_preempted_for_static {
+    if spec::is_static(pod) && !state.has_preempted_for_static {
         // Only static pods count, so that the result does not depend on how many API pods are known yet.
         others.iter_mut().for_each(|all| all.retain(|other| spec::is_static(other)));
     }
@@ -131,28 +131,27 @@ pub async fn preempt_for_static_pods(deps: Arc<dyn AdmissionDeps>, pods: Arc<Pod
     for entry in pods.all() {
         entry.wait_for_first_sync().await;
     }
-    let mut admission_state = pods.admission_lock.lock();
-    admission_state.has_preempted_for_static = true;
+    let mut state = pods.admission_lock.lock();
+    state.has_preempted_for_static = true;
     let is_staying = |pod: &&Pod| {
         let is_leaving = |entry: Arc<PodEntry>| entry.eviction().is_some() || entry.desired().removed;
         pod.metadata.deletion_timestamp.is_none() && !pods.get(spec::uid(pod)).is_none_or(is_leaving)
     };
     let active = pods.active_except("");
-    for victim in
-        victims_for_static_pods(active.iter().map(AsRef::as_ref).filter(is_staying), &deps.machine().allocatable)
-    {
+    let staying = active.iter().map(AsRef::as_ref).filter(is_staying);
+    for victim in victims_for_static_pods(staying, &deps.machine().allocatable) {
         preempt(deps.events(), &pods, victim);
     }
 }
 
 /// Reads a pod's checkpointed allocation.
-pub fn read_allocation(settings: &Settings, uid: &str) -> Option<Allocation> {
+pub(crate) fn read_allocation(settings: &Settings, uid: &str) -> Option<Allocation> {
     checkpoint::read(&settings.pod_dir(uid), CHECKPOINT_NAME)
 }
 
 /// Admits a pending resize, and returns the pod with its allocated resources. If the resize does not fit, the pod keeps
 /// its old allocation and `pending_resize` is set to the reason.
-pub fn apply_resize(
+pub(crate) fn apply_resize(
     deps: &dyn AdmissionDeps,
     pods: &Pods,
     entry: &PodEntry,

@@ -17,7 +17,7 @@ use crate::checkpoint_writer::CheckpointWriter;
 use crate::sandbox_record::SandboxRecord;
 
 /// The pod conditions that only the kubelet writes.
-pub const OWN_CONDITIONS: [&str; 7] = [
+pub(crate) const OWN_CONDITIONS: [&str; 7] = [
     "PodReadyToStartContainers",
     "Initialized",
     "Ready",
@@ -138,7 +138,7 @@ impl PodEntry {
 
     /// Applies a checkpointed status. It is used if the pod has no other, or if it is terminal and the API server's is
     /// not.
-    pub fn restore_status(&self, status: PodStatus) {
+    pub(crate) fn restore_status(&self, status: PodStatus) {
         self.probes.lock().extend(initial_probe_results(Some(&status)));
         let current = &mut self.view.lock().status;
         if current.as_ref().is_none_or(|current| has_terminal_phase(&status) && !has_terminal_phase(current)) {
@@ -173,7 +173,7 @@ impl PodEntry {
         self.first_sync.cancelled().await;
     }
 
-    pub fn set_view(&self, view: SyncResult) {
+    pub(crate) fn set_view(&self, view: SyncResult) {
         let is_running = view.runtime.any_running();
         *self.view.lock() = view;
         self.first_sync.cancel();
@@ -192,7 +192,7 @@ impl PodEntry {
     }
 
     /// Returns [`PodEntry::pod`] with its allocated resources, so a resize counts only once it is admitted.
-    pub fn allocated_pod(&self) -> Pod {
+    pub(crate) fn allocated_pod(&self) -> Pod {
         let pod = self.pod();
         self.allocation.lock().apply_to(pod)
     }

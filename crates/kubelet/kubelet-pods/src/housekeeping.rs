@@ -32,7 +32,7 @@ dependencies! {
 const ORPHAN_GRACE_SECONDS: i64 = 30;
 
 /// Removes the containers and sandboxes that the plan lists, with their logs and termination messages.
-pub async fn collect_garbage(
+pub(crate) async fn collect_garbage(
     settings: &Settings,
     cri: &cri::Client,
     pod: &Pod,
@@ -51,7 +51,7 @@ pub async fn collect_garbage(
 }
 
 /// Removes all orphans. `running` are the UIDs of the pods that the runtime had before this call.
-pub async fn sweep(deps: &dyn HousekeepingDeps, pods: &Pods, running: impl Iterator<Item = &String>) {
+pub(crate) async fn sweep(deps: &dyn HousekeepingDeps, pods: &Pods, running: impl Iterator<Item = &String>) {
     let dirs = std::fs::read_dir(deps.settings().pods_dir()).into_iter().flatten().flatten();
     let found = dirs.map(|entry| entry.file_name().to_string_lossy().into_owned()).chain(running.cloned());
     let orphans: BTreeSet<String> = found.filter(|uid| pods.get(uid).is_none()).collect();
@@ -97,7 +97,7 @@ async fn remove_orphan(deps: &dyn HousekeepingDeps, pods: &Pods, uid: &str) -> b
 
 /// Stops the previous version of a static pod whose manifest changed while the kubelet was down. This does not wait for
 /// the API server, which may be this very pod.
-pub async fn stop_predecessors(
+pub(crate) async fn stop_predecessors(
     cri: &cri::Client,
     locks: &KeyedMutex,
     pods: &Pods,
@@ -163,12 +163,12 @@ fn remove_logs(dir: &std::path::Path) {
 }
 
 /// Removes a container, and returns whether it is gone.
-pub async fn remove_container(cri: &cri::Client, id: &str) -> bool {
+pub(crate) async fn remove_container(cri: &cri::Client, id: &str) -> bool {
     let removed = cri.remove_container(RemoveContainerRequest { container_id: id.to_owned() }).await;
     is_gone(removed, id)
 }
 
-pub async fn remove_sandbox(cri: &cri::Client, id: &str) -> bool {
+pub(crate) async fn remove_sandbox(cri: &cri::Client, id: &str) -> bool {
     let removed = cri.remove_pod_sandbox(RemovePodSandboxRequest { pod_sandbox_id: id.to_owned() }).await;
     is_gone(removed, id)
 }

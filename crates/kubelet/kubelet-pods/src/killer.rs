@@ -53,7 +53,7 @@ impl GracePeriod {
     }
 
     /// Makes the period end `seconds` from now, unless it ends sooner already.
-    pub fn shorten(&self, seconds: i64) {
+    pub(crate) fn shorten(&self, seconds: i64) {
         let excess = self.left().saturating_sub(seconds);
         if excess > 0 {
             self.seconds.send_modify(|total| *total -= excess);
@@ -133,10 +133,8 @@ async fn checkpoint_progress(lifecycle: &LifecycleStore, id: &str, grace: &Grace
 }
 
 async fn signal(deps: &dyn KillerDeps, kill: &Kill, grace: &GracePeriod) -> cri::Result<()> {
-    match grace
-        .run_with_remaining(|left| stop(deps.settings(), deps.cri(), &kill.id, left.max(MINIMUM_GRACE_SECONDS)))
-        .await
-    {
+    let stop_within = |left: i64| stop(deps.settings(), deps.cri(), &kill.id, left.max(MINIMUM_GRACE_SECONDS));
+    match grace.run_with_remaining(stop_within).await {
         Err(error) if error.is_not_found() => Ok(()),
         Ok(()) if matches!(container_state(deps.cri(), &kill.id).await, Ok(Some(ContainerState::ContainerRunning))) => {
             tracing::warn!(

@@ -60,10 +60,8 @@ async fn monitor(settings: &Settings, cri: &cri::Client, pods: &Pods, rotated: m
     let (mut changes, mut logs) = (entry::changes(), BTreeMap::new());
     let (mut next_repair, mut fast_until) = (Instant::now() + interval, Instant::now());
     loop {
-        tokio::time::sleep(
-            interval / if Instant::now() < fast_until { FAST_CHECKS_PER_INTERVAL } else { CHECKS_PER_INTERVAL },
-        )
-        .await;
+        let checks = if Instant::now() < fast_until { FAST_CHECKS_PER_INTERVAL } else { CHECKS_PER_INTERVAL };
+        tokio::time::sleep(interval / checks).await;
         let is_repair_due = Instant::now() >= next_repair;
         if is_repair_due || changes.borrow_and_update().has_changed() {
             logs = running_logs(settings, pods, &logs);

@@ -75,7 +75,7 @@ impl Pods {
     }
 
     /// Marks running static pods as admitted before their workers have run admission, unless they were rejected.
-    pub fn count_as_admitted<'a>(&self, uids: impl Iterator<Item = &'a String>) {
+    pub(crate) fn count_as_admitted<'a>(&self, uids: impl Iterator<Item = &'a String>) {
         let _guard = self.start_lock.lock();
         for entry in uids.filter_map(|uid| self.get(uid)) {
             entry.is_admitted.lock().get_or_insert(true);
@@ -84,7 +84,7 @@ impl Pods {
 
     /// Returns whether this removed pod blocks a manifest with the same UID, which cannot start until the entry is
     /// forgotten.
-    pub fn blocks_successor(&self, entry: &PodEntry) -> bool {
+    pub(crate) fn blocks_successor(&self, entry: &PodEntry) -> bool {
         entry.desired().removed && self.table.lock().manifests.iter().any(|pod| spec::uid(pod) == entry.uid)
     }
 
@@ -129,7 +129,7 @@ impl Pods {
 
     /// Returns the other pods whose resources count against a resize. That includes pods that await admission, because
     /// they would fail for lack of room, while a resize only waits.
-    pub fn competing_with_resize(&self, uid: &str) -> Vec<ResizeRequest> {
+    pub(crate) fn competing_with_resize(&self, uid: &str) -> Vec<ResizeRequest> {
         let allocated = self.active(|entry| entry.uid != uid && *entry.is_admitted.lock() != Some(false));
         let resize_request = |allocated: Arc<Pod>| {
             let allocated = Arc::unwrap_or_clone(allocated);
@@ -146,7 +146,7 @@ impl Pods {
     ///
     /// Force-deleted pods are left out even while they stop, because the scheduler has already reused their resources,
     /// and a rejection is final.
-    pub fn competing_with_admission(&self, pod: &Pod) -> [Vec<Arc<Pod>>; 2] {
+    pub(crate) fn competing_with_admission(&self, pod: &Pod) -> [Vec<Arc<Pod>>; 2] {
         let stays = |entry: &PodEntry| entry.uid != spec::uid(pod) && !entry.desired().removed;
         [Some(true), None].map(|state| self.active(|entry| stays(entry) && *entry.is_admitted.lock() == state))
     }
@@ -199,14 +199,14 @@ impl Pods {
         self.all().iter().for_each(|entry| self.request_refresh(entry));
     }
 
-    pub fn take_refresh_request(&self, uid: &str) -> bool {
+    pub(crate) fn take_refresh_request(&self, uid: &str) -> bool {
         self.table.lock().needs_refresh.remove(uid)
     }
 }
 
 /// The state behind the admission lock.
 #[derive(Default)]
-pub struct AdmissionState {
+pub(crate) struct AdmissionState {
     /// Whether pods have been preempted for the static pods since startup.
     pub(crate) has_preempted_for_static: bool,
 }

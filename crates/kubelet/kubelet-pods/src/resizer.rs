@@ -22,7 +22,7 @@ pub const RETRY: Duration = Duration::from_secs(5);
 
 /// The checkpoint of a resized container, by name. The runtime remembers only the resources that it was created with.
 #[derive(serde::Serialize, serde::Deserialize)]
-pub struct ResizeCheckpoint {
+pub(crate) struct ResizeCheckpoint {
     pub id: String,
     pub resources: ResourceRequirements,
     /// Whether an update to other resources has begun and is not known to have finished.

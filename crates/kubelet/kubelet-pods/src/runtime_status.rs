@@ -33,7 +33,7 @@ const MAX_LOG_MESSAGE_LINES: usize = 80;
 
 /// Reads a pod's state from the runtime, and caches the parts that can no longer change.
 #[derive(Default)]
-pub struct Observer {
+pub(crate) struct Observer {
     /// The last observation, until [`Observer::invalidate`] invalidates it.
     last: Option<PodRuntime>,
     runtime_name: String,
@@ -67,7 +67,7 @@ pub(crate) async fn container_state(cri: &cri::Client, id: &str) -> cri::Result<
 }
 
 impl Observer {
-    pub fn invalidate(&mut self) {
+    pub(crate) fn invalidate(&mut self) {
         self.last = None;
     }
 

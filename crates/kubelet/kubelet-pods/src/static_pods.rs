@@ -38,11 +38,8 @@ async fn follow(dir: PathBuf, mut apply: impl FnMut()) {
         match std::fs::create_dir_all(watched).and_then(|()| Watch::new([watched])) {
             Ok(mut watch) => loop {
                 apply();
-                let timeout = if manifests(&dir).iter().any(|path| path.is_symlink()) {
-                    SYMLINK_POLL_INTERVAL
-                } else {
-                    Duration::MAX
-                };
+                let has_symlinks = manifests(&dir).iter().any(|path| path.is_symlink());
+                let timeout = if has_symlinks { SYMLINK_POLL_INTERVAL } else { Duration::MAX };
                 if let Ok(Err(_)) = tokio::time::timeout(timeout, watch.changed()).await {
                     break;
                 }

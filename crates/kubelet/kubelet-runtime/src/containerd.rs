@@ -36,7 +36,7 @@ fn parse_runtime_info(config: &Value) -> RuntimeInfo {
 
 /// Returns the runtime's cgroup driver, or `None` if it reports none. containerd implements `RuntimeConfig` from 2.0
 /// on.
-pub async fn cgroup_driver(cri: &cri::Client) -> cri::Result<Option<Driver>> {
+pub(crate) async fn cgroup_driver(cri: &cri::Client) -> cri::Result<Option<Driver>> {
     let is_systemd = match cri.runtime_config(RuntimeConfigRequest {}).await {
         Ok(answer) => answer.linux.map(|linux| linux.cgroup_driver() == CgroupDriver::Systemd),
         Err(error) if error.is_unimplemented() => uses_systemd(&config(cri).await?),

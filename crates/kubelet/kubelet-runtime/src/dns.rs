@@ -69,7 +69,7 @@ fn add_unique(list: &mut Vec<String>, extra: impl IntoIterator<Item = String>) {
 }
 
 /// Returns a pod's DNS configuration, and warnings about dropped entries. `host` is the text of the host's resolv.conf.
-pub fn config(pod: &Pod, config: &KubeletConfiguration, host: &str) -> (DnsConfig, Vec<String>) {
+pub(crate) fn config(pod: &Pod, config: &KubeletConfiguration, host: &str) -> (DnsConfig, Vec<String>) {
     let mut dns = by_policy(pod, config, parse(host));
     if let Some(extra) = pod.spec.as_ref().and_then(|s| s.dns_config.clone()) {
         add_unique(&mut dns.servers, extra.nameservers.unwrap_or_default());

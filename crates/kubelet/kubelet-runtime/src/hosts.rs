@@ -13,7 +13,7 @@ const LOOPBACK: &str = "127.0.0.1\tlocalhost\n::1\tlocalhost ip6-localhost ip6-l
 const MAX_HOSTNAME: usize = 63;
 
 /// The pod's host name and, with a subdomain, its domain.
-pub fn hostname(pod: &Pod, cluster_domain: &str) -> (String, Option<String>) {
+pub(crate) fn hostname(pod: &Pod, cluster_domain: &str) -> (String, Option<String>) {
     let spec = pod.spec.as_ref();
     // `hostnameOverride` replaces the whole name (KEP-4762). DNS records still follow `hostname` and `subdomain`.
     if let Some(whole) = spec.and_then(|s| s.hostname_override.clone()) {

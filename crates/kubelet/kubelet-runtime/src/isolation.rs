@@ -48,7 +48,7 @@ fn wants_recursive_read_only(mount: &VolumeMount) -> bool {
     matches!(mount.recursive_read_only.as_deref(), Some("Enabled" | "IfPossible"))
 }
 
-pub fn has_strict_groups(pod: &Pod) -> bool {
+pub(crate) fn has_strict_groups(pod: &Pod) -> bool {
     let context = pod.spec.as_ref().and_then(|spec| spec.security_context.as_ref());
     context.is_some_and(|context| context.supplemental_groups_policy.as_deref() == Some("Strict"))
 }

@@ -24,7 +24,7 @@ pub struct Line<'a> {
     pub content: &'a [u8],
 }
 
-pub fn parse(line: &[u8]) -> Option<Line<'_>> {
+pub(crate) fn parse(line: &[u8]) -> Option<Line<'_>> {
     let mut parts = line.splitn(4, |byte| *byte == b' ');
     let mut word = || std::str::from_utf8(parts.next()?).ok();
     let (time, stream, tags) = (word()?, word()?, word()?);

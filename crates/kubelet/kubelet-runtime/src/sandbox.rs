@@ -26,7 +26,7 @@ pub fn log_dir(settings: &Settings, pod: &Pod) -> PathBuf {
 }
 
 /// Returns the pod's labels, plus those by which the kubelet identifies its sandboxes and containers.
-pub fn labels(pod: &Pod) -> HashMap<String, String> {
+pub(crate) fn labels(pod: &Pod) -> HashMap<String, String> {
     let mut all: HashMap<String, String> = pod.metadata.labels.clone().unwrap_or_default().into_iter().collect();
     all.insert(labels::POD_NAME.into(), spec::name(pod).into());
     all.insert(labels::POD_NAMESPACE.into(), spec::namespace(pod).into());

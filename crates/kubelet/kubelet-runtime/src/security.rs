@@ -42,7 +42,7 @@ fn pod_context(pod: &Pod) -> PodSecurityContext {
     pod.spec.as_ref().and_then(|s| s.security_context.clone()).unwrap_or_default()
 }
 
-pub fn namespaces(pod: &Pod) -> NamespaceOption {
+pub(crate) fn namespaces(pod: &Pod) -> NamespaceOption {
     let spec = pod.spec.as_ref();
     let host = |flag: Option<bool>, otherwise: NamespaceMode| {
         let mode = if flag == Some(true) { NamespaceMode::Node } else { otherwise };
@@ -118,7 +118,7 @@ fn app_armor(container: &Container, all: &PodSecurityContext) -> Option<Security
     })
 }
 
-pub fn is_privileged(container: &Container) -> bool {
+fn is_privileged(container: &Container) -> bool {
     container.security_context.as_ref().and_then(|c| c.privileged) == Some(true)
 }
 
@@ -126,7 +126,7 @@ fn runtime_default() -> SeccompProfile {
     SeccompProfile { type_: "RuntimeDefault".into(), localhost_profile: None }
 }
 
-pub fn sandbox(pod: &Pod, root: &Path) -> LinuxSandboxSecurityContext {
+pub(crate) fn sandbox(pod: &Pod, root: &Path) -> LinuxSandboxSecurityContext {
     let context = pod_context(pod);
     // Ephemeral containers count too, because the runtime checks the sandbox configuration that is sent with each
     // container, not the original one.

@@ -21,7 +21,7 @@ use crate::body::{Body, text};
 const MAX_CACHED: usize = 1024;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
-pub struct Identity {
+pub(crate) struct Identity {
     pub user: String,
     pub uid: String,
     pub groups: Vec<String>,
@@ -47,7 +47,7 @@ impl Identity {
 
 /// The result of checking a connection's client certificate.
 #[derive(Debug, Clone)]
-pub enum ClientCertificate {
+pub(crate) enum ClientCertificate {
     /// There is no certificate, or it has no user name.
     Absent,
     User(Identity),
@@ -69,7 +69,7 @@ impl ClientCertificate {
 
 /// The authorization attributes of a request: a verb on subresources of this node, any one of which suffices.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub struct Attributes {
+pub(crate) struct Attributes {
     pub verb: &'static str,
     pub subresources: Vec<&'static str>,
 }
@@ -137,7 +137,7 @@ impl Authenticator {
         self.api.as_ref()
     }
 
-    pub async fn authenticate(
+    pub(crate) async fn authenticate(
         &self,
         certificate: ClientCertificate,
         headers: &HeaderMap,
@@ -182,7 +182,7 @@ impl Authenticator {
         identity
     }
 
-    pub async fn authorize(&self, identity: &Identity, attributes: &Attributes) -> Result<(), Response<Body>> {
+    pub(crate) async fn authorize(&self, identity: &Identity, attributes: &Attributes) -> Result<(), Response<Body>> {
         for subresource in &attributes.subresources {
             match self.allowed((identity.clone(), attributes.verb, subresource)).await {
                 Ok(true) => return Ok(()),

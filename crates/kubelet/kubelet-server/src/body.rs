@@ -14,14 +14,14 @@ pub const TEXT: &str = "text/plain; charset=utf-8";
 pub type Body = UnsyncBoxBody<Bytes, std::convert::Infallible>;
 
 /// An error response, with which a handler can return early.
-pub type ErrorResponse = Box<Response<Body>>;
+pub(crate) type ErrorResponse = Box<Response<Body>>;
 
-pub fn full(bytes: Bytes) -> Body {
+pub(crate) fn full(bytes: Bytes) -> Body {
     Full::new(bytes).boxed_unsync()
 }
 
 /// Returns a body of data and trailer frames.
-pub fn from_frames(frames: impl futures::Stream<Item = Frame<Bytes>> + Send + 'static) -> Body {
+pub(crate) fn from_frames(frames: impl futures::Stream<Item = Frame<Bytes>> + Send + 'static) -> Body {
     StreamBody::new(frames.map(Ok)).boxed_unsync()
 }
 

@@ -3,21 +3,21 @@
 //! Of the kubelet crates, it may depend on `kubelet-node` and the layers below it. See `docs/design/node.md`.
 
 pub mod auth;
-pub mod body;
+mod body;
 mod checkpoint;
 mod grpc;
 mod log_query;
-pub mod logs;
-pub mod metrics;
-pub mod node_logs;
+mod logs;
+mod metrics;
+mod node_logs;
 pub mod pod_resources;
-pub mod pods;
+mod pods;
 pub mod pods_api;
 mod preauth;
-pub mod request;
+mod request;
 pub mod server;
 pub mod stats;
 pub mod streaming;
-pub mod streams;
+mod streams;
 pub mod tls;
 mod volume_moves;

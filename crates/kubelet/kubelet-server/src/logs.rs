@@ -90,25 +90,19 @@ fn instance(entry: &PodEntry, name: &str, previous: bool) -> Result<Container, S
         .status
         .iter()
         .flat_map(|s| [&s.init_container_statuses, &s.container_statuses, &s.ephemeral_container_statuses]);
-    let container_status = lists.flatten().flatten().find(|container_status| container_status.name == name);
+    let reported = lists.flatten().flatten().find(|it| it.name == name);
     if previous {
-        let last = container_status.and_then(|container_status| {
-            container_status.last_state.as_ref()?.terminated.as_ref()?.container_id.as_ref()
-        });
+        let last = reported.and_then(|it| it.last_state.as_ref()?.terminated.as_ref()?.container_id.as_ref());
         let ended = instances.find(|c| last.is_some_and(|id| id.ends_with(&c.id)));
         return ended.ok_or_else(|| format!("previous terminated container {name:?} in pod {pod:?} not found"));
     }
-    let why = match container_status
-        .and_then(|container_status| container_status.state.as_ref()?.waiting.as_ref()?.reason.as_deref())
-    {
+    let why = match reported.and_then(|it| it.state.as_ref()?.waiting.as_ref()?.reason.as_deref()) {
         Some("ErrImagePull") => "image can't be pulled",
         Some("ImagePullBackOff") => "trying and failing to pull image",
         other => other.unwrap_or("ContainerCreating"),
     };
     let found = instances.find(|c| c.is_running() || c.exit().is_some());
-    let has_ended = container_status
-        .and_then(|container_status| container_status.state.as_ref())
-        .is_some_and(|state| state.terminated.is_some());
+    let has_ended = reported.and_then(|it| it.state.as_ref()).is_some_and(|state| state.terminated.is_some());
     let has_failed = view.status.as_ref().is_some_and(|status| status.phase.as_deref() == Some("Failed"));
     let state = if has_ended {
         "terminated".to_owned()
@@ -157,8 +151,8 @@ mod tests {
 
     #[test]
     fn a_container_that_was_removed_is_not_waiting() {
-        let container_status = serde_json::json!({"name": "c", "state": {"terminated": {"exitCode": 137}}});
-        let pod = serde_json::json!({"metadata": {"name": "p"}, "status": {"containerStatuses": [container_status]}});
+        let reported = serde_json::json!({"name": "c", "state": {"terminated": {"exitCode": 137}}});
+        let pod = serde_json::json!({"metadata": {"name": "p"}, "status": {"containerStatuses": [reported]}});
         let entry = PodEntry::new(Arc::new(serde_json::from_value(pod).expect("a pod")));
         assert_eq!(instance(&entry, "c", false).err().as_deref(), Some(r#"container "c" in pod "p" is terminated"#));
     }

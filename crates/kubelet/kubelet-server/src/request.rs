@@ -15,7 +15,7 @@ const FIRST_SYNC_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(1
 
 /// Query parameters; repeated ones keep their order.
 #[derive(Debug, Default)]
-pub struct Query(BTreeMap<String, Vec<String>>);
+pub(crate) struct Query(BTreeMap<String, Vec<String>>);
 
 impl Query {
     pub fn of(uri: &http::Uri) -> Query {
@@ -35,7 +35,7 @@ impl Query {
     }
 
     /// Returns whether a parameter is true in any spelling that Go accepts, such as `1` or `true`.
-    pub fn flag(&self, name: &str) -> bool {
+    pub(crate) fn flag(&self, name: &str) -> bool {
         self.get(name).and_then(gosyntax::boolean) == Some(true)
     }
 

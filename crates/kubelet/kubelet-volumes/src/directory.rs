@@ -9,7 +9,7 @@ use kubelet_common::interrupt::interruptible;
 use kubelet_common::keyed_mutex::KeyedMutex;
 use nix::mount::MsFlags;
 
-use crate::mounts::{error_with_path, is_mount};
+use crate::mounts::{is_mount, path_error};
 use crate::volume::Result;
 
 /// The timeout of an operation on a host path. The pod retries afterwards.
@@ -20,7 +20,7 @@ const HOST_PATH_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(5)
 pub(crate) fn ensure_dir(path: &Path) -> Result<bool> {
     match path.parent().map_or(Ok(()), std::fs::create_dir_all).and_then(|()| std::fs::create_dir(path)) {
         Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => Ok(true),
-        made => made.map(|()| false).map_err(error_with_path(path)),
+        made => made.map(|()| false).map_err(path_error(path)),
     }
 }
 
@@ -32,7 +32,7 @@ pub fn create_private(path: &Path) -> std::io::Result<()> {
 }
 
 /// Mounts a tmpfs, unless the path is already mounted.
-pub fn tmpfs(path: &Path, size_bytes: Option<i64>) -> Result<()> {
+pub(crate) fn tmpfs(path: &Path, size_bytes: Option<i64>) -> Result<()> {
     let size = size_bytes.map(|size| format!("size={size}"));
     // Kernels before 6.4 do not support `noswap`.
     mount("tmpfs", path, Some(format!("noswap,{}", size.as_deref().unwrap_or_default())))
@@ -40,7 +40,7 @@ pub fn tmpfs(path: &Path, size_bytes: Option<i64>) -> Result<()> {
 }
 
 fn mount(kind: &str, path: &Path, options: Option<String>) -> Result<()> {
-    std::fs::create_dir_all(path).map_err(error_with_path(path))?;
+    std::fs::create_dir_all(path).map_err(path_error(path))?;
     if is_mount(path)? {
         return Ok(());
     }
@@ -49,7 +49,7 @@ fn mount(kind: &str, path: &Path, options: Option<String>) -> Result<()> {
 }
 
 /// The settings of a new emptyDir.
-pub struct EmptyDirOptions {
+pub(crate) struct EmptyDirOptions {
     pub fs_group: Option<i64>,
     /// The size of a memory-backed volume, or the page size of a huge page volume.
     pub memory_bytes: Option<i64>,
@@ -73,7 +73,7 @@ pub(crate) fn empty_dir(
         return Ok(());
     }
     match medium {
-        "" => std::fs::create_dir_all(path).map_err(error_with_path(path))?,
+        "" => std::fs::create_dir_all(path).map_err(path_error(path))?,
         "Memory" => tmpfs(path, settings.memory_bytes)?,
         huge if huge.starts_with("HugePages") => {
             mount("hugetlbfs", path, settings.memory_bytes.map(|size| format!("pagesize={size}")))?
@@ -84,21 +84,21 @@ pub(crate) fn empty_dir(
         Some(mode) => set_access(path, settings.fs_group, mode)?,
         None => make_writable(path, settings.fs_group)?,
     }
-    std::fs::create_dir_all(meta).and_then(|()| std::fs::write(&ready, "")).map_err(error_with_path(meta))
+    std::fs::create_dir_all(meta).and_then(|()| std::fs::write(&ready, "")).map_err(path_error(meta))
 }
 
 /// Makes a directory world-writable. With `fs_group`, new files in it belong to that group.
 pub(crate) fn make_writable(path: &Path, fs_group: Option<i64>) -> Result<()> {
-    let sticky = path.metadata().map_err(error_with_path(path))?.permissions().mode() & 0o1000;
+    let sticky = path.metadata().map_err(path_error(path))?.permissions().mode() & 0o1000;
     set_access(path, fs_group, sticky | 0o777)
 }
 
 fn set_access(path: &Path, fs_group: Option<i64>, mode: u32) -> Result<()> {
     let mode = if fs_group.is_some() { mode | 0o2770 } else { mode };
     if let Some(gid) = fs_group.and_then(|gid| u32::try_from(gid).ok()) {
-        std::os::unix::fs::chown(path, None, Some(gid)).map_err(error_with_path(path))?;
+        std::os::unix::fs::chown(path, None, Some(gid)).map_err(path_error(path))?;
     }
-    std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode)).map_err(error_with_path(path))
+    std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode)).map_err(path_error(path))
 }
 
 /// Runs blocking work on a host path with a timeout, because the path may be on an unreachable file server. A lock per
@@ -116,7 +116,7 @@ pub(crate) async fn run_with_timeout<T: Send + 'static>(
     done.map_err(|_| format!("timed out accessing the filesystem of {}", path.display()))?
 }
 
-pub async fn host_path(locks: &KeyedMutex, source: &HostPathVolumeSource) -> Result<PathBuf> {
+pub(crate) async fn host_path(locks: &KeyedMutex, source: &HostPathVolumeSource) -> Result<PathBuf> {
     let own = source.clone();
     run_with_timeout(locks, source.path.as_ref(), move || check_host_path(&own)).await
 }
@@ -128,11 +128,11 @@ pub(crate) fn check_host_path(source: &HostPathVolumeSource) -> Result<PathBuf> 
     match source.type_.as_deref().unwrap_or_default() {
         "" => {}
         "DirectoryOrCreate" if found.is_none() => {
-            std::fs::create_dir_all(&path).map_err(error_with_path(&path))?;
-            std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o755)).map_err(error_with_path(&path))?;
+            std::fs::create_dir_all(&path).map_err(path_error(&path))?;
+            std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o755)).map_err(path_error(&path))?;
         }
         "FileOrCreate" if found.is_none() => {
-            std::fs::OpenOptions::new().create(true).append(true).open(&path).map_err(error_with_path(&path))?;
+            std::fs::OpenOptions::new().create(true).append(true).open(&path).map_err(path_error(&path))?;
         }
         "DirectoryOrCreate" | "Directory" if !found.is_some_and(|t| t.is_dir()) => return failed("directory"),
         "FileOrCreate" | "File" if !found.is_some_and(|t| t.is_file()) => return failed("file"),

@@ -51,7 +51,7 @@ impl Disk {
     }
 
     /// Measures a directory that shares its file system with others.
-    pub fn measure_directory(dir: &Path) -> Option<Disk> {
+    pub(crate) fn measure_directory(dir: &Path) -> Option<Disk> {
         if has_foreign_mount(dir) { None } else { Some(Disk::at(dir)?.with_usage(walk(dir))) }
     }
 

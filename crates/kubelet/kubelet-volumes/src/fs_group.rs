@@ -15,7 +15,7 @@ use kubelet_common::fs::ignore_not_found;
 use kubelet_common::interrupt;
 use nix::fcntl::OFlag;
 
-use crate::mounts::error_with_path;
+use crate::mounts::path_error;
 use crate::volume::Result;
 
 /// The maximum directory depth. Each level holds two file descriptors.
@@ -42,9 +42,7 @@ pub async fn apply_fs_group(dir: &Path, group: Option<Group>) -> Result<()> {
     let (top, token) = (dir.to_owned(), interrupt::token());
     let done =
         blocking::spawn(move || apply_recursively(&top.canonicalize()?, group, 0, &|| token.is_cancelled())).await;
-    done.map_err(io::Error::other)
-        .flatten()
-        .map_err(|error| format!("applyFSGroup failed: {}", error_with_path(dir)(error)))
+    done.map_err(io::Error::other).flatten().map_err(|error| format!("applyFSGroup failed: {}", path_error(dir)(error)))
 }
 
 /// Applies the group recursively. A directory is changed after its contents, so a changed top directory means

@@ -48,7 +48,7 @@ fn key(uid: &str, name: &str) -> String {
 }
 
 /// Pulls the image once per pod, and mounts it in the pod's directory unless the runtime can.
-pub async fn setup(
+pub(crate) async fn setup(
     deps: &dyn ImageVolumeDeps,
     pod: &Pod,
     volume: &Volume,
@@ -85,8 +85,8 @@ async fn mount_layers(cri: &cri::Client, image: &str, key: &str, path: &Path) ->
     let layers = containerd::chain_id(cri, image).await?;
     let snapshotter = containerd::runtime_info(cri).await.map_err(|error| error.to_string())?.snapshotter;
     let mounts = cri::snapshots::view(cri, &snapshotter, key, &layers).await;
-    std::fs::create_dir_all(path).map_err(mounts::error_with_path(path))?;
-    let path = std::path::absolute(path).map_err(mounts::error_with_path(path))?;
+    std::fs::create_dir_all(path).map_err(mounts::path_error(path))?;
+    let path = std::path::absolute(path).map_err(mounts::path_error(path))?;
     for mount in mounts.map_err(|error| error.to_string())? {
         let (base, shortened) = shorten_layer_paths(&mount.options);
         let (flags, data) = split_mount_options(&shortened);
@@ -149,13 +149,13 @@ fn split_mount_options(all: &[String]) -> (MsFlags, String) {
 }
 
 /// Lists the image volumes in a pod's directory.
-pub fn volume_names(dir: &Path) -> Vec<String> {
+pub(crate) fn volume_names(dir: &Path) -> Vec<String> {
     let entries = std::fs::read_dir(dir.join("volumes").join(format!("kubernetes.io~{PLUGIN}")));
     entries.into_iter().flatten().flatten().map(|entry| entry.file_name().to_string_lossy().into_owned()).collect()
 }
 
 /// Releases the volumes' snapshots, so that the runtime can remove layers that nothing else uses.
-pub async fn release_snapshots(cri: &cri::Client, uid: &str, names: &[String]) {
+pub(crate) async fn release_snapshots(cri: &cri::Client, uid: &str, names: &[String]) {
     for name in names {
         let removed = async {
             let snapshotter = containerd::runtime_info(cri).await?.snapshotter;

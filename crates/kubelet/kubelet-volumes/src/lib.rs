@@ -2,8 +2,8 @@
 //!
 //! Of the kubelet crates, it may depend on `kubelet-devices` and the layers below it. See `docs/design/node.md`.
 
-pub mod atomic_writer;
-pub mod certificates;
+mod atomic_writer;
+mod certificates;
 pub mod csi;
 pub mod directory;
 pub mod disk;

@@ -11,7 +11,7 @@ use kubelet_common::blocking;
 use kubelet_common::interrupt::interruptible;
 use kubelet_common::keyed_mutex::KeyedMutex;
 
-use crate::mounts::{error_with_path, file_system, is_mount};
+use crate::mounts::{file_system, is_mount, path_error};
 use crate::volume::Result;
 use crate::wiped;
 
@@ -37,7 +37,7 @@ pub fn is_block_device(path: &Path) -> bool {
 impl Device {
     /// Mounts the device at `target`. A blank or wiped one is formatted first, and any other is checked with `fsck`.
     pub async fn mount(self, locks: &KeyedMutex, target: PathBuf) -> Result<()> {
-        let real = self.path.canonicalize().map_err(error_with_path(&self.path))?;
+        let real = self.path.canonicalize().map_err(path_error(&self.path))?;
         let guard = interruptible(locks.lock(&format!("format {}", real.display()))).await?;
         if is_mount(&target)? {
             return Ok(());
@@ -61,7 +61,7 @@ impl Device {
         let mut start = Vec::new();
         std::fs::File::open(path)
             .and_then(|file| file.take(wiped::START_BYTES as u64).read_to_end(&mut start))
-            .map_err(error_with_path(path))?;
+            .map_err(path_error(path))?;
         if start.is_empty() {
             return Err(format!("device {} has size 0", path.display()));
         }
@@ -109,7 +109,7 @@ pub(crate) fn fsck(path: &Path) -> Result<()> {
 
 /// Grows the file system that is mounted at `target` to the size of its device.
 pub async fn grow(locks: &KeyedMutex, device: &Path, target: &Path) -> Result<()> {
-    let device = device.canonicalize().map_err(error_with_path(device))?;
+    let device = device.canonicalize().map_err(path_error(device))?;
     let (fs_type, _) = file_system(target).ok_or("the volume is not mounted")?;
     let (program, flags, path): (_, &[&str], _) = match &*fs_type {
         "ext3" | "ext4" => ("resize2fs", &[], &*device),

@@ -68,7 +68,7 @@ pub fn mounts_below(dir: &Path) -> std::io::Result<Vec<PathBuf>> {
 
 /// Returns whether a file system other than tmpfs or hugetlbfs is mounted on `dir`. It is not the kubelet's, and may
 /// hang.
-pub fn has_foreign_mount(dir: &Path) -> bool {
+pub(crate) fn has_foreign_mount(dir: &Path) -> bool {
     file_system(dir).is_some_and(|(kind, _)| !matches!(&*kind, "tmpfs" | "hugetlbfs"))
 }
 
@@ -79,11 +79,11 @@ pub(crate) fn file_system(dir: &Path) -> Option<(String, String)> {
     Some((topmost.file_system, topmost.options))
 }
 
-pub fn is_mount(path: &Path) -> Result<bool> {
-    Ok(mounts_below(path).map_err(error_with_path(path))?.contains(&resolve_parent(path)))
+pub(crate) fn is_mount(path: &Path) -> Result<bool> {
+    Ok(mounts_below(path).map_err(path_error(path))?.contains(&resolve_parent(path)))
 }
 
-pub(crate) fn error_with_path(path: &Path) -> impl Fn(std::io::Error) -> String {
+pub(crate) fn path_error(path: &Path) -> impl Fn(std::io::Error) -> String {
     let path = path.display().to_string();
     move |error| format!("{path}: {error}")
 }

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use tokio::io::AsyncReadExt as _;
 use tokio::process::Command;
 
-use crate::mounts::{error_with_path, is_mount};
+use crate::mounts::{is_mount, path_error};
 use crate::volume::is_read_only_pvc;
 use crate::volume::{Result, VolumePath, volume_dir};
 
@@ -57,7 +57,7 @@ pub async fn setup(
     if is_mount(&path)? {
         return Ok((path, read_only));
     }
-    std::fs::create_dir_all(&path).map_err(error_with_path(&path))?;
+    std::fs::create_dir_all(&path).map_err(path_error(&path))?;
     // The helper is run directly, because killing `mount` would leave it running.
     let mut command = Command::new("mount.nfs");
     command

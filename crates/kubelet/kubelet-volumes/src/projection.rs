@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{
-    ConfigMapProjection, DownwardAPIProjection, KeyToPath, Pod, SecretProjection, ServiceAccountTokenProjection,
-    Volume, VolumeProjection,
+    ConfigMap, ConfigMapProjection, DownwardAPIProjection, KeyToPath, Pod, Secret, SecretProjection, Volume,
+    VolumeProjection,
 };
 use kubelet_common::object_cache::ObjectCache;
 use kubelet_runtime::downward_api::{self, DownwardValues};
@@ -29,7 +29,7 @@ pub struct Projection {
     pub in_memory: bool,
 }
 
-pub struct Payload {
+pub(crate) struct Payload {
     pub files: Files,
     pub refresh_at: Option<Timestamp>,
 }
@@ -69,156 +69,110 @@ pub(crate) async fn payload(
     certificates: &certificates::Setup<'_>,
 ) -> Result<Payload> {
     let (pod, deadline) = (certificates.pod, certificates.start(&projection.sources));
-    let mut payload = Payload { files: Files::new(), refresh_at: None };
-    let (mode, total_size) = (projection.default_mode, &mut TotalSize(0));
+    let mut builder = FilesBuilder { files: Files::new(), default_mode: projection.default_mode, total_bytes: 0 };
+    let (namespace, mut refresh_at) = (spec::namespace(pod), None);
     for (index, source) in projection.sources.iter().enumerate() {
         if let Some(source) = &source.config_map {
-            payload.files.extend(config_map(objects, pod, source, mode, total_size).await?);
+            let found = objects.config_map(namespace, &source.name).await.map_err(|e| e.to_string())?;
+            builder.add_config_map(source, found.as_deref())?;
         } else if let Some(source) = &source.secret {
-            payload.files.extend(secret(objects, pod, source, mode, total_size).await?);
+            let found = objects.secret(namespace, &source.name).await.map_err(|e| e.to_string())?;
+            builder.add_secret(source, found.as_deref())?;
         } else if let Some(source) = &source.downward_api {
-            payload.files.extend(downward_api(pod, source, mode, downward, total_size)?);
+            builder.add_downward_api(pod, source, downward)?;
         } else if let Some(source) = &source.service_account_token {
-            let refresh_at = token(tokens, pod, certificates.volume, source, mode, &mut payload.files).await?;
-            payload.refresh_at = [payload.refresh_at, Some(refresh_at)].into_iter().flatten().min();
+            let token = tokens.get(pod, certificates.volume, source).await;
+            let token = token.map_err(|e| format!("failed to fetch token: {e}"))?;
+            refresh_at = refresh_at.into_iter().chain([token.refresh_at]).min();
+            restrict_to_pod(pod, builder.add(&source.path, token.text.as_bytes(), None)?);
         } else if let Some(source) = &source.cluster_trust_bundle {
             let anchors = Box::pin(certificates.trust_bundle(source, deadline)).await?;
-            payload.files.insert(source.path.clone(), owned_by(pod, total_size.file(anchors.as_bytes(), mode)?));
+            restrict_to_pod(pod, builder.add(&source.path, anchors.as_bytes(), None)?);
         } else if let Some(source) = &source.pod_certificate {
             for (path, text) in Box::pin(certificates.pod_certificate(index, source, deadline)).await? {
-                payload.files.insert(path.to_owned(), owned_by(pod, total_size.file(text.as_bytes(), mode)?));
+                restrict_to_pod(pod, builder.add(path, text.as_bytes(), None)?);
             }
         } else if *source != VolumeProjection::default() {
             return Err("projected volume source type is not supported on this node".into());
         }
     }
-    Ok(payload)
+    Ok(Payload { files: builder.files, refresh_at })
 }
 
-fn file(data: Vec<u8>, mode: i32) -> File {
-    File { data, mode: u32::try_from(mode).unwrap_or(0o644) & 0o777, uid: None }
+/// Collects the files of a volume, up to [`MAX_BYTES`].
+struct FilesBuilder {
+    files: Files,
+    default_mode: i32,
+    total_bytes: usize,
 }
 
-/// The bytes of a volume's files so far.
-struct TotalSize(usize);
-
-impl TotalSize {
-    fn file(&mut self, data: &[u8], mode: i32) -> Result<File> {
-        self.0 += data.len();
-        if self.0 > MAX_BYTES {
-            Err(format!("total size of the volume's files is larger than {} MiB", MAX_BYTES >> 20))
-        } else {
-            Ok(file(data.into(), mode))
+impl FilesBuilder {
+    /// Adds a file, or replaces that of an earlier source.
+    fn add(&mut self, path: &str, data: &[u8], mode: Option<i32>) -> Result<&mut File> {
+        self.total_bytes += data.len();
+        if self.total_bytes > MAX_BYTES {
+            return Err(format!("total size of the volume's files is larger than {} MiB", MAX_BYTES >> 20));
         }
+        let mode = u32::try_from(mode.unwrap_or(self.default_mode)).unwrap_or(0o644) & 0o777;
+        Ok(self.files.entry(path.to_owned()).insert_entry(File { data: data.into(), mode, uid: None }).into_mut())
     }
-}
 
-/// Selects all keys, or the listed `items` under their paths. `missing` is the error message for an absent key, or
-/// `None` if the source is optional.
-fn select(
-    data: &BTreeMap<&str, &[u8]>,
-    items: Option<&[KeyToPath]>,
-    mode: i32,
-    missing: Option<&str>,
-    total_size: &mut TotalSize,
-) -> Result<Files> {
-    let Some(items) = items.filter(|items| !items.is_empty()) else {
-        return data.iter().map(|(key, data)| Ok(((*key).to_owned(), total_size.file(data, mode)?))).collect();
-    };
-    let mut files = Files::new();
-    for item in items {
-        match (data.get(&*item.key), missing) {
-            (Some(data), _) => drop(files.insert(item.path.clone(), total_size.file(data, item.mode.unwrap_or(mode))?)),
-            (None, Some(message)) => return Err(format!("{message}: {}", item.key)),
-            (None, None) => {}
+    /// Adds all keys, or the listed `items` under their paths. `missing` is the error message for an absent key, or
+    /// `None` if the source is optional.
+    fn add_keys(&mut self, data: &BTreeMap<&str, &[u8]>, items: &[KeyToPath], missing: Option<&str>) -> Result<()> {
+        if items.is_empty() {
+            return data.iter().try_for_each(|(key, data)| self.add(key, data, None).map(drop));
         }
-    }
-    Ok(files)
-}
-
-async fn config_map(
-    objects: &ObjectCache,
-    pod: &Pod,
-    source: &ConfigMapProjection,
-    mode: i32,
-    total_size: &mut TotalSize,
-) -> Result<Files> {
-    let found = objects.config_map(spec::namespace(pod), &source.name).await.map_err(|e| e.to_string())?;
-    let optional = source.optional == Some(true);
-    let mut data = BTreeMap::new();
-    match &found {
-        Some(map) => {
-            data.extend(map.data.iter().flatten().map(|(k, v)| (&**k, v.as_bytes())));
-            data.extend(map.binary_data.iter().flatten().map(|(k, v)| (&**k, &v.0[..])));
+        for item in items {
+            if let Some(data) = data.get(&*item.key) {
+                self.add(&item.path, data, item.mode)?;
+            } else if let Some(message) = missing {
+                return Err(format!("{message}: {}", item.key));
+            }
         }
-        None if optional => {}
-        None => return Err(format!("configmap {:?} not found", source.name)),
+        Ok(())
     }
-    let missing = (!optional).then_some("configmap references non-existent config key");
-    select(&data, source.items.as_deref(), mode, missing, total_size)
-}
 
-async fn secret(
-    objects: &ObjectCache,
-    pod: &Pod,
-    source: &SecretProjection,
-    mode: i32,
-    total_size: &mut TotalSize,
-) -> Result<Files> {
-    let found = objects.secret(spec::namespace(pod), &source.name).await.map_err(|e| e.to_string())?;
-    let optional = source.optional == Some(true);
-    let mut data = BTreeMap::new();
-    match &found {
-        Some(secret) => data.extend(secret.data.iter().flatten().map(|(k, v)| (&**k, &v.0[..]))),
-        None if optional => {}
-        None => return Err(format!("secret {:?} not found", source.name)),
-    }
-    select(
-        &data,
-        source.items.as_deref(),
-        mode,
-        (!optional).then_some("references non-existent secret key"),
-        total_size,
-    )
-}
-
-fn downward_api(
-    pod: &Pod,
-    source: &DownwardAPIProjection,
-    mode: i32,
-    downward: &DownwardValues,
-    total_size: &mut TotalSize,
-) -> Result<Files> {
-    let mut files = Files::new();
-    for item in source.items.iter().flatten() {
-        let text = match (&item.field_ref, &item.resource_field_ref) {
-            (Some(field), _) => downward_api::field(pod, &field.field_path, downward)?,
-            (None, Some(resource)) => downward_api::resource(pod, "", resource, downward)?,
-            (None, None) => continue,
+    fn add_config_map(&mut self, source: &ConfigMapProjection, found: Option<&ConfigMap>) -> Result<()> {
+        let is_required = source.optional != Some(true);
+        let Some(map) = found else {
+            return if is_required { Err(format!("configmap {:?} not found", source.name)) } else { Ok(()) };
         };
-        files.insert(item.path.clone(), total_size.file(text.as_bytes(), item.mode.unwrap_or(mode))?);
+        let mut data = BTreeMap::from_iter(map.data.iter().flatten().map(|(k, v)| (&**k, v.as_bytes())));
+        data.extend(map.binary_data.iter().flatten().map(|(k, v)| (&**k, &v.0[..])));
+        let missing = is_required.then_some("configmap references non-existent config key");
+        self.add_keys(&data, source.items.as_deref().unwrap_or_default(), missing)
     }
-    Ok(files)
-}
 
-async fn token(
-    tokens: &Tokens,
-    pod: &Pod,
-    volume: &str,
-    source: &ServiceAccountTokenProjection,
-    mode: i32,
-    files: &mut Files,
-) -> Result<Timestamp> {
-    let token = tokens.get(pod, volume, source).await.map_err(|e| format!("failed to fetch token: {e}"))?;
-    files.insert(source.path.clone(), owned_by(pod, file(token.text.into_bytes(), mode)));
-    Ok(token.refresh_at)
+    fn add_secret(&mut self, source: &SecretProjection, found: Option<&Secret>) -> Result<()> {
+        let is_required = source.optional != Some(true);
+        let Some(secret) = found else {
+            return if is_required { Err(format!("secret {:?} not found", source.name)) } else { Ok(()) };
+        };
+        let data = BTreeMap::from_iter(secret.data.iter().flatten().map(|(k, v)| (&**k, &v.0[..])));
+        let missing = is_required.then_some("references non-existent secret key");
+        self.add_keys(&data, source.items.as_deref().unwrap_or_default(), missing)
+    }
+
+    fn add_downward_api(&mut self, pod: &Pod, source: &DownwardAPIProjection, values: &DownwardValues) -> Result<()> {
+        for item in source.items.iter().flatten() {
+            let text = match (&item.field_ref, &item.resource_field_ref) {
+                (Some(field), _) => downward_api::field(pod, &field.field_path, values)?,
+                (None, Some(resource)) => downward_api::resource(pod, "", resource, values)?,
+                (None, None) => continue,
+            };
+            self.add(&item.path, text.as_bytes(), item.mode)?;
+        }
+        Ok(())
+    }
 }
 
 /// Restricts a credential to the pod's only user or its `fsGroup`. Without either, it keeps the volume's mode.
-fn owned_by(pod: &Pod, file: File) -> File {
-    let uid = sole_user(pod).and_then(|uid| u32::try_from(uid).ok());
-    let mode = if uid.is_some() || fs_group::Group::of(pod).is_some() { 0o600 } else { file.mode };
-    File { mode, uid, ..file }
+fn restrict_to_pod(pod: &Pod, file: &mut File) {
+    file.uid = sole_user(pod).and_then(|uid| u32::try_from(uid).ok());
+    if file.uid.is_some() || fs_group::Group::of(pod).is_some() {
+        file.mode = 0o600;
+    }
 }
 
 fn sole_user(pod: &Pod) -> Option<i64> {

@@ -27,7 +27,7 @@ use crate::directory::{check_host_path, run_with_timeout};
 use crate::fs_group::{Group, apply_fs_group};
 use crate::layout::{self, Placement};
 use crate::local_device::{self, Device, is_block_device};
-use crate::mounts::{error_with_path, is_mount, unmount_below};
+use crate::mounts::{is_mount, path_error, unmount_below};
 use crate::provisioned::capacity::Limits;
 use crate::provisioned::image_file::{self, MountedImage};
 use crate::provisioned::receivers::Receiver;
@@ -124,7 +124,7 @@ async fn unmount_if_deleted(settings: &Settings, path: &Path, target: PathBuf) -
         return Ok(());
     }
     let unmount = move || match target.metadata().is_ok_and(|found| found.nlink() == 0) {
-        true => unmount_below(&target).map_err(error_with_path(&target)),
+        true => unmount_below(&target).map_err(path_error(&target)),
         false => Ok(()),
     };
     run_with_timeout(&LOCKS, path, unmount).await
@@ -149,7 +149,7 @@ fn record_placement(pod: &Pod, volume: &Volume, pod_dir: &Path, found: &Persiste
 }
 
 /// Sets up or refreshes a PVC of the pod. A directory that is set up already needs no API server.
-pub async fn setup(deps: &dyn CsiDeps, pod: &Pod, volume: &Volume, pod_dir: &Path) -> Result<VolumePath> {
+pub(crate) async fn setup(deps: &dyn CsiDeps, pod: &Pod, volume: &Volume, pod_dir: &Path) -> Result<VolumePath> {
     if let Some(path) = layout::linked_host_path(pod_dir, volume) {
         unmount_if_deleted(deps.settings(), &path, volume_dir(pod_dir, LOCAL, volume)).await?;
         let (is_bound, named) = (is_mount(&volume_dir(pod_dir, LOCAL, volume))?, path.clone());
@@ -270,7 +270,7 @@ async fn setup_host_pv(
             (layout::linked_host_path(pod_dir, volume).is_some(), group.map(|group| group.id.into()));
         records::prepare(settings, &found, was_linked, fs_group).await?;
         let target = volume_dir(pod_dir, LOCAL, volume);
-        std::fs::create_dir_all(&target).map_err(error_with_path(&target))?;
+        std::fs::create_dir_all(&target).map_err(path_error(&target))?;
     } else {
         run_with_timeout(locks, &path, move || prepare(&found)).await?;
     }
@@ -280,7 +280,7 @@ async fn setup_host_pv(
     let is_writable = !is_read_only_pvc(volume);
     if let Some(local) = pv_spec.local.filter(|_| pv_spec.volume_mode.as_deref() != Some("Block")) {
         let target = volume_dir(pod_dir, LOCAL, volume);
-        std::fs::create_dir_all(&target).map_err(error_with_path(&target))?;
+        std::fs::create_dir_all(&target).map_err(path_error(&target))?;
         let on_device = run_with_timeout(locks, &path, move || Ok(is_block_device(local.path.as_ref()))).await?;
         if on_device {
             let (fs_type, options) =
@@ -307,7 +307,7 @@ fn mount_image(root: &Path, image: &Path, target: &Path, options: &[String]) -> 
     if is_mount(target)? {
         return Ok(());
     }
-    bind_mount(&MountedImage::new(root, image)?.data(), target, options).map_err(error_with_path(image))
+    bind_mount(&MountedImage::new(root, image)?.data(), target, options).map_err(path_error(image))
 }
 
 fn check_mode(pod: &Pod, name: &str, mode: &str) -> Result<()> {
@@ -368,7 +368,7 @@ fn prepare(volume: &PersistentVolume) -> Result<()> {
     let path = check_host_path(source)?;
     // A hostPath without a type need not exist, and the runtime would create it too.
     if !path.exists() {
-        std::fs::create_dir_all(&path).map_err(error_with_path(&path))?;
+        std::fs::create_dir_all(&path).map_err(path_error(&path))?;
     }
     Ok(())
 }

@@ -19,7 +19,7 @@ use nix::sys::stat::{FchmodatFlags, Mode, fchmodat, mkdirat};
 use crate::mounts::unmount_below;
 
 /// The subdirectory of the pod's directory that holds the mounts.
-pub const FOLDER: &str = "volume-subpaths";
+pub(crate) const FOLDER: &str = "volume-subpaths";
 
 /// Returns the mount point for a container's volume mount at `index`.
 pub fn mount_point(pod_dir: &Path, volume: &str, container: &str, index: usize) -> PathBuf {

@@ -27,7 +27,7 @@ impl Volumes {
 }
 
 /// A volume's host path, and whether it is always mounted read-only.
-pub type VolumePath = (PathBuf, bool);
+pub(crate) type VolumePath = (PathBuf, bool);
 
 /// A result whose error is a `FailedMount` message.
 pub type Result<T, E = String> = std::result::Result<T, E>;

@@ -131,12 +131,8 @@ fn plugin_name(volume: &Volume, pod_dir: &Path) -> &'static str {
 
 /// Returns the name and the plugin of each volume that the pod's containers use.
 pub fn plugins<'a>(pod: &'a Pod, pod_dir: &Path) -> Vec<(&'a str, &'static str)> {
-    let used_volumes = used_volumes(pod);
-    list(pod)
-        .iter()
-        .filter(|it| used_volumes.contains(&it.name))
-        .map(|it| (&*it.name, plugin_name(it, pod_dir)))
-        .collect()
+    let used = used_volumes(pod);
+    list(pod).iter().filter(|it| used.contains(&it.name)).map(|it| (&*it.name, plugin_name(it, pod_dir))).collect()
 }
 
 /// Whether the container runtime should apply the container's SELinux label to the files of a volume.
@@ -233,13 +229,13 @@ async fn setup_volume(
         .map_err(|e| format!("failed to write {}: {e}", path.display()))?;
     // A subPath is mounted from a single set of files, so its mount points can be inside that set.
     for point in nested_mount_points(pod, &volume.name, true) {
-        atomic_writer::make_mount_point(&path, &point).map_err(mounts::error_with_path(&path))?;
+        atomic_writer::make_mount_point(&path, &point).map_err(mounts::path_error(&path))?;
     }
     Ok(((path, true), payload.refresh_at))
 }
 
-/// Returns the paths in the volume at which containers mount other volumes: within its subPath mounts if `in_sub_path` is
-/// set, and otherwise within its whole mounts.
+/// Returns the paths in the volume at which containers mount other volumes: within its subPath mounts if `in_sub_path`
+/// is set, and otherwise within its whole mounts.
 fn nested_mount_points(pod: &Pod, volume: &str, in_sub_path: bool) -> Vec<String> {
     let (mut points, place) = (Vec::new(), |mount: &VolumeMount| Path::new("/").join(&mount.mount_path));
     for mounts in spec::init_and_regular_containers(pod).flat_map(|c| &c.volume_mounts) {

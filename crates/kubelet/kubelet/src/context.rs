@@ -53,7 +53,7 @@ pub struct Context {
 }
 
 impl Context {
-    pub fn host_ips(&self) -> Vec<String> {
+    fn host_ips(&self) -> Vec<String> {
         let node = self.settings.has_cloud.then(|| self.node.get()).flatten();
         let addresses = node.iter().filter_map(|node| node.status.as_ref()?.addresses.as_ref()).flatten();
         let of_type = |wanted: &'static str| addresses.clone().filter(move |one| one.type_ == wanted);

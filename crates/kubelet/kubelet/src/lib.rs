@@ -4,5 +4,5 @@
 //! depend on all of them. See `docs/design/node.md`.
 
 pub mod app;
-pub mod context;
+mod context;
 pub mod firewall;

@@ -27,7 +27,7 @@ impl ConditionState {
 }
 
 /// Returns the conditions that every pod has. `sandbox_ready` means that it has a working sandbox with an IP address.
-pub fn standard_conditions(
+pub(crate) fn standard_conditions(
     pod: &Pod,
     phase: Phase,
     sandbox_ready: bool,
@@ -55,7 +55,12 @@ pub fn standard_conditions(
 /// The conditions that are present only while they are true.
 pub const RESIZE_CONDITIONS: [&str; 2] = ["PodResizePending", "PodResizeInProgress"];
 
-pub fn resize_conditions(pod: &Pod, sync_state: &SyncState, in_progress: bool, now: Timestamp) -> Vec<PodCondition> {
+pub(crate) fn resize_conditions(
+    pod: &Pod,
+    sync_state: &SyncState,
+    in_progress: bool,
+    now: Timestamp,
+) -> Vec<PodCondition> {
     let one = |type_: &str| condition(pod, type_, ConditionState::met(), now);
     let pending = |why: &Reason| PodCondition {
         reason: Some(why.reason.clone()),
@@ -71,14 +76,14 @@ pub fn resize_conditions(pod: &Pod, sync_state: &SyncState, in_progress: bool, n
 }
 
 /// Returns the `AllContainersRestarting` condition, which is true until the first container has restarted.
-pub fn all_containers_restarting(pod: &Pod, status: bool, now: Timestamp) -> PodCondition {
+pub(crate) fn all_containers_restarting(pod: &Pod, status: bool, now: Timestamp) -> PodCondition {
     let reason = if status { "RestartAllContainersStarted" } else { "" };
     let state = ConditionState { status, reason, message: String::new() };
     condition(pod, "AllContainersRestarting", state, now)
 }
 
 /// Returns the `DisruptionTarget` condition if `why` is a disruption by the node, such as an eviction or a preemption.
-pub fn disruption_target(pod: &Pod, why: &Reason, now: Timestamp) -> Option<PodCondition> {
+pub(crate) fn disruption_target(pod: &Pod, why: &Reason, now: Timestamp) -> Option<PodCondition> {
     let state = ConditionState { status: true, reason: "TerminationByKubelet", message: why.message.clone() };
     let one = || condition(pod, "DisruptionTarget", state, now);
     // An eviction for exceeding the pod's own limit is not a disruption.

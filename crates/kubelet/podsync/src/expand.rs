@@ -5,7 +5,7 @@ use k8s_openapi::api::core::v1::Container;
 
 /// Limits the result, because forty variables that each reference the previous one twice expand to a terabyte. It is
 /// more than the kernel accepts for arguments and environment together.
-pub const MAX_BYTES: usize = 8 << 20;
+pub(crate) const MAX_BYTES: usize = 8 << 20;
 
 pub fn check_size(bytes: usize) -> Result<(), String> {
     if bytes > MAX_BYTES {

@@ -73,7 +73,7 @@ pub(crate) fn awaiting_restart<'a>(input: &'a Input) -> impl Iterator<Item = &'a
 }
 
 /// Returns when `activeDeadlineSeconds` expires, unless the pod has already terminated.
-pub fn deadline(pod: &Pod) -> Option<Timestamp> {
+pub(crate) fn deadline(pod: &Pod) -> Option<Timestamp> {
     let seconds = pod.spec.as_ref()?.active_deadline_seconds?;
     let status = pod.status.as_ref().filter(|status| !pod::has_terminal_phase(status))?;
     let start = status.start_time.as_ref()?.0;
@@ -244,7 +244,7 @@ fn schedule_job(input: &Input, plan: &mut Plan, mut job: StartJob) {
 /// Returns whether a crash or image pull back-off delays the start, and adds that to the plan.
 fn is_backed_off(input: &Input, plan: &mut Plan, start: &ContainerStart) -> bool {
     let (name, sync_state) = (&start.name, input.sync_state);
-    if sync_state.starting_containers.contains(name) {
+    if sync_state.starting.contains(name) {
         return false;
     }
     let crash = start
@@ -384,7 +384,7 @@ fn plan_init_containers(input: &Input, plan: &mut Plan, sandbox: &Sandbox, job: 
 /// Returns whether the container is running, past its postStart hook, and past its startup probe if it has one.
 pub(crate) fn is_started(input: &Input, spec: &Spec, container: &Container) -> bool {
     container.is_running()
-        && !input.sync_state.starting_containers.contains(&spec.name)
+        && !input.sync_state.starting.contains(&spec.name)
         && (spec.startup_probe.is_none()
             || input.probes.get(&container.id).is_some_and(|p| p.startup == Some(Outcome::Success)))
 }

@@ -117,7 +117,7 @@ pub fn restart_policy(pod: &Pod) -> RestartPolicy {
     RestartPolicy::from_name(spec(pod).and_then(|s| s.restart_policy.as_deref()).unwrap_or_default())
 }
 
-pub fn priority(pod: &Pod) -> i32 {
+pub(crate) fn priority(pod: &Pod) -> i32 {
     spec(pod).and_then(|s| s.priority).unwrap_or(0)
 }
 
@@ -179,7 +179,7 @@ pub fn container_hash(container: &Container) -> String {
 }
 
 /// Returns whether `found` is the container's hash. Also accepts that of earlier releases, which hashed the raw bytes.
-pub fn has_hash(container: &Container, found: &str) -> bool {
+pub(crate) fn has_hash(container: &Container, found: &str) -> bool {
     found == container_hash(container) || found == hash(&identity(container))
 }
 

@@ -109,7 +109,7 @@ pub fn limits_of_resources(resources: &ResourceRequirements) -> Limits {
 }
 
 /// Returns the update that a running container needs, if its resources differ from those in `spec`.
-pub fn pending_update(spec: &Spec, container: &Container) -> Option<Resize> {
+pub(crate) fn pending_update(spec: &Spec, container: &Container) -> Option<Resize> {
     let (actual, desired_resources) = (container.resources.as_ref()?, container_resources(spec));
     if *actual == desired_resources && !container.is_being_resized {
         return None;
@@ -129,7 +129,7 @@ pub fn pending_update(spec: &Spec, container: &Container) -> Option<Resize> {
 }
 
 /// Returns whether the container's `resizePolicy` requires a restart for a resource that changes.
-pub fn needs_restart(spec: &Spec, container: &Container) -> bool {
+pub(crate) fn needs_restart(spec: &Spec, container: &Container) -> bool {
     let Some(resize) = pending_update(spec, container) else { return false };
     let amounts = |of: &ResourceRequirements, name| {
         [&of.requests, &of.limits].map(|list| quantity::get(list.as_ref(), name).map(quantity::milli))

@@ -116,7 +116,7 @@ pub fn requested_milli<'a>(pods: impl Iterator<Item = &'a Pod>, name: &str) -> i
 }
 
 /// The pod's `status.allocatedResources`: its pod-level requests, or else those of its containers.
-pub fn allocated_resources(pod: &Pod) -> Option<BTreeMap<String, Quantity>> {
+pub(crate) fn allocated_resources(pod: &Pod) -> Option<BTreeMap<String, Quantity>> {
     let sum = |name: &str| peak_of_containers(pod, |c| request_milli(c, name));
     let summed = |name: &str| match name {
         "cpu" => quantity::from_milli(sum(name)),
@@ -258,7 +258,7 @@ pub fn pod_huge_page_limits(pod: &Pod) -> Vec<(String, u64)> {
 }
 
 /// Returns the names of all resources that the pod or its containers request.
-pub fn resource_names(pod: &Pod) -> std::collections::BTreeSet<&str> {
+pub(crate) fn resource_names(pod: &Pod) -> std::collections::BTreeSet<&str> {
     let of_containers = containers(pod).iter().chain(init_containers(pod)).map(|container| &container.resources);
     let all = of_containers.chain(pod.spec.as_ref().map(|spec| &spec.resources)).flatten();
     all.flat_map(|of| of.requests.iter().chain(&of.limits)).flat_map(BTreeMap::keys).map(String::as_str).collect()

@@ -32,7 +32,7 @@ pub fn should_restart(pod: &Pod, spec: &Spec, code: i32) -> bool {
 
 /// Returns the effective exit code. An init container that exited with 0 after an OOM kill of one of its processes
 /// counts as failed, unless its policy would not retry it.
-pub fn effective_exit_code(pod: &Pod, spec: &Spec, exit: &Exit) -> i32 {
+pub(crate) fn effective_exit_code(pod: &Pod, spec: &Spec, exit: &Exit) -> i32 {
     const KILLED: i32 = 137;
     let is_oom_killed_init = exit.code == 0 && exit.reason == "OOMKilled" && is_non_sidecar_init(pod, spec);
     if is_oom_killed_init && policy(pod, spec).restarts(KILLED) { KILLED } else { exit.code }
@@ -47,13 +47,13 @@ fn containers_with_restart_all_rule(pod: &Pod) -> impl Iterator<Item = &Spec> {
     pod::init_and_regular_containers(pod).filter(restarts_all)
 }
 
-pub fn may_restart_all(pod: &Pod) -> bool {
+pub(crate) fn may_restart_all(pod: &Pod) -> bool {
     containers_with_restart_all_rule(pod).next().is_some()
 }
 
 /// Returns the restart round of a new instance: the time of the last [`RestartAll`], or the epoch before the first.
 /// `None` if the pod has no `RestartAllContainers` rule.
-pub fn round(pod: &Pod, runtime: &PodRuntime) -> Option<Timestamp> {
+pub(crate) fn round(pod: &Pod, runtime: &PodRuntime) -> Option<Timestamp> {
     may_restart_all(pod).then(|| RestartAll::of(pod, runtime).map_or(Timestamp::UNIX_EPOCH, |restart| restart.at))
 }
 
@@ -62,7 +62,7 @@ pub fn round(pod: &Pod, runtime: &PodRuntime) -> Option<Timestamp> {
 /// It is derived from the runtime's state: first from the instance that exited, and later from the restart rounds of
 /// the new instances.
 #[derive(Clone, Copy, Debug)]
-pub struct RestartAll {
+pub(crate) struct RestartAll {
     pub at: Timestamp,
 }
 
@@ -109,7 +109,7 @@ impl RestartAll {
     }
 
     /// Returns whether any container has yet to be restarted.
-    pub fn is_in_progress(self, pod: &Pod, runtime: &PodRuntime) -> bool {
+    pub(crate) fn is_in_progress(self, pod: &Pod, runtime: &PodRuntime) -> bool {
         let all = pod::init_and_regular_containers(pod);
         all.filter_map(|spec| runtime.latest(&spec.name)).any(|instance| self.supersedes(instance))
     }

@@ -65,7 +65,7 @@ pub struct Exit {
 
 impl Exit {
     /// Returns the message with variables in the program's name left unexpanded, so that it is safe to report or store.
-    pub fn redacted_message(&self, spec: &k8s_openapi::api::core::v1::Container) -> String {
+    pub(crate) fn redacted_message(&self, spec: &k8s_openapi::api::core::v1::Container) -> String {
         if self.reason == "StartError" {
             crate::expand::redact_exec_error(spec, &self.message)
         } else {
@@ -103,7 +103,7 @@ impl PodRuntime {
         self.containers.iter().find(|c| c.name == name)
     }
 
-    pub fn latest_in<'a>(&'a self, sandbox: &str, name: &str) -> Option<&'a Container> {
+    pub(crate) fn latest_in<'a>(&'a self, sandbox: &str, name: &str) -> Option<&'a Container> {
         self.containers.iter().find(|c| c.name == name && c.sandbox_id == sandbox)
     }
 

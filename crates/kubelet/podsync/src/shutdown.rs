@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::reason::Reason;
 use crate::victim::CRITICAL_PRIORITY;
 
-pub const TERMINATED: &str = "Terminated";
+pub(crate) const TERMINATED: &str = "Terminated";
 
 /// The grace period of the pods from this priority up to the next period's. The lowest period also covers all below it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]

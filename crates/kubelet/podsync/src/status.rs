@@ -63,7 +63,7 @@ pub fn status(input: &Input, plan: &Plan, host_ips: &[String], runtime_name: &st
         },
     };
     // An instance that is created and about to start counts as alive, whatever the exit of its predecessor.
-    let will_start = |c: &Container| !plan.stops_pod || input.sync_state.starting_containers.contains(&c.name);
+    let will_start = |c: &Container| !plan.stops_pod || input.sync_state.starting.contains(&c.name);
     let is_alive = |c: &Container| c.is_running() || (c.state == State::Created && will_start(c));
     let has_regular_container = || pod::containers(pod).iter().any(|main| input.runtime.latest(&main.name).is_some());
     let may_start_sidecar = input.sync_state.is_job_running && pod::init_containers(pod).iter().any(pod::is_sidecar);
@@ -241,10 +241,8 @@ struct StatusBuilder<'a> {
 impl StatusBuilder<'_> {
     fn statuses(&self, specs: &[Spec], old: Option<&[ContainerStatus]>) -> Vec<ContainerStatus> {
         let old = old.unwrap_or_default();
-        specs
-            .iter()
-            .map(|spec| self.truncate_messages(self.status(spec, old.iter().find(|s| s.name == spec.name))))
-            .collect()
+        let status = |spec: &Spec| self.status(spec, old.iter().find(|s| s.name == spec.name));
+        specs.iter().map(|spec| self.truncate_messages(status(spec))).collect()
     }
 
     fn truncate_messages(&self, mut status: ContainerStatus) -> ContainerStatus {
@@ -277,7 +275,7 @@ impl StatusBuilder<'_> {
     /// count to mean that the new instance has run. A postStart hook can take long, so its container is reported at once.
     fn is_being_replaced(&self, spec: &Spec, old: &ContainerStatus, new: &Container) -> bool {
         let has_hook = spec.lifecycle.as_ref().is_some_and(|hooks| hooks.post_start.is_some());
-        let is_starting = new.exit().is_none() && self.input.sync_state.starting_containers.contains(&spec.name);
+        let is_starting = new.exit().is_none() && self.input.sync_state.starting.contains(&spec.name);
         is_starting && !has_hook && self.may_restart(spec) && lost_containers::reported_termination(old).is_some()
     }
 
@@ -306,7 +304,7 @@ impl StatusBuilder<'_> {
     fn instance_status(&self, spec: &Spec, container: &Container, old: Option<&ContainerStatus>) -> ContainerStatus {
         let id = id_of(self.runtime_name, container);
         let terminated = |spec, container, exit| terminated(self.runtime_name, spec, container, exit);
-        let starting_containers = self.input.sync_state.starting_containers.contains(&spec.name);
+        let starting = self.input.sync_state.starting.contains(&spec.name);
         let is_earlier = |state: &&ContainerState| {
             state.terminated.as_ref().is_some_and(|end| !pod::is_same_id(&end.container_id, &id))
         };
@@ -318,7 +316,7 @@ impl StatusBuilder<'_> {
             observed.or_else(|| old?.state.iter().chain(&old?.last_state).find(is_earlier).cloned())
         };
         let (state, last_state) = match &container.state {
-            State::Running { started_at } if !starting_containers => (running(*started_at), previous_state()),
+            State::Running { started_at } if !starting => (running(*started_at), previous_state()),
             State::Exited(exit) if self.restarts_with_all(spec, container) => {
                 let reason = self.wait_reason(spec).unwrap_or_else(|| Reason::new("RestartingAllContainers", ""));
                 (waiting(reason), Some(terminated(spec, container, exit)))

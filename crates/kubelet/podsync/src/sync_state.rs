@@ -42,7 +42,7 @@ pub struct SyncState {
     pub is_job_running: bool,
     /// The names of the containers that the current job is starting, so their back-off is over. One that is already
     /// running is in its postStart hook, and counts as running when the hook has finished.
-    pub starting_containers: BTreeSet<String>,
+    pub starting: BTreeSet<String>,
     /// No job starts before this time, because the last one failed, for example on volumes or the network.
     pub retry_at: Option<Timestamp>,
     /// The waiting reason of the containers that the failed job did not get to, such as a failed pull of an image
@@ -76,11 +76,9 @@ impl SyncState {
         );
         let newest =
             runtime.containers.iter().filter(|one| runtime.latest(&one.name).is_some_and(|it| it.id == one.id));
-        changed.extend(
-            newest
-                .filter(|one| self.last_instances.get(&one.name).is_none_or(|seen| seen != *one && !is_missing(seen)))
-                .cloned(),
-        );
+        let is_changed =
+            |one: &&Container| self.last_instances.get(&one.name).is_none_or(|seen| seen != *one && !is_missing(seen));
+        changed.extend(newest.filter(is_changed).cloned());
         self.last_instances.extend(changed.iter().map(|one| (one.name.clone(), one.clone())));
         changed.retain(|one| one.exit().is_some() || one.round.is_some());
         for one in &mut changed {
@@ -94,26 +92,26 @@ impl SyncState {
     /// Records that a container is being started, and raises its crash back-off.
     pub fn record_start(&mut self, start: &ContainerStart, now: Timestamp) {
         self.blocked = None;
-        self.starting_containers.insert(start.name.clone());
+        self.starting.insert(start.name.clone());
         if let Some(crashed_at) = start.crashed_at.filter(|_| !self.lacks_image(&start.name)) {
             self.crash_backoff.increase(&start.name, crashed_at, now);
         }
     }
 
     /// Returns whether the container's last start failed on pulling its image.
-    pub fn lacks_image(&self, name: &str) -> bool {
+    pub(crate) fn lacks_image(&self, name: &str) -> bool {
         !self.pull_backoff.delay(name).is_zero() && self.failures.get(name).is_some_and(is_pull_failure)
     }
 
     pub fn record_started(&mut self, name: &str) {
-        self.starting_containers.remove(name);
+        self.starting.remove(name);
         self.failures.remove(name);
         self.pull_backoff.reset(name);
     }
 
     /// A failed pull is tried again after a back-off, any other failure after a short pause.
     pub fn record_failure(&mut self, name: &str, reason: Reason, now: Timestamp) {
-        self.starting_containers.remove(name);
+        self.starting.remove(name);
         if is_pull_failure(&reason) {
             self.pull_backoff.increase(name, now, now);
         } else {

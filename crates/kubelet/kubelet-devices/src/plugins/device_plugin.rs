@@ -140,7 +140,7 @@ async fn accept(deps: &Arc<dyn RegistrationDeps>, listener: UnixListener, dir: &
     }
 }
 
-pub fn check_name(name: &str) -> Result<(), String> {
+pub(crate) fn check_name(name: &str) -> Result<(), String> {
     let is_valid = podsync::devices::is_extended_resource(name) && api::names::qualified_name(name).is_empty();
     if is_valid { Ok(()) } else { Err(format!("the ResourceName {name:?} is invalid")) }
 }
@@ -167,7 +167,7 @@ async fn connect(socket: &Path) -> Result<Plugin, String> {
 }
 
 /// Follows a plugin's `ListAndWatch` stream. When that ends, all its devices become unhealthy.
-pub async fn follow(settings: &Settings, plugins: &Plugins, name: &str, socket: &Path) {
+pub(crate) async fn follow(settings: &Settings, plugins: &Plugins, name: &str, socket: &Path) {
     let plugin = match connect(socket).await {
         Ok(plugin) => Arc::new(plugin),
         Err(error) => return tracing::warn!(error, resource = name, "failed to connect to device plugin"),

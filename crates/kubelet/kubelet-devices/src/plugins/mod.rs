@@ -61,7 +61,7 @@ pub struct CsiDriver {
     pub capabilities: BTreeSet<NodeCapability>,
 }
 
-pub type DraDriver = wire::dra::dra_plugin_client::DraPluginClient<Channel>;
+pub(crate) type DraDriver = wire::dra::dra_plugin_client::DraPluginClient<Channel>;
 pub(crate) type BetaDraDriver = wire::dra_v1beta1::dra_plugin_client::DraPluginClient<Channel>;
 
 /// Plugins by name, each with its registration socket. During an upgrade a name has two, and the newer one is used.

@@ -80,10 +80,8 @@ pub async fn serve(
             _ => Vec::new(),
         };
         if matches!(kind, DATA | HEADERS) && flags & END_STREAM != 0 {
-            reply.extend(response_frames(
-                stream,
-                decode(&bodies.remove(&stream).unwrap_or_default()).and_then(&mut register),
-            ));
+            let outcome = decode(&bodies.remove(&stream).unwrap_or_default()).and_then(&mut register);
+            reply.extend(response_frames(stream, outcome));
         }
         socket.write_all(&reply).await?;
     }

@@ -51,7 +51,7 @@ fn rotation_kubeconfig(settings: &Settings) -> PathBuf {
 }
 
 /// Points the kubeconfig at the rotated certificate. Called after every renewal, since it may have been the first.
-pub fn use_rotated_certificate(settings: &Settings) -> anyhow::Result<()> {
+pub(crate) fn use_rotated_certificate(settings: &Settings) -> anyhow::Result<()> {
     let text = CurrentContext::read(&rotation_kubeconfig(settings))?.with_certificate(&Role::Client.file(settings));
     write_private(&rotation_kubeconfig(settings), &text)?;
     let is_ours = |kubeconfig_path: &&PathBuf| {

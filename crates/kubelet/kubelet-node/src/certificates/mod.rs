@@ -62,7 +62,7 @@ impl Role {
         if self == Self::Server { settings.config.server_tls_bootstrap } else { settings.config.rotate_certificates }
     }
 
-    pub fn facts(self, settings: &Settings) -> Option<pki::Facts> {
+    pub(crate) fn facts(self, settings: &Settings) -> Option<pki::Facts> {
         file_facts(&self.file(settings))
     }
 
@@ -149,7 +149,7 @@ fn needs_renewal(pem: &str, user: &str, names: &BTreeSet<String>, now: Timestamp
     has.common_name != user || has.renewal_due(now) || !names.iter().all(|name| has.names.contains(name))
 }
 
-pub async fn renew(
+pub(crate) async fn renew(
     settings: &Settings,
     client: kube::Client,
     role: Role,
@@ -193,9 +193,7 @@ async fn wait_for_certificate(api: &Api<CertificateSigningRequest>, name: &str) 
             Ok(Event::InitDone) | Err(_) => continue,
         };
         is_listed = true;
-        if let Some(end) =
-            status.conditions.iter().flatten().find(|condition| matches!(&*condition.type_, "Denied" | "Failed"))
-        {
+        if let Some(end) = status.conditions.iter().flatten().find(|it| matches!(&*it.type_, "Denied" | "Failed")) {
             bail!("CSR {name}: {}: {}", end.type_, end.message.as_deref().unwrap_or_default());
         }
         if let Some(pem) = status.certificate.filter(|pem| !pem.0.is_empty()) {

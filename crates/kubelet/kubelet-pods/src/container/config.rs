@@ -31,7 +31,7 @@ dependencies! {
 
 const DEFAULT_TERMINATION_PATH: &str = "/dev/termination-log";
 
-pub struct ContainerRequest<'a> {
+pub(crate) struct ContainerRequest<'a> {
     pub pod: &'a Pod,
     pub container: &'a Container,
     pub restart_count: u32,
@@ -51,7 +51,7 @@ fn security_context(settings: &Settings, request: &ContainerRequest<'_>) -> cri:
 }
 
 /// Errors are `CreateContainerConfigError` messages.
-pub async fn build(deps: &dyn ContainerDeps, request: &ContainerRequest<'_>) -> Result<ContainerConfig, String> {
+pub(crate) async fn build(deps: &dyn ContainerDeps, request: &ContainerRequest<'_>) -> Result<ContainerConfig, String> {
     let ContainerRequest { pod, container, .. } = *request;
     security::check_non_root(pod, container, request.image)?;
     // Admission does not see ephemeral containers that are added later, nor pods that another kubelet started.
@@ -129,7 +129,7 @@ async fn environment(deps: &dyn ContainerDeps, request: &ContainerRequest<'_>) -
     env::build(request.pod, request.container, services, deps.objects(), &downward, request.volumes).await
 }
 
-pub fn downward_values(deps: &dyn ContainerDeps, pod_ips: &[String]) -> DownwardValues {
+pub(crate) fn downward_values(deps: &dyn ContainerDeps, pod_ips: &[String]) -> DownwardValues {
     DownwardValues {
         node_name: deps.settings().node_name.clone(),
         host_ips: deps.host_ips(),
@@ -241,7 +241,7 @@ fn hosts_mount(settings: &Settings, request: &ContainerRequest<'_>, mounts: &[Mo
 }
 
 /// Returns the host path of a container instance's termination message file.
-pub fn termination_file(pod_dir: &Path, container: &str, restart_count: u32) -> PathBuf {
+pub(crate) fn termination_file(pod_dir: &Path, container: &str, restart_count: u32) -> PathBuf {
     pod_dir.join("containers").join(container).join(format!("{restart_count:08x}"))
 }
 

@@ -13,7 +13,7 @@ use super::env_file;
 
 /// Variables in the order in which the container sees them. A later one overrides an earlier one of the same name.
 #[derive(Debug, Default)]
-pub struct Environment {
+pub(crate) struct Environment {
     names: Vec<String>,
     values: BTreeMap<String, Vec<u8>>,
     /// The total size of all values that were set, including overridden ones.
@@ -38,7 +38,7 @@ impl Environment {
     }
 
     /// Like [`Environment::expand`], but fails on a missing or empty variable, because the result is used as a path.
-    pub fn expand_fully(&self, text: &str) -> Result<String, String> {
+    pub(crate) fn expand_fully(&self, text: &str) -> Result<String, String> {
         let missing = RefCell::new(BTreeSet::new());
         let expanded = expand(text, |name| {
             let value = self.text(name).filter(|value| !value.is_empty());
@@ -57,14 +57,14 @@ impl Environment {
         with_nul.map_or(Ok(()), |(name, _)| Err(format!("environment variable {name}: its value contains a NUL byte")))
     }
 
-    pub fn into_pairs(self) -> Vec<(String, Vec<u8>)> {
+    pub(crate) fn into_pairs(self) -> Vec<(String, Vec<u8>)> {
         let mut values = self.values;
         self.names.into_iter().filter_map(|name| values.remove(&name).map(|value| (name, value))).collect()
     }
 }
 
 /// Errors are `CreateContainerConfigError` messages.
-pub async fn build(
+pub(crate) async fn build(
     pod: &Pod,
     container: &Container,
     services: BTreeMap<String, String>,

@@ -17,7 +17,7 @@ fn cluster_ip(service: &Service) -> Option<&str> {
 }
 
 /// Returns the variables of the `kubernetes` Service and, if `links` is set, of the Services in the pod's namespace.
-pub fn variables<'a>(
+pub(crate) fn variables<'a>(
     services: impl Iterator<Item = &'a Service>,
     namespace: &str,
     links: bool,

@@ -16,7 +16,7 @@ use url::Url;
 use super::tls;
 
 /// The maximum size of a probe's response body that is read, as upstream.
-pub const MAX_BODY: usize = 10 * 1024;
+pub(crate) const MAX_BODY: usize = 10 * 1024;
 
 const MAX_HEADERS: usize = 1000;
 /// The maximum number of requests of one probe, including redirects.
@@ -35,7 +35,7 @@ pub(crate) fn hook_agent() -> String {
 }
 
 #[derive(Debug)]
-pub struct ProbeResponse {
+pub(crate) struct ProbeResponse {
     pub status: u16,
     pub body: String,
 }
@@ -113,7 +113,7 @@ impl Target {
     }
 
     #[must_use]
-    pub fn without_tls(&self) -> Target {
+    pub(crate) fn without_tls(&self) -> Target {
         Target { https: false, ..self.clone() }
     }
 
@@ -146,7 +146,7 @@ fn redirect(first: &Target, at: &Target, status: u16, location: Option<&str>) ->
 }
 
 /// The parameters of a request other than its target.
-pub struct RequestOptions<'a> {
+pub(crate) struct RequestOptions<'a> {
     pub action: &'a HTTPGetAction,
     pub user_agent: &'a str,
     pub timeout: Duration,

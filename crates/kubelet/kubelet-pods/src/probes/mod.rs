@@ -29,7 +29,7 @@ dependencies! {
 /// The total number of attempts for a probe that cannot be executed. Retries are immediate.
 const ATTEMPTS: usize = 3;
 
-pub struct ProbeManager {
+pub(crate) struct ProbeManager {
     deps: Arc<dyn ProbeDeps>,
     entry: Arc<PodEntry>,
     running: BTreeMap<(String, Kind), AbortHandle>,
@@ -56,13 +56,7 @@ impl ProbeManager {
 
     /// Starts and stops probe tasks to match the running containers. A terminating pod keeps only its readiness probes.
     /// A container in its postStart hook is not probed yet.
-    pub fn sync(
-        &mut self,
-        pod: &Arc<Pod>,
-        runtime: &PodRuntime,
-        starting_containers: &BTreeSet<String>,
-        is_pod_running: bool,
-    ) {
+    pub fn sync(&mut self, pod: &Arc<Pod>, runtime: &PodRuntime, starting: &BTreeSet<String>, is_pod_running: bool) {
         let ids: Vec<&String> = runtime.containers.iter().filter(|c| c.is_running()).map(|c| &c.id).collect();
         self.running.retain(|(id, kind), task| {
             let keep = ids.contains(&id) && (is_pod_running || *kind == Kind::Readiness) && !task.is_finished();
@@ -72,7 +66,7 @@ impl ProbeManager {
             keep || task.is_finished() && ids.contains(&id)
         });
         self.entry.probes.lock().retain(|id, _| runtime.containers.iter().any(|c| &c.id == id) || ids.is_empty());
-        for instance in runtime.containers.iter().filter(|c| !starting_containers.contains(&c.name)) {
+        for instance in runtime.containers.iter().filter(|c| !starting.contains(&c.name)) {
             let State::Running { started_at } = instance.state else { continue };
             let Some(container) = spec::container(pod, &instance.name) else { continue };
             for kind in [Kind::Startup, Kind::Readiness, Kind::Liveness] {

@@ -7,7 +7,7 @@ use rustls_pki_types::ServerName;
 use tokio::net::TcpStream;
 
 /// Part of the error message when an HTTPS request gets a plain HTTP response.
-pub const PLAIN_HTTP: &str = "server gave HTTP response to HTTPS client";
+pub(crate) const PLAIN_HTTP: &str = "server gave HTTP response to HTTPS client";
 
 pub async fn connect(stream: TcpStream, host: &str) -> Result<tokio_rustls::client::TlsStream<TcpStream>, String> {
     let config = rustls::ClientConfig::builder_with_provider(daemon::tls::provider())
@@ -17,10 +17,8 @@ pub async fn connect(stream: TcpStream, host: &str) -> Result<tokio_rustls::clie
         .with_custom_certificate_verifier(Arc::new(daemon::skip_verify::SkipVerify))
         .with_no_client_auth();
     let name = ServerName::try_from(host.to_owned()).map_err(|e| e.to_string())?;
-    tokio_rustls::TlsConnector::from(Arc::new(config))
-        .connect(name, stream)
-        .await
-        .map_err(|e| handshake_error_message(&e))
+    let connector = tokio_rustls::TlsConnector::from(Arc::new(config));
+    connector.connect(name, stream).await.map_err(|e| handshake_error_message(&e))
 }
 
 fn handshake_error_message(error: &std::io::Error) -> String {

@@ -263,7 +263,7 @@ impl Worker {
             }
             self.tasks.job = None;
             self.sync_state.is_job_running = false;
-            self.sync_state.starting_containers.clear();
+            self.sync_state.starting.clear();
         }
     }
 
@@ -296,15 +296,9 @@ impl Worker {
             admission::apply_resize(&*self.deps, &self.pods, &self.entry, pod, &mut self.sync_state.pending_resize);
         self.sync_state.record_specs(&pod);
         self.mark_pending_post_starts(&runtime);
-        let probe_results = self.entry.probes.lock().clone();
-        let input = Input {
-            pod: &pod,
-            stage: &stage,
-            runtime: &runtime,
-            sync_state: &self.sync_state,
-            probes: &probe_results,
-            now,
-        };
+        let probes = self.entry.probes.lock().clone();
+        let input =
+            Input { pod: &pod, stage: &stage, runtime: &runtime, sync_state: &self.sync_state, probes: &probes, now };
         let mut plan = podsync::plan(&input);
         let mut status = match self.lifecycle.rejection() {
             Some(why) => podsync::admit::rejected_status(&pod, why, now),
@@ -316,7 +310,7 @@ impl Worker {
         self.report_transitions(&pod, &runtime, &status, &plan);
         self.entry.set_view(SyncResult { runtime: runtime.clone(), status: Some(status.clone()) });
         self.publish(&self.status_to_publish(&status));
-        self.probes.sync(&pod, &runtime, &self.sync_state.starting_containers, !plan.stops_pod);
+        self.probes.sync(&pod, &runtime, &self.sync_state.starting, !plan.stops_pod);
         self.execute_plan(&pod, &stage, &runtime, &mut plan).await;
         if plan.finished && self.tasks.running.is_empty() {
             return self.finish(&pod, &runtime, &status).await;

@@ -55,11 +55,11 @@ impl Worker {
     /// Keeps containers from being probed or reported as started until their postStart hook has succeeded.
     pub(super) fn mark_pending_post_starts(&mut self, runtime: &PodRuntime) {
         if self.tasks.job.is_none() {
-            self.sync_state.starting_containers.clear();
+            self.sync_state.starting.clear();
         }
         let saved = self.checkpoint.get();
         let unstarted = runtime.containers.iter().filter(|it| it.is_running() && saved.awaits_post_start(&it.id));
-        self.sync_state.starting_containers.extend(unstarted.map(|instance| instance.name.clone()));
+        self.sync_state.starting.extend(unstarted.map(|instance| instance.name.clone()));
     }
 
     /// Returns the stops that have begun. They are completed even if their cause has gone.

@@ -54,8 +54,8 @@ impl Worker {
     pub(super) fn status_to_publish(&self, status: &PodStatus) -> PodStatus {
         let is_withheld =
             spec::has_terminal_phase(status) && dra::has_checkpoints(self.deps.settings(), &self.entry.uid);
-        let stored_phase = is_withheld
-            .then(|| self.entry.desired().pod.status.as_ref().and_then(|stored_phase| stored_phase.phase.clone()));
+        let stored_phase =
+            is_withheld.then(|| self.entry.desired().pod.status.as_ref().and_then(|it| it.phase.clone()));
         PodStatus { phase: stored_phase.unwrap_or_else(|| status.phase.clone()), ..status.clone() }
     }
 

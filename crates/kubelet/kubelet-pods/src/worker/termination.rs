@@ -87,11 +87,7 @@ impl Worker {
         // Sidecars count the new period from now, or from the earlier time that keeps their deadline.
         let previous = self.termination.grace_seconds.replace(grace_seconds);
         let reduction = previous.map(|given| SignedDuration::from_secs(given - grace_seconds));
-        let since = self
-            .sync_state
-            .stopping_since
-            .zip(reduction)
-            .and_then(|(since, reduction)| since.checked_add(reduction).ok());
+        let since = self.sync_state.stopping_since.zip(reduction).and_then(|(at, by)| at.checked_add(by).ok());
         self.sync_state.stopping_since = since.filter(|since| *since < clock::now());
     }
 
@@ -124,9 +120,7 @@ impl Worker {
         // A plan also tears down while the job's own sandbox is not ready yet.
         let has_completed = plan.stops_pod && runtime.current_sandbox(spec::host_network(pod)).is_some();
         let image = |of: &Pod, name: &str| spec::container(of, name).and_then(|container| container.image);
-        if has_completed
-            || self.sync_state.starting_containers.iter().any(|name| image(pod, name) != image(&job.pod, name))
-        {
+        if has_completed || self.sync_state.starting.iter().any(|name| image(pod, name) != image(&job.pod, name)) {
             job.obsolete.cancel();
         }
     }

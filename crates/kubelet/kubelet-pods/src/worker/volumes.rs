@@ -54,20 +54,14 @@ impl Worker {
     }
 
     /// Starts a refresh if a referenced object changed, one is due, or the volumes are unknown after a kubelet restart.
-    pub(super) fn refresh_volumes(
-        &mut self,
-        pod: &Arc<Pod>,
-        runtime: &PodRuntime,
-        needs_refresh: bool,
-        now: Timestamp,
-    ) {
+    pub(super) fn refresh_volumes(&mut self, pod: &Arc<Pod>, runtime: &PodRuntime, requested: bool, now: Timestamp) {
         // A job that has just started sets up the volumes itself.
         if self.volumes.is_refreshing || self.sync_state.is_job_running {
             return;
         }
         let due = self.refresh_at().is_some_and(|at| at <= now);
         let stale = match *self.entry.volumes.lock() {
-            Some(_) => needs_refresh || due,
+            Some(_) => requested || due,
             None => runtime.any_running() && (due || self.volumes.retry_at.is_none()),
         };
         if !stale {

@@ -132,7 +132,7 @@ impl Cgroups {
 
     /// Converts a container's limits for CRI. It gets no swap, and on cgroups v2 an OOM kill ends all its processes
     /// unless `singleProcessOOMKill` is set.
-    pub fn cri_resources(&self, limits: Limits) -> cri::v1::LinuxContainerResources {
+    fn cri_resources(&self, limits: Limits) -> cri::v1::LinuxContainerResources {
         let Limits { cpu_shares, cpu_quota, cpu_period, memory_bytes } = self.apply_quota_settings(limits);
         let (is_unified, has_swap_accounting) =
             (matches!(self.hierarchy, Hierarchy::V2), self.hierarchy.has_swap_accounting());
@@ -333,11 +333,8 @@ impl Cgroups {
     /// Returns the UIDs of the pods that have a cgroup.
     pub fn pods(&self) -> BTreeSet<String> {
         let in_class = |cgroup: String| {
-            let slices = self
-                .hierarchy
-                .children(&slices::path(&cgroup))
-                .into_iter()
-                .filter_map(|name| slices::cgroup_name(&name));
+            let slices = self.hierarchy.children(&slices::path(&cgroup));
+            let slices = slices.into_iter().filter_map(|name| slices::cgroup_name(&name));
             slices.chain(self.hierarchy.children(&cgroup))
         };
         let names = CLASSES.into_iter().filter(|_| self.per_qos).flat_map(|class| in_class(self.qos_path(class)));

@@ -1,6 +1,6 @@
 //! Pulls images according to their pull policy and pull secrets, and records upstream's events.
 
-pub mod pull_records;
+mod pull_records;
 mod service_account;
 
 use std::path::PathBuf;

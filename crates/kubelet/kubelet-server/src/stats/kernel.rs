@@ -6,7 +6,7 @@ use serde::Serialize;
 /// The reported columns of `/proc/net/dev`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Interface {
+pub(crate) struct Interface {
     pub name: String,
     pub rx_bytes: u64,
     pub rx_errors: u64,
@@ -24,7 +24,7 @@ pub struct Interface {
 
 /// `NetworkStats` of the summary API.
 #[derive(Debug, Serialize)]
-pub struct Network {
+pub(crate) struct Network {
     time: Timestamp,
     /// `eth0`, where there is one.
     #[serde(flatten)]
@@ -66,7 +66,7 @@ fn interfaces(table: &str) -> Vec<Interface> {
 
 /// A container's CFS throttling counters.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Throttling {
+pub(crate) struct Throttling {
     pub periods: f64,
     pub throttled_periods: f64,
     pub seconds: f64,
@@ -87,12 +87,12 @@ impl Throttling {
 }
 
 /// Returns the value of a `NAME VALUE` line in a cgroup file.
-pub fn field(lines: &str, name: &str) -> Option<f64> {
+pub(crate) fn field(lines: &str, name: &str) -> Option<f64> {
     lines.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok())
 }
 
 /// Returns the host's total busy CPU time in nanoseconds, and its boot time.
-pub fn host_cpu_time() -> (u64, Option<Timestamp>) {
+pub(crate) fn host_cpu_time() -> (u64, Option<Timestamp>) {
     let stat = std::fs::read_to_string("/proc/stat").unwrap_or_default();
     let ticks = stat.lines().next().unwrap_or_default().split_whitespace().filter_map(|word| word.parse::<u64>().ok());
     // user nice system idle iowait irq softirq steal, in hundredths of a second

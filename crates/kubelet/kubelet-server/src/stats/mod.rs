@@ -32,10 +32,10 @@ dependencies! {
 }
 
 /// The number of pods whose disk usage is measured concurrently.
-pub const CONCURRENT_PODS: usize = 8;
+pub(crate) const CONCURRENT_PODS: usize = 8;
 
 /// A running pod, with the statistics of its containers.
-pub struct RunningPod {
+pub(crate) struct RunningPod {
     pub entry: Arc<PodEntry>,
     pub pod: Arc<Pod>,
     pub sandbox: Option<Sandbox>,
@@ -45,12 +45,12 @@ pub struct RunningPod {
 }
 
 /// A running container and its statistics.
-pub struct ContainerSample {
+pub(crate) struct ContainerSample {
     pub container: Container,
     pub stats: ContainerStats,
 }
 
-pub async fn running(cri: &cri::Client, cgroups: &Cgroups, pods: &Pods) -> cri::Result<Vec<RunningPod>> {
+pub(crate) async fn running(cri: &cri::Client, cgroups: &Cgroups, pods: &Pods) -> cri::Result<Vec<RunningPod>> {
     let listed = cri.list_container_stats(ListContainerStatsRequest::default()).await?.stats;
     let by_id = |stats: ContainerStats| stats.cpu.and(Some((stats.attributes.as_ref()?.id.clone(), stats)));
     let mut stats: HashMap<String, ContainerStats> = listed.into_iter().filter_map(by_id).collect();
@@ -97,7 +97,7 @@ impl RunningPod {
     }
 
     /// Returns a container's memory cgroup counters as `NAME VALUE` lines.
-    pub fn memory_counters(&self, deps: &dyn HasCgroups, of: &ContainerSample) -> String {
+    pub(crate) fn memory_counters(&self, deps: &dyn HasCgroups, of: &ContainerSample) -> String {
         ["memory.stat", "memory.events", "memory.oom_control"]
             .iter()
             .filter_map(|file| deps.cgroups().read(&self.pod, &of.container.id, "memory", file))
@@ -118,7 +118,7 @@ impl RunningPod {
         Pressure::parse(&deps.cgroups().read(&self.pod, &of.container.id, resource, &format!("{resource}.pressure"))?)
     }
 
-    pub fn throttling(&self, deps: &dyn HasCgroups, of: &ContainerSample) -> Option<Throttling> {
+    pub(crate) fn throttling(&self, deps: &dyn HasCgroups, of: &ContainerSample) -> Option<Throttling> {
         Throttling::parse(&deps.cgroups().read(&self.pod, &of.container.id, "cpu", "cpu.stat")?)
     }
 }
@@ -140,7 +140,7 @@ pub struct CpuRate(Mutex<Option<(Timestamp, u64, Option<u64>)>>);
 impl CpuRate {
     /// Returns the rate since the previous reading. Within one second of it the last rate is repeated, because the
     /// kernel counts only in hundredths of a second.
-    pub fn rate(&self, now: Timestamp, count: u64) -> Option<u64> {
+    pub(crate) fn rate(&self, now: Timestamp, count: u64) -> Option<u64> {
         let mut last = self.0.lock();
         let (then, before, rate) = *last.get_or_insert((now, count, None));
         match u64::try_from(now.duration_since(then).as_millis()) {

@@ -29,7 +29,7 @@ struct Disks {
 }
 
 /// Builds the summary. Unless `is_full` is set, it is limited to CPU and memory.
-pub async fn summary(deps: &Arc<dyn StatsDeps>, running: &[RunningPod], is_full: bool) -> Value {
+pub(crate) async fn summary(deps: &Arc<dyn StatsDeps>, running: &[RunningPod], is_full: bool) -> Value {
     let disks = if is_full { disks(deps.settings(), deps.cri()).await } else { None };
     let node_swap = Swap::of_node();
     let pods = Vec::from_iter(running.iter().map(|running| pod(deps, running, disks.as_ref(), node_swap)));
@@ -135,12 +135,8 @@ async fn pod(deps: &Arc<dyn StatsDeps>, running: &RunningPod, disks: Option<&Dis
         let mut parts = Vec::from_iter(volumes.iter().filter(|it| it.is_ephemeral_storage).map(|it| it.disk));
         for (sample, container) in samples.iter().zip(&mut containers) {
             add_pressure(container, &|resource| running.pressure(&**deps, sample, resource));
-            let rootfs = sample
-                .stats
-                .writable_layer
-                .as_ref()
-                .zip(disks.containers)
-                .map(|(layer, on)| on.with_usage(used(layer)));
+            let layer = sample.stats.writable_layer.as_ref();
+            let rootfs = layer.zip(disks.containers).map(|(layer, on)| on.with_usage(used(layer)));
             let logs = logs(deps.settings(), running, pod, &sample.container.name).await;
             (container["rootfs"], container["logs"]) = (json!(rootfs), json!(logs));
             parts.extend(rootfs.into_iter().chain(logs));

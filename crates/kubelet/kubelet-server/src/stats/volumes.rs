@@ -14,7 +14,7 @@ use super::StatsDeps;
 
 /// `VolumeStats` of the summary API.
 #[derive(Debug, Serialize)]
-pub struct VolumeStats {
+pub(crate) struct VolumeStats {
     name: String,
     #[serde(flatten)]
     pub disk: Disk,
@@ -26,13 +26,13 @@ pub struct VolumeStats {
 }
 
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-pub struct ClaimReference {
+pub(crate) struct ClaimReference {
     pub name: String,
     pub namespace: String,
 }
 
 /// Measures the volumes that are set up and `wanted`, except hostPath and image volumes.
-pub async fn of(deps: &Arc<dyn StatsDeps>, entry: &PodEntry, wanted: fn(&Volume) -> bool) -> Vec<VolumeStats> {
+pub(crate) async fn of(deps: &Arc<dyn StatsDeps>, entry: &PodEntry, wanted: fn(&Volume) -> bool) -> Vec<VolumeStats> {
     let pod = entry.desired().pod;
     let measured = |volume: &&Volume| wanted(volume) && volume.host_path.is_none() && volume.image.is_none();
     let all = volume::list(&pod).iter().filter(measured).map(|volume| measure_volume(deps, entry, &pod, volume));

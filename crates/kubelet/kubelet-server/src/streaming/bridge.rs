@@ -24,14 +24,14 @@ use tokio_tungstenite::tungstenite::{Message, Utf8Bytes};
 use super::spdy::{self, Decoder, Encoder, Frame};
 use super::upgrade::{self, Connection};
 
-pub const V4: &str = "v4.channel.k8s.io";
+pub(crate) const V4: &str = "v4.channel.k8s.io";
 /// The supported subprotocols, in order of preference.
-pub const PROTOCOLS: [&str; 5] =
+pub(crate) const PROTOCOLS: [&str; 5] =
     ["v5.channel.k8s.io", V4, "v4.base64.channel.k8s.io", "channel.k8s.io", "base64.channel.k8s.io"];
 
 /// The message encoding of a WebSocket subprotocol. A client that names none gets the oldest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Subprotocol {
+pub(crate) struct Subprotocol {
     reports_success: bool,
     is_base64: bool,
 }
@@ -90,7 +90,7 @@ const CLOSE: u8 = 255;
 const MAX_FRAME_BYTES: usize = 32 << 10;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Streams {
+pub(crate) struct Streams {
     pub stdin: bool,
     pub stdout: bool,
     pub stderr: bool,
@@ -126,7 +126,7 @@ enum OutputEnd {
 }
 
 /// Runs until the process has ended and its status is sent, or until the client has left and its input is delivered.
-pub async fn run<A: Connection, B: Connection>(
+pub(crate) async fn run<A: Connection, B: Connection>(
     client: WebSocketStream<A>,
     runtime: B,
     streams: Streams,

@@ -2,8 +2,8 @@
 //! streaming server on the other.
 
 pub mod bridge;
-pub mod dictionary;
+pub(crate) mod dictionary;
 pub mod spdy;
 pub(crate) mod stdin_guard;
-pub mod tunnel;
+pub(crate) mod tunnel;
 pub mod upgrade;

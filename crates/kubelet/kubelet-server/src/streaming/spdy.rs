@@ -27,7 +27,7 @@ pub enum Error {
     Headers,
 }
 
-pub type Headers = Vec<(String, String)>;
+pub(crate) type Headers = Vec<(String, String)>;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Frame {
@@ -88,13 +88,6 @@ impl Encoder {
         control(1, if fin { FLAG_FIN } else { 0 }, &body)
     }
 
-    pub fn syn_reply(&mut self, stream: u32) -> Bytes {
-        let mut body = BytesMut::new();
-        body.put_u32(stream);
-        body.put_slice(&self.block(&[]));
-        control(2, 0, &body)
-    }
-
     fn block(&mut self, headers: &[(&str, &str)]) -> Vec<u8> {
         let length = |text: &str| u32::try_from(text.len()).expect("headers are short");
         let mut plain = BytesMut::new();
@@ -121,7 +114,7 @@ pub fn data(stream: u32, payload: &[u8], fin: bool) -> Bytes {
     frame.freeze()
 }
 
-pub fn ping(id: u32) -> Bytes {
+pub(crate) fn ping(id: u32) -> Bytes {
     control(6, 0, &id.to_be_bytes())
 }
 
@@ -239,6 +232,15 @@ impl Decoder {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    impl Encoder {
+        fn syn_reply(&mut self, stream: u32) -> Bytes {
+            let mut body = BytesMut::new();
+            body.put_u32(stream);
+            body.put_slice(&self.block(&[]));
+            control(2, 0, &body)
+        }
+    }
 
     fn decode(decoder: &mut Decoder, bytes: &[u8]) -> Vec<Frame> {
         decoder.buffer().extend_from_slice(bytes);

@@ -14,23 +14,23 @@ use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::Message;
 use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
 
-pub const STREAM_PROTOCOL: &str = "x-stream-protocol-version";
+pub(crate) const STREAM_PROTOCOL: &str = "x-stream-protocol-version";
 /// The largest message from a client. Python's client sends each write as one frame; upstream accepts 32 MiB.
 const MAX_MESSAGE: usize = 64 << 20;
 
 /// An upgraded connection, or an in-memory pipe in tests.
-pub trait Connection: AsyncRead + AsyncWrite + Unpin {}
+pub(crate) trait Connection: AsyncRead + AsyncWrite + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Unpin> Connection for T {}
 
 /// The protocols that a client can upgrade to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum UpgradeProtocol {
+pub(crate) enum UpgradeProtocol {
     WebSocket,
     Spdy,
 }
 
-pub fn requested_protocol(headers: &HeaderMap) -> Option<UpgradeProtocol> {
+pub(crate) fn requested_protocol(headers: &HeaderMap) -> Option<UpgradeProtocol> {
     let upgrade = headers.get(header::UPGRADE)?.to_str().ok()?.to_ascii_lowercase();
     match upgrade.as_str() {
         "websocket" => Some(UpgradeProtocol::WebSocket),
@@ -40,19 +40,19 @@ pub fn requested_protocol(headers: &HeaderMap) -> Option<UpgradeProtocol> {
 }
 
 /// Returns the comma-separated items of all headers with this name.
-pub fn header_list<'a>(headers: &'a HeaderMap, name: &str) -> Vec<&'a str> {
+pub(crate) fn header_list<'a>(headers: &'a HeaderMap, name: &str) -> Vec<&'a str> {
     let values = headers.get_all(name).iter().filter_map(|value| value.to_str().ok());
     values.flat_map(|value| value.split(',').map(str::trim)).collect()
 }
 
 /// Returns the first of `ours` that the client offers.
-pub fn negotiate(headers: &HeaderMap, ours: &[&'static str]) -> Option<&'static str> {
+pub(crate) fn negotiate(headers: &HeaderMap, ours: &[&'static str]) -> Option<&'static str> {
     let offered = header_list(headers, "sec-websocket-protocol");
     ours.iter().find(|ours| offered.contains(ours)).copied()
 }
 
 /// Returns the 101 response to a WebSocket handshake, or `None` if the request is not one.
-pub fn accept_websocket<B: Default>(headers: &HeaderMap, protocol: Option<&str>) -> Option<Response<B>> {
+pub(crate) fn accept_websocket<B: Default>(headers: &HeaderMap, protocol: Option<&str>) -> Option<Response<B>> {
     let key = headers.get(header::SEC_WEBSOCKET_KEY)?;
     let accept = tokio_tungstenite::tungstenite::handshake::derive_accept_key(key.as_bytes());
     let mut response = Response::builder()
@@ -74,7 +74,7 @@ pub(crate) async fn open_websocket<A: Connection>(client: A) -> WebSocketStream<
 
 /// Closes a WebSocket and the sending side of its connection, then waits for the client to close its side.
 /// Closing the socket earlier could reset the connection and discard output that the client has not read yet.
-pub async fn close_websocket<A: Connection>(
+pub(crate) async fn close_websocket<A: Connection>(
     sink: SplitSink<WebSocketStream<A>, Message>,
     source: SplitStream<WebSocketStream<A>>,
 ) {
@@ -88,20 +88,20 @@ pub async fn close_websocket<A: Connection>(
 }
 
 /// An upgraded connection to the runtime's streaming server, with the headers of its response.
-pub struct RuntimeStream {
+pub(crate) struct RuntimeStream {
     pub io: TokioIo<Upgraded>,
     pub headers: HeaderMap,
 }
 
 /// Connects to the runtime with SPDY.
-pub async fn connect(url: &str, protocols: &[&str]) -> anyhow::Result<RuntimeStream> {
+pub(crate) async fn connect(url: &str, protocols: &[&str]) -> anyhow::Result<RuntimeStream> {
     let request = Request::builder().method("POST").header(header::UPGRADE, "SPDY/3.1");
     send_upgrade(url, protocols.iter().fold(request, |request, protocol| request.header(STREAM_PROTOCOL, *protocol)))
         .await
 }
 
 /// Connects to the runtime by forwarding the client's WebSocket handshake.
-pub async fn connect_websocket(url: &str, client: &HeaderMap) -> anyhow::Result<RuntimeStream> {
+pub(crate) async fn connect_websocket(url: &str, client: &HeaderMap) -> anyhow::Result<RuntimeStream> {
     let own = client.iter().filter(|(name, _)| *name == header::UPGRADE || name.as_str().starts_with("sec-websocket-"));
     send_upgrade(url, own.fold(Request::builder(), |request, (name, value)| request.header(name, value))).await
 }

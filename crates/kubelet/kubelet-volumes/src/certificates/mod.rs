@@ -92,7 +92,11 @@ impl Setup<'_> {
     }
 
     /// Returns the contents of a `clusterTrustBundle` source.
-    pub async fn trust_bundle(&self, source: &ClusterTrustBundleProjection, deadline: Instant) -> Result<String> {
+    pub(crate) async fn trust_bundle(
+        &self,
+        source: &ClusterTrustBundleProjection,
+        deadline: Instant,
+    ) -> Result<String> {
         let client = self.client("clusterTrustBundle", Gate::ClusterTrustBundleProjection)?;
         let informer = self.certificates.bundles.watch(client, spec::uid(self.pod), source);
         let _ = timeout_at(deadline, informer.synced()).await;

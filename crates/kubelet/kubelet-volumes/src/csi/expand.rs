@@ -97,7 +97,7 @@ pub(super) async fn expand_if_needed(
     pod: &Pod,
     source: &Source,
     driver: &CsiDriver,
-    volume_state: &VolumeState,
+    state: &VolumeState,
 ) {
     let (api, pod_dir) = (deps.api(), deps.settings().pod_dir(spec::uid(pod)));
     if source.read_only || !is_needed(source, &pod_dir) {
@@ -109,11 +109,11 @@ pub(super) async fn expand_if_needed(
     let grow = |required_bytes| -> BoxFuture<'_, Result<()>> {
         Box::pin(async move {
             let request = NodeExpandVolumeRequest {
-                volume_id: volume_state.handle.clone(),
-                volume_path: path_text(Some(&volume_state.target)),
+                volume_id: state.handle.clone(),
+                volume_path: path_text(Some(&state.target)),
                 capacity_range: Some(CapacityRange { required_bytes }),
-                staging_target_path: path_text(volume_state.staging.as_ref()),
-                volume_capability: Some(source.capability(pod, driver, volume_state)),
+                staging_target_path: path_text(state.staging.as_ref()),
+                volume_capability: Some(source.capability(pod, driver, state)),
                 secrets: source::secret(api, source.expand_secret.as_ref()).await?,
             };
             call(CALL_TIMEOUT, driver.client.clone().node_expand_volume(request)).await.map(drop)

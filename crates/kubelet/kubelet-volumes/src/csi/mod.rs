@@ -31,7 +31,7 @@ use podsync::pod as spec;
 use serde::{Deserialize, Serialize};
 
 use crate::directory::ensure_dir;
-use crate::mounts::{error_with_path, file_system, is_mount};
+use crate::mounts::{file_system, is_mount, path_error};
 use crate::token::HasTokens;
 use crate::volume::is_read_only_pvc;
 use crate::volume::{Result, VolumePath};
@@ -100,7 +100,7 @@ fn path_text(path: Option<&PathBuf>) -> String {
 pub fn in_use(settings: &Settings) -> BTreeSet<String> {
     let mut all = checkpoint::read_all_pods::<VolumeState>(&settings.pods_dir());
     all.extend(unstage::pending(settings));
-    all.iter().filter(|volume_state| volume_state.is_attached).map(VolumeState::unique_name).collect()
+    all.iter().filter(|state| state.is_attached).map(VolumeState::unique_name).collect()
 }
 
 /// Whether the setup of this volume through a CSI driver has begun.
@@ -110,43 +110,37 @@ pub(crate) fn is_known(volume: &Volume, pod_dir: &Path) -> bool {
 
 /// Returns the volume's path if it is published.
 pub fn published_path(volume: &Volume, pod_dir: &Path) -> Option<VolumePath> {
-    let volume_state = checkpoint::read::<VolumeState>(pod_dir, &volume.name).filter(VolumeState::is_published)?;
-    Some((volume_state.target, volume_state.read_only))
+    let state = checkpoint::read::<VolumeState>(pod_dir, &volume.name).filter(VolumeState::is_published)?;
+    Some((state.target, state.read_only))
 }
 
 /// Whether a published volume supports SELinux labels and was mounted without a context.
 pub(crate) fn needs_relabel(volume: &Volume, pod_dir: &Path) -> bool {
-    let volume_state = checkpoint::read::<VolumeState>(pod_dir, &volume.name);
-    let Some(volume_state) =
-        volume_state.filter(|volume_state| volume_state.selinux_context.is_none() && selinux::is_enabled())
-    else {
+    let state = checkpoint::read::<VolumeState>(pod_dir, &volume.name);
+    let Some(state) = state.filter(|state| state.selinux_context.is_none() && selinux::is_enabled()) else {
         return false;
     };
     // A driver need not mount anything at the target.
-    let mount = volume_state.target.ancestors().find_map(file_system);
+    let mount = state.target.ancestors().find_map(file_system);
     mount.is_some_and(|(_, options)| options.split(',').any(|option| option == "seclabel"))
 }
 
 /// Whether any pod has had this volume mounted without an SELinux context.
 pub(crate) fn is_mounted_without_context(settings: &Settings, source: &Source) -> bool {
-    let is_same =
-        |volume_state: &VolumeState| volume_state.driver == source.driver && volume_state.handle == source.handle;
+    let is_same = |state: &VolumeState| state.driver == source.driver && state.handle == source.handle;
     let all = checkpoint::read_all_pods::<VolumeState>(&settings.pods_dir());
-    all.iter().any(|volume_state| {
-        is_same(volume_state) && volume_state.has_called_driver && volume_state.selinux_context.is_none()
-    })
+    all.iter().any(|state| is_same(state) && state.has_called_driver && state.selinux_context.is_none())
 }
 
 /// Returns the usage of a published volume, if its driver reports that.
 pub async fn usage(settings: &Settings, plugins: &Plugins, uid: &str, volume: &str) -> Option<Vec<VolumeUsage>> {
-    let volume_state =
-        checkpoint::read::<VolumeState>(&settings.pod_dir(uid), volume).filter(VolumeState::is_published)?;
+    let state = checkpoint::read::<VolumeState>(&settings.pod_dir(uid), volume).filter(VolumeState::is_published)?;
     let driver =
-        plugins.csi.get(&volume_state.driver).filter(|it| it.capabilities.contains(&NodeCapability::GetVolumeStats))?;
+        plugins.csi.get(&state.driver).filter(|it| it.capabilities.contains(&NodeCapability::GetVolumeStats))?;
     let request = NodeGetVolumeStatsRequest {
-        volume_id: volume_state.handle,
-        volume_path: path_text(Some(&volume_state.target)),
-        staging_target_path: path_text(volume_state.staging.as_ref()),
+        volume_id: state.handle,
+        volume_path: path_text(Some(&state.target)),
+        staging_target_path: path_text(state.staging.as_ref()),
     };
     let response = call(CALL_TIMEOUT, driver.client.clone().node_get_volume_stats(request)).await;
     response
@@ -165,68 +159,66 @@ fn driver(plugins: &Plugins, name: &str) -> Result<std::sync::Arc<CsiDriver>> {
 }
 
 /// Stages and publishes a volume, or republishes and expands it.
-pub async fn setup(deps: &dyn CsiDeps, pod: &Pod, volume: &Volume, source: &Source) -> Result<VolumePath> {
+pub(crate) async fn setup(deps: &dyn CsiDeps, pod: &Pod, volume: &Volume, source: &Source) -> Result<VolumePath> {
     let dir = deps.settings().pod_dir(spec::uid(pod));
     // The checkpoint counts only once the driver has been called, because the CSIDriver object may be created after the
     // pod.
-    let known =
-        checkpoint::read::<VolumeState>(&dir, &volume.name).filter(|volume_state| volume_state.has_called_driver);
+    let known = checkpoint::read::<VolumeState>(&dir, &volume.name).filter(|state| state.has_called_driver);
     // A published volume that needs no driver call keeps working while its driver is being replaced.
     let needs_no_call = source.driver_spec.requires_republish != Some(true) && !expand::is_needed(source, &dir);
-    if let Some(volume_state) = known.as_ref().filter(|volume_state| needs_no_call && volume_state.is_published()) {
+    if let Some(state) = known.as_ref().filter(|state| needs_no_call && state.is_published()) {
         // An earlier release may have published it.
-        if let Err(error) = vol_data::write(deps.settings(), source, volume_state) {
+        if let Err(error) = vol_data::write(deps.settings(), source, state) {
             tracing::warn!(error, volume = source.name, "failed to write vol_data.json");
         }
-        return Ok((volume_state.target.clone(), volume_state.read_only));
+        return Ok((state.target.clone(), state.read_only));
     }
     let driver = driver(deps.plugins(), &source.driver)?;
-    let mut volume_state = known.unwrap_or_else(|| new_state(deps.settings(), pod, volume, source, &driver));
-    let is_new = !volume_state.is_published();
-    if is_new && volume_state.is_attached {
-        checkpoint::write(&dir, &volume.name, &volume_state)?;
-        if let Err(why) = interruptible(await_attachment(deps.node(), &volume_state.unique_name())).await? {
+    let mut state = known.unwrap_or_else(|| new_state(deps.settings(), pod, volume, source, &driver));
+    let is_new = !state.is_published();
+    if is_new && state.is_attached {
+        checkpoint::write(&dir, &volume.name, &state)?;
+        if let Err(why) = interruptible(await_attachment(deps.node(), &state.unique_name())).await? {
             let is_at_limit = source.driver_spec.node_allocatable_update_period_seconds.is_some()
-                && is_over_limit(deps, &volume_state).await;
+                && is_over_limit(deps, &state).await;
             if is_at_limit {
-                deps.plugins().refresh_csi_info(&volume_state.driver).await;
+                deps.plugins().refresh_csi_info(&state.driver).await;
             }
             return Err(if is_at_limit { ATTACHMENT_LIMIT.to_owned() } else { why });
         }
     }
-    let _guard = interruptible(deps.locks().lock(&volume_state.unique_name())).await?;
+    let _guard = interruptible(deps.locks().lock(&state.unique_name())).await?;
     if is_new || source.driver_spec.requires_republish == Some(true) {
-        let publish_context = publish_context_of(deps.settings(), deps.api(), &volume_state).await?;
-        let request =
-            interruptible(source.publish_request(deps, pod, &driver, &volume_state, publish_context)).await??;
+        let publish_context = publish_context_of(deps.settings(), deps.api(), &state).await?;
+        let request = interruptible(source.publish_request(deps, pod, &driver, &state, publish_context)).await??;
         if is_new {
-            if !volume_state.has_called_driver {
-                unstage::unstage_if_context_differs(deps.settings(), deps.plugins(), &volume_state).await?;
+            if !state.has_called_driver {
+                unstage::unstage_if_context_differs(deps.settings(), deps.plugins(), &state).await?;
             }
-            vol_data::write(deps.settings(), source, &volume_state)?;
+            vol_data::write(deps.settings(), source, &state)?;
             if source.is_block {
-                layout::link_device(&dir, "csi", &source.name, &volume_state.target)?;
+                layout::link_device(&dir, "csi", &source.name, &state.target)?;
             }
-            let had_called_driver = std::mem::replace(&mut volume_state.has_called_driver, true);
-            checkpoint::write(&dir, &volume.name, &volume_state)?;
+            let had_called_driver = std::mem::replace(&mut state.has_called_driver, true);
+            checkpoint::write(&dir, &volume.name, &state)?;
             deps.node().request_status_sync();
-            let staged = stage(deps.api(), source, &driver, &volume_state, &request).await;
+            let staged = stage(deps.api(), source, &driver, &state, &request).await;
             if !had_called_driver && staged.as_ref().is_err_and(|why| is_final_error(why)) {
                 // The driver has nothing to undo, so deleting the pod will not depend on it.
-                volume_state.has_called_driver = false;
-                checkpoint::write(&dir, &volume.name, &volume_state)?;
+                state.has_called_driver = false;
+                checkpoint::write(&dir, &volume.name, &state)?;
             }
             staged?;
         }
-        publish(&driver, &volume_state, request).await?;
+        publish(&driver, &state, request).await?;
     }
     if is_new {
-        fs_group::apply_fs_group(&volume_state.target, source.group(pod, &driver)).await?;
-        (volume_state.published, volume_state.is_mount) = (Some(BOOT_ID.clone()), is_mount(&volume_state.target)?);
-        checkpoint::write(&dir, &volume.name, &volume_state)?;
+        fs_group::apply_fs_group(&state.target, source.group(pod, &driver)).await?;
+        (state.published, state.is_mount) = (Some(BOOT_ID.clone()), is_mount(&state.target)?);
+        checkpoint::write(&dir, &volume.name, &state)?;
     }
-    expand::expand_if_needed(deps, pod, source, &driver, &volume_state).await;
-    Ok((volume_state.target, volume_state.read_only))
+    expand::expand_if_needed(deps, pod, source, &driver, &state).await;
+    Ok((state.target, state.read_only))
 }
 
 fn new_state(settings: &Settings, pod: &Pod, volume: &Volume, source: &Source, driver: &CsiDriver) -> VolumeState {
@@ -276,14 +268,14 @@ fn is_final_error(error: &str) -> bool {
     })
 }
 
-fn attachment_name(settings: &Settings, volume_state: &VolumeState) -> String {
-    format!("csi-{}", source::hash(&format!("{}{}{}", volume_state.handle, volume_state.driver, settings.node_name)))
+fn attachment_name(settings: &Settings, state: &VolumeState) -> String {
+    format!("csi-{}", source::hash(&format!("{}{}{}", state.handle, state.driver, settings.node_name)))
 }
 
 /// Whether the driver refused to attach the volume because the node has too many (KEP-4876).
-async fn is_over_limit(deps: &dyn CsiDeps, volume_state: &VolumeState) -> bool {
+async fn is_over_limit(deps: &dyn CsiDeps, state: &VolumeState) -> bool {
     let Some(client) = deps.api().cloned() else { return false };
-    let found = Api::<VolumeAttachment>::all(client).get(&attachment_name(deps.settings(), volume_state)).await;
+    let found = Api::<VolumeAttachment>::all(client).get(&attachment_name(deps.settings(), state)).await;
     found.ok().and_then(|it| it.status?.attach_error?.error_code) == Some(RESOURCE_EXHAUSTED)
 }
 
@@ -291,10 +283,10 @@ async fn is_over_limit(deps: &dyn CsiDeps, volume_state: &VolumeState) -> bool {
 async fn publish_context_of(
     settings: &Settings,
     api: Option<&kube::Client>,
-    volume_state: &VolumeState,
+    state: &VolumeState,
 ) -> Result<HashMap<String, String>> {
-    let Some(client) = api.cloned().filter(|_| volume_state.is_attached) else { return Ok(HashMap::new()) };
-    let name = attachment_name(settings, volume_state);
+    let Some(client) = api.cloned().filter(|_| state.is_attached) else { return Ok(HashMap::new()) };
+    let name = attachment_name(settings, state);
     let found = Api::<VolumeAttachment>::all(client).get(&name).await.map_err(|error| error.to_string())?;
     let status = found.status.filter(|status| status.attached && found.metadata.deletion_timestamp.is_none());
     let status = status.ok_or_else(|| format!("VolumeAttachment {name} is not attached"))?;
@@ -306,13 +298,13 @@ async fn stage(
     api: Option<&kube::Client>,
     source: &Source,
     driver: &CsiDriver,
-    volume_state: &VolumeState,
+    state: &VolumeState,
     of: &NodePublishVolumeRequest,
 ) -> Result<()> {
-    let Some(staging) = &volume_state.staging else { return Ok(()) };
+    let Some(staging) = &state.staging else { return Ok(()) };
     ensure_dir(staging)?;
     let request = NodeStageVolumeRequest {
-        volume_id: volume_state.handle.clone(),
+        volume_id: state.handle.clone(),
         publish_context: of.publish_context.clone(),
         staging_target_path: of.staging_target_path.clone(),
         volume_capability: of.volume_capability.clone(),
@@ -326,22 +318,18 @@ async fn stage(
 }
 
 /// Calls `NodePublishVolume`. Creates only the target's parent, since the driver creates the target.
-async fn publish(driver: &CsiDriver, volume_state: &VolumeState, request: NodePublishVolumeRequest) -> Result<()> {
-    volume_state
-        .target
-        .parent()
-        .map_or(Ok(()), std::fs::create_dir_all)
-        .map_err(error_with_path(&volume_state.target))?;
+async fn publish(driver: &CsiDriver, state: &VolumeState, request: NodePublishVolumeRequest) -> Result<()> {
+    state.target.parent().map_or(Ok(()), std::fs::create_dir_all).map_err(path_error(&state.target))?;
     call(CALL_TIMEOUT, driver.client.clone().node_publish_volume(request)).await.map(drop)
 }
 
 /// Unpublishes and unstages the volumes of a stopped pod. A failure of one does not hold back the others.
-pub async fn release(deps: &dyn CsiDeps, uid: &str) -> Result<()> {
+pub(crate) async fn release(deps: &dyn CsiDeps, uid: &str) -> Result<()> {
     let (dir, mut outcome) = (deps.settings().pod_dir(uid), Ok(()));
-    for (name, volume_state) in checkpoint::read_all::<VolumeState>(&dir) {
-        let _guard = deps.locks().lock(&volume_state.unique_name()).await;
-        let released = if volume_state.has_called_driver {
-            unpublish_and_unstage(deps.settings(), deps.plugins(), &volume_state).await
+    for (name, state) in checkpoint::read_all::<VolumeState>(&dir) {
+        let _guard = deps.locks().lock(&state.unique_name()).await;
+        let released = if state.has_called_driver {
+            unpublish_and_unstage(deps.settings(), deps.plugins(), &state).await
         } else {
             Ok(())
         };
@@ -352,24 +340,22 @@ pub async fn release(deps: &dyn CsiDeps, uid: &str) -> Result<()> {
     outcome
 }
 
-async fn unpublish_and_unstage(settings: &Settings, plugins: &Plugins, volume_state: &VolumeState) -> Result<()> {
-    let mut client = driver(plugins, &volume_state.driver)?.client.clone();
+async fn unpublish_and_unstage(settings: &Settings, plugins: &Plugins, state: &VolumeState) -> Result<()> {
+    let mut client = driver(plugins, &state.driver)?.client.clone();
     let all = checkpoint::read_all_pods::<VolumeState>(&settings.pods_dir());
     let users = |is_same: &dyn Fn(&VolumeState) -> bool| {
         all.iter().filter(|other| other.has_called_driver && is_same(other)).count()
     };
     // A pod can use one PVC in two volumes.
-    if users(&|other| other.target == volume_state.target) <= 1 {
-        let request = NodeUnpublishVolumeRequest {
-            volume_id: volume_state.handle.clone(),
-            target_path: path_text(Some(&volume_state.target)),
-        };
+    if users(&|other| other.target == state.target) <= 1 {
+        let request =
+            NodeUnpublishVolumeRequest { volume_id: state.handle.clone(), target_path: path_text(Some(&state.target)) };
         ignore_not_found(call(CALL_TIMEOUT, client.node_unpublish_volume(request)).await)?;
-        remove_unmounted(&volume_state.target)?;
-        vol_data::remove_for_block(&volume_state.target);
+        remove_unmounted(&state.target)?;
+        vol_data::remove_for_block(&state.target);
     }
-    if users(&|other| other.staging == volume_state.staging) <= 1 {
-        unstage::unstage_or_defer(settings, plugins, volume_state).await?;
+    if users(&|other| other.staging == state.staging) <= 1 {
+        unstage::unstage_or_defer(settings, plugins, state).await?;
     }
     Ok(())
 }

@@ -87,7 +87,7 @@ impl Source {
         })
     }
 
-    pub async fn persistent(
+    pub(crate) async fn persistent(
         deps: &dyn CsiDeps,
         pod: &Pod,
         volume: &Volume,
@@ -143,8 +143,8 @@ impl Source {
         })
     }
 
-    pub(super) fn capability(&self, pod: &Pod, driver: &CsiDriver, volume_state: &VolumeState) -> VolumeCapability {
-        let context = volume_state.selinux_context.as_ref().map(|label| format!("context=\"{label}\""));
+    pub(super) fn capability(&self, pod: &Pod, driver: &CsiDriver, state: &VolumeState) -> VolumeCapability {
+        let context = state.selinux_context.as_ref().map(|label| format!("context=\"{label}\""));
         let group = Group::of(pod).filter(|_| driver.capabilities.contains(&NodeCapability::VolumeMountGroup));
         let mount = MountVolume {
             fs_type: self.fs_type.clone(),
@@ -185,7 +185,7 @@ impl Source {
         deps: &dyn CsiDeps,
         pod: &Pod,
         driver: &CsiDriver,
-        volume_state: &VolumeState,
+        state: &VolumeState,
         publish_context: HashMap<String, String>,
     ) -> Result<NodePublishVolumeRequest> {
         let (mut secrets, mut context) =
@@ -200,9 +200,9 @@ impl Source {
         Ok(NodePublishVolumeRequest {
             volume_id: self.handle.clone(),
             publish_context,
-            staging_target_path: path_text(volume_state.staging.as_ref()),
-            target_path: path_text(Some(&volume_state.target)),
-            volume_capability: Some(self.capability(pod, driver, volume_state)),
+            staging_target_path: path_text(state.staging.as_ref()),
+            target_path: path_text(Some(&state.target)),
+            volume_capability: Some(self.capability(pod, driver, state)),
             readonly: self.read_only,
             secrets,
             volume_context: context,

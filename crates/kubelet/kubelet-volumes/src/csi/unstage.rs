@@ -10,7 +10,7 @@ use kubelet_devices::plugins::{Plugins, call};
 use super::{
     CALL_TIMEOUT, CsiDeps, Result, VolumeState, driver, ignore_not_found, path_text, remove_unmounted, source,
 };
-use crate::mounts::{error_with_path, mounts_below};
+use crate::mounts::{mounts_below, path_error};
 
 fn dir(settings: &Settings) -> PathBuf {
     settings.root_dir.join("unstaging")
@@ -18,30 +18,28 @@ fn dir(settings: &Settings) -> PathBuf {
 
 /// Returns the volumes that failed to unstage. They stay in the node's `volumesInUse`.
 pub(super) fn pending(settings: &Settings) -> Vec<VolumeState> {
-    checkpoint::read_all(&dir(settings)).into_iter().map(|(_, volume_state)| volume_state).collect()
+    checkpoint::read_all(&dir(settings)).into_iter().map(|(_, state)| state).collect()
 }
 
 /// Unstages a volume that no other pod uses, or schedules a retry. The caller holds the volume's lock.
-pub(super) async fn unstage_or_defer(settings: &Settings, plugins: &Plugins, volume_state: &VolumeState) -> Result<()> {
-    let Some(staging) = &volume_state.staging else { return Ok(()) };
+pub(super) async fn unstage_or_defer(settings: &Settings, plugins: &Plugins, state: &VolumeState) -> Result<()> {
+    let Some(staging) = &state.staging else { return Ok(()) };
     let name = source::hash(&path_text(Some(staging)));
     let attempt = async {
-        if let Some(path) = pod_mount(&settings.pods_dir(), staging).map_err(error_with_path(staging))? {
+        if let Some(path) = pod_mount(&settings.pods_dir(), staging).map_err(path_error(staging))? {
             return Err(format!("the volume is still mounted at {}", path.display()));
         }
-        let request = NodeUnstageVolumeRequest {
-            volume_id: volume_state.handle.clone(),
-            staging_target_path: path_text(Some(staging)),
-        };
-        let mut client = driver(plugins, &volume_state.driver)?.client.clone();
+        let request =
+            NodeUnstageVolumeRequest { volume_id: state.handle.clone(), staging_target_path: path_text(Some(staging)) };
+        let mut client = driver(plugins, &state.driver)?.client.clone();
         ignore_not_found(call(CALL_TIMEOUT, client.node_unstage_volume(request)).await)?;
         remove_unmounted(staging)
     };
     match attempt.await {
         Ok(()) => checkpoint::remove::<VolumeState>(&dir(settings), &name),
         Err(error) => {
-            tracing::warn!(error, volume = volume_state.unique_name(), "failed to unstage volume; retrying");
-            checkpoint::write(&dir(settings), &name, volume_state)
+            tracing::warn!(error, volume = state.unique_name(), "failed to unstage volume; retrying");
+            checkpoint::write(&dir(settings), &name, state)
         }
     }
 }
@@ -73,23 +71,21 @@ pub(super) async fn unstage_if_context_differs(
     Ok(())
 }
 
-fn is_used(settings: &Settings, volume_state: &VolumeState) -> bool {
+fn is_used(settings: &Settings, state: &VolumeState) -> bool {
     let all = checkpoint::read_all_pods::<VolumeState>(&settings.pods_dir());
-    all.iter().any(|other| other.has_called_driver && other.staging == volume_state.staging)
+    all.iter().any(|other| other.has_called_driver && other.staging == state.staging)
 }
 
 /// Retries the volumes that failed to unstage, except those that a pod uses again.
 pub async fn retry_unstaging(deps: &dyn CsiDeps) {
     let settings = deps.settings();
-    for volume_state in pending(settings) {
-        let _guard = deps.locks().lock(&volume_state.unique_name()).await;
-        if is_used(settings, &volume_state)
-            || !pending(settings).iter().any(|other| other.staging == volume_state.staging)
-        {
+    for state in pending(settings) {
+        let _guard = deps.locks().lock(&state.unique_name()).await;
+        if is_used(settings, &state) || !pending(settings).iter().any(|other| other.staging == state.staging) {
             continue;
         }
-        if let Err(error) = unstage_or_defer(settings, deps.plugins(), &volume_state).await {
-            tracing::warn!(error, volume = volume_state.unique_name(), "failed to checkpoint volume");
+        if let Err(error) = unstage_or_defer(settings, deps.plugins(), &state).await {
+            tracing::warn!(error, volume = state.unique_name(), "failed to checkpoint volume");
         }
         deps.node().request_status_sync();
     }

@@ -6,29 +6,26 @@ use kubelet_config::settings::Settings;
 use serde_json::json;
 
 use super::{Result, Source, VolumeState, attachment_name};
-use crate::mounts::error_with_path;
+use crate::mounts::path_error;
 
 pub(super) const FILE: &str = "vol_data.json";
 
 /// Writes the files that are missing or differ.
-pub(super) fn write(settings: &Settings, source: &Source, volume_state: &VolumeState) -> Result<()> {
-    let mut data = json!({"driverName": volume_state.driver, "volumeHandle": volume_state.handle});
-    if let Some(context) = &volume_state.selinux_context {
+pub(super) fn write(settings: &Settings, source: &Source, state: &VolumeState) -> Result<()> {
+    let mut data = json!({"driverName": state.driver, "volumeHandle": state.handle});
+    if let Some(context) = &state.selinux_context {
         data["seLinuxMountContext"] = json!(context);
     }
-    if let Some(staging) = volume_state.staging.as_ref().filter(|_| !source.is_block) {
+    if let Some(staging) = state.staging.as_ref().filter(|_| !source.is_block) {
         ensure(&staging.with_file_name(FILE), &data.to_string())?;
     }
     data["specVolID"] = json!(source.name);
     data["nodeName"] = json!(settings.node_name);
-    data["attachmentID"] = json!(attachment_name(settings, volume_state));
+    data["attachmentID"] = json!(attachment_name(settings, state));
     if !source.is_block {
         data["volumeLifecycleMode"] = json!(if source.is_persistent() { "Persistent" } else { "Ephemeral" });
     }
-    ensure(
-        &of_block(&volume_state.target).unwrap_or_else(|| volume_state.target.with_file_name(FILE)),
-        &data.to_string(),
-    )
+    ensure(&of_block(&state.target).unwrap_or_else(|| state.target.with_file_name(FILE)), &data.to_string())
 }
 
 /// Removes the file of a block volume once no pod has it published.
@@ -53,5 +50,5 @@ fn ensure(file: &Path, text: &str) -> Result<()> {
     file.parent()
         .map_or(Ok(()), std::fs::create_dir_all)
         .and_then(|()| std::fs::write(file, text))
-        .map_err(error_with_path(file))
+        .map_err(path_error(file))
 }

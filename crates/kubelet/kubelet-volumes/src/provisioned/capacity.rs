@@ -11,7 +11,7 @@ use nix::sys::statfs::{self, EXT4_SUPER_MAGIC, OVERLAYFS_SUPER_MAGIC, TMPFS_MAGI
 use podsync::eviction::{Signal, Thresholds};
 
 use crate::disk::Disk;
-use crate::mounts::error_with_path;
+use crate::mounts::path_error;
 use crate::volume::Result;
 
 /// The programs that limited volumes need, with their Debian packages.
@@ -75,7 +75,7 @@ pub fn is_installed(program: &str) -> bool {
 
 /// A copy-on-write file system needs new blocks for every write, so a full disk would break the volume.
 fn check_file_system(dir: &Path) -> Result<()> {
-    let found = statfs::statfs(nearest_existing_dir(dir)).map_err(|error| error_with_path(dir)(error.into()))?;
+    let found = statfs::statfs(nearest_existing_dir(dir)).map_err(|error| path_error(dir)(error.into()))?;
     let is_suitable =
         [EXT4_SUPER_MAGIC, XFS_SUPER_MAGIC, OVERLAYFS_SUPER_MAGIC, TMPFS_MAGIC].contains(&found.filesystem_type());
     if is_suitable {

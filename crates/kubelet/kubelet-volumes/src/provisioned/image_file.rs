@@ -20,7 +20,7 @@ use super::capacity::Limits;
 use super::work_dir::WorkDir;
 use crate::directory::make_writable;
 use crate::local_device::{fsck, run};
-use crate::mounts::error_with_path;
+use crate::mounts::path_error;
 use crate::volume::Result;
 
 /// The directory in the file system that pods see. It hides `lost+found`, which databases refuse in a new directory.
@@ -34,24 +34,23 @@ const FORMAT_OPTIONS: [&str; 7] = ["-q", "-F", "-m0", "-b4096", "-I256", "-i1638
 /// Makes a check of the free capacity and the following allocation atomic.
 static ALLOCATION_LOCK: parking_lot::Mutex<()> = parking_lot::Mutex::new(());
 
-/// Creates the image as `temp_path`, and then renames it to `path`.
-pub fn create(limits: &Limits, path: &Path, temp_path: &Path, capacity: u64, fs_group: Option<i64>) -> Result<()> {
+/// Creates the image as `temp`, and then renames it to `path`.
+pub fn create(limits: &Limits, path: &Path, temp: &Path, capacity: u64, fs_group: Option<i64>) -> Result<()> {
     let (parent, bytes) = (path.parent().unwrap_or(path), image_bytes(capacity));
-    let _ = std::fs::remove_file(temp_path);
-    let file =
-        File::options().write(true).create_new(true).mode(0o600).open(temp_path).map_err(error_with_path(temp_path))?;
+    let _ = std::fs::remove_file(temp);
+    let file = File::options().write(true).create_new(true).mode(0o600).open(temp).map_err(path_error(temp))?;
     let format = || {
-        file.lock().map_err(error_with_path(temp_path))?;
-        allocate(limits, &file, temp_path, bytes)?;
+        file.lock().map_err(path_error(temp))?;
+        allocate(limits, &file, temp, bytes)?;
         let content = WorkDir::new(&limits.root)?;
         make_writable(&content.subdirectory(DATA_DIR)?, fs_group)?;
         let mut mkfs = Command::new("mkfs.ext4");
-        run(mkfs.args(FORMAT_OPTIONS).args(["-E", EXTENDED_OPTIONS, "-d"]).args([content.path(), temp_path]), 0)?;
-        fill_holes(&file, temp_path)?;
-        let published = file.sync_all().and_then(|()| std::fs::rename(temp_path, path));
-        published.and_then(|()| File::open(parent)?.sync_all()).map_err(error_with_path(path))
+        run(mkfs.args(FORMAT_OPTIONS).args(["-E", EXTENDED_OPTIONS, "-d"]).args([content.path(), temp]), 0)?;
+        fill_holes(&file, temp)?;
+        let published = file.sync_all().and_then(|()| std::fs::rename(temp, path));
+        published.and_then(|()| File::open(parent)?.sync_all()).map_err(path_error(path))
     };
-    format().inspect_err(|_| drop(std::fs::remove_file(temp_path)))
+    format().inspect_err(|_| drop(std::fs::remove_file(temp)))
 }
 
 /// Removes the temporary files in `parent` that a crash left behind.
@@ -67,7 +66,7 @@ pub fn remove_temp_files(parent: &Path) {
 
 /// Extends the file to `bytes`, or leaves it as it was.
 fn allocate(limits: &Limits, file: &File, path: &Path, bytes: u64) -> Result<()> {
-    let (_guard, old) = (ALLOCATION_LOCK.lock(), file.metadata().map_err(error_with_path(path))?.len());
+    let (_guard, old) = (ALLOCATION_LOCK.lock(), file.metadata().map_err(path_error(path))?.len());
     if bytes <= old {
         return Ok(());
     }
@@ -82,13 +81,13 @@ fn reserve(file: &File, path: &Path, bytes: u64) -> Result<()> {
 
 /// Allocates the blocks that a sparse copy or a discard has freed.
 fn fill_holes(file: &File, path: &Path) -> Result<()> {
-    let found = file.metadata().map_err(error_with_path(path))?;
+    let found = file.metadata().map_err(path_error(path))?;
     if found.blocks() * 512 < found.len() { reserve(file, path, found.len()) } else { Ok(()) }
 }
 
 /// Like [`fill_holes`], but does nothing while another operation holds the image's lock.
 pub fn keep_reserved(path: &Path) -> Result<()> {
-    let file = File::options().write(true).open(path).map_err(error_with_path(path))?;
+    let file = File::options().write(true).open(path).map_err(path_error(path))?;
     if file.try_lock().is_ok() { fill_holes(&file, path) } else { Ok(()) }
 }
 
@@ -103,8 +102,8 @@ pub struct MountedImage {
 impl MountedImage {
     /// `root` is the kubelet's root directory.
     pub fn new(root: &Path, path: &Path) -> Result<Self> {
-        let file = File::options().write(true).open(path).map_err(error_with_path(path))?;
-        file.lock().map_err(error_with_path(path))?;
+        let file = File::options().write(true).open(path).map_err(path_error(path))?;
+        file.lock().map_err(path_error(path))?;
         fill_holes(&file, path)?;
         // The file system of a deleted pod can still be active, because pods are unmounted lazily.
         if run(Command::new("losetup").arg("--associated").arg(path), 0)?.stdout.is_empty() {
@@ -115,7 +114,7 @@ impl MountedImage {
         let device = run(Command::new("losetup").args(attach).arg(path), 0)?.stdout;
         let device = PathBuf::from(String::from_utf8_lossy(&device).trim());
         // While the device is open, a detach only marks it to be detached when its last user is gone.
-        let _open = File::open(&device).map_err(error_with_path(&device))?;
+        let _open = File::open(&device).map_err(path_error(&device))?;
         run(Command::new("losetup").arg("--detach").arg(&device), 0)?;
         tune_loop_device(&device);
         let point = dir.subdirectory("image")?;
@@ -135,7 +134,7 @@ fn tune_loop_device(device: &Path) {
     let queue = Path::new("/sys/block").join(device.file_name().unwrap_or_default()).join("queue");
     let results = [
         run(Command::new("losetup").arg("--direct-io=on").arg(device), 0).map(drop),
-        std::fs::write(queue.join("discard_max_bytes"), "0").map_err(error_with_path(&queue)),
+        std::fs::write(queue.join("discard_max_bytes"), "0").map_err(path_error(&queue)),
     ];
     for error in results.into_iter().filter_map(Result::err) {
         tracing::debug!(error, device = %device.display(), "failed to tune the loop device of a volume");
@@ -147,7 +146,7 @@ pub fn grow(limits: &Limits, path: &Path, capacity: u64) -> Result<()> {
     let mounted = MountedImage::new(&limits.root, path)?;
     allocate(limits, &mounted.file, path, image_bytes(capacity))?;
     // After a power cut, the file system must not be larger than its file.
-    mounted.file.sync_all().map_err(error_with_path(path))?;
+    mounted.file.sync_all().map_err(path_error(path))?;
     run(Command::new("losetup").arg("--set-capacity").arg(&mounted.device), 0)?;
     let grown = run(Command::new("resize2fs").arg(&mounted.device), 0).map_err(|error| {
         let advice = "a kubelet that lacks CAP_SYS_RESOURCE; use `volumes move --size` instead";
@@ -227,9 +226,9 @@ mod tests {
     #[test]
     fn as_root_what_does_not_fit_is_refused_and_leaves_nothing() {
         let (_scratch, limits, image) = host();
-        let (other, temp_path) = (image.with_file_name("pvc-2"), image.with_file_name(".pvc-2"));
-        assert!(create(&limits, &other, &temp_path, 100 * MIB, None).expect_err("too large").contains("room for only"));
-        assert!(!other.exists() && !temp_path.exists());
+        let (other, temp) = (image.with_file_name("pvc-2"), image.with_file_name(".pvc-2"));
+        assert!(create(&limits, &other, &temp, 100 * MIB, None).expect_err("too large").contains("room for only"));
+        assert!(!other.exists() && !temp.exists());
         assert!(grow(&limits, &image, 200 * MIB).expect_err("too large").contains("needs 168Mi more"));
         assert_eq!(image.metadata().expect("present").len(), 32 * MIB);
     }

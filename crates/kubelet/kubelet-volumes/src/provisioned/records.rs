@@ -16,7 +16,7 @@ use tokio::sync::Notify;
 use super::capacity::Limits;
 use super::image_file;
 use crate::directory::{create_private, make_writable, run_with_timeout};
-use crate::mounts::{error_with_path, mounts_below, remove_tree};
+use crate::mounts::{mounts_below, path_error, remove_tree};
 use crate::volume::Result;
 
 /// Keyed by PV name while a record is read and acted on, and by path during IO that may hang.
@@ -72,7 +72,7 @@ impl Records {
     /// Creates the directory or image of a new volume, or checks that of a used one. `has_existed` comes from the PV.
     pub fn prepare(&self, record: &Record, has_existed: bool, fs_group: Option<i64>, limits: &Limits) -> Result<()> {
         let (path, kind) = (&record.path, if record.is_limited { "image file" } else { "directory" });
-        if !path.try_exists().map_err(error_with_path(path))? {
+        if !path.try_exists().map_err(path_error(path))? {
             if has_existed || self.has_record(path) || Record::copy_path(path).exists() {
                 return Err(format!(
                     "{kind} {} of PersistentVolume {} is missing: mount its disk or restore it; to start with no \
@@ -97,19 +97,19 @@ impl Records {
         let (path, copy) = (&record.path, Record::copy_path(&record.path));
         let is_ours = match read(&copy) {
             Some(copy) => (&copy.uid, &copy.claim_uid) == (&record.uid, &record.claim_uid),
-            None => path.try_exists().map_err(error_with_path(path))?,
+            None => path.try_exists().map_err(path_error(path))?,
         };
         if !is_ours {
             return Ok(false);
         }
-        if let Some(mount) = mounts_below(path).map_err(error_with_path(path))?.first() {
+        if let Some(mount) = mounts_below(path).map_err(path_error(path))?.first() {
             return Err(format!("refusing to delete {}: unmount {} first", path.display(), mount.display()));
         }
         tracing::info!(
             pv = record.name(), uid = record.uid, pvc = record.claim, path = %path.display(),
             "deleting volume directory: its PersistentVolume is Released with reclaim policy Delete"
         );
-        remove_tree(path).map_err(error_with_path(path))?;
+        remove_tree(path).map_err(path_error(path))?;
         if record.moved_to.is_some() {
             let mut tombstone = record.clone();
             tombstone.uid.clear();
@@ -117,7 +117,7 @@ impl Records {
             return self.clear_pv_uid(tombstone).map(|()| true);
         }
         let _ = std::fs::remove_file(copy);
-        std::fs::remove_file(self.file(record.name())).map(|()| true).map_err(error_with_path(path))
+        std::fs::remove_file(self.file(record.name())).map(|()| true).map_err(path_error(path))
     }
 
     /// Clears the record's PV UID, so that no PV can cause the deletion until a pod mounts the directory again.
@@ -134,9 +134,9 @@ impl Records {
                 continue;
             }
             record.node = node.to_owned();
-            record.legacy_created = Some(file.metadata().map_err(error_with_path(&file))?.mtime());
+            record.legacy_created = Some(file.metadata().map_err(path_error(&file))?.mtime());
             self.add(&record)?;
-            std::fs::remove_file(&file).map_err(error_with_path(&file))?;
+            std::fs::remove_file(&file).map_err(path_error(&file))?;
             let _ = std::fs::remove_dir(self.0.join("retained").join(record.name()));
         }
         Ok(())
@@ -197,18 +197,18 @@ pub fn restrict_access(parent: &Path) {
 /// Creates the volume under another name first, so that a crash cannot leave it incomplete.
 fn create(record: &Record, fs_group: Option<i64>, limits: &Limits) -> Result<()> {
     let path = &record.path;
-    let (parent, temp_path) = (path.parent().unwrap_or(path), temp_path_of(path));
+    let (parent, temp) = (path.parent().unwrap_or(path), temp_path_of(path));
     if !parent.exists() {
-        create_private(parent).map_err(error_with_path(parent))?;
+        create_private(parent).map_err(path_error(parent))?;
     }
     if record.is_limited {
         let capacity = local_volumes::bytes(&record.capacity).ok_or("the PersistentVolume has no capacity")?;
-        return image_file::create(limits, path, &temp_path, capacity, fs_group);
+        return image_file::create(limits, path, &temp, capacity, fs_group);
     }
-    let _ = std::fs::remove_dir(&temp_path);
-    std::fs::create_dir(&temp_path).map_err(error_with_path(path))?;
-    make_writable(&temp_path, fs_group)?;
-    std::fs::rename(&temp_path, path).and_then(|()| File::open(parent)?.sync_all()).map_err(error_with_path(path))
+    let _ = std::fs::remove_dir(&temp);
+    std::fs::create_dir(&temp).map_err(path_error(path))?;
+    make_writable(&temp, fs_group)?;
+    std::fs::rename(&temp, path).and_then(|()| File::open(parent)?.sync_all()).map_err(path_error(path))
 }
 
 fn temp_path_of(path: &Path) -> PathBuf {
@@ -229,7 +229,7 @@ fn write(file: &Path, record: &Record) -> Result<()> {
 
 /// Replaces the file atomically and durably, if `is_due` accepts its current record.
 fn write_if(file: &Path, record: &Record, is_due: impl Fn(Option<&Record>) -> bool) -> Result<()> {
-    let (folder, temp_path) = (file.parent().unwrap_or(file), temp_path_of(file));
+    let (folder, temp) = (file.parent().unwrap_or(file), temp_path_of(file));
     let replace = || -> io::Result<()> {
         std::fs::DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
         // In a shared directory, another user could have created the folder and put links in it.
@@ -242,11 +242,11 @@ fn write_if(file: &Path, record: &Record, is_due: impl Fn(Option<&Record>) -> bo
         if !is_due(read(file).as_ref()) {
             return Ok(());
         }
-        let mut out = File::create(&temp_path)?;
+        let mut out = File::create(&temp)?;
         out.write_all(&serde_json::to_vec(record)?)?;
         out.sync_all()?;
-        std::fs::rename(&temp_path, file)?;
+        std::fs::rename(&temp, file)?;
         folder.sync_all()
     };
-    replace().map_err(error_with_path(file))
+    replace().map_err(path_error(file))
 }

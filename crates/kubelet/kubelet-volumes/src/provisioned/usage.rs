@@ -143,7 +143,7 @@ impl<'a> Monitor<'a> {
         records
     }
 
-    /// Returns after [`CHECK_INTERVAL`], or sooner if a volume was set up or a disk that is low on space is filling further.
+    /// Returns after [`CHECK_INTERVAL`], or sooner if a volume was set up or a nearly full disk is filling further.
     async fn wait(&self, disks: &BTreeMap<u64, WatchedDisk>) {
         let near = Vec::from_iter(disks.values().filter(|disk| disk.state.is_low_after(NEARLY_LOW_BYTES)));
         let (end, pause) =

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::mounts::{error_with_path, remove_pod_dir};
+use crate::mounts::{path_error, remove_pod_dir};
 use crate::volume::Result;
 
 /// The folder in the kubelet's root directory.
@@ -20,7 +20,7 @@ impl WorkDir {
     pub fn new(root: &Path) -> Result<Self> {
         static COUNT: AtomicU64 = AtomicU64::new(0);
         let path = path(root, &COUNT.fetch_add(1, Ordering::Relaxed).to_string())?;
-        std::fs::create_dir(&path).map_err(error_with_path(&path))?;
+        std::fs::create_dir(&path).map_err(path_error(&path))?;
         Ok(Self(path))
     }
 
@@ -31,7 +31,7 @@ impl WorkDir {
     /// Creates a subdirectory.
     pub fn subdirectory(&self, name: &str) -> Result<PathBuf> {
         let path = self.0.join(name);
-        std::fs::create_dir(&path).map_err(error_with_path(&path))?;
+        std::fs::create_dir(&path).map_err(path_error(&path))?;
         Ok(path)
     }
 }
@@ -45,7 +45,7 @@ impl Drop for WorkDir {
 /// Returns the path for a file that may stay until the kubelet restarts.
 pub fn path(root: &Path, name: &str) -> Result<PathBuf> {
     let folder = root.join(FOLDER);
-    std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&folder).map_err(error_with_path(&folder))?;
+    std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&folder).map_err(path_error(&folder))?;
     Ok(folder.join(format!("{}{name}", *PREFIX)))
 }
 

@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use local_volumes::moves::MAX_LIST_BYTES;
 use sha2::{Digest as _, Sha256};
 
-use crate::mounts::error_with_path;
+use crate::mounts::path_error;
 use crate::volume::Result;
 
 /// A write can still be under way this many seconds after it has set the file's times.
@@ -59,7 +59,7 @@ fn take_before(top: &Path, salt: &str, file: &Path, settled: i64) -> Result<()> 
         Ok(())
     });
     all.sort_unstable();
-    std::fs::write(file, all.as_flattened()).map_err(error_with_path(file))
+    std::fs::write(file, all.as_flattened()).map_err(path_error(file))
 }
 
 /// Lists the files that are not in the inventory, and removes that. Returns `None` if it is gone or the list is too long.

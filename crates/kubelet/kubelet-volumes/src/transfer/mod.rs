@@ -19,7 +19,7 @@ pub use self::rsync::{Copy, Pass};
 use crate::disk::{self, Disk};
 use crate::layout;
 use crate::local_device::blocking;
-use crate::mounts::{error_with_path, mounts_below};
+use crate::mounts::{mounts_below, path_error};
 use crate::provisioned::capacity::{self, Limits};
 use crate::provisioned::image_file::MountedImage;
 use crate::provisioned::receivers::Receiver;
@@ -44,7 +44,7 @@ impl PrivateMount {
     fn new(root: &Path, record: &Record, is_writable: bool) -> Result<Self> {
         let (dir, path) = (WorkDir::new(root)?, &record.path);
         if let Some(mount) =
-            mounts_below(path).map_err(error_with_path(path))?.iter().find(|it| it.file_name() != path.file_name())
+            mounts_below(path).map_err(path_error(path))?.iter().find(|it| it.file_name() != path.file_name())
         {
             return Err(format!("the volume contains the mount {}; unmount it first", mount.display()));
         }
@@ -64,7 +64,7 @@ impl PrivateMount {
     }
 
     fn sync(&self) -> Result<()> {
-        let top = std::fs::File::open(self.data()).map_err(error_with_path(&self.data()))?;
+        let top = std::fs::File::open(self.data()).map_err(path_error(&self.data()))?;
         nix::unistd::syncfs(top).map_err(|error| format!("failed to write the volume to disk: {error}"))
     }
 }
@@ -159,7 +159,7 @@ impl<'a> Volume<'a> {
         let is_target = moves::is_incoming(&self.object);
         let finish = move |view: PrivateMount| {
             is_target.then(|| view.sync()).transpose()?;
-            inventory::link_digest(&view.data()).map_err(error_with_path(&view.data()))
+            inventory::link_digest(&view.data()).map_err(path_error(&view.data()))
         };
         self.with_private_mount(false, finish).await
     }
@@ -182,7 +182,7 @@ impl<'a> Volume<'a> {
         }
         let start = move |view: PrivateMount| {
             if pass == Pass::Relink {
-                inventory::remove_linked(&view.data()).map_err(error_with_path(&view.data()))?;
+                inventory::remove_linked(&view.data()).map_err(path_error(&view.data()))?;
             }
             Ok(Copy::receiver(view, pass, receiver))
         };

@@ -82,7 +82,7 @@ fn phases_states_and_conditions() {
     crashing.sync_state.crash_backoff.increase("a", at(80), at(90));
     check(crashing, "Running; a=CrashLoopBackOff<1; Ready ContainersReady");
     let mut finished_pre_stop = case(one("Always"), vec![running("a", 1), exited("a", 0, 3, 50)]);
-    finished_pre_stop.sync_state.starting_containers.insert("a".into());
+    finished_pre_stop.sync_state.starting.insert("a".into());
     check(finished_pre_stop, "Running; a=ContainerCreating<3; Ready ContainersReady");
     let mut unpullable = case(one("Always"), vec![]);
     unpullable.sync_state.failures.insert("a".into(), Reason::new("ErrImagePull", "x"));
@@ -417,7 +417,7 @@ fn a_restart_is_reported_only_once_the_new_instance_has_started() {
     let old = case(one("Always"), vec![exited("a", 0, 3, 50)]).status();
     for new in [crate::testing::container("a", 1, State::Created), running("a", 1)] {
         let mut restarting = case(one("Always"), vec![new, exited("a", 0, 3, 50)]);
-        restarting.sync_state.starting_containers.insert("a".into());
+        restarting.sync_state.starting.insert("a".into());
         assert_eq!(restarting.status_after(Some(old.clone())).container_statuses, old.container_statuses);
     }
     let started = case(one("Always"), vec![running("a", 1), exited("a", 0, 3, 50)]).status_after(Some(old));

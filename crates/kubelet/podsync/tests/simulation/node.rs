@@ -219,7 +219,7 @@ impl Node {
             Step::Create(start) => self.create(&start),
             Step::Start(name) => return self.start(name),
             Step::Started(name) => self.sync_state.record_started(&name),
-            Step::Done => (self.sync_state.is_job_running, self.sync_state.starting_containers) = Default::default(),
+            Step::Done => (self.sync_state.is_job_running, self.sync_state.starting) = Default::default(),
         }
         Ok(())
     }
