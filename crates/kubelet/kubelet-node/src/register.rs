@@ -8,14 +8,12 @@ use client::recorder::Type;
 use cri::v1::{
     ListImagesRequest, NetworkConfig, RuntimeConfig, StatusRequest, UpdateRuntimeConfigRequest, VersionRequest,
 };
-use daemon::CancellationToken;
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{Node, NodeSpec, Taint};
+use k8s_openapi::api::core::v1::{Node, NodeSpec, NodeStatus, Taint};
 use kube::api::{Api, Patch, PatchParams, PostParams};
 use kubelet_common::checkpoint::BOOT_ID;
 use kubelet_common::dependencies;
 use kubelet_common::deps::{HasEvents, HasMachine, HasNode, HasShutdown};
-use kubelet_common::events::node_reference;
 use kubelet_devices::plugins::HasPlugins;
 use kubelet_runtime::conditions::not_ready;
 use kubelet_volumes::csi;
@@ -23,17 +21,17 @@ use serde_json::json;
 
 use crate::csi_node::{self, Drivers};
 use crate::pressure::{self, PressureDeps};
-use crate::status::{self, Observed};
-use crate::{capacity, cni_plugins, host_addresses};
+use crate::status::{self, ObservedState};
+use crate::{cni_plugins, host_addresses};
 
 dependencies! {
     /// Dependencies of node registration and status updates.
     pub trait RegistrarDeps: PressureDeps + HasEvents + HasMachine + HasNode + HasPlugins + HasShutdown {}
 }
 
-const ATTACHED_BY_CONTROLLER: &str = "volumes.kubernetes.io/controller-managed-attach-detach";
-const PROVIDED_IP: &str = "alpha.kubernetes.io/provided-node-ip";
-const UNINITIALIZED: &str = "node.cloudprovider.kubernetes.io/uninitialized";
+const CONTROLLER_ATTACH_ANNOTATION: &str = "volumes.kubernetes.io/controller-managed-attach-detach";
+const PROVIDED_IP_ANNOTATION: &str = "alpha.kubernetes.io/provided-node-ip";
+const UNINITIALIZED_TAINT: &str = "node.cloudprovider.kubernetes.io/uninitialized";
 const RETRY: Duration = Duration::from_secs(1);
 /// How often the status is synced while the node is not Ready.
 const NOT_READY_INTERVAL: Duration = Duration::from_millis(500);
@@ -54,16 +52,16 @@ pub struct Registrar {
     deps: Arc<dyn RegistrarDeps>,
     api: Api<Node>,
     /// The CSI drivers that were last published, with the UID of the Node at that time.
-    published: Option<(Option<String>, Drivers)>,
+    published_drivers: Option<(Option<String>, Drivers)>,
     sent_pod_cidr: Option<String>,
-    reported: Option<Instant>,
+    last_reported: Option<Instant>,
     registration: Registration,
     /// The UID of the Node whose labels have been reconciled.
-    reconciled: Option<String>,
+    reconciled_uid: Option<String>,
     was_ready: bool,
     was_cordoned: bool,
     /// The time and result of the last successful observation of the runtime.
-    last_seen: Option<(Instant, Observed)>,
+    last_observed: Option<(Instant, ObservedState)>,
     cni_plugins: cni_plugins::Plugins,
 }
 
@@ -79,60 +77,58 @@ impl Registrar {
         Registrar {
             deps,
             api: Api::all(client),
-            published: None,
+            published_drivers: None,
             sent_pod_cidr: None,
-            reported: None,
+            last_reported: None,
             registration: Registration::New,
-            reconciled: None,
+            reconciled_uid: None,
             was_ready: false,
             was_cordoned: false,
-            last_seen: None,
+            last_observed: None,
             cni_plugins: cni_plugins::Plugins::default(),
         }
     }
 
-    pub async fn run(mut self, token: CancellationToken) {
-        let work = async {
-            loop {
-                let pause = match self.sync().await {
-                    Ok(()) if self.was_ready => self.deps.settings().config.node_status_update_frequency,
-                    Ok(()) => NOT_READY_INTERVAL,
-                    Err(error) => {
-                        tracing::warn!(%error, "failed to register node or update node status");
-                        client::backoff::jitter(RETRY)
-                    }
-                };
-                tokio::select! { () = tokio::time::sleep(pause) => {}, () = self.deps.node().report_is_due() => {} }
-            }
-        };
-        tokio::select! { () = token.cancelled() => {}, () = work => {} }
+    pub async fn run(mut self) {
+        loop {
+            let pause = match self.sync().await {
+                Ok(()) if self.was_ready => self.deps.settings().config.node_status_update_frequency,
+                Ok(()) => NOT_READY_INTERVAL,
+                Err(error) => {
+                    tracing::warn!(%error, "failed to register node or update node status");
+                    client::backoff::jitter(RETRY)
+                }
+            };
+            tokio::select! { () = tokio::time::sleep(pause) => {}, () = self.deps.node().status_sync_requested() => {} }
+        }
     }
 
     async fn sync(&mut self) -> kube::Result<()> {
         let name = self.deps.settings().node_name.clone();
         let Some(node) = self.find(&name).await? else { return Ok(()) };
         self.registration = Registration::Registered;
-        self.reconciled.clone_from(&node.metadata.uid);
+        self.reconciled_uid.clone_from(&node.metadata.uid);
         // If the runtime hangs, it gets the pod CIDR at the next sync.
         let _ = tokio::time::timeout(RUNTIME_TIMEOUT / 6, self.send_pod_cidr(&node)).await;
-        let mut seen = self.observe_with_timeout().await;
+        let mut observed = self.observe_with_timeout().await;
         if self.deps.is_shutting_down().load(std::sync::atomic::Ordering::Relaxed) {
-            seen.not_ready.push("node is shutting down".to_owned());
+            observed.not_ready.push("node is shutting down".to_owned());
         }
         let port = self.deps.settings().config.port;
-        let mut new = status::build(self.deps.machine(), &name, port, Some(&node), &seen, Timestamp::now());
-        let has_some = node.status.iter().flat_map(|status| &status.addresses).any(|all| !all.is_empty());
-        new.addresses.take_if(|_| self.deps.settings().has_cloud && has_some);
-        let ready = seen.runtime_version.is_some() && seen.not_ready.is_empty();
+        let mut new = status::build(self.deps.machine(), &name, port, Some(&node), &observed, Timestamp::now());
+        let has_addresses = node.status.iter().flat_map(|status| &status.addresses).any(|all| !all.is_empty());
+        new.addresses.take_if(|_| self.deps.settings().has_cloud && has_addresses);
+        let ready = observed.runtime_version.is_some() && observed.not_ready.is_empty();
         let old = node.status.clone().unwrap_or_default();
-        let due =
-            self.reported.is_none_or(|at| at.elapsed() >= self.deps.settings().config.node_status_report_frequency);
+        let due = self
+            .last_reported
+            .is_none_or(|at| at.elapsed() >= self.deps.settings().config.node_status_report_frequency);
         let mut current = node;
         let removed = status::removed_resources(&old, &new);
         if due || !removed.is_empty() || differs_from(&old, &new) {
             current = Arc::new(self.write(&name, &new, &removed).await?);
             self.deps.node().update(current.clone());
-            self.reported = Some(Instant::now());
+            self.last_reported = Some(Instant::now());
             status::condition_events(&old, &new).into_iter().for_each(|reason| self.record_event(&name, reason));
             self.report_reboot(&name, &old);
         }
@@ -147,7 +143,7 @@ impl Registrar {
 
     async fn find(&mut self, name: &str) -> kube::Result<Option<Arc<Node>>> {
         let fetched = match self.deps.node().get() {
-            Some(node) if node.metadata.uid != self.reconciled || !has_platform_labels(&node) => {
+            Some(node) if node.metadata.uid != self.reconciled_uid || !has_platform_labels(&node) => {
                 return Ok(Some(self.reconcile(Node::clone(&node)).await?.into()));
             }
             Some(node) => return Ok(Some(node)),
@@ -170,28 +166,24 @@ impl Registrar {
     async fn publish_drivers(&mut self, node: &Node) -> kube::Result<()> {
         let drivers = self.deps.plugins().csi.all().into_iter().map(|(name, driver)| (name, driver.info.clone()));
         let now = (node.metadata.uid.clone(), drivers.collect());
-        if self.published.as_ref() != Some(&now) {
-            self.published = None;
+        if self.published_drivers.as_ref() != Some(&now) {
+            self.published_drivers = None;
             csi_node::publish(&self.api.clone().into_client(), node, &now.1).await?;
-            self.published = Some(now);
+            self.published_drivers = Some(now);
         }
         Ok(())
     }
 
     fn record_event(&self, name: &str, reason: &str) {
         let text = format!("Node {name} status is now: {reason}");
-        self.deps.events().node(&node_reference(name), Type::Normal, reason, &text);
+        self.deps.events().node(name, Type::Normal, reason, &text);
     }
 
-    fn report_reboot(&self, name: &str, old: &k8s_openapi::api::core::v1::NodeStatus) {
+    fn report_reboot(&self, name: &str, old: &NodeStatus) {
         let boot = BOOT_ID.trim();
         if old.node_info.as_ref().is_some_and(|info| !info.boot_id.is_empty() && info.boot_id != boot) {
-            self.deps.events().node(
-                &node_reference(name),
-                Type::Warning,
-                "Rebooted",
-                &format!("Node {name} has been rebooted, boot id: {boot}"),
-            );
+            let message = format!("Node {name} has been rebooted, boot id: {boot}");
+            self.deps.events().node(name, Type::Warning, "Rebooted", &message);
         }
     }
 
@@ -202,12 +194,7 @@ impl Registrar {
         }
     }
 
-    async fn write(
-        &self,
-        name: &str,
-        status: &k8s_openapi::api::core::v1::NodeStatus,
-        removed: &[&str],
-    ) -> kube::Result<Node> {
+    async fn write(&self, name: &str, status: &NodeStatus, removed: &[&str]) -> kube::Result<Node> {
         let mut patch = status::patch(status);
         for resource in removed {
             patch["status"]["allocatable"][resource] = serde_json::Value::Null;
@@ -217,7 +204,7 @@ impl Registrar {
         // The cache can hold a deleted Node, if the response to an earlier write arrived after the watch event of its
         // deletion.
         if matches!(&written, Err(kube::Error::Api(refusal)) if refusal.code == 404) {
-            self.deps.node().forget();
+            self.deps.node().clear();
         }
         written
     }
@@ -226,7 +213,7 @@ impl Registrar {
         let mut labels = BTreeMap::new();
         for prefix in ["kubernetes.io", "beta.kubernetes.io"] {
             labels.insert(format!("{prefix}/os"), "linux".into());
-            labels.insert(format!("{prefix}/arch"), capacity::architecture().into());
+            labels.insert(format!("{prefix}/arch"), daemon::architecture().into());
         }
         labels.insert("kubernetes.io/hostname".into(), self.deps.settings().node_name.clone());
         labels
@@ -236,22 +223,22 @@ impl Registrar {
         let is_provided =
             self.deps.settings().has_cloud && self.deps.settings().node_ips.iter().any(|ip| !ip.is_unspecified());
         let provided = Vec::from_iter(self.deps.machine().ips.iter().map(ToString::to_string)).join(",");
-        [(ATTACHED_BY_CONTROLLER.to_owned(), "true".to_owned())]
+        [(CONTROLLER_ATTACH_ANNOTATION.to_owned(), "true".to_owned())]
             .into_iter()
-            .chain(is_provided.then(|| (PROVIDED_IP.to_owned(), provided)))
+            .chain(is_provided.then(|| (PROVIDED_IP_ANNOTATION.to_owned(), provided)))
             .collect()
     }
 
     fn taints(&self) -> Vec<Taint> {
-        let waits = Taint {
-            key: UNINITIALIZED.into(),
+        let uninitialized = Taint {
+            key: UNINITIALIZED_TAINT.into(),
             value: Some("true".into()),
             effect: "NoSchedule".into(),
             time_added: None,
         };
         let given = &self.deps.settings().taints;
-        let is_due = self.deps.settings().has_cloud && given.iter().all(|taint| taint.key != UNINITIALIZED);
-        given.iter().cloned().chain(is_due.then_some(waits)).collect()
+        let needs_taint = self.deps.settings().has_cloud && given.iter().all(|taint| taint.key != UNINITIALIZED_TAINT);
+        given.iter().cloned().chain(needs_taint.then_some(uninitialized)).collect()
     }
 
     async fn create(&self) -> kube::Result<Node> {
@@ -265,11 +252,11 @@ impl Registrar {
             provider_id: self.deps.settings().config.provider_id.clone(),
             ..NodeSpec::default()
         });
-        let seen = self.observe().await;
+        let observed = self.observe().await;
         let settings = self.deps.settings();
         let now = Timestamp::now();
         node.status =
-            Some(status::build(self.deps.machine(), &settings.node_name, settings.config.port, None, &seen, now));
+            Some(status::build(self.deps.machine(), &settings.node_name, settings.config.port, None, &observed, now));
         let node = self.api.create(&PostParams::default(), &node).await?;
         tracing::info!(node = settings.node_name, "node registered");
         Ok(node)
@@ -306,61 +293,66 @@ impl Registrar {
         }
     }
 
-    async fn observe_with_timeout(&mut self) -> Observed {
+    async fn observe_with_timeout(&mut self) -> ObservedState {
         // Without a timeout, a hung runtime would delay the status update, and the node would keep looking healthy.
-        let seen = tokio::time::timeout(RUNTIME_TIMEOUT / 2, self.observe()).await.unwrap_or_else(|_| Observed {
-            pressures: self.last_seen.as_ref().map(|(_, last)| last.pressures.clone()).unwrap_or_default(),
-            ..self.observe_plugins()
-        });
-        if seen.runtime_version.is_some() {
-            self.last_seen = Some((Instant::now(), seen.clone()));
-            return seen;
+        let observed =
+            tokio::time::timeout(RUNTIME_TIMEOUT / 2, self.observe()).await.unwrap_or_else(|_| ObservedState {
+                pressures: self.last_observed.as_ref().map(|(_, last)| last.pressures.clone()).unwrap_or_default(),
+                ..self.observe_plugins()
+            });
+        if observed.runtime_version.is_some() {
+            self.last_observed = Some((Instant::now(), observed.clone()));
+            return observed;
         }
-        match &self.last_seen {
-            Some((at, last)) if at.elapsed() < RUNTIME_TIMEOUT => Observed {
+        match &self.last_observed {
+            Some((at, last)) if at.elapsed() < RUNTIME_TIMEOUT => ObservedState {
                 runtime_version: last.runtime_version.clone(),
                 not_ready: last.not_ready.clone(),
                 images: last.images.clone(),
-                ..seen
+                ..observed
             },
-            _ => seen,
+            _ => observed,
         }
     }
 
-    fn observe_plugins(&self) -> Observed {
+    fn observe_plugins(&self) -> ObservedState {
         let volumes_in_use = csi::in_use(self.deps.settings()).into_iter().collect();
-        Observed { devices: self.deps.plugins().devices.counts(), volumes_in_use, ..Observed::default() }
+        ObservedState { devices: self.deps.plugins().devices.counts(), volumes_in_use, ..ObservedState::default() }
     }
 
-    async fn observe(&self) -> Observed {
-        let mut seen = Observed { pressures: pressure::look(&*self.deps).await.0, ..self.observe_plugins() };
-        let Ok(version) = self.deps.cri().version(VersionRequest { version: "v1".into() }).await else { return seen };
-        seen.runtime_version = Some(format!("{}://{}", version.runtime_name, version.runtime_version));
+    async fn observe(&self) -> ObservedState {
+        let mut observed =
+            ObservedState { pressures: pressure::observe(&*self.deps).await.0, ..self.observe_plugins() };
+        let Ok(version) = self.deps.cri().version(VersionRequest { version: "v1".into() }).await else {
+            return observed;
+        };
+        observed.runtime_version = Some(format!("{}://{}", version.runtime_name, version.runtime_version));
         match self.deps.cri().status(StatusRequest { verbose: true }).await {
             Ok(answer) => {
-                seen.not_ready = answer.status.map(|s| not_ready(&s.conditions)).unwrap_or_default();
+                observed.not_ready = answer.status.map(|s| not_ready(&s.conditions)).unwrap_or_default();
                 if let Some(config) = answer.info.get("cniconfig") {
-                    seen.not_ready.extend(self.cni_plugins.problem(config).await);
+                    observed.not_ready.extend(self.cni_plugins.problem(config).await);
                 }
-                (seen.handlers, seen.features) = (answer.runtime_handlers, answer.features);
+                (observed.handlers, observed.features) = (answer.runtime_handlers, answer.features);
             }
-            Err(error) => seen.not_ready.push(format!("container runtime status check failed: {error}")),
+            Err(error) => observed.not_ready.push(format!("container runtime status check failed: {error}")),
         }
-        seen.not_ready.extend(self.deps.cgroups().setup_error().await);
+        observed.not_ready.extend(self.deps.cgroups().setup_error().await);
         let images = self.deps.cri().list_images(ListImagesRequest::default()).await;
-        seen.images = images.map(|list| list.images).unwrap_or_default();
-        seen.images.sort_by(|a, b| (b.size, &a.id).cmp(&(a.size, &b.id)));
-        seen.images.truncate(usize::try_from(self.deps.settings().config.node_status_max_images).unwrap_or(usize::MAX));
-        seen
+        observed.images = images.map(|list| list.images).unwrap_or_default();
+        observed.images.sort_by(|a, b| (b.size, &a.id).cmp(&(a.size, &b.id)));
+        let max_images = self.deps.settings().config.node_status_max_images;
+        observed.images.truncate(usize::try_from(max_images).unwrap_or(usize::MAX));
+        observed
     }
 }
 
 /// Compares only the fields that the kubelet reports. The stored status also has those of other controllers.
-fn differs_from(old: &k8s_openapi::api::core::v1::NodeStatus, new: &k8s_openapi::api::core::v1::NodeStatus) -> bool {
+fn differs_from(old: &NodeStatus, new: &NodeStatus) -> bool {
     let mut base = new.clone();
     let own = new.conditions.iter().flatten();
-    let told = own.filter_map(|own| old.conditions.iter().flatten().find(|told| told.type_ == own.type_));
-    base.conditions = Some(told.cloned().collect());
+    let stored = own.filter_map(|own| old.conditions.iter().flatten().find(|stored| stored.type_ == own.type_));
+    base.conditions = Some(stored.cloned().collect());
     base.addresses = base.addresses.and(Some(old.addresses.clone().unwrap_or_default()));
     for (base, old) in [(&mut base.capacity, &old.capacity), (&mut base.allocatable, &old.allocatable)] {
         for (name, amount) in base.iter_mut().flatten() {
@@ -383,7 +375,7 @@ mod tests {
 
     #[test]
     fn foreign_conditions_and_their_order_are_ignored() {
-        let with = |types: &[&str]| -> k8s_openapi::api::core::v1::NodeStatus {
+        let with = |types: &[&str]| -> NodeStatus {
             let all = Vec::from_iter(types.iter().map(|kind| json!({"type": kind, "status": "True"})));
             serde_json::from_value(json!({"conditions": all, "images": [], "volumesInUse": []})).expect("a status")
         };

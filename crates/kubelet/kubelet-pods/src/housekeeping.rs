@@ -4,13 +4,11 @@
 
 use std::collections::{BTreeSet, HashSet};
 
-use cri::v1::{
-    ContainerFilter, ListContainersRequest, ListPodSandboxRequest, PodSandbox, PodSandboxFilter,
-    RemoveContainerRequest, RemovePodSandboxRequest, StopPodSandboxRequest,
-};
+use cri::v1::{PodSandbox, RemoveContainerRequest, RemovePodSandboxRequest, StopPodSandboxRequest};
 use k8s_openapi::api::core::v1::Pod;
 use kubelet_common::dependencies;
 use kubelet_common::deps::HasObjects;
+use kubelet_common::fs::ignore_not_found;
 use kubelet_common::keyed_mutex::KeyedMutex;
 use kubelet_config::settings::Settings;
 use kubelet_devices::cpu_manager::{self, CpuManagerDeps};
@@ -23,6 +21,7 @@ use crate::container::config::termination_file;
 use crate::manager::Pods;
 use crate::pod_state;
 use crate::references::references;
+use crate::runtime_status::{list_containers, list_sandboxes};
 
 dependencies! {
     /// Dependencies of orphaned pod cleanup.
@@ -33,7 +32,7 @@ dependencies! {
 const ORPHAN_GRACE_SECONDS: i64 = 30;
 
 /// Removes the containers and sandboxes that the plan lists, with their logs and termination messages.
-pub async fn collect(
+pub(crate) async fn collect_garbage(
     settings: &Settings,
     cri: &cri::Client,
     pod: &Pod,
@@ -52,17 +51,18 @@ pub async fn collect(
 }
 
 /// Removes all orphans. `running` are the UIDs of the pods that the runtime had before this call.
-pub async fn sweep(deps: &dyn HousekeepingDeps, pods: &Pods, running: impl Iterator<Item = &String>) {
+pub(crate) async fn sweep(deps: &dyn HousekeepingDeps, pods: &Pods, running: impl Iterator<Item = &String>) {
     let dirs = std::fs::read_dir(deps.settings().pods_dir()).into_iter().flatten().flatten();
     let found = dirs.map(|entry| entry.file_name().to_string_lossy().into_owned()).chain(running.cloned());
     let orphans: BTreeSet<String> = found.filter(|uid| pods.get(uid).is_none()).collect();
     // They are removed concurrently, so that one whose driver hangs does not delay releasing the others' devices and
     // CPUs.
-    let ends = orphans.iter().map(|uid| async move { (!clear(deps, pods, uid).await).then_some(uid.as_str()) });
-    let stuck = futures::future::join_all(ends).await;
+    let removals =
+        orphans.iter().map(|uid| async move { (!remove_orphan(deps, pods, uid).await).then_some(uid.as_str()) });
+    let stuck = futures::future::join_all(removals).await;
     if !orphans.is_empty() {
         cpu_manager::reconcile(deps).await;
-        pods.mark_waiting();
+        pods.retry_non_running();
     }
     let gone = |uid: &str| pods.get(uid).is_none() && !stuck.contains(&Some(uid));
     pod_state::sweep(deps.settings(), gone);
@@ -81,7 +81,7 @@ pub async fn sweep(deps: &dyn HousekeepingDeps, pods: &Pods, running: impl Itera
 }
 
 /// Removes an orphan. Returns whether its containers and sandboxes are gone.
-async fn clear(deps: &dyn HousekeepingDeps, pods: &Pods, uid: &str) -> bool {
+async fn remove_orphan(deps: &dyn HousekeepingDeps, pods: &Pods, uid: &str) -> bool {
     if let Err(error) = remove_runtime(deps.cri(), deps.locks(), uid, ORPHAN_GRACE_SECONDS).await {
         tracing::warn!(%error, pod = uid, "failed to remove orphaned pod");
         return false;
@@ -97,7 +97,7 @@ async fn clear(deps: &dyn HousekeepingDeps, pods: &Pods, uid: &str) -> bool {
 
 /// Stops the previous version of a static pod whose manifest changed while the kubelet was down. This does not wait for
 /// the API server, which may be this very pod.
-pub async fn end_predecessors(
+pub(crate) async fn stop_predecessors(
     cri: &cri::Client,
     locks: &KeyedMutex,
     pods: &Pods,
@@ -106,8 +106,8 @@ pub async fn end_predecessors(
 ) -> cri::Result<()> {
     let name = [(labels::POD_NAMESPACE, podsync::pod::namespace(pod)), (labels::POD_NAME, podsync::pod::name(pod))];
     for sandbox in of_static_pods {
-        let has_its_name = name.iter().all(|(key, value)| sandbox.labels.get(*key).is_some_and(|own| own == value));
-        if let Some(uid) = sandbox.labels.get(labels::POD_UID).filter(|uid| has_its_name && pods.get(uid).is_none()) {
+        let has_same_name = name.iter().all(|(key, value)| sandbox.labels.get(*key).is_some_and(|own| own == value));
+        if let Some(uid) = sandbox.labels.get(labels::POD_UID).filter(|uid| has_same_name && pods.get(uid).is_none()) {
             remove_runtime(cri, locks, uid, podsync::pod::grace_period(pod)).await?;
         }
     }
@@ -117,10 +117,8 @@ pub async fn end_predecessors(
 /// Stops and removes a pod's containers and sandboxes. Each container gets its own grace period, up to `grace_seconds`.
 async fn remove_runtime(cri: &cri::Client, locks: &KeyedMutex, uid: &str, grace_seconds: i64) -> cri::Result<()> {
     // The lock keeps a second caller from shortening the grace period that the first has given.
-    let _guard = locks.take(uid).await;
-    let selector = std::collections::HashMap::from([(labels::POD_UID.to_owned(), uid.to_owned())]);
-    let filter = ContainerFilter { label_selector: selector.clone(), ..ContainerFilter::default() };
-    let containers = cri.list_containers(ListContainersRequest { filter: Some(filter) }).await?.containers;
+    let _guard = locks.lock(uid).await;
+    let containers = list_containers(cri, uid).await?;
     let unless_gone = |error: cri::Error| if error.is_not_found() { Ok(()) } else { Err(error) };
     let stops = containers.iter().map(|container| {
         let own = container.annotations.get(labels::POD_TERMINATION_GRACE_PERIOD).and_then(|text| text.parse().ok());
@@ -130,8 +128,7 @@ async fn remove_runtime(cri: &cri::Client, locks: &KeyedMutex, uid: &str, grace_
         stopped.or_else(unless_gone)?;
         remove_container(cri, &container.id).await;
     }
-    let filter = PodSandboxFilter { label_selector: selector, ..PodSandboxFilter::default() };
-    for sandbox in cri.list_pod_sandbox(ListPodSandboxRequest { filter: Some(filter) }).await?.items {
+    for sandbox in list_sandboxes(cri, uid).await? {
         let request = StopPodSandboxRequest { pod_sandbox_id: sandbox.id.clone() };
         cri.stop_pod_sandbox(request).await.map(drop).or_else(unless_gone)?;
         remove_sandbox(cri, &sandbox.id).await;
@@ -140,7 +137,7 @@ async fn remove_runtime(cri: &cri::Client, locks: &KeyedMutex, uid: &str, grace_
 }
 
 /// Removes the containers, sandboxes, logs and cgroups of a terminated pod. Returns whether all are gone.
-pub async fn remove_remains(
+pub async fn remove_runtime_state(
     settings: &Settings,
     cri: &cri::Client,
     cgroups: &Cgroups,
@@ -160,21 +157,18 @@ pub async fn remove_remains(
 }
 
 fn remove_logs(dir: &std::path::Path) {
-    match std::fs::remove_dir_all(dir) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-            tracing::warn!(%error, dir = %dir.display(), "failed to remove pod log directory");
-        }
-        _ => {}
+    if let Err(error) = ignore_not_found(std::fs::remove_dir_all(dir)) {
+        tracing::warn!(%error, dir = %dir.display(), "failed to remove pod log directory");
     }
 }
 
 /// Removes a container, and returns whether it is gone.
-pub async fn remove_container(cri: &cri::Client, id: &str) -> bool {
+pub(crate) async fn remove_container(cri: &cri::Client, id: &str) -> bool {
     let removed = cri.remove_container(RemoveContainerRequest { container_id: id.to_owned() }).await;
     is_gone(removed, id)
 }
 
-pub async fn remove_sandbox(cri: &cri::Client, id: &str) -> bool {
+pub(crate) async fn remove_sandbox(cri: &cri::Client, id: &str) -> bool {
     let removed = cri.remove_pod_sandbox(RemovePodSandboxRequest { pod_sandbox_id: id.to_owned() }).await;
     is_gone(removed, id)
 }

@@ -20,8 +20,8 @@ use crate::body::{Body, text};
 /// The maximum number of cached review results. A full cache is cleared.
 const MAX_CACHED: usize = 1024;
 
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub struct Identity {
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
+pub(crate) struct Identity {
     pub user: String,
     pub uid: String,
     pub groups: Vec<String>,
@@ -37,36 +37,31 @@ impl Identity {
         let user = subject.iter_common_name().last().and_then(text).filter(|user| !user.is_empty())?;
         let mut groups: Vec<String> = subject.iter_organization().filter_map(text).collect();
         groups.push("system:authenticated".into());
-        Some(Identity { user, uid: String::new(), groups, extra: BTreeMap::new() })
+        Some(Identity { user, groups, ..Self::default() })
     }
 
     fn anonymous() -> Identity {
-        Identity {
-            user: "system:anonymous".into(),
-            uid: String::new(),
-            groups: vec!["system:unauthenticated".into()],
-            extra: BTreeMap::new(),
-        }
+        Identity { user: "system:anonymous".into(), groups: vec!["system:unauthenticated".into()], ..Self::default() }
     }
 }
 
 /// The result of checking a connection's client certificate.
 #[derive(Debug, Clone)]
-pub enum ClientCertificate {
+pub(crate) enum ClientCertificate {
     /// There is no certificate, or it has no user name.
     Absent,
     User(Identity),
     /// The certificate is not trusted, or no longer is.
-    Refused,
+    Untrusted,
 }
 
 impl ClientCertificate {
     /// Checks the certificate at the current time, because a connection can outlive it.
-    pub fn of(shown: Option<&PeerCertificates>) -> ClientCertificate {
-        let named = shown.and_then(|shown| Some((shown, Identity::of(shown.certificate()?)?)));
+    pub fn of(peer: Option<&PeerCertificates>) -> ClientCertificate {
+        let named = peer.and_then(|peer| Some((peer, Identity::of(peer.certificate()?)?)));
         match named {
-            Some((shown, identity)) if shown.is_trusted() => ClientCertificate::User(identity),
-            Some(_) => ClientCertificate::Refused,
+            Some((peer, identity)) if peer.is_trusted() => ClientCertificate::User(identity),
+            Some(_) => ClientCertificate::Untrusted,
             None => ClientCertificate::Absent,
         }
     }
@@ -74,7 +69,7 @@ impl ClientCertificate {
 
 /// The authorization attributes of a request: a verb on subresources of this node, any one of which suffices.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub struct Attributes {
+pub(crate) struct Attributes {
     pub verb: &'static str,
     pub subresources: Vec<&'static str>,
 }
@@ -142,15 +137,15 @@ impl Authenticator {
         self.api.as_ref()
     }
 
-    pub async fn authenticate(
+    pub(crate) async fn authenticate(
         &self,
-        certified: ClientCertificate,
+        certificate: ClientCertificate,
         headers: &HeaderMap,
     ) -> Result<Identity, Response<Body>> {
         let unauthorized = || text(StatusCode::UNAUTHORIZED, "Unauthorized");
-        let refused = match certified {
+        let refused = match certificate {
             ClientCertificate::User(identity) => return Ok(identity),
-            ClientCertificate::Refused => true,
+            ClientCertificate::Untrusted => true,
             ClientCertificate::Absent => false,
         };
         let bearer = headers.get(header::AUTHORIZATION).and_then(|v| v.to_str().ok());
@@ -170,8 +165,8 @@ impl Authenticator {
         }
         let spec = TokenReviewSpec { token: token.to_owned(), ..TokenReviewSpec::default() };
         let review = TokenReview { spec, ..TokenReview::default() };
-        let answer = Api::<TokenReview>::all(client).create(&PostParams::default(), &review).await.ok()?;
-        let status = answer.status.unwrap_or_default();
+        let response = Api::<TokenReview>::all(client).create(&PostParams::default(), &review).await.ok()?;
+        let status = response.status.unwrap_or_default();
         let user = status.user.filter(|_| status.authenticated == Some(true));
         let identity = user.map(|user| Identity {
             user: user.username.unwrap_or_default(),
@@ -187,7 +182,7 @@ impl Authenticator {
         identity
     }
 
-    pub async fn authorize(&self, identity: &Identity, attributes: &Attributes) -> Result<(), Response<Body>> {
+    pub(crate) async fn authorize(&self, identity: &Identity, attributes: &Attributes) -> Result<(), Response<Body>> {
         for subresource in &attributes.subresources {
             match self.allowed((identity.clone(), attributes.verb, subresource)).await {
                 Ok(true) => return Ok(()),
@@ -202,25 +197,19 @@ impl Authenticator {
                 }
             }
         }
-        Err(text(
-            StatusCode::FORBIDDEN,
-            format!(
-                "Forbidden (user={}, verb={}, resource=nodes, subresource(s)=[{}])",
-                identity.user,
-                attributes.verb,
-                attributes.subresources.join(" ")
-            ),
-        ))
+        let (user, verb, subresources) = (&identity.user, attributes.verb, attributes.subresources.join(" "));
+        let message = format!("Forbidden (user={user}, verb={verb}, resource=nodes, subresource(s)=[{subresources}])");
+        Err(text(StatusCode::FORBIDDEN, message))
     }
 
-    async fn allowed(&self, question: AuthorizationKey) -> kube::Result<bool> {
+    async fn allowed(&self, key: AuthorizationKey) -> kube::Result<bool> {
         let Some(client) = self.api.clone() else { return Ok(false) };
-        if let Some((allowed, until)) = self.decisions.lock().get(&question)
+        if let Some((allowed, until)) = self.decisions.lock().get(&key)
             && *until > Instant::now()
         {
             return Ok(*allowed);
         }
-        let (identity, verb, subresource) = question.clone();
+        let (identity, verb, subresource) = key.clone();
         let review = SubjectAccessReview {
             spec: SubjectAccessReviewSpec {
                 user: Some(identity.user),
@@ -239,14 +228,14 @@ impl Authenticator {
             },
             ..SubjectAccessReview::default()
         };
-        let answer = Api::<SubjectAccessReview>::all(client).create(&PostParams::default(), &review).await?;
-        let allowed = answer.status.is_some_and(|s| s.allowed && s.denied != Some(true));
+        let response = Api::<SubjectAccessReview>::all(client).create(&PostParams::default(), &review).await?;
+        let allowed = response.status.is_some_and(|s| s.allowed && s.denied != Some(true));
         let ttl = if allowed { self.allowed_ttl } else { self.denied_ttl };
         let mut decisions = self.decisions.lock();
         if decisions.len() >= MAX_CACHED {
             decisions.clear();
         }
-        decisions.insert(question, (allowed, Instant::now() + ttl));
+        decisions.insert(key, (allowed, Instant::now() + ttl));
         Ok(allowed)
     }
 }

@@ -9,23 +9,23 @@ use http::{Request, Response, StatusCode};
 use hyper::body::Incoming;
 use jiff::{SignedDuration, Timestamp};
 use kubelet_config::settings::Settings;
-use kubelet_pods::entry::Entry;
+use kubelet_pods::entry::PodEntry;
 use kubelet_pods::manager::Pods;
 use kubelet_runtime::logs::{Options, Reader};
 use kubelet_runtime::sandbox;
 use podsync::{Container, pod as spec};
 use tokio::sync::mpsc;
 
-use crate::body::{Body, text};
+use crate::body::{self, Body, ErrorResponse};
 use crate::request::{self, Query};
 
 /// The number of chunks that are buffered for a slow client.
-const CHUNKS: usize = 8;
+const BUFFERED_CHUNKS: usize = 8;
 /// How often a followed log is polled. inotify is not used, because all of root's processes share only 128 instances.
-const FOLLOW_CHECK: Duration = Duration::from_millis(200);
+const FOLLOW_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-fn parse_options(query: &Query, now: Timestamp) -> Result<Options, Box<Response<Body>>> {
-    let bad = |message: &str| Box::new(text(StatusCode::UNPROCESSABLE_ENTITY, message));
+fn parse_options(query: &Query, now: Timestamp) -> Result<Options, ErrorResponse> {
+    let bad = |message: &str| body::error(StatusCode::UNPROCESSABLE_ENTITY, message);
     let seconds: Option<i64> = query.number("sinceSeconds")?;
     let since = match (query.get("sinceTime"), seconds) {
         (Some(_), Some(_)) => return Err(bad("at most one of `sinceTime` or `sinceSeconds` may be specified")),
@@ -54,53 +54,35 @@ pub async fn serve(
     settings: &Settings,
     pods: &Pods,
     request: &Request<Incoming>,
-    namespace: &str,
-    pod: &str,
-    container: &str,
-) -> Response<Body> {
-    match try_serve(settings, pods, request, namespace, pod, container).await {
-        Ok(response) => response,
-        Err(refusal) => *refusal,
-    }
-}
-
-async fn try_serve(
-    settings: &Settings,
-    pods: &Pods,
-    request: &Request<Incoming>,
-    namespace: &str,
-    pod: &str,
-    container: &str,
-) -> Result<Response<Body>, Box<Response<Body>>> {
+    [namespace, pod, container]: [&str; 3],
+) -> Result<Response<Body>, ErrorResponse> {
     let query = Query::of(request.uri());
     let options = parse_options(&query, Timestamp::now())?;
     let entry = request::pod(pods, namespace, pod, None).await?;
     let desired = entry.desired();
     if spec::container(&desired.pod, container).is_none() {
         let message = format!("container {container:?} not found in pod {pod:?}");
-        return Err(Box::new(text(StatusCode::NOT_FOUND, message)));
+        return Err(body::error(StatusCode::NOT_FOUND, message));
     }
-    let bad = |message: String| Box::new(text(StatusCode::BAD_REQUEST, message));
+    let bad = |message: String| body::error(StatusCode::BAD_REQUEST, message);
     let instance = instance(&entry, container, query.flag("previous")).map_err(bad)?;
-    let crowded =
-        |_| Box::new(text(StatusCode::TOO_MANY_REQUESTS, format!("too many concurrent log requests for pod {pod:?}")));
-    let turn = entry.log_readers.clone().try_acquire_owned().map_err(crowded)?;
+    let too_many =
+        |_| body::error(StatusCode::TOO_MANY_REQUESTS, format!("too many concurrent log requests for pod {pod:?}"));
+    let permit = entry.log_readers.clone().try_acquire_owned().map_err(too_many)?;
     let dir = sandbox::log_dir(settings, &desired.pod).join(container);
     let path = dir.join(format!("{}.log", instance.restart_count));
     let opened = tokio::task::spawn_blocking(move || Reader::open(path, options)).await;
     let reader = opened
         .map_err(std::io::Error::other)
         .flatten()
-        .map_err(|e| Box::new(text(StatusCode::INTERNAL_SERVER_ERROR, format!("failed to open log file: {e}"))))?;
-    let (chunks, receiver) = mpsc::channel(CHUNKS);
-    tokio::spawn(pump(reader, chunks, entry, instance.id).map(|()| drop(turn)));
-    let mut response = Response::new(Body::stream(receiver));
-    response.headers_mut().insert(http::header::CONTENT_TYPE, http::HeaderValue::from_static("text/plain"));
-    Ok(response)
+        .map_err(|e| body::error(StatusCode::INTERNAL_SERVER_ERROR, format!("failed to open log file: {e}")))?;
+    let (chunks, receiver) = mpsc::channel(BUFFERED_CHUNKS);
+    tokio::spawn(stream_log(reader, chunks, entry, instance.id).map(|()| drop(permit)));
+    Ok(body::stream("text/plain", receiver))
 }
 
 /// Finds the container instance whose log is requested. The errors have upstream's messages.
-fn instance(entry: &Entry, name: &str, previous: bool) -> Result<Container, String> {
+fn instance(entry: &PodEntry, name: &str, previous: bool) -> Result<Container, String> {
     let view = entry.view();
     let pod = spec::name(&entry.desired().pod).to_owned();
     let mut instances = view.runtime.containers.into_iter().filter(|c| c.name == name);
@@ -108,19 +90,19 @@ fn instance(entry: &Entry, name: &str, previous: bool) -> Result<Container, Stri
         .status
         .iter()
         .flat_map(|s| [&s.init_container_statuses, &s.container_statuses, &s.ephemeral_container_statuses]);
-    let said = lists.flatten().flatten().find(|said| said.name == name);
+    let reported = lists.flatten().flatten().find(|it| it.name == name);
     if previous {
-        let last = said.and_then(|said| said.last_state.as_ref()?.terminated.as_ref()?.container_id.as_ref());
+        let last = reported.and_then(|it| it.last_state.as_ref()?.terminated.as_ref()?.container_id.as_ref());
         let ended = instances.find(|c| last.is_some_and(|id| id.ends_with(&c.id)));
         return ended.ok_or_else(|| format!("previous terminated container {name:?} in pod {pod:?} not found"));
     }
-    let why = match said.and_then(|said| said.state.as_ref()?.waiting.as_ref()?.reason.as_deref()) {
+    let why = match reported.and_then(|it| it.state.as_ref()?.waiting.as_ref()?.reason.as_deref()) {
         Some("ErrImagePull") => "image can't be pulled",
         Some("ImagePullBackOff") => "trying and failing to pull image",
         other => other.unwrap_or("ContainerCreating"),
     };
     let found = instances.find(|c| c.is_running() || c.exit().is_some());
-    let has_ended = said.and_then(|said| said.state.as_ref()).is_some_and(|state| state.terminated.is_some());
+    let has_ended = reported.and_then(|it| it.state.as_ref()).is_some_and(|state| state.terminated.is_some());
     let has_failed = view.status.as_ref().is_some_and(|status| status.phase.as_deref() == Some("Failed"));
     let state = if has_ended {
         "terminated".to_owned()
@@ -139,7 +121,7 @@ async fn next_chunk(mut reader: Reader) -> std::io::Result<(Option<Bytes>, Reade
     if is_slow { tokio::task::spawn_blocking(read).await? } else { read() }
 }
 
-async fn pump(mut reader: Reader, chunks: mpsc::Sender<Bytes>, entry: Arc<Entry>, id: String) {
+async fn stream_log(mut reader: Reader, chunks: mpsc::Sender<Bytes>, entry: Arc<PodEntry>, id: String) {
     let mut is_running = true;
     while let Ok((chunk, advanced)) = next_chunk(reader).await {
         reader = advanced;
@@ -157,7 +139,7 @@ async fn pump(mut reader: Reader, chunks: mpsc::Sender<Bytes>, entry: Arc<Entry>
         }
         // After an exit, one more round reads the last lines.
         is_running = entry.view().runtime.containers.iter().any(|c| c.id == id && c.is_running());
-        if is_running && tokio::time::timeout(FOLLOW_CHECK, chunks.closed()).await.is_ok() {
+        if is_running && tokio::time::timeout(FOLLOW_POLL_INTERVAL, chunks.closed()).await.is_ok() {
             return;
         }
     }
@@ -169,9 +151,9 @@ mod tests {
 
     #[test]
     fn a_container_that_was_removed_is_not_waiting() {
-        let said = serde_json::json!({"name": "c", "state": {"terminated": {"exitCode": 137}}});
-        let pod = serde_json::json!({"metadata": {"name": "p"}, "status": {"containerStatuses": [said]}});
-        let entry = Entry::new(Arc::new(serde_json::from_value(pod).expect("a pod")));
+        let reported = serde_json::json!({"name": "c", "state": {"terminated": {"exitCode": 137}}});
+        let pod = serde_json::json!({"metadata": {"name": "p"}, "status": {"containerStatuses": [reported]}});
+        let entry = PodEntry::new(Arc::new(serde_json::from_value(pod).expect("a pod")));
         assert_eq!(instance(&entry, "c", false).err().as_deref(), Some(r#"container "c" in pod "p" is terminated"#));
     }
 }

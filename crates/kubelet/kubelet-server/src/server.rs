@@ -24,7 +24,7 @@ use tokio_rustls::TlsAcceptor;
 use traces::{Caller, Provider, Span};
 
 use crate::auth::{Attributes, Authenticator, ClientCertificate};
-use crate::body::{self, Body, text};
+use crate::body::{self, Body, flatten, not_found, text};
 use crate::preauth::Budget;
 use crate::request::Query;
 use crate::stats::StatsDeps;
@@ -63,23 +63,21 @@ impl Server {
         Server { deps, pods, health, z_pages, authenticator, tracing, preauth: Budget::new() }
     }
 
-    pub async fn run(self, listener: TcpListener, tls: tls::Tls, token: CancellationToken) {
+    pub async fn run(self, listener: TcpListener, tls: tls::Tls) {
         let server = Arc::new(self);
         let acceptor = TlsAcceptor::from(tls.config);
         let mut preauth_connections = ConnectionLimiter::new(MAX_PREAUTH_CONNECTIONS);
         loop {
-            let accepted =
-                tokio::select! { () = token.cancelled() => return, accepted = listener.accept() => accepted };
-            let Ok((stream, peer)) = accepted else {
+            let Ok((stream, peer)) = listener.accept().await else {
                 // The likely cause is a lack of file descriptors, so other connections get time to close.
                 tokio::time::sleep(Duration::from_millis(50)).await;
                 continue;
             };
-            let known = CancellationToken::new();
+            let authorized = CancellationToken::new();
             let mut served =
-                Box::pin(server.clone().serve(stream, acceptor.clone(), tls.clients.clone(), known.clone()));
+                Box::pin(server.clone().serve(stream, acceptor.clone(), tls.clients.clone(), authorized.clone()));
             preauth_connections.spawn(peer.ip(), async move {
-                if known.run_until_cancelled(&mut served).await.is_none() {
+                if authorized.run_until_cancelled(&mut served).await.is_none() {
                     tokio::spawn(served);
                 }
             });
@@ -91,20 +89,21 @@ impl Server {
         stream: TcpStream,
         acceptor: TlsAcceptor,
         clients: Option<Arc<ClientTrust>>,
-        known: CancellationToken,
+        authorized: CancellationToken,
     ) {
         let _ = stream.set_nodelay(true);
         let _ = keep_alive(&stream);
-        let trusted = known.child_token();
-        let stream = self.preauth.limit(stream, trusted.clone());
+        let trusted = authorized.child_token();
+        let (reader, writer) = stream.into_split();
+        let stream = tokio::io::join(self.preauth.limit(reader, trusted.clone()), writer);
         let Ok(Ok(stream)) = tokio::time::timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream)).await else { return };
-        let shown = clients.map(|trust| Arc::new(PeerCertificates::new(trust, stream.get_ref().1.peer_certificates())));
-        if shown.as_ref().is_some_and(|shown| shown.certificate().is_some() && shown.is_trusted()) {
+        let peer = clients.map(|trust| Arc::new(PeerCertificates::new(trust, stream.get_ref().1.peer_certificates())));
+        if peer.as_ref().is_some_and(|peer| peer.certificate().is_some() && peer.is_trusted()) {
             trusted.cancel();
         }
         let service = service_fn(move |request| {
-            let (server, shown, known) = (self.clone(), shown.clone(), known.clone());
-            async move { Ok::<_, std::convert::Infallible>(server.handle(request, shown.as_deref(), &known).await) }
+            let (server, peer, authorized) = (self.clone(), peer.clone(), authorized.clone());
+            async move { Ok::<_, std::convert::Infallible>(server.handle(request, peer.as_deref(), &authorized).await) }
         });
         // HTTP/1.1 only, because exec, attach and port-forward need connection upgrades.
         let connection = hyper::server::conn::http1::Builder::new()
@@ -121,13 +120,13 @@ impl Server {
     async fn handle(
         &self,
         request: Request<Incoming>,
-        shown: Option<&PeerCertificates>,
-        known: &CancellationToken,
+        peer: Option<&PeerCertificates>,
+        authorized: &CancellationToken,
     ) -> Response<Body> {
         if let Some(refusal) = daemon::framing::refusal(&request) {
-            return refusal.map(Body::from);
+            return refusal.map(body::full);
         }
-        let identity = match self.authenticator.authenticate(ClientCertificate::of(shown), request.headers()).await {
+        let identity = match self.authenticator.authenticate(ClientCertificate::of(peer), request.headers()).await {
             Ok(identity) => identity,
             Err(response) => return response,
         };
@@ -135,7 +134,7 @@ impl Server {
         if let Err(response) = self.authenticator.authorize(&identity, &attributes).await {
             return response;
         }
-        known.cancel();
+        authorized.cancel();
         let span = self.tracing.as_ref().map(|provider| span(provider, &request)).unwrap_or_default();
         let response = span.run(Box::pin(self.route(request))).await;
         span.set_number("http.response.status_code", response.status().as_u16().into());
@@ -176,23 +175,25 @@ impl Server {
             }
             ["logs", ..] if read => node_logs::serve(Path::new(node_logs::ROOT), &path),
             ["containerLogs", namespace, pod, container] if read => {
-                logs::serve(self.deps.settings(), &self.pods, &request, namespace, pod, container).await
+                flatten(logs::serve(self.deps.settings(), &self.pods, &request, [namespace, pod, container]).await)
             }
             [moves::ROUTE, name, operation] => {
                 let client = self.authenticator.client();
                 Box::pin(volume_moves::serve(self.deps.settings(), client, request, name, operation)).await
             }
-            ["exec" | "attach", ..] => streams::exec_or_attach(self.deps.cri(), &self.pods, request, &parts).await,
-            ["portForward", ..] => streams::port_forward(self.deps.cri(), &self.pods, request, &parts).await,
+            ["exec" | "attach", ..] => {
+                flatten(streams::exec_or_attach(self.deps.cri(), &self.pods, request, &parts).await)
+            }
+            ["portForward", ..] => flatten(streams::port_forward(self.deps.cri(), &self.pods, request, &parts).await),
             ["run", ..] if *request.method() == Method::POST => {
-                streams::run(self.deps.cri(), &self.pods, &request, &parts).await
+                flatten(streams::run(self.deps.cri(), &self.pods, &request, &parts).await)
             }
             ["stats", name @ "summary"] | ["metrics", name @ ("resource" | "cadvisor")] if read => {
                 let query = request.uri().query().unwrap_or_default();
                 Box::pin(metrics::usage(request.headers(), &self.deps, &self.pods, name, query)).await
             }
             ["metrics"] if read => {
-                Box::pin(metrics::own(request.headers(), &self.deps, &self.pods, &self.health)).await
+                Box::pin(metrics::kubelet_metrics(request.headers(), &self.deps, &self.pods, &self.health)).await
             }
             ["metrics", "probes"] if read => metrics::probes(request.headers(), &self.pods),
             ["healthz" | "livez" | "readyz", ..] | ["metrics", "slis"] | ["flagz" | "statusz"] if read => {
@@ -200,10 +201,10 @@ impl Server {
                 let answer = pages.respond(&path, request.uri().query().unwrap_or_default());
                 match answer.map(|answer| daemon::exposition::negotiate(request.headers(), answer)) {
                     Some((status, kind, page)) => body::page(status, kind, page),
-                    None => text(StatusCode::NOT_FOUND, "404 page not found\n"),
+                    None => not_found(),
                 }
             }
-            _ => text(StatusCode::NOT_FOUND, "404 page not found\n"),
+            _ => not_found(),
         }
     }
 }

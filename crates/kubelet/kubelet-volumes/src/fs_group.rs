@@ -11,10 +11,11 @@ use std::path::{Path, PathBuf};
 
 use k8s_openapi::api::core::v1::Pod;
 use kubelet_common::blocking;
+use kubelet_common::fs::ignore_not_found;
 use kubelet_common::interrupt;
 use nix::fcntl::OFlag;
 
-use crate::mounts::describe;
+use crate::mounts::path_error;
 use crate::volume::Result;
 
 /// The maximum directory depth. Each level holds two file descriptors.
@@ -41,7 +42,7 @@ pub async fn apply_fs_group(dir: &Path, group: Option<Group>) -> Result<()> {
     let (top, token) = (dir.to_owned(), interrupt::token());
     let done =
         blocking::spawn(move || apply_recursively(&top.canonicalize()?, group, 0, &|| token.is_cancelled())).await;
-    done.map_err(io::Error::other).flatten().map_err(|error| format!("applyFSGroup failed: {}", describe(dir)(error)))
+    done.map_err(io::Error::other).flatten().map_err(|error| format!("applyFSGroup failed: {}", path_error(dir)(error)))
 }
 
 /// Applies the group recursively. A directory is changed after its contents, so a changed top directory means
@@ -59,10 +60,7 @@ fn apply_recursively(path: &Path, group: Group, depth: usize, is_cancelled: &dyn
     }
     if found.is_dir() && depth < MAX_DEPTH {
         for entry in std::fs::read_dir(&open)? {
-            match apply_recursively(&entry?.path(), group, depth + 1, is_cancelled) {
-                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                other => other?,
-            }
+            ignore_not_found(apply_recursively(&entry?.path(), group, depth + 1, is_cancelled))?;
         }
     }
     // Errors are ignored, because snapshots are read-only and file servers may squash root, and the pod can often run

@@ -2,8 +2,8 @@
 //!
 //! Of the kubelet crates, it may depend on `kubelet-devices` and the layers below it. See `docs/design/node.md`.
 
-pub mod atomic_writer;
-pub mod certificates;
+mod atomic_writer;
+mod certificates;
 pub mod csi;
 pub mod directory;
 pub mod disk;
@@ -28,6 +28,7 @@ pub mod volume;
 pub mod volume_manager;
 mod wiped;
 
+pub use local_device::is_block_device;
 pub use provisioned::usage::{Evictor, Monitor};
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! The kubelet's decisions about one pod, as pure functions.
 //!
 //! `(pod, runtime state, probe results, sync state, now) -> plan and status`. Nothing here reads a clock, a file or a
-//! socket. The kubelet's pod worker supplies the input and carries out the plan.
+//! socket. The kubelet's pod worker supplies the input and executes the plan.
 
 mod actions;
 pub mod admit;
@@ -19,7 +19,7 @@ pub mod image_name;
 pub mod labels;
 mod lost_containers;
 pub mod memory_qos;
-pub mod phase;
+mod phase;
 pub mod plan;
 pub mod pod;
 pub mod probe;
@@ -30,17 +30,17 @@ pub mod resize;
 pub mod resources;
 pub mod restart;
 pub mod restore;
-pub mod runtime;
+mod runtime;
 pub mod shutdown;
 pub mod status;
 pub mod swap;
-pub mod sync_state;
+mod sync_state;
 pub mod sysctl;
 pub mod transitions;
 pub mod victim;
 pub mod volume_pressure;
 
-pub use actions::{Job, Kill, Part, Plan, Start};
+pub use actions::{ContainerStart, Kill, KillSteps, Plan, StartJob};
 pub use backoff::Backoff;
 pub use plan::{Input, Stage, plan};
 pub use probe::{Outcome, ProbeResults};

@@ -13,7 +13,7 @@ use super::env_file;
 
 /// Variables in the order in which the container sees them. A later one overrides an earlier one of the same name.
 #[derive(Debug, Default)]
-pub struct Environment {
+pub(crate) struct Environment {
     names: Vec<String>,
     values: BTreeMap<String, Vec<u8>>,
     /// The total size of all values that were set, including overridden ones.
@@ -38,7 +38,7 @@ impl Environment {
     }
 
     /// Like [`Environment::expand`], but fails on a missing or empty variable, because the result is used as a path.
-    pub fn expand_fully(&self, text: &str) -> Result<String, String> {
+    pub(crate) fn expand_fully(&self, text: &str) -> Result<String, String> {
         let missing = RefCell::new(BTreeSet::new());
         let expanded = expand(text, |name| {
             let value = self.text(name).filter(|value| !value.is_empty());
@@ -53,18 +53,18 @@ impl Environment {
 
     /// Rejects values with a NUL byte. The runtime would too, but its error would expose the value in an event.
     fn check(&self) -> Result<(), String> {
-        let cut_short = self.values.iter().find(|(_, value)| value.contains(&0));
-        cut_short.map_or(Ok(()), |(name, _)| Err(format!("environment variable {name}: its value contains a NUL byte")))
+        let with_nul = self.values.iter().find(|(_, value)| value.contains(&0));
+        with_nul.map_or(Ok(()), |(name, _)| Err(format!("environment variable {name}: its value contains a NUL byte")))
     }
 
-    pub fn into_pairs(self) -> Vec<(String, Vec<u8>)> {
+    pub(crate) fn into_pairs(self) -> Vec<(String, Vec<u8>)> {
         let mut values = self.values;
         self.names.into_iter().filter_map(|name| values.remove(&name).map(|value| (name, value))).collect()
     }
 }
 
 /// Errors are `CreateContainerConfigError` messages.
-pub async fn build(
+pub(crate) async fn build(
     pod: &Pod,
     container: &Container,
     services: BTreeMap<String, String>,
@@ -151,38 +151,27 @@ async fn value_of(
     if let Some(selector) = &source.resource_field_ref {
         return downward_api::resource(pod, &container.name, selector, downward).map(|value| Some(value.into()));
     }
+    let missing = |kind: &str, name: &str, key: &str, object_exists: bool| match object_exists {
+        true => format!("couldn't find key {key} in {kind} {namespace}/{name}"),
+        false => format!("{} {name:?} not found", kind.to_lowercase()),
+    };
     if let Some(selector) = &source.config_map_key_ref {
         let (name, key) = (&selector.name, &selector.key);
         let map = objects.config_map(namespace, name).await.map_err(|e| e.to_string())?;
         let value = map.as_ref().and_then(|m| Some(m.data.as_ref()?.get(key)?.clone().into()));
-        return required(value, selector.optional, map.is_some(), "configmap", "ConfigMap", namespace, name, key);
+        return required(value, selector.optional, || missing("ConfigMap", name, key, map.is_some()));
     }
     if let Some(selector) = &source.secret_key_ref {
         let (name, key) = (&selector.name, &selector.key);
         let secret = objects.secret(namespace, name).await.map_err(|e| e.to_string())?;
         let value = secret.as_ref().and_then(|s| Some(s.data.as_ref()?.get(key)?.0.clone()));
-        return required(value, selector.optional, secret.is_some(), "secret", "Secret", namespace, name, key);
+        return required(value, selector.optional, || missing("Secret", name, key, secret.is_some()));
     }
     Err(format!("environment variable {}: unsupported valueFrom source", var.name))
 }
 
-#[allow(clippy::too_many_arguments)]
-fn required(
-    value: Option<Vec<u8>>,
-    optional: Option<bool>,
-    exists: bool,
-    resource: &str,
-    kind: &str,
-    namespace: &str,
-    name: &str,
-    key: &str,
-) -> Result<Option<Vec<u8>>, String> {
-    match value {
-        Some(value) => Ok(Some(value)),
-        None if optional == Some(true) => Ok(None),
-        None if exists => Err(format!("couldn't find key {key} in {kind} {namespace}/{name}")),
-        None => Err(format!("{resource} {name:?} not found")),
-    }
+fn required<T>(value: Option<T>, optional: Option<bool>, error: impl Fn() -> String) -> Result<Option<T>, String> {
+    if value.is_some() || optional == Some(true) { Ok(value) } else { Err(error()) }
 }
 
 #[cfg(test)]

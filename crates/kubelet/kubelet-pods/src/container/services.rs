@@ -5,21 +5,19 @@ use std::collections::BTreeMap;
 use k8s_openapi::api::core::v1::Service;
 use kubelet_common::accessors;
 
+use crate::probes::http::authority;
+
 fn prefix(name: &str) -> String {
     name.to_uppercase().replace('-', "_")
 }
 
-fn has_address(service: &Service) -> Option<&str> {
+fn cluster_ip(service: &Service) -> Option<&str> {
     let ip = service.spec.as_ref()?.cluster_ip.as_deref()?;
     (!ip.is_empty() && ip != "None").then_some(ip)
 }
 
-fn url_host(ip: &str) -> String {
-    if ip.contains(':') { format!("[{ip}]") } else { ip.to_owned() }
-}
-
 /// Returns the variables of the `kubernetes` Service and, if `links` is set, of the Services in the pod's namespace.
-pub fn variables<'a>(
+pub(crate) fn variables<'a>(
     services: impl Iterator<Item = &'a Service>,
     namespace: &str,
     links: bool,
@@ -28,20 +26,20 @@ pub fn variables<'a>(
     for service in services {
         let ns = service.metadata.namespace.as_deref().unwrap_or_default();
         let name = service.metadata.name.as_deref().unwrap_or_default();
-        let master = ns == "default" && name == "kubernetes";
-        if !(master || (links && ns == namespace)) {
+        let is_api_server = ns == "default" && name == "kubernetes";
+        if !(is_api_server || (links && ns == namespace)) {
             continue;
         }
         // A Service named `kubernetes` in the pod's own namespace overrides the API server's.
-        let hidden = master && ns != namespace && env.contains_key("KUBERNETES_SERVICE_HOST");
-        if let Some(ip) = has_address(service).filter(|_| !hidden) {
-            one(service, name, ip, &mut env);
+        let is_overridden = is_api_server && ns != namespace && env.contains_key("KUBERNETES_SERVICE_HOST");
+        if let Some(ip) = cluster_ip(service).filter(|_| !is_overridden) {
+            add_service(service, name, ip, &mut env);
         }
     }
     env
 }
 
-fn one(service: &Service, name: &str, ip: &str, env: &mut BTreeMap<String, String>) {
+fn add_service(service: &Service, name: &str, ip: &str, env: &mut BTreeMap<String, String>) {
     let prefix = prefix(name);
     let ports = service.spec.as_ref().and_then(|s| s.ports.as_deref()).unwrap_or_default();
     env.insert(format!("{prefix}_SERVICE_HOST"), ip.to_owned());
@@ -53,7 +51,7 @@ fn one(service: &Service, name: &str, ip: &str, env: &mut BTreeMap<String, Strin
             env.insert(format!("{prefix}_SERVICE_PORT_{}", self::prefix(port_name)), port.port.to_string());
         }
         let protocol = port.protocol.as_deref().unwrap_or("TCP");
-        let url = format!("{}://{}:{}", protocol.to_lowercase(), url_host(ip), port.port);
+        let url = format!("{}://{}", protocol.to_lowercase(), authority(ip, port.port));
         if index == 0 {
             env.insert(format!("{prefix}_PORT"), url.clone());
         }

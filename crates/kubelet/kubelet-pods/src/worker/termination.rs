@@ -12,7 +12,7 @@ use podsync::plan::is_past_deadline;
 use podsync::{Kill, Plan, PodRuntime, Reason, Stage, pod as spec};
 
 use super::lifecycle::{Cause, Lifecycle};
-use super::{Done, RUNTIME_RETRY, Worker};
+use super::{RUNTIME_RETRY, TaskResult, Worker};
 use crate::killer::{self, GracePeriod};
 use crate::{clock, pod_state};
 
@@ -33,10 +33,7 @@ impl Worker {
     /// Advances the [`Lifecycle`], and returns whether the pod should run or terminate.
     pub(super) fn stage(&mut self, pod: &Pod, runtime: &PodRuntime, now: Timestamp) -> Stage {
         let desired = self.entry.desired();
-        let phase = pod.status.as_ref().and_then(|s| s.phase.as_deref());
-        let is_over = pod.metadata.deletion_timestamp.is_some()
-            || desired.removed
-            || matches!(phase, Some("Failed" | "Succeeded"));
+        let is_over = pod.metadata.deletion_timestamp.is_some() || desired.removed || spec::is_terminal(pod);
         let new_cause = match &self.lifecycle {
             Lifecycle::New | Lifecycle::Admitted => {
                 self.find_failure(pod, runtime, now).map(Cause::Failed).or_else(|| is_over.then_some(Cause::Ended))
@@ -88,12 +85,9 @@ impl Worker {
         }
         self.termination.kills.values().for_each(|grace| grace.shorten(grace_seconds));
         // Sidecars count the new period from now, or from the earlier time that keeps their deadline.
-        let cut = self
-            .termination
-            .grace_seconds
-            .replace(grace_seconds)
-            .map(|given| SignedDuration::from_secs(given - grace_seconds));
-        let since = self.sync_state.stopping_since.zip(cut).and_then(|(since, cut)| since.checked_add(cut).ok());
+        let previous = self.termination.grace_seconds.replace(grace_seconds);
+        let reduction = previous.map(|given| SignedDuration::from_secs(given - grace_seconds));
+        let since = self.sync_state.stopping_since.zip(reduction).and_then(|(at, by)| at.checked_add(by).ok());
         self.sync_state.stopping_since = since.filter(|since| *since < clock::now());
     }
 
@@ -113,7 +107,7 @@ impl Worker {
                 tracing::warn!(%error, container = kill.id, "failed to stop container");
                 tokio::time::sleep(RUNTIME_RETRY).await;
             }
-            Done::Killed(kill)
+            TaskResult::Killed(kill)
         });
     }
 
@@ -124,9 +118,9 @@ impl Worker {
         }
         let Some(job) = &self.tasks.job else { return };
         // A plan also tears down while the job's own sandbox is not ready yet.
-        let has_completed = plan.tears_down && runtime.current_sandbox(spec::host_network(pod)).is_some();
+        let has_completed = plan.stops_pod && runtime.current_sandbox(spec::host_network(pod)).is_some();
         let image = |of: &Pod, name: &str| spec::container(of, name).and_then(|container| container.image);
-        if has_completed || self.sync_state.launching.iter().any(|name| image(pod, name) != image(&job.pod, name)) {
+        if has_completed || self.sync_state.starting.iter().any(|name| image(pod, name) != image(&job.pod, name)) {
             job.obsolete.cancel();
         }
     }

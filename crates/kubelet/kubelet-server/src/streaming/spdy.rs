@@ -22,12 +22,12 @@ pub enum Error {
     #[error("unsupported SPDY version {0}")]
     Version(u16),
     #[error("truncated SPDY frame")]
-    Short,
+    Truncated,
     #[error("invalid SPDY header block")]
     Headers,
 }
 
-pub type Headers = Vec<(String, String)>;
+pub(crate) type Headers = Vec<(String, String)>;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Frame {
@@ -88,13 +88,6 @@ impl Encoder {
         control(1, if fin { FLAG_FIN } else { 0 }, &body)
     }
 
-    pub fn syn_reply(&mut self, stream: u32) -> Bytes {
-        let mut body = BytesMut::new();
-        body.put_u32(stream);
-        body.put_slice(&self.block(&[]));
-        control(2, 0, &body)
-    }
-
     fn block(&mut self, headers: &[(&str, &str)]) -> Vec<u8> {
         let length = |text: &str| u32::try_from(text.len()).expect("headers are short");
         let mut plain = BytesMut::new();
@@ -106,9 +99,9 @@ impl Encoder {
             plain.put_slice(value.as_bytes());
         }
         // A sync flush ends with all input taken in and some room left in the output.
-        let mut packed = Vec::with_capacity(plain.len() + 128);
-        self.deflate.compress_vec(&plain, &mut packed, FlushCompress::Sync).expect("deflate takes any input");
-        packed
+        let mut compressed = Vec::with_capacity(plain.len() + 128);
+        self.deflate.compress_vec(&plain, &mut compressed, FlushCompress::Sync).expect("deflate takes any input");
+        compressed
     }
 }
 
@@ -121,7 +114,7 @@ pub fn data(stream: u32, payload: &[u8], fin: bool) -> Bytes {
     frame.freeze()
 }
 
-pub fn ping(id: u32) -> Bytes {
+pub(crate) fn ping(id: u32) -> Bytes {
     control(6, 0, &id.to_be_bytes())
 }
 
@@ -178,19 +171,19 @@ impl Decoder {
     }
 
     fn control(&mut self, kind: u16, fin: bool, mut body: Bytes) -> Result<Frame, Error> {
-        let stream = |body: &mut Bytes| body.try_get_u32().map(|id| id & 0x7fff_ffff).map_err(|_| Error::Short);
+        let stream = |body: &mut Bytes| body.try_get_u32().map(|id| id & 0x7fff_ffff).map_err(|_| Error::Truncated);
         match kind {
             1 => {
                 let id = stream(&mut body)?;
                 if body.len() < 6 {
-                    return Err(Error::Short);
+                    return Err(Error::Truncated);
                 }
                 body.advance(6);
                 Ok(Frame::SynStream { stream: id, headers: self.block(&body)?, fin })
             }
             2 => Ok(Frame::SynReply { stream: stream(&mut body)?, headers: self.block(&body)?, fin }),
             3 => Ok(Frame::Reset { stream: stream(&mut body)?, status: body.try_get_u32().unwrap_or(0) }),
-            6 => Ok(Frame::Ping(body.try_get_u32().map_err(|_| Error::Short)?)),
+            6 => Ok(Frame::Ping(body.try_get_u32().map_err(|_| Error::Truncated)?)),
             7 => Ok(Frame::GoAway),
             8 => {
                 stream(&mut body)?;
@@ -201,8 +194,8 @@ impl Decoder {
         }
     }
 
-    fn block(&mut self, packed: &[u8]) -> Result<Headers, Error> {
-        let mut plain = self.inflate_all(packed)?;
+    fn block(&mut self, compressed: &[u8]) -> Result<Headers, Error> {
+        let mut plain = self.inflate_all(compressed)?;
         let count = plain.try_get_u32().map_err(|_| Error::Headers)?;
         let mut headers = Headers::new();
         for _ in 0..count {
@@ -211,9 +204,9 @@ impl Decoder {
         Ok(headers)
     }
 
-    fn inflate_all(&mut self, packed: &[u8]) -> Result<Bytes, Error> {
+    fn inflate_all(&mut self, compressed: &[u8]) -> Result<Bytes, Error> {
         let mut plain = Vec::new();
-        let mut input = packed;
+        let mut input = compressed;
         loop {
             let before = (self.inflate.total_in(), self.inflate.total_out());
             plain.reserve(1024);
@@ -239,6 +232,15 @@ impl Decoder {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    impl Encoder {
+        fn syn_reply(&mut self, stream: u32) -> Bytes {
+            let mut body = BytesMut::new();
+            body.put_u32(stream);
+            body.put_slice(&self.block(&[]));
+            control(2, 0, &body)
+        }
+    }
 
     fn decode(decoder: &mut Decoder, bytes: &[u8]) -> Vec<Frame> {
         decoder.buffer().extend_from_slice(bytes);

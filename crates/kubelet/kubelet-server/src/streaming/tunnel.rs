@@ -1,21 +1,17 @@
-//! SPDY inside a WebSocket's messages (port-forward): its bytes are carried unparsed.
+//! Port-forwarding with SPDY tunneled in WebSocket messages. The SPDY frames are relayed without being parsed.
 
 use daemon::join;
 use futures::{SinkExt, StreamExt};
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::Message;
 
-use super::upgrade;
+use super::upgrade::{self, Connection};
 
-const BUFFER: usize = 32 << 10;
+const BUFFER_BYTES: usize = 32 << 10;
 
 /// Relays bytes between the WebSocket and the runtime. Message boundaries have no meaning.
-pub async fn websocket<A, B>(client: WebSocketStream<A>, runtime: B)
-where
-    A: AsyncRead + AsyncWrite + Unpin,
-    B: AsyncRead + AsyncWrite + Unpin,
-{
+pub async fn websocket<A: Connection, B: Connection>(client: WebSocketStream<A>, runtime: B) {
     let (mut sink, mut source) = client.split();
     let (mut reader, mut writer) = tokio::io::split(runtime);
     let inbound = async {
@@ -30,7 +26,7 @@ where
         let _ = writer.shutdown().await;
     };
     let outbound = async {
-        let mut buffer = vec![0; BUFFER];
+        let mut buffer = vec![0; BUFFER_BYTES];
         let mut client_reads = true;
         // Reads to the end even if the client is gone: unread output would reset the connection and discard input.
         while let Ok(count @ 1..) = reader.read(&mut buffer).await {
@@ -39,5 +35,5 @@ where
         let _ = sink.close().await;
     };
     join::both(inbound, outbound).await;
-    upgrade::end(sink, source).await;
+    upgrade::close_websocket(sink, source).await;
 }
