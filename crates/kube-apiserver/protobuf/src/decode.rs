@@ -200,8 +200,7 @@ fn time(bytes: &[u8], micro: bool) -> Result<Option<Value>, Error> {
     }
     let nanos = i32::try_from(nanos).map_err(|_| Error::Overflow)?;
     let time = Timestamp::new(seconds, if micro { nanos } else { 0 }).map_err(|_| Error::Overflow)?;
-    let format = if micro { "%Y-%m-%dT%H:%M:%S.%6fZ" } else { "%Y-%m-%dT%H:%M:%SZ" };
-    Ok(Some(time.strftime(format).to_string().into()))
+    Ok(Some(if micro { api::meta::format_micro_time(time) } else { api::meta::format_time(time) }.into()))
 }
 
 /// Decodes a union: the schema if it is set, otherwise the other alternative.

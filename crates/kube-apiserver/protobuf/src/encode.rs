@@ -35,13 +35,13 @@ pub fn encode(json: &[u8], node: &Node) -> Result<Vec<u8>, Error> {
 fn members(json: &mut Skim<'_>, layout: &Layout, object: &Object, out: &mut Writer) -> Result<(), Error> {
     let (mut embedded, mut next) = (Embedded::default(), 0);
     json.members(|json, name| {
-        let Some((at, place)) = find(object, name, next).and_then(|at| Some((at, layout.place(at)?))) else {
+        let Some((at, location)) = find(object, name, next).and_then(|at| Some((at, layout.location(at)?))) else {
             return json.skip().map(drop);
         };
         next = at + 1;
         let node = &object.fields[at].node;
-        let field = Field { number: place.number, node, layout: place.layout(node), is_item: false };
-        field.write(json, if place.within.is_empty() { out } else { embedded.writer(&place.within) })
+        let field = Field { number: location.number, node, layout: location.layout(node), is_item: false };
+        field.write(json, if location.embedded_in.is_empty() { out } else { embedded.writer(&location.embedded_in) })
     })?;
     embedded.finish(out);
     Ok(())
@@ -49,9 +49,9 @@ fn members(json: &mut Skim<'_>, layout: &Layout, object: &Object, out: &mut Writ
 
 /// Returns the index of a field. Members are usually in field order, so the search starts at `likely`.
 fn find(object: &Object, name: &[u8], likely: usize) -> Option<usize> {
-    let (before, behind) = object.fields.split_at(likely);
+    let (before, after) = object.fields.split_at(likely);
     let among = |fields: &[schema::Field]| fields.iter().position(|field| field.name.as_bytes() == name);
-    among(behind).map(|at| likely + at).or_else(|| among(before))
+    among(after).map(|at| likely + at).or_else(|| among(before))
 }
 
 /// The messages of the structs that Go embeds, which are collected from members of the outer JSON object.
@@ -59,9 +59,9 @@ fn find(object: &Object, name: &[u8], likely: usize) -> Option<usize> {
 struct Embedded<'a>(Vec<(&'a [u32], Writer)>);
 
 impl<'a> Embedded<'a> {
-    fn writer(&mut self, within: &'a [u32]) -> &mut Writer {
-        let at = self.0.iter().position(|(path, _)| *path == within).unwrap_or_else(|| {
-            self.0.push((within, Writer(Vec::with_capacity(128))));
+    fn writer(&mut self, embedded_in: &'a [u32]) -> &mut Writer {
+        let at = self.0.iter().position(|(path, _)| *path == embedded_in).unwrap_or_else(|| {
+            self.0.push((embedded_in, Writer(Vec::with_capacity(128))));
             self.0.len() - 1
         });
         &mut self.0[at].1
@@ -102,7 +102,7 @@ impl Field<'_> {
     fn write(self, json: &mut Skim<'_>, out: &mut Writer) -> Result<(), Error> {
         let shape = &self.node.resolve().shape;
         if matches!(shape, Shape::Any) {
-            return self.anything(json, out);
+            return self.untyped(json, out);
         }
         match (json.token()?, shape) {
             (Token::Text(text), Shape::Scalar(kind)) => self.text(*kind, &text, out),
@@ -137,7 +137,7 @@ impl Field<'_> {
     }
 
     /// Encodes a value without a fixed type: raw JSON, or a union of two types.
-    fn anything(self, json: &mut Skim<'_>, out: &mut Writer) -> Result<(), Error> {
+    fn untyped(self, json: &mut Skim<'_>, out: &mut Writer) -> Result<(), Error> {
         let before = json.clone();
         let raw = json.skip()?;
         match Union::of(self.node) {
@@ -193,7 +193,7 @@ fn alternative(union: &Union, is_schema: bool, mut json: Skim<'_>, out: &mut Wri
         out.varint_field(union.other.0, 1);
     }
     let (number, node) = if is_schema { &union.schema } else { &union.other };
-    Field { number: *number, node, layout: Layout::within(node), is_item: false }.write(&mut json, out)
+    Field { number: *number, node, layout: Layout::of_elements(node), is_item: false }.write(&mut json, out)
 }
 
 /// Escapes JSON as Go does. Upstream's controllers find their ControllerRevisions by comparing these bytes.

@@ -12,25 +12,25 @@ pub struct Layout {
     /// The fields of a message by their numbers.
     pub parts: Vec<(u32, Part)>,
     /// The location of each member of the object in the message.
-    places: Vec<Option<Location>>,
+    locations: Vec<Option<Location>>,
 }
 
 #[derive(Clone)]
 pub struct Location {
     /// The field numbers of the embedded structs that contain it, outermost first.
-    pub within: Vec<u32>,
+    pub embedded_in: Vec<u32>,
     pub number: u32,
     layout: OnceLock<&'static Layout>,
 }
 
 impl Location {
-    fn new(within: Vec<u32>, number: u32) -> Self {
-        Self { within, number, layout: OnceLock::new() }
+    fn new(embedded_in: Vec<u32>, number: u32) -> Self {
+        Self { embedded_in, number, layout: OnceLock::new() }
     }
 
-    /// Returns [`Layout::within`] for the type of this member, and caches it.
+    /// Returns [`Layout::of_elements`] for the type of this member, and caches it.
     pub fn layout(&self, node: &Node) -> &'static Layout {
-        self.layout.get_or_init(|| Layout::within(node))
+        self.layout.get_or_init(|| Layout::of_elements(node))
     }
 }
 
@@ -49,43 +49,44 @@ impl Layout {
             member.map(Part::Member).or_else(embedded)
         };
         let parts: Vec<_> = tags::of(message).iter().filter_map(|(number, tag)| Some((*number, part(tag)?))).collect();
-        let mut places = vec![None; object.fields.len()];
+        let mut locations = vec![None; object.fields.len()];
         for (number, part) in &parts {
             match part {
-                Part::Member(at) => places[*at] = Some(Location::new(Vec::new(), *number)),
+                Part::Member(at) => locations[*at] = Some(Location::new(Vec::new(), *number)),
                 Part::Embedded(layout) => {
-                    for (at, place) in
-                        layout.places.iter().enumerate().filter_map(|(at, place)| Some((at, place.as_ref()?)))
+                    for (at, location) in
+                        layout.locations.iter().enumerate().filter_map(|(at, location)| Some((at, location.as_ref()?)))
                     {
-                        let within = std::iter::once(*number).chain(place.within.iter().copied()).collect();
-                        places[at].get_or_insert(Location::new(within, place.number));
+                        let embedded_in =
+                            std::iter::once(*number).chain(location.embedded_in.iter().copied()).collect();
+                        locations[at].get_or_insert(Location::new(embedded_in, location.number));
                     }
                 }
             }
         }
-        Self { parts, places }
+        Self { parts, locations }
     }
 
     /// Returns where the object's field with this index is written.
-    pub fn place(&self, at: usize) -> Option<&Location> {
-        self.places[at].as_ref()
+    pub fn location(&self, at: usize) -> Option<&Location> {
+        self.locations[at].as_ref()
     }
 
     /// Returns the layout of the type that the node refers to. It is empty if the type has no message.
     pub fn of(node: &Node) -> &'static Self {
-        static NONE: Layout = Layout { parts: Vec::new(), places: Vec::new() };
+        static NONE: Layout = Layout { parts: Vec::new(), locations: Vec::new() };
         let mut name = None;
         let mut node = node;
         while let Some(definition) = node.definition() {
             name = Some(&definition.name);
             node = definition.node();
         }
-        name.and_then(|name| forms().get(&**name)).unwrap_or(&NONE)
+        name.and_then(|name| layouts().get(&**name)).unwrap_or(&NONE)
     }
 
     /// Like [`Self::of`], for the items of a list or a map if the node is one.
-    pub fn within(node: &Node) -> &'static Self {
-        node.element().map_or_else(|| Self::of(node), Self::within)
+    pub fn of_elements(node: &Node) -> &'static Self {
+        node.element().map_or_else(|| Self::of(node), Self::of_elements)
     }
 
     pub fn part(&self, number: u32) -> Option<&Part> {
@@ -93,9 +94,9 @@ impl Layout {
     }
 }
 
-fn forms() -> &'static HashMap<&'static str, Layout> {
-    static FORMS: OnceLock<HashMap<&'static str, Layout>> = OnceLock::new();
-    FORMS.get_or_init(|| {
+fn layouts() -> &'static HashMap<&'static str, Layout> {
+    static LAYOUTS: OnceLock<HashMap<&'static str, Layout>> = OnceLock::new();
+    LAYOUTS.get_or_init(|| {
         let layout = |definition: &'static schema::Definition| {
             let object = definition.node().object()?;
             Some((&*definition.name, Layout::new(&message(&definition.name), object)))

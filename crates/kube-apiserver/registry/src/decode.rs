@@ -17,13 +17,13 @@ use serde_json::{Error, Value};
 
 /// The type name with which the generated types deserialize a quantity.
 const QUANTITY: &str = "Quantity";
-/// The only type with a required time, and the name of that field. Go accepts it without one, and uses `NO_TIME`.
+/// The only type with a required time, and the name of that field. Go accepts it without one, and uses `GO_ZERO_TIME`.
 const CONDITION: &str = "Condition";
-const CHANGED: &str = "lastTransitionTime";
+const TRANSITION_TIME: &str = "lastTransitionTime";
 /// The only kind that is nested in another, a StatefulSet. Its Rust type requires its own `apiVersion` and `kind`, but
 /// Go does not.
 const CLAIM: &str = "PersistentVolumeClaim";
-static NO_TIME: LazyLock<Value> = LazyLock::new(|| "0001-01-01T00:00:00Z".into());
+static GO_ZERO_TIME: LazyLock<Value> = LazyLock::new(|| "0001-01-01T00:00:00Z".into());
 
 #[inline(never)]
 pub fn from_value<T: DeserializeOwned>(value: &Value) -> Result<T, Error> {
@@ -69,22 +69,6 @@ fn canonical(value: &Value) -> Result<String, Error> {
     text.parse::<Quantity>().map(|q| q.to_string()).map_err(Error::custom)
 }
 
-struct QuantityText(String);
-
-impl<'de> Deserializer<'de> for QuantityText {
-    type Error = Error;
-
-    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        let text: StringDeserializer<Error> = self.0.into_deserializer();
-        text.deserialize_any(visitor)
-    }
-
-    serde::forward_to_deserialize_any! {
-        bool i8 i16 i32 i64 i128 u8 u16 u32 u64 u128 f32 f64 char str string bytes byte_buf option unit unit_struct
-        newtype_struct seq tuple tuple_struct map struct enum identifier ignored_any
-    }
-}
-
 impl<'de> Deserializer<'de> for Typed<'de> {
     type Error = Error;
 
@@ -92,7 +76,7 @@ impl<'de> Deserializer<'de> for Typed<'de> {
         match self.0 {
             Value::Array(items) => visitor.visit_seq(Items(items.iter())),
             Value::Object(fields) => {
-                visitor.visit_map(Fields { fields: fields.iter(), value: None, of: self.1, lacks: None })
+                visitor.visit_map(Fields { fields: fields.iter(), value: None, of: self.1, fallback: None })
             }
             // Delegating to `Value` would compile a second decoder for every struct.
             Value::Null => visitor.visit_unit(),
@@ -116,9 +100,9 @@ impl<'de> Deserializer<'de> for Typed<'de> {
         visitor: V,
     ) -> Result<V::Value, Error> {
         match self.0 {
-            Value::Object(fields) if name == CONDITION && fields.get(CHANGED).is_none_or(Value::is_null) => {
-                let lacks = Some((CHANGED, &*NO_TIME));
-                visitor.visit_map(Fields { fields: fields.iter(), value: None, of: self.1, lacks })
+            Value::Object(fields) if name == CONDITION && fields.get(TRANSITION_TIME).is_none_or(Value::is_null) => {
+                let fallback = Some((TRANSITION_TIME, &*GO_ZERO_TIME));
+                visitor.visit_map(Fields { fields: fields.iter(), value: None, of: self.1, fallback })
             }
             _ if name == CLAIM && self.1 == Part::Any => Typed(self.0, Part::Claim).deserialize_any(visitor),
             _ => self.deserialize_any(visitor),
@@ -127,7 +111,7 @@ impl<'de> Deserializer<'de> for Typed<'de> {
 
     fn deserialize_newtype_struct<V: Visitor<'de>>(self, name: &'static str, visitor: V) -> Result<V::Value, Error> {
         if name == QUANTITY {
-            return visitor.visit_newtype_struct(QuantityText(canonical(self.0)?));
+            return visitor.visit_newtype_struct(StringDeserializer::<Error>::new(canonical(self.0)?));
         }
         visitor.visit_newtype_struct(self)
     }
@@ -157,22 +141,22 @@ struct Fields<'a> {
     value: Option<(&'a Value, Part)>,
     of: Part,
     /// A field that is absent or null, and the value to use for it.
-    lacks: Option<(&'static str, &'a Value)>,
+    fallback: Option<(&'static str, &'a Value)>,
 }
 
 impl<'de> MapAccess<'de> for Fields<'de> {
     type Error = Error;
 
     fn next_key_seed<K: DeserializeSeed<'de>>(&mut self, seed: K) -> Result<Option<K::Value>, Error> {
-        let (of, lacks) = (self.of, self.lacks);
+        let (of, fallback) = (self.of, self.fallback);
         let is_read = |key: &str| {
             !matches!(
                 (of, key),
                 (Part::Metadata, "managedFields") | (Part::WithoutSpec, "spec") | (Part::Claim, "apiVersion" | "kind")
-            ) && lacks.is_none_or(|(lacking, _)| lacking != key)
+            ) && fallback.is_none_or(|(name_of_fallback, _)| name_of_fallback != key)
         };
         let found = self.fields.by_ref().find(|(key, _)| is_read(key)).map(|(key, value)| (key.as_str(), value));
-        let Some((key, value)) = found.or_else(|| self.lacks.take()) else { return Ok(None) };
+        let Some((key, value)) = found.or_else(|| self.fallback.take()) else { return Ok(None) };
         let part = match (of, key) {
             (Part::Object | Part::WithoutSpec, "metadata") => Part::Metadata,
             _ => Part::Any,

@@ -5,7 +5,7 @@ use features::Features;
 use features::fields;
 use serde_json::{Error, Value};
 
-use crate::strategy::{Context, Decoded, Erased};
+use crate::strategy::{Checked, Context, Decoded, Erased, Flags};
 use crate::{pod_level_resources, versioned};
 
 pub(crate) struct Gated {
@@ -46,11 +46,11 @@ impl Gated {
 // A method that is not forwarded would silently lose the kind's rules.
 #[deny(clippy::missing_trait_methods)]
 impl Erased for Gated {
-    fn default_with(&self, object: &mut Value, decoded: &mut Decoded) -> Result<(), Error> {
+    fn fill_defaults(&self, object: &mut Value, decoded: &mut Decoded) -> Result<(), Error> {
         let found = fields::find(self.kind, object);
         found.iter().filter(|field| !self.features.is_named_on(field.gate)).for_each(|field| field.remove(object));
         let sent = self.defers_pod_level_defaults().then(|| object["spec"].get("resources").cloned()).flatten();
-        self.rules.default_with(object, decoded)?;
+        self.rules.fill_defaults(object, decoded)?;
         if let Some(sent) = sent {
             pod_level_resources::undo_defaults(object, &sent);
             decoded.forget_new();
@@ -58,24 +58,18 @@ impl Erased for Gated {
         Ok(())
     }
 
-    fn prepare_create_with(&self, object: &mut Value, ctx: &Context, decoded: &mut Decoded) -> Result<(), Error> {
+    fn prepare_create(&self, object: &mut Value, ctx: &Context, decoded: &mut Decoded) -> Result<(), Error> {
         if self.defers_pod_level_defaults() && pod_level_resources::apply_defaults(object)? {
             decoded.forget_new();
         }
-        self.rules.prepare_create_with(object, ctx, decoded)
+        self.rules.prepare_create(object, ctx, decoded)
     }
 
-    fn prepare_update_with(
-        &self,
-        new: &mut Value,
-        old: &Value,
-        ctx: &Context,
-        decoded: &mut Decoded,
-    ) -> Result<(), Error> {
+    fn prepare_update(&self, new: &mut Value, old: &Value, ctx: &Context, decoded: &mut Decoded) -> Result<(), Error> {
         if self.keep_omitted(new, old, ctx) {
             decoded.forget_new();
         }
-        self.rules.prepare_update_with(new, old, ctx, decoded)?;
+        self.rules.prepare_update(new, old, ctx, decoded)?;
         // A write of the main resource keeps the stored status, including the fields that the Rust types lack.
         if !ctx.status {
             fields::find(self.kind, old)
@@ -86,81 +80,25 @@ impl Erased for Gated {
         Ok(())
     }
 
-    fn check_with(
-        &self,
-        new: &Value,
-        old: Option<&Value>,
-        ctx: &Context,
-        decoded: &mut Decoded,
-    ) -> Result<(ErrorList, Vec<String>), Error> {
-        let (mut errors, mut warnings) = self.rules.check_with(new, old, ctx, decoded)?;
-        let was_refused = !errors.is_empty();
+    fn check(&self, new: &Value, old: Option<&Value>, ctx: &Context, decoded: &mut Decoded) -> Result<Checked, Error> {
+        let (mut errors, mut warnings) = self.rules.check(new, old, ctx, decoded)?;
+        let had_errors = !errors.is_empty();
         self.validate_versioned(new, old, ctx, &mut errors);
-        if was_refused && errors.is_empty() {
+        if had_errors && errors.is_empty() {
             warnings = self.rules.warnings(new)?;
         }
         Ok((errors, warnings))
-    }
-
-    fn default(&self, object: &mut Value) -> Result<(), Error> {
-        self.default_with(object, &mut Decoded::default())
-    }
-
-    fn prepare_create(&self, object: &mut Value, ctx: &Context) -> Result<(), Error> {
-        self.prepare_create_with(object, ctx, &mut Decoded::default())
-    }
-
-    fn prepare_update(&self, new: &mut Value, old: &Value, ctx: &Context) -> Result<(), Error> {
-        self.prepare_update_with(new, old, ctx, &mut Decoded::default())
-    }
-
-    fn check(&self, new: &Value, old: Option<&Value>, ctx: &Context) -> Result<(ErrorList, Vec<String>), Error> {
-        self.check_with(new, old, ctx, &mut Decoded::default())
-    }
-
-    fn prepare_and_check_create(&self, object: &mut Value, ctx: &Context) -> Result<(ErrorList, Vec<String>), Error> {
-        let decoded = &mut Decoded::default();
-        self.prepare_create_with(object, ctx, decoded)?;
-        self.check_with(object, None, ctx, decoded)
-    }
-
-    fn validate_create(&self, object: &Value, ctx: &Context) -> Result<ErrorList, Error> {
-        let mut errors = self.rules.validate_create(object, ctx)?;
-        self.validate_versioned(object, None, ctx, &mut errors);
-        Ok(errors)
-    }
-
-    fn validate_update(&self, new: &Value, old: &Value, ctx: &Context) -> Result<ErrorList, Error> {
-        let mut errors = self.rules.validate_update(new, old, ctx)?;
-        self.validate_versioned(new, Some(old), ctx, &mut errors);
-        Ok(errors)
     }
 
     fn warnings(&self, object: &Value) -> Result<Vec<String>, Error> {
         self.rules.warnings(object)
     }
 
-    fn has_generation(&self) -> bool {
-        self.rules.has_generation()
-    }
-
-    fn allow_create_on_update(&self) -> bool {
-        self.rules.allow_create_on_update()
-    }
-
-    fn allow_unconditional_update(&self) -> bool {
-        self.rules.allow_unconditional_update()
-    }
-
-    fn orphans_by_default(&self) -> bool {
-        self.rules.orphans_by_default()
+    fn flags(&self) -> Flags {
+        self.rules.flags()
     }
 
     fn grace_period_seconds(&self, object: &Value) -> Result<Option<i64>, Error> {
         self.rules.grace_period_seconds(object)
-    }
-
-    fn has_independent_status(&self) -> bool {
-        self.rules.has_independent_status()
     }
 }

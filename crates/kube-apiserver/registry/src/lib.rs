@@ -15,7 +15,6 @@ pub mod pod_amounts;
 pub mod pod_level_resources;
 pub mod pod_security;
 pub mod quota;
-mod ratchet;
 mod selinux_policy;
 pub mod strategy;
 pub mod validation;
@@ -23,5 +22,5 @@ mod versioned;
 pub mod warnings;
 
 pub use decode::metadata_without_managed_fields;
-pub use kinds::{Row, TABLE, strategy_for, strategy_with};
-pub use strategy::{Changed, Context, Draft, Erased, Strategy, check_size};
+pub use kinds::{Row, TABLE, strategy_for};
+pub use strategy::{Changed, Checked, Context, Decoded, Draft, Erased, Flags, Strategy, check_size};

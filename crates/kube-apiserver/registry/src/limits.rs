@@ -10,17 +10,17 @@ use crate::pod_amounts::{self, Count, PodAmounts};
 const ANNOTATION: &str = "kubernetes.io/limit-ranger";
 
 /// The size limit of all annotations. A pod with a longer annotation would be rejected anyway.
-const MAX_NOTE_BYTES: usize = 256 << 10;
+const MAX_ANNOTATION_BYTES: usize = 256 << 10;
 /// Checking stops after this many violations, because every container can violate every limit.
-const MAX_FINDINGS: usize = 1000;
+const MAX_VIOLATIONS: usize = 1000;
 
 /// Sets the requests and limits that containers omit. Returns whether the pod changed.
 pub fn default(ranges: &[LimitRange], pod: &mut Pod) -> Result<bool, String> {
-    let mut room = MAX_NOTE_BYTES;
-    ranges.iter().try_fold(false, |changed, range| Ok(default_by(range, pod, &mut room)? || changed))
+    let mut bytes_left = MAX_ANNOTATION_BYTES;
+    ranges.iter().try_fold(false, |changed, range| Ok(default_by(range, pod, &mut bytes_left)? || changed))
 }
 
-fn default_by(range: &LimitRange, pod: &mut Pod, room: &mut usize) -> Result<bool, String> {
+fn default_by(range: &LimitRange, pod: &mut Pod, bytes_left: &mut usize) -> Result<bool, String> {
     let mut given = Vec::new();
     let (mut requests, mut limits) = (ResourceList::new(), ResourceList::new());
     for item in items(range, "Container") {
@@ -31,8 +31,8 @@ fn default_by(range: &LimitRange, pod: &mut Pod, room: &mut usize) -> Result<boo
         let inits = spec.init_containers.iter_mut().flatten().map(|container| (container, "init container"));
         for (container, what) in spec.containers.iter_mut().map(|container| (container, "container")).chain(inits) {
             let notes = default_container(container, what, &requests, &limits);
-            let left = room.checked_sub(notes.iter().map(String::len).sum());
-            *room = left.ok_or("the LimitRange defaults for the containers would make the pod too large")?;
+            let left = bytes_left.checked_sub(notes.iter().map(String::len).sum());
+            *bytes_left = left.ok_or("the LimitRange defaults for the containers would make the pod too large")?;
             given.extend(notes);
         }
     }
@@ -56,14 +56,14 @@ fn default_container(
     for (field, defaults, word) in
         [(&mut resources.requests, requests, "request"), (&mut resources.limits, limits, "limit")]
     {
-        let held = field.get_or_insert_default();
-        let missing: Vec<_> = defaults.iter().filter(|(name, _)| !held.contains_key(*name)).collect();
+        let list = field.get_or_insert_default();
+        let missing: Vec<_> = defaults.iter().filter(|(name, _)| !list.contains_key(*name)).collect();
         let names: Vec<&str> = missing.iter().map(|(name, _)| name.as_str()).collect();
         if !names.is_empty() {
             given.push(format!("{} {word} for {what} {}", names.join(", "), container.name));
         }
-        held.extend(missing.into_iter().map(|(name, amount)| (name.clone(), amount.clone())));
-        if held.is_empty() {
+        list.extend(missing.into_iter().map(|(name, amount)| (name.clone(), amount.clone())));
+        if list.is_empty() {
             *field = None;
         }
     }
@@ -72,60 +72,61 @@ fn default_container(
 
 /// Checks a pod, and reports all violations in one message.
 pub fn check_pod(range: &LimitRange, pod: &Pod) -> Result<(), String> {
-    let mut wrong = Vec::new();
+    let mut violations = Vec::new();
     for item in items(range, "Container") {
         let spec = pod.spec.as_ref();
         let containers = spec.into_iter().flat_map(|s| s.containers.iter().chain(s.init_containers.iter().flatten()));
         for container in containers {
-            within(item, &pod_amounts::of_requirements(container.resources.as_ref()), &mut wrong);
-            if wrong.len() >= MAX_FINDINGS {
-                return aggregate(&wrong);
+            check_item(item, &pod_amounts::of_requirements(container.resources.as_ref()), &mut violations);
+            if violations.len() >= MAX_VIOLATIONS {
+                return aggregate(&violations);
             }
         }
     }
     for item in items(range, "Pod") {
-        within(item, &pod_amounts::of(pod, Count::Asked), &mut wrong);
+        check_item(item, &pod_amounts::of(pod, Count::Asked), &mut violations);
     }
-    aggregate(&wrong)
+    aggregate(&violations)
 }
 
 /// Checks a PVC, which has only requests.
 pub fn check_claim(range: &LimitRange, claim: &PersistentVolumeClaim) -> Result<(), String> {
-    let mut wrong = Vec::new();
+    let mut violations = Vec::new();
     let resources = claim.spec.as_ref().and_then(|s| s.resources.as_ref());
     let requests = Amounts::of(resources.and_then(|r| r.requests.as_ref()));
-    let asked = PodAmounts { requests, limits: Amounts::default() };
+    let amounts = PodAmounts { requests, limits: Amounts::default() };
     for item in items(range, "PersistentVolumeClaim") {
-        wrong.extend(Amounts::of(item.min.as_ref()).iter().filter_map(|(n, q)| minimum(&item.type_, n, q, &asked)));
+        violations
+            .extend(Amounts::of(item.min.as_ref()).iter().filter_map(|(n, q)| minimum(&item.type_, n, q, &amounts)));
         for (name, bound) in Amounts::of(item.max.as_ref()).iter() {
             let at_most = format!("maximum {name} usage per {} is {bound}", item.type_);
-            match asked.requests.get(name) {
-                None => wrong.push(format!("{at_most}.  No request is specified")),
-                Some(request) if request > bound => wrong.push(format!("{at_most}, but request is {request}")),
+            match amounts.requests.get(name) {
+                None => violations.push(format!("{at_most}.  No request is specified")),
+                Some(request) if request > bound => violations.push(format!("{at_most}, but request is {request}")),
                 Some(_) => {}
             }
         }
     }
-    aggregate(&wrong)
+    aggregate(&violations)
 }
 
 fn items<'a>(range: &'a LimitRange, kind: &'a str) -> impl Iterator<Item = &'a LimitRangeItem> {
     range.spec.iter().flat_map(|s| &s.limits).filter(move |item| item.type_ == kind)
 }
 
-fn within(item: &LimitRangeItem, asked: &PodAmounts, wrong: &mut Vec<String>) {
+fn check_item(item: &LimitRangeItem, amounts: &PodAmounts, violations: &mut Vec<String>) {
     type Rule = fn(&str, &str, Quantity, &PodAmounts) -> Option<String>;
     let rules: [(&Option<ResourceList>, Rule); 3] =
         [(&item.min, minimum), (&item.max, maximum), (&item.max_limit_request_ratio, ratio)];
     for (bounds, rule) in rules {
         let bounds = Amounts::of(bounds.as_ref());
-        wrong.extend(bounds.iter().filter_map(|(name, bound)| rule(&item.type_, name, bound, asked)));
+        violations.extend(bounds.iter().filter_map(|(name, bound)| rule(&item.type_, name, bound, amounts)));
     }
 }
 
-fn minimum(kind: &str, name: &str, bound: Quantity, asked: &PodAmounts) -> Option<String> {
+fn minimum(kind: &str, name: &str, bound: Quantity, amounts: &PodAmounts) -> Option<String> {
     let at_least = format!("minimum {name} usage per {kind} is {bound}");
-    match (asked.requests.get(name), asked.limits.get(name)) {
+    match (amounts.requests.get(name), amounts.limits.get(name)) {
         (None, _) => Some(format!("{at_least}.  No request is specified")),
         (Some(request), _) if request < bound => Some(format!("{at_least}, but request is {request}")),
         (_, Some(limit)) if limit < bound => Some(format!("{at_least}, but limit is {limit}")),
@@ -133,9 +134,9 @@ fn minimum(kind: &str, name: &str, bound: Quantity, asked: &PodAmounts) -> Optio
     }
 }
 
-fn maximum(kind: &str, name: &str, bound: Quantity, asked: &PodAmounts) -> Option<String> {
+fn maximum(kind: &str, name: &str, bound: Quantity, amounts: &PodAmounts) -> Option<String> {
     let at_most = format!("maximum {name} usage per {kind} is {bound}");
-    match (asked.limits.get(name), asked.requests.get(name)) {
+    match (amounts.limits.get(name), amounts.requests.get(name)) {
         (None, _) => Some(format!("{at_most}.  No limit is specified")),
         (Some(limit), _) if limit > bound => Some(format!("{at_most}, but limit is {limit}")),
         (_, Some(request)) if request > bound => Some(format!("{at_most}, but request is {request}")),
@@ -143,13 +144,13 @@ fn maximum(kind: &str, name: &str, bound: Quantity, asked: &PodAmounts) -> Optio
     }
 }
 
-fn ratio(kind: &str, name: &str, bound: Quantity, asked: &PodAmounts) -> Option<String> {
+fn ratio(kind: &str, name: &str, bound: Quantity, amounts: &PodAmounts) -> Option<String> {
     let at_most = format!("{name} max limit to request ratio per {kind} is {bound}");
     let positive = |amount: &Quantity| !amount.is_zero();
-    let Some(request) = asked.requests.get(name).filter(positive) else {
+    let Some(request) = amounts.requests.get(name).filter(positive) else {
         return Some(format!("{at_most}, but no request is specified or request is 0"));
     };
-    let Some(limit) = asked.limits.get(name).filter(positive) else {
+    let Some(limit) = amounts.limits.get(name).filter(positive) else {
         return Some(format!("{at_most}, but no limit is specified or limit is 0"));
     };
     // Divide whole numbers, because 1.05 / 0.35 is slightly more than 3 in floating point.
@@ -159,9 +160,9 @@ fn ratio(kind: &str, name: &str, bound: Quantity, asked: &PodAmounts) -> Option<
 }
 
 /// Returns one violation as it is, or several in brackets without duplicates.
-fn aggregate(wrong: &[String]) -> Result<(), String> {
+fn aggregate(violations: &[String]) -> Result<(), String> {
     let mut unique: Vec<&str> = Vec::new();
-    for text in wrong.iter().take(MAX_FINDINGS) {
+    for text in violations.iter().take(MAX_VIOLATIONS) {
         if !unique.contains(&text.as_str()) {
             unique.push(text);
         }

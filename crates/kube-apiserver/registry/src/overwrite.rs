@@ -10,19 +10,19 @@ use serde_json::{Error, Map, Value};
 
 /// Leaves out the top-level field `skipped`. After an error, the value is partly written.
 pub fn overwrite(value: &mut Value, typed: &impl Serialize, skipped: Option<&'static str>) -> Result<(), Error> {
-    typed.serialize(Place { value, written: &mut Vec::with_capacity(64), skipped })
+    typed.serialize(Target { value, written: &mut Vec::with_capacity(64), skipped })
 }
 
 /// The members that have been written so far, of all objects that are still open.
 type Written = Vec<Cow<'static, str>>;
 
-struct Place<'a> {
+struct Target<'a> {
     value: &'a mut Value,
     skipped: Option<&'static str>,
     written: &'a mut Written,
 }
 
-impl Place<'_> {
+impl Target<'_> {
     fn set(self, value: impl Into<Value>) -> Result<(), Error> {
         *self.value = value.into();
         Ok(())
@@ -39,7 +39,7 @@ macro_rules! scalars {
     };
 }
 
-impl<'a> Serializer for Place<'a> {
+impl<'a> Serializer for Target<'a> {
     type Ok = ();
     type Error = Error;
     type SerializeSeq = Items<'a>;
@@ -142,12 +142,12 @@ struct Items<'a> {
 }
 
 impl Items<'_> {
-    fn next(&mut self) -> Place<'_> {
+    fn next(&mut self) -> Target<'_> {
         if self.count == self.items.len() {
             self.items.push(Value::Null);
         }
         self.count += 1;
-        Place { value: &mut self.items[self.count - 1], written: self.written, skipped: None }
+        Target { value: &mut self.items[self.count - 1], written: self.written, skipped: None }
     }
 }
 
@@ -177,7 +177,7 @@ struct Members<'a> {
 
 impl Members<'_> {
     // Not generic, or it would be compiled once for each field of the API.
-    fn write(&mut self, name: Cow<'static, str>, write: &dyn Fn(Place<'_>) -> Result<(), Error>) -> Result<(), Error> {
+    fn write(&mut self, name: Cow<'static, str>, write: &dyn Fn(Target<'_>) -> Result<(), Error>) -> Result<(), Error> {
         if self.skipped == Some(&*name) {
             return Ok(());
         }
@@ -186,7 +186,7 @@ impl Members<'_> {
             None => self.members.entry(&*name).or_insert(Value::Null),
         };
         self.written.push(name);
-        write(Place { value, written: self.written, skipped: None })
+        write(Target { value, written: self.written, skipped: None })
     }
 
     /// Removes the members that have not been written.

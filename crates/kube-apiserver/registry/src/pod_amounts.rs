@@ -34,9 +34,9 @@ pub fn of(pod: &Pod, count: Count) -> PodAmounts {
     let running = pod.map(running).unwrap_or_default();
     let mut requests = total(spec, &|c| requests_of(c, &running));
     let mut limits = total(spec, &|c| limits_of(c, &running));
-    let whole = whole(spec, pod);
-    override_with(&mut requests, &whole.requests);
-    override_with(&mut limits, &whole.limits);
+    let pod_level = pod_level_amounts(spec, pod);
+    override_with(&mut requests, &pod_level.requests);
+    override_with(&mut limits, &pod_level.limits);
     if count == Count::Held {
         let overhead = Amounts::of(spec.overhead.as_ref());
         requests.add(&overhead);
@@ -47,22 +47,22 @@ pub fn of(pod: &Pod, count: Count) -> PodAmounts {
 }
 
 /// Returns the pod-level resources, including those still held during a resize.
-fn whole(spec: &PodSpec, pod: Option<&Pod>) -> PodAmounts {
-    let mut whole = of_requirements(spec.resources.as_ref());
-    let given = pod.and_then(|pod| Some((pod, pod.status.as_ref()?.resources.as_ref()?)));
-    if let Some((pod, given)) = given.filter(|_| spec.resources.is_some()) {
+fn pod_level_amounts(spec: &PodSpec, pod: Option<&Pod>) -> PodAmounts {
+    let mut pod_level = of_requirements(spec.resources.as_ref());
+    let reported = pod.and_then(|pod| Some((pod, pod.status.as_ref()?.resources.as_ref()?)));
+    if let Some((pod, reported)) = reported.filter(|_| spec.resources.is_some()) {
         // The status also has totals of resources that only containers set. Those follow the containers.
-        let given = PodAmounts {
-            requests: Amounts::of(given.requests.as_ref()).filter(|name, _| whole.requests.get(name).is_some()),
-            limits: Amounts::of(given.limits.as_ref()).filter(|name, _| whole.limits.get(name).is_some()),
+        let reported = PodAmounts {
+            requests: Amounts::of(reported.requests.as_ref()).filter(|name, _| pod_level.requests.get(name).is_some()),
+            limits: Amounts::of(reported.limits.as_ref()).filter(|name, _| pod_level.limits.get(name).is_some()),
         };
         if is_infeasible(pod) {
-            return given;
+            return reported;
         }
-        whole.requests.raise(&given.requests);
-        whole.limits.raise(&given.limits);
+        pod_level.requests.raise(&reported.requests);
+        pod_level.limits.raise(&reported.limits);
     }
-    whole
+    pod_level
 }
 
 /// Returns the totals of the containers, ignoring the pod-level resources.
@@ -81,43 +81,43 @@ pub fn of_requirements(resources: Option<&ResourceRequirements>) -> PodAmounts {
 /// Returns the larger of two totals: all containers and sidecars, and any init container with the sidecars started
 /// before it.
 fn total(spec: &PodSpec, of: &dyn Fn(&Container) -> Amounts) -> Amounts {
-    let mut together = Amounts::default();
-    spec.containers.iter().for_each(|c| together.add(&of(c)));
+    let mut concurrent = Amounts::default();
+    spec.containers.iter().for_each(|c| concurrent.add(&of(c)));
     let (mut sidecars, mut peak) = (Amounts::default(), Amounts::default());
     for container in spec.init_containers.iter().flatten() {
         let own = of(container);
         if container.restart_policy.as_deref() == Some("Always") {
-            together.add(&own);
+            concurrent.add(&own);
             sidecars.add(&own);
         } else {
-            // Resources that only sidecars use are counted in `together`.
+            // Resources that only sidecars use are counted in `concurrent`.
             let here = own.iter().map(|(name, own)| (name.to_owned(), sidecars.get(name).unwrap_or_default() + own));
             peak.raise(&here.collect());
         }
     }
-    together.raise(&peak);
-    together
+    concurrent.raise(&peak);
+    concurrent
 }
 
 /// During a resize, a container counts with the larger of its current and desired requests. An infeasible resize is
 /// ignored.
 fn requests_of(container: &Container, running: &Running<'_>) -> Amounts {
-    let asked = of_requirements(container.resources.as_ref()).requests;
-    let Some(status) = running.statuses.get(container.name.as_str()) else { return asked };
+    let desired = of_requirements(container.resources.as_ref()).requests;
+    let Some(status) = running.statuses.get(container.name.as_str()) else { return desired };
     let mut held = of_requirements(status.resources.as_ref()).requests;
     held.raise(&Amounts::of(status.allocated_resources.as_ref()));
     if !running.is_infeasible {
-        held.raise(&asked);
+        held.raise(&desired);
     }
     held
 }
 
 fn limits_of(container: &Container, running: &Running<'_>) -> Amounts {
-    let asked = of_requirements(container.resources.as_ref()).limits;
-    let Some(status) = running.statuses.get(container.name.as_str()) else { return asked };
+    let desired = of_requirements(container.resources.as_ref()).limits;
+    let Some(status) = running.statuses.get(container.name.as_str()) else { return desired };
     let mut held = of_requirements(status.resources.as_ref()).limits;
     if !running.is_infeasible {
-        held.raise(&asked);
+        held.raise(&desired);
     }
     held
 }
@@ -142,8 +142,8 @@ pub fn is_pod_level(name: &str) -> bool {
 }
 
 /// Pod-level resources override the totals of the containers.
-fn override_with(total: &mut Amounts, whole: &Amounts) {
-    whole.iter().filter(|(name, _)| is_pod_level(name)).for_each(|(name, amount)| total.set(name, amount));
+fn override_with(total: &mut Amounts, pod_level: &Amounts) {
+    pod_level.iter().filter(|(name, _)| is_pod_level(name)).for_each(|(name, amount)| total.set(name, amount));
 }
 
 #[cfg(test)]
@@ -181,8 +181,8 @@ mod tests {
         check(spec(json!([])), Count::Held, "cpu=2100m,memory=1Mi", "cpu=2100m");
         check(spec(json!([container("i", "3")])), Count::Asked, "cpu=3", "cpu=3");
         check(spec(json!([sidecar(container("s", "1")), container("i", "3")])), Count::Asked, "cpu=4", "cpu=4");
-        let whole = json!({"spec": {"containers": [container("a", "1")], "resources": {"requests": {"cpu": "2"}}}});
-        check(whole, Count::Asked, "cpu=2", "cpu=1");
+        let pod_level = json!({"spec": {"containers": [container("a", "1")], "resources": {"requests": {"cpu": "2"}}}});
+        check(pod_level, Count::Asked, "cpu=2", "cpu=1");
     }
 
     #[test]
@@ -202,14 +202,14 @@ mod tests {
         check(pod("Deferred"), Count::Held, "cpu=3", "cpu=3");
         check(pod("Infeasible"), Count::Held, "cpu=2", "cpu=1");
         check(pod("Infeasible"), Count::Asked, "cpu=3", "cpu=3");
-        let whole = |reason: &str| {
+        let pod_level = |reason: &str| {
             let mut pod = pod(reason);
             pod["spec"]["resources"] = json!({"requests": {"cpu": "4"}});
             pod["status"]["resources"] = json!({"requests": {"cpu": "5"}});
             pod
         };
-        check(whole("Deferred"), Count::Held, "cpu=5", "cpu=3");
-        check(whole("Infeasible"), Count::Asked, "cpu=4", "cpu=3");
+        check(pod_level("Deferred"), Count::Held, "cpu=5", "cpu=3");
+        check(pod_level("Infeasible"), Count::Asked, "cpu=4", "cpu=3");
     }
 
     #[test]

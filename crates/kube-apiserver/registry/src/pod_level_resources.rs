@@ -6,7 +6,8 @@
 use k8s_openapi::api::core::v1::PodSpec;
 use serde_json::{Error, Value};
 
-use crate::amounts::{Amounts, ResourceList};
+use crate::amounts::Amounts;
+use crate::defaults::fill_list;
 use crate::{defaults, pod_amounts};
 
 /// Fills in the pod-level requests and limits from those of the containers. Returns whether the pod uses them.
@@ -22,27 +23,19 @@ pub fn apply_defaults(pod: &mut Value) -> Result<bool, Error> {
     let containers = pod_amounts::of_containers(&spec);
     let all = || spec.containers.iter().chain(spec.init_containers.iter().flatten());
     let limits_of_each = Vec::from_iter(all().map(|c| pod_amounts::of_requirements(c.resources.as_ref()).limits));
-    let whole = spec.resources.get_or_insert_default();
+    let pod_level = spec.resources.get_or_insert_default();
 
-    let requests = whole.requests.get_or_insert_default();
-    fill(requests, containers.requests.filter(|name, _| matches!(name, "cpu" | "memory")));
-    let requests = Amounts::of(Some(requests));
+    let requested = containers.requests.filter(|name, _| matches!(name, "cpu" | "memory"));
+    fill_list(&mut pod_level.requests, Some(&requested.into()));
+    let requests = Amounts::of(Some(pod_level.requests.get_or_insert_default()));
     // A resource is limited only if every container limits it, and never below the pod's request.
     let mut limits = containers.limits.filter(|name, _| {
         requests.get(name).is_some() && limits_of_each.iter().all(|limits| limits.get(name).is_some())
     });
     limits.raise(&requests.filter(|name, _| limits.get(name).is_some()));
-    if !limits.is_empty() {
-        fill(whole.limits.get_or_insert_default(), limits);
-    }
-    pod["spec"]["resources"] = codec::to_value(whole)?;
+    fill_list(&mut pod_level.limits, Some(&limits.into()));
+    pod["spec"]["resources"] = codec::to_value(pod_level)?;
     Ok(true)
-}
-
-fn fill(list: &mut ResourceList, defaults: Amounts) {
-    for (name, quantity) in ResourceList::from(defaults) {
-        list.entry(name).or_insert(quantity);
-    }
 }
 
 const LISTS: [&str; 2] = ["requests", "limits"];

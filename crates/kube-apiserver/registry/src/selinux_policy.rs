@@ -7,7 +7,7 @@ use serde_json::Value;
 const FIELD: &str = ".securityContext.seLinuxChangePolicy";
 const MOUNT_OPTION: &str = "MountOption";
 
-/// Removes the error about that value. Call it while the `SELinuxMount` gate is on. Otherwise [`crate::ratchet`] still
+/// Removes the error about that value. Call it while the `SELinuxMount` gate is on. Otherwise ratcheting still
 /// accepts updates of the objects that have the value.
 pub(crate) fn allow_mount_option(object: &Value, errors: &mut ErrorList) {
     for error in std::mem::take(errors).iter() {

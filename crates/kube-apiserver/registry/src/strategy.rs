@@ -10,14 +10,16 @@ mod steps;
 pub(crate) mod zero_values;
 
 use api::ErrorList;
+use k8s_openapi::Metadata;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde::{Serialize, de::DeserializeOwned};
-use serde_json::Value;
+use serde_json::{Error, Value};
 
 pub use self::changes::Changed;
 pub use self::draft::{Conversions, Decoded, Draft};
+use crate::decode::without_managed_fields;
 
-/// The most JSON objects in a resource. Three bytes of a body, `{},`, take kilobytes as a container with its defaults.
+/// The limit on JSON objects in a resource. Three bytes of a body, `{},`, take kilobytes as a container with its defaults.
 /// No real resource of 1.5 MiB has this many.
 const MAX_PARTS: usize = 100_000;
 
@@ -26,8 +28,6 @@ const MAX_PARTS: usize = 100_000;
 pub struct Context {
     pub now: jiff::Timestamp,
     pub namespace: String,
-    /// Seed for what must be chosen at random (node ports, cluster IPs are allocated by the API server, not here).
-    pub seed: u64,
     /// Whether the write is to `/status`, or to a subresource that changes a part of the status.
     pub status: bool,
     /// Whether the write is to the `approval` subresource of a CSR.
@@ -36,7 +36,7 @@ pub struct Context {
 
 /// The rules of one kind, over its typed form.
 pub trait Strategy: Send + Sync + 'static {
-    type Object: DeserializeOwned + Serialize + Clone + Send + Sync;
+    type Object: Metadata<Ty = ObjectMeta> + DeserializeOwned + Serialize + Clone + Send + Sync;
 
     /// Whether the kind has floating-point fields.
     const FRACTIONS: bool = false;
@@ -59,18 +59,21 @@ pub trait Strategy: Send + Sync + 'static {
     /// encoded only once.
     const PREPARE_KEEPS_SPEC: bool = false;
 
-    /// Returns the object's metadata. Without it, an edit of the metadata decodes the whole object again.
-    fn metadata_mut<'a>(&self, _object: &'a mut Self::Object) -> Option<&'a mut ObjectMeta> {
-        None
-    }
+    /// Whether `metadata.generation` counts changes of the spec.
+    const HAS_GENERATION: bool = false;
+
+    /// Whether a PUT to a missing object creates it.
+    const ALLOW_CREATE_ON_UPDATE: bool = false;
+
+    /// Whether an update may omit the resourceVersion.
+    const ALLOW_UNCONDITIONAL_UPDATE: bool = true;
+
+    /// Whether a delete without a propagation policy orphans the dependents, as it did before garbage collection
+    /// existed.
+    const ORPHANS_BY_DEFAULT: bool = false;
 
     /// Decodes the `changed` parts of `spec` into the object. Returns false to have the whole object decoded instead.
-    fn refresh_spec(
-        &self,
-        _object: &mut Self::Object,
-        _spec: &Value,
-        _changed: Changed,
-    ) -> Result<bool, serde_json::Error> {
+    fn refresh_spec(&self, _object: &mut Self::Object, _spec: &Value, _changed: Changed) -> Result<bool, Error> {
         Ok(false)
     }
 
@@ -86,20 +89,21 @@ pub trait Strategy: Send + Sync + 'static {
         false
     }
 
-    /// Fills in what upstream's defaulting fills in. Must be idempotent.
-    fn default(&self, object: &mut Self::Object);
+    /// Applies upstream's defaults. Must be idempotent.
+    fn default(&self, _object: &mut Self::Object) {}
 
-    /// Clears what a creator may not set (status), sets generation-independent bookkeeping.
+    /// Resets the fields that a create may not set, such as the status.
     fn prepare_create(&self, _object: &mut Self::Object, _ctx: &Context) {}
 
-    /// Carries over what this write may not change: `status` for the main resource, everything but `status` (and
-    /// metadata that the status endpoint may change) when `ctx.status`.
+    /// Restores the fields that this write may not change: the status, or with `ctx.status` the spec.
     fn prepare_update(&self, _new: &mut Self::Object, _old: &Self::Object, _ctx: &Context) {}
 
     fn validate_create(&self, object: &Self::Object, ctx: &Context) -> ErrorList;
 
-    /// Includes immutability rules. The server has already checked ObjectMeta itself.
-    fn validate_update(&self, new: &Self::Object, old: &Self::Object, ctx: &Context) -> ErrorList;
+    /// Validates an update, including immutable fields. The server validates the metadata itself.
+    fn validate_update(&self, new: &Self::Object, _old: &Self::Object, ctx: &Context) -> ErrorList {
+        self.validate_create(new, ctx)
+    }
 
     /// Warnings for the client (`Warning:` headers), on create and update.
     fn warnings(&self, _object: &Self::Object) -> Vec<String> {
@@ -116,207 +120,105 @@ pub trait Strategy: Send + Sync + 'static {
         Vec::new()
     }
 
-    /// Whether metadata.generation counts changes of this kind (it has a spec that controllers observe).
-    fn has_generation(&self) -> bool {
-        false
-    }
-
-    /// Whether a PUT to a missing object creates it.
-    fn allow_create_on_update(&self) -> bool {
-        false
-    }
-
-    /// Whether an update without a resourceVersion is taken as unconditional.
-    fn allow_unconditional_update(&self) -> bool {
-        true
-    }
-
-    /// Whether a delete without a propagation policy orphans the dependents, as it did before garbage collection
-    /// existed.
-    fn orphans_by_default(&self) -> bool {
-        false
-    }
-
-    /// The default grace period for a delete, when the kind is deleted gracefully (pods); `None`: at once.
+    /// Returns the default grace period of a delete, or `None` if the kind is deleted immediately.
     fn grace_period_seconds(&self, _object: &Self::Object) -> Option<i64> {
         None
     }
 }
 
-/// A strategy with its type erased: objects are JSON values. A value that does not fit the kind's type is an error
-/// with serde's message, which the server turns into a 400.
+/// The constants of a [`Strategy`] that the API server reads. Each is documented there.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Flags {
+    pub has_generation: bool,
+    pub allow_create_on_update: bool,
+    pub allow_unconditional_update: bool,
+    pub orphans_by_default: bool,
+    pub independent_status: bool,
+}
+
+/// The validation errors of an object, and the warnings for the client.
+pub type Checked = (ErrorList, Vec<String>);
+
+/// A [`Strategy`] over JSON values. A value that does not fit the kind's type is an error with serde's message, which
+/// the server turns into a 400.
+///
+/// The steps of one write share their typed objects through a [`Decoded`], which a [`Draft`] keeps up to date. A step
+/// that runs on its own takes an empty one.
 pub trait Erased: Send + Sync {
-    fn default(&self, object: &mut Value) -> Result<(), serde_json::Error>;
-    fn prepare_create(&self, object: &mut Value, ctx: &Context) -> Result<(), serde_json::Error>;
-    fn prepare_update(&self, new: &mut Value, old: &Value, ctx: &Context) -> Result<(), serde_json::Error>;
-    fn validate_create(&self, object: &Value, ctx: &Context) -> Result<ErrorList, serde_json::Error>;
-    fn validate_update(&self, new: &Value, old: &Value, ctx: &Context) -> Result<ErrorList, serde_json::Error>;
-    fn warnings(&self, object: &Value) -> Result<Vec<String>, serde_json::Error>;
-    fn has_generation(&self) -> bool;
-    fn allow_create_on_update(&self) -> bool;
-    fn allow_unconditional_update(&self) -> bool;
-    fn orphans_by_default(&self) -> bool;
-    fn grace_period_seconds(&self, object: &Value) -> Result<Option<i64>, serde_json::Error>;
+    fn flags(&self) -> Flags;
 
-    /// See [`Strategy::INDEPENDENT_STATUS`].
-    fn has_independent_status(&self) -> bool {
-        false
+    fn fill_defaults(&self, _object: &mut Value, _: &mut Decoded) -> Result<(), Error> {
+        Ok(())
     }
 
-    /// Runs [`Self::prepare_create`] and [`Self::check`], decoding the object only once if possible.
-    fn prepare_and_check_create(
-        &self,
-        object: &mut Value,
-        ctx: &Context,
-    ) -> Result<(ErrorList, Vec<String>), serde_json::Error> {
-        let decoded = &mut Decoded::default();
-        self.prepare_create_with(object, ctx, decoded)?;
-        self.check_with(object, None, ctx, decoded)
+    fn prepare_create(&self, _object: &mut Value, _: &Context, _: &mut Decoded) -> Result<(), Error> {
+        Ok(())
     }
 
-    /// Returns the errors and warnings of a new or updated object.
-    fn check(
-        &self,
-        new: &Value,
-        old: Option<&Value>,
-        ctx: &Context,
-    ) -> Result<(ErrorList, Vec<String>), serde_json::Error> {
-        let errors = old.map_or_else(|| self.validate_create(new, ctx), |old| self.validate_update(new, old, ctx))?;
-        Ok((errors, self.warnings(new)?))
+    fn prepare_update(&self, _new: &mut Value, _old: &Value, _: &Context, _: &mut Decoded) -> Result<(), Error> {
+        Ok(())
     }
 
-    /// Like [`Self::default`], sharing typed objects with the other steps of a [`Draft`].
-    fn default_with(&self, object: &mut Value, _decoded: &mut Decoded) -> Result<(), serde_json::Error> {
-        self.default(object)
+    /// Validates an update, or a create if `old` is `None`.
+    fn check(&self, _new: &Value, _old: Option<&Value>, _: &Context, _: &mut Decoded) -> Result<Checked, Error> {
+        Ok(Checked::default())
     }
 
-    /// Like [`Self::prepare_create`], sharing typed objects with the other steps of a [`Draft`].
-    fn prepare_create_with(
-        &self,
-        object: &mut Value,
-        ctx: &Context,
-        _decoded: &mut Decoded,
-    ) -> Result<(), serde_json::Error> {
-        self.prepare_create(object, ctx)
+    /// Returns the warnings of a create. Unlike [`Self::check`], it also returns them for an invalid object.
+    fn warnings(&self, _object: &Value) -> Result<Vec<String>, Error> {
+        Ok(Vec::new())
     }
 
-    /// Like [`Self::prepare_update`], sharing typed objects with the other steps of a [`Draft`].
-    fn prepare_update_with(
-        &self,
-        new: &mut Value,
-        old: &Value,
-        ctx: &Context,
-        _decoded: &mut Decoded,
-    ) -> Result<(), serde_json::Error> {
-        self.prepare_update(new, old, ctx)
+    fn grace_period_seconds(&self, _object: &Value) -> Result<Option<i64>, Error> {
+        Ok(None)
     }
+}
 
-    /// Like [`Self::check`], sharing typed objects with the other steps of a [`Draft`].
-    fn check_with(
-        &self,
-        new: &Value,
-        old: Option<&Value>,
-        ctx: &Context,
-        _decoded: &mut Decoded,
-    ) -> Result<(ErrorList, Vec<String>), serde_json::Error> {
-        self.check(new, old, ctx)
+impl dyn Erased + '_ {
+    /// Applies the defaults to an object that is not in a [`Draft`].
+    pub fn default(&self, object: &mut Value) -> Result<(), Error> {
+        self.fill_defaults(object, &mut Decoded::default())
     }
 }
 
 impl<S: Strategy> Erased for S {
-    fn default(&self, object: &mut Value) -> Result<(), serde_json::Error> {
-        self.default_with(object, &mut Decoded::default())
+    fn flags(&self) -> Flags {
+        Flags {
+            has_generation: S::HAS_GENERATION,
+            allow_create_on_update: S::ALLOW_CREATE_ON_UPDATE,
+            allow_unconditional_update: S::ALLOW_UNCONDITIONAL_UPDATE,
+            orphans_by_default: S::ORPHANS_BY_DEFAULT,
+            independent_status: S::INDEPENDENT_STATUS,
+        }
     }
 
-    fn default_with(&self, object: &mut Value, decoded: &mut Decoded) -> Result<(), serde_json::Error> {
+    fn fill_defaults(&self, object: &mut Value, decoded: &mut Decoded) -> Result<(), Error> {
         steps::default(self, object, decoded)
     }
 
-    fn prepare_create(&self, object: &mut Value, ctx: &Context) -> Result<(), serde_json::Error> {
-        self.prepare_create_with(object, ctx, &mut Decoded::default())
-    }
-
-    fn prepare_create_with(
-        &self,
-        object: &mut Value,
-        ctx: &Context,
-        decoded: &mut Decoded,
-    ) -> Result<(), serde_json::Error> {
+    fn prepare_create(&self, object: &mut Value, ctx: &Context, decoded: &mut Decoded) -> Result<(), Error> {
         steps::prepare_create(self, object, ctx, decoded)
     }
 
-    fn prepare_update(&self, new: &mut Value, old: &Value, ctx: &Context) -> Result<(), serde_json::Error> {
-        self.prepare_update_with(new, old, ctx, &mut Decoded::default())
-    }
-
-    fn prepare_update_with(
-        &self,
-        new: &mut Value,
-        old: &Value,
-        ctx: &Context,
-        decoded: &mut Decoded,
-    ) -> Result<(), serde_json::Error> {
+    fn prepare_update(&self, new: &mut Value, old: &Value, ctx: &Context, decoded: &mut Decoded) -> Result<(), Error> {
         steps::prepare_update(self, new, old, ctx, decoded)
     }
 
-    fn check(
-        &self,
-        new: &Value,
-        old: Option<&Value>,
-        ctx: &Context,
-    ) -> Result<(ErrorList, Vec<String>), serde_json::Error> {
-        self.check_with(new, old, ctx, &mut Decoded::default())
-    }
-
-    fn check_with(
-        &self,
-        new: &Value,
-        old: Option<&Value>,
-        ctx: &Context,
-        decoded: &mut Decoded,
-    ) -> Result<(ErrorList, Vec<String>), serde_json::Error> {
+    fn check(&self, new: &Value, old: Option<&Value>, ctx: &Context, decoded: &mut Decoded) -> Result<Checked, Error> {
         steps::check(self, new, old, ctx, decoded)
     }
 
-    fn has_independent_status(&self) -> bool {
-        S::INDEPENDENT_STATUS
+    fn warnings(&self, object: &Value) -> Result<Vec<String>, Error> {
+        Ok(Strategy::warnings(self, &without_managed_fields(object)?))
     }
 
-    fn validate_create(&self, object: &Value, ctx: &Context) -> Result<ErrorList, serde_json::Error> {
-        Ok(Strategy::validate_create(self, &typed::<S>(object)?, ctx))
-    }
-
-    fn validate_update(&self, new: &Value, old: &Value, ctx: &Context) -> Result<ErrorList, serde_json::Error> {
-        Ok(Strategy::validate_update(self, &typed::<S>(new)?, &typed::<S>(old)?, ctx))
-    }
-
-    fn warnings(&self, object: &Value) -> Result<Vec<String>, serde_json::Error> {
-        Ok(Strategy::warnings(self, &typed::<S>(object)?))
-    }
-
-    fn has_generation(&self) -> bool {
-        Strategy::has_generation(self)
-    }
-
-    fn allow_create_on_update(&self) -> bool {
-        Strategy::allow_create_on_update(self)
-    }
-
-    fn allow_unconditional_update(&self) -> bool {
-        Strategy::allow_unconditional_update(self)
-    }
-
-    fn orphans_by_default(&self) -> bool {
-        Strategy::orphans_by_default(self)
-    }
-
-    fn grace_period_seconds(&self, object: &Value) -> Result<Option<i64>, serde_json::Error> {
-        Ok(Strategy::grace_period_seconds(self, &typed::<S>(object)?))
+    fn grace_period_seconds(&self, object: &Value) -> Result<Option<i64>, Error> {
+        Ok(Strategy::grace_period_seconds(self, &without_managed_fields(object)?))
     }
 }
 
 /// Rejects an object that would take far more memory when decoded than as a request.
-pub fn check_size(object: &Value) -> Result<(), serde_json::Error> {
+pub fn check_size(object: &Value) -> Result<(), Error> {
     if parts(object) > parts(&object["metadata"]["managedFields"]) + MAX_PARTS {
         return Err(serde::de::Error::custom(format!("the resource contains more than {MAX_PARTS} objects")));
     }
@@ -335,10 +237,6 @@ fn parts(value: &Value) -> usize {
         Value::Array(items) => items.iter().map(parts).sum(),
         _ => 0,
     }
-}
-
-fn typed<S: Strategy>(value: &Value) -> Result<S::Object, serde_json::Error> {
-    crate::decode::without_managed_fields(value)
 }
 
 #[cfg(test)]

@@ -41,12 +41,15 @@ pub enum Named<'a> {
 pub fn entries(pod: &Pod) -> impl Iterator<Item = (&PodResourceClaim, Named<'_>)> {
     let entries = pod.spec.iter().flat_map(|spec| spec.resource_claims.iter().flatten());
     entries.map(|entry| {
-        let mut made = pod.status.iter().flat_map(|status| status.resource_claim_statuses.iter().flatten());
-        let named = match (&entry.resource_claim_name, made.find(|made| made.name == entry.name)) {
-            (Some(name), _) => Named::Shared(name),
-            (None, Some(made)) => made.resource_claim_name.as_deref().map_or(Named::Unneeded, Named::Own),
-            (None, None) => Named::NotYet,
-        };
+        let mut status_entry = pod.status.iter().flat_map(|status| status.resource_claim_statuses.iter().flatten());
+        let named =
+            match (&entry.resource_claim_name, status_entry.find(|status_entry| status_entry.name == entry.name)) {
+                (Some(name), _) => Named::Shared(name),
+                (None, Some(status_entry)) => {
+                    status_entry.resource_claim_name.as_deref().map_or(Named::Unneeded, Named::Own)
+                }
+                (None, None) => Named::NotYet,
+            };
         (entry, named)
     })
 }

@@ -1,4 +1,4 @@
-//! Ages as people read them: `45s`, `3m20s`, `5h`, `2d3h`, `3y40d`.
+//! Formats ages for display: `45s`, `3m20s`, `5h`, `2d3h`, `3y40d`.
 
 use jiff::{SignedDuration, Timestamp};
 
@@ -12,13 +12,13 @@ pub fn human(duration: SignedDuration) -> String {
         () if seconds < -1 => "<invalid>".to_owned(),
         () if seconds < 0 => "0s".to_owned(),
         () if seconds < 120 => format!("{seconds}s"),
-        () if minutes < 10 => two(minutes, "m", seconds % 60, "s"),
+        () if minutes < 10 => two_units(minutes, "m", seconds % 60, "s"),
         () if minutes < 180 => format!("{minutes}m"),
-        () if hours < 8 => two(hours, "h", minutes % 60, "m"),
+        () if hours < 8 => two_units(hours, "h", minutes % 60, "m"),
         () if hours < 48 => format!("{hours}h"),
-        () if hours < 24 * 8 => two(days, "d", hours % 24, "h"),
+        () if hours < 24 * 8 => two_units(days, "d", hours % 24, "h"),
         () if hours < 24 * 365 * 2 => format!("{days}d"),
-        () if hours < 24 * 365 * 8 => two(years, "y", days % 365, "d"),
+        () if hours < 24 * 365 * 8 => two_units(years, "y", days % 365, "d"),
         () => format!("{years}y"),
     }
 }
@@ -28,7 +28,7 @@ pub fn since(then: Timestamp, now: Timestamp) -> String {
     human(now.duration_since(then))
 }
 
-fn two(big: i64, big_unit: &str, small: i64, small_unit: &str) -> String {
+fn two_units(big: i64, big_unit: &str, small: i64, small_unit: &str) -> String {
     if small == 0 { format!("{big}{big_unit}") } else { format!("{big}{big_unit}{small}{small_unit}") }
 }
 

@@ -58,7 +58,7 @@ impl fmt::Display for Path {
     }
 }
 
-/// What is wrong with a field; the variant's name is the `reason` of the `StatusCause`.
+/// The type of a validation error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     NotFound,
@@ -148,12 +148,12 @@ impl Error {
         Self::valued(Kind::NotFound, path, &value.into(), detail)
     }
 
-    /// `invalid` for a value that is in JSON already.
+    /// Like `invalid`, for a value that is already formatted as JSON.
     pub fn invalid_shown(path: &Path, shown: &str, detail: &str) -> Self {
         Self::shown(Kind::Invalid, path, shown, detail)
     }
 
-    /// `duplicate` for a value that is in JSON already.
+    /// Like `duplicate`, for a value that is already formatted as JSON.
     pub fn duplicate_shown(path: &Path, shown: &str) -> Self {
         Self::shown(Kind::Duplicate, path, shown, "")
     }
@@ -195,7 +195,7 @@ impl Error {
     }
 
     fn valued(kind: Kind, path: &Path, value: &Value, detail: &str) -> Self {
-        Self::shown(kind, path, &quote(value), detail)
+        Self::shown(kind, path, &value.to_string(), detail)
     }
 
     /// Creates an error about a value that is already formatted as JSON.
@@ -213,11 +213,6 @@ impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: {}", self.path, self.body)
     }
-}
-
-/// Strings in quotes, `null` for nothing, everything else as compact JSON.
-fn quote(value: &Value) -> String {
-    value.to_string()
 }
 
 /// Validation errors, in the order in which they were found.
@@ -269,7 +264,7 @@ impl FromIterator<Error> for ErrorList {
     }
 }
 
-/// One error stands alone; several are joined in brackets.
+/// Formats one error as it is, and several as a list in brackets.
 impl fmt::Display for ErrorList {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut seen = BTreeSet::new();

@@ -3,7 +3,6 @@
 
 use std::cmp::Ordering;
 use std::collections::HashSet;
-use std::fmt;
 
 use serde_json::Value;
 
@@ -64,13 +63,8 @@ const OPERATORS: &[(&str, Operator)] = &[
 
 /// A syntax error, with the remaining text from where parsing failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("unrecognized path at {0:?}")]
 pub struct BadPath(String);
-
-impl fmt::Display for BadPath {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "unrecognized path at {:?}", self.0)
-    }
-}
 
 impl std::str::FromStr for JsonPath {
     type Err = BadPath;

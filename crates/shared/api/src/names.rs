@@ -36,20 +36,15 @@ pub enum NameRule {
 impl NameRule {
     /// `prefix`: the name is a `generateName`, which may end in a dash.
     pub fn check(self, name: &str, prefix: bool) -> Vec<String> {
-        if self == Self::PathSegment {
-            return path_segment(name, prefix);
-        }
         // A suffix will be appended, so a trailing dash is valid.
-        let masked = match name.as_bytes() {
+        let masked = || match name.as_bytes() {
             [start @ .., _, b'-'] if prefix => format!("{}a", String::from_utf8_lossy(start)),
             _ => name.to_owned(),
         };
-        let name = masked.as_str();
         match self {
-            Self::Subdomain => dns_1123_subdomain(name),
-            Self::Label => dns_1123_label(name),
-
-            Self::PathSegment => unreachable!("returned above"),
+            Self::Subdomain => dns_1123_subdomain(&masked()),
+            Self::Label => dns_1123_label(&masked()),
+            Self::PathSegment => path_segment(name, prefix),
         }
     }
 }
@@ -114,9 +109,9 @@ pub fn qualified_name(value: &str) -> Vec<String> {
             name
         }
         _ => {
-            let words = regex_error(&format!("a qualified name {MESSAGE}"), QUALIFIED, EXAMPLES);
+            let message = regex_error(&format!("a qualified name {MESSAGE}"), QUALIFIED, EXAMPLES);
             let suffix = " with an optional DNS subdomain prefix and '/' (e.g. 'example.com/MyName')";
-            return vec![format!("{words}{suffix}")];
+            return vec![format!("{message}{suffix}")];
         }
     };
     if name.is_empty() {
@@ -198,25 +193,12 @@ pub fn port_name(value: &str) -> Vec<String> {
     errors
 }
 
-pub fn port_number(port: i64) -> Vec<String> {
-    if (1..=65535).contains(&port) { Vec::new() } else { vec!["must be between 1 and 65535, inclusive".to_owned()] }
-}
-
 pub fn http_header_name(value: &str) -> Vec<String> {
     const MESSAGE: &str = "a valid HTTP header must consist of alphanumeric characters or '-'";
     if !value.is_empty() && value.chars().all(|c| c.is_ascii_alphanumeric() || c == '-') {
         return Vec::new();
     }
     vec![regex_error(MESSAGE, "[-A-Za-z0-9]+", &["X-Header-Name"])]
-}
-
-pub fn percent(value: &str) -> Vec<String> {
-    const MESSAGE: &str = "a valid percent string must be a numeric string followed by an ending '%'";
-    let digits = value.strip_suffix('%').unwrap_or_default();
-    if !digits.is_empty() && digits.bytes().all(|b| b.is_ascii_digit()) {
-        return Vec::new();
-    }
-    vec![regex_error(MESSAGE, "[0-9]+%", &["1%", "93%"])]
 }
 
 pub fn path_segment(name: &str, prefix: bool) -> Vec<String> {
@@ -260,8 +242,8 @@ fn in_bytes(error: String) -> String {
     error.strip_suffix(" characters").map(|start| format!("{start} bytes")).unwrap_or(error)
 }
 
-pub fn regex_error(words: &str, regex: &str, examples: &[&str]) -> String {
-    let mut text = format!("{words} (");
+pub fn regex_error(message: &str, regex: &str, examples: &[&str]) -> String {
+    let mut text = format!("{message} (");
     for (i, example) in examples.iter().enumerate() {
         text.push_str(if i == 0 { "e.g. " } else { " or " });
         let _ = write!(text, "'{example}', ");
@@ -323,7 +305,6 @@ mod tests {
         check(config_map_key, &["a.b", "_", "...a".trim_start_matches("..")], &["", ".", "..", "..a", "a/b"]);
         check(port_name, &["http", "a-1", "1a"], &["", "1", "a--b", "-a", "a-", "A", "sixteen-letters-"]);
         check(http_header_name, &["X-A"], &["", "a b"]);
-        check(percent, &["1%", "100%"], &["", "%", "1", "-1%"]);
     }
 
     #[test]

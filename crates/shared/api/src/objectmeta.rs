@@ -104,8 +104,8 @@ pub fn validate_labels(labels: &BTreeMap<String, String>, path: &Path) -> ErrorL
 pub fn validate_annotations(annotations: &BTreeMap<String, String>, path: &Path) -> ErrorList {
     let mut errors = ErrorList::new();
     for key in annotations.keys() {
-        let complaints = names::qualified_name(&key.to_lowercase());
-        errors.extend(complaints.iter().map(|c| Error::invalid(path, key.as_str(), c)).collect());
+        let messages = names::qualified_name(&key.to_lowercase());
+        errors.extend(messages.iter().map(|c| Error::invalid(path, key.as_str(), c)).collect());
     }
     if annotations.iter().map(|(k, v)| k.len() + v.len()).sum::<usize>() > ANNOTATIONS_MAX_BYTES {
         errors.push(Error::too_long(path, ANNOTATIONS_MAX_BYTES));

@@ -81,6 +81,11 @@ fn printer(columns: Vec<Column>, cells: CellMaker) -> Printer {
     Printer { columns, cells: Cells::Builtin(cells) }
 }
 
+/// Returns the printer of a kind that shows only its name and age.
+pub(crate) fn name_and_age() -> Printer {
+    printer(vec![age_column()], |object| vec![meta::name(object).into(), age(object)])
+}
+
 fn column(name: &'static str, kind: &'static str, description: &'static str) -> Column {
     Column { name: name.into(), kind: kind.into(), format: "".into(), description: description.into(), priority: 0 }
 }
@@ -112,8 +117,8 @@ fn text<'a>(object: &'a Value, pointer: &str) -> &'a str {
     object.pointer(pointer).and_then(Value::as_str).unwrap_or_default()
 }
 
-fn text_or<'a>(object: &'a Value, pointer: &str, instead: &'a str) -> &'a str {
-    Some(text(object, pointer)).filter(|found| !found.is_empty()).unwrap_or(instead)
+fn text_or<'a>(object: &'a Value, pointer: &str, default: &'a str) -> &'a str {
+    Some(text(object, pointer)).filter(|found| !found.is_empty()).unwrap_or(default)
 }
 
 fn number(object: &Value, pointer: &str) -> i64 {
@@ -137,11 +142,11 @@ fn size(object: &Value, pointer: &str) -> usize {
 }
 
 /// A value that may be a number or a string.
-fn either(object: &Value, pointer: &str, instead: &str) -> String {
+fn int_or_string(object: &Value, pointer: &str, default: &str) -> String {
     match object.pointer(pointer) {
         Some(Value::String(text)) => text.clone(),
         Some(Value::Number(number)) => number.to_string(),
-        _ => instead.to_owned(),
+        _ => default.to_owned(),
     }
 }
 
@@ -174,16 +179,18 @@ fn containers(object: &Value, pod_spec: &str) -> [Cell; 2] {
     ["/name", "/image"].map(|field| containers.iter().map(|c| text(c, field)).collect::<Vec<_>>().join(",").into())
 }
 
-/// Columns for `containers` and the selector.
-fn container_columns() -> [Column; 2] {
-    [
-        wide("Containers", "string", "Names of each container in the template."),
-        wide("Images", "string", "Images referenced by each container in the template."),
-    ]
+/// Appends the columns for [`containers`].
+fn with_template(mut columns: Vec<Column>) -> Vec<Column> {
+    columns.push(wide("Containers", "string", "Names of each container in the template."));
+    columns.push(wide("Images", "string", "Images referenced by each container in the template."));
+    columns
 }
 
-fn selector_column() -> Column {
-    wide("Selector", "string", "The label query over pods that should match.")
+/// Appends the columns for [`containers`] and for the selector.
+fn with_selector(columns: Vec<Column>) -> Vec<Column> {
+    let mut columns = with_template(columns);
+    columns.push(wide("Selector", "string", "The label query over pods that should match."));
+    columns
 }
 
 /// Joins the first three items, and appends the number of the remaining ones.

@@ -140,7 +140,7 @@ impl Requirement {
         let path = Path::default();
         errors.extend(names::qualified_name(key).iter().map(|c| FieldPathError::invalid(&path, key, c)).collect());
         let at = Path::new("values");
-        if let Some(detail) = operator.refuses(&values) {
+        if let Some(detail) = operator.value_count_error(&values) {
             let given = serde_json::to_value(&values).unwrap_or(Value::Null);
             errors.push(FieldPathError::invalid(&at, given, detail));
         }
@@ -152,8 +152,8 @@ impl Requirement {
         }
         for (i, value) in values.iter().enumerate() {
             let at = at.index(i).key(key);
-            let complaints = names::label_value(value);
-            errors.extend(complaints.iter().map(|c| FieldPathError::invalid(&at, value.as_str(), c)).collect());
+            let messages = names::label_value(value);
+            errors.extend(messages.iter().map(|c| FieldPathError::invalid(&at, value.as_str(), c)).collect());
         }
         if !errors.is_empty() {
             return Err(errors.to_string());
@@ -183,7 +183,7 @@ impl Requirement {
 
 impl Operator {
     /// Returns the error message if the operator does not allow this number of values.
-    fn refuses(self, values: &[String]) -> Option<&'static str> {
+    fn value_count_error(self, values: &[String]) -> Option<&'static str> {
         match self {
             Self::In | Self::NotIn if values.is_empty() => {
                 Some("for 'in', 'notin' operators, values set can't be empty")

@@ -118,7 +118,7 @@ impl ApiError {
         Self::new(404, "NotFound", format!("{gr} {name:?} not found")).about(gr, name)
     }
 
-    /// No such path or resource at all, as opposed to a missing object.
+    /// The path or resource is unknown, as opposed to the object being missing.
     pub fn no_such_path() -> Self {
         Self::new(404, "NotFound", "the server could not find the requested resource").details(StatusDetails::default())
     }
@@ -137,12 +137,11 @@ impl ApiError {
         Self::conflict(gr, name, why)
     }
 
-    /// `kind` is the Kind (`Deployment`), `group` its group: upstream words it `Deployment.apps "x" is invalid: ...`.
+    /// Validation failed: `Deployment.apps "x" is invalid: ...`.
     pub fn invalid(group: &str, kind: &str, name: &str, errors: &ErrorList) -> Self {
         let gk = GroupResource { group, resource: kind };
-        let mut error = Self::new(422, "Invalid", format!("{gk} {name:?} is invalid: {errors}")).about(gk, name);
-        error.0.details.get_or_insert_default().causes = Some(errors.iter().map(|e| e.cause()).collect());
-        error
+        let causes = errors.iter().map(|e| e.cause()).collect();
+        Self::new(422, "Invalid", format!("{gk} {name:?} is invalid: {errors}")).about(gk, name).with_causes(causes)
     }
 
     pub fn bad_request(message: impl Into<String>) -> Self {
@@ -195,10 +194,6 @@ impl ApiError {
     /// A watch or continue token refers to a compacted resourceVersion.
     pub fn expired(message: impl Into<String>) -> Self {
         Self::new(410, "Expired", message)
-    }
-
-    pub fn gone(message: impl Into<String>) -> Self {
-        Self::new(410, "Gone", message)
     }
 
     /// The resourceVersion asked for is newer than what this server has seen; try again.

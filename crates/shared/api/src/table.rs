@@ -28,7 +28,7 @@ pub enum Scope {
 /// How a subresource behaves; the handler is chosen by this, never by the kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Sub {
-    /// get, patch, update of the status half of the object
+    /// get, patch and update of the status
     Status,
     /// autoscaling/v1 Scale over spec.replicas
     Scale,
@@ -103,7 +103,7 @@ impl Sub {
     }
 }
 
-/// What a resource allows; `Stored` has them all.
+/// The verbs that a resource supports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Verbs {
     /// create delete deletecollection get list patch update watch

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{ObjectReference, PersistentVolume, PersistentVolumeClaim, Pod, Volume};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
+use crate::meta::Meta;
 use crate::quantity::Quantity;
 use crate::selector::Selector;
 
@@ -13,7 +13,7 @@ use crate::selector::Selector;
 pub const BOUND: &str = "pv.kubernetes.io/bind-completed";
 /// Marks a binding that the controller made, as opposed to one that the user specified.
 pub const BY_CONTROLLER: &str = "pv.kubernetes.io/bound-by-controller";
-/// Either makes a StorageClass the default.
+/// The annotations that mark a StorageClass as the default.
 pub const DEFAULT_MARKS: [&str; 2] =
     ["storageclass.kubernetes.io/is-default-class", "storageclass.beta.kubernetes.io/is-default-class"];
 /// The node that the scheduler chose for a `WaitForFirstConsumer` PVC.
@@ -26,13 +26,9 @@ pub const NO_PROVISIONER: &str = "kubernetes.io/no-provisioner";
 /// The annotation in which old clients name the StorageClass.
 pub const OLD_CLASS: &str = "volume.beta.kubernetes.io/storage-class";
 
-fn annotation<'m>(meta: &'m ObjectMeta, key: &str) -> Option<&'m str> {
-    meta.annotations.as_ref()?.get(key).map(String::as_str)
-}
-
 pub fn class_of(claim: &PersistentVolumeClaim) -> &str {
     let named = claim.spec.as_ref().and_then(|spec| spec.storage_class_name.as_deref());
-    annotation(&claim.metadata, OLD_CLASS).or(named).unwrap_or_default()
+    claim.metadata.annotation(OLD_CLASS).or(named).unwrap_or_default()
 }
 
 pub fn volume_name(claim: &PersistentVolumeClaim) -> &str {
@@ -40,12 +36,12 @@ pub fn volume_name(claim: &PersistentVolumeClaim) -> &str {
 }
 
 pub fn is_bound(claim: &PersistentVolumeClaim) -> bool {
-    annotation(&claim.metadata, BOUND).is_some() && !volume_name(claim).is_empty()
+    claim.metadata.annotation(BOUND).is_some() && !volume_name(claim).is_empty()
 }
 
 /// The node that was chosen for a claim.
 pub fn selected_node(claim: &PersistentVolumeClaim) -> Option<&str> {
-    annotation(&claim.metadata, SELECTED_NODE).filter(|node| !node.is_empty())
+    claim.metadata.annotation(SELECTED_NODE).filter(|node| !node.is_empty())
 }
 
 pub fn claim_ref(volume: &PersistentVolume) -> Option<&ObjectReference> {
@@ -76,7 +72,7 @@ pub fn is_promised(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> 
 /// have received the default class automatically.
 pub fn mismatch(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> Option<&'static str> {
     let (Some(has), Some(wants)) = (&volume.spec, &claim.spec) else { return Some("the PV or PVC has no spec") };
-    let class = annotation(&volume.metadata, OLD_CLASS).or(has.storage_class_name.as_deref()).unwrap_or_default();
+    let class = volume.metadata.annotation(OLD_CLASS).or(has.storage_class_name.as_deref()).unwrap_or_default();
     let modes = has.access_modes.as_deref().unwrap_or_default();
     let mode = |mode: &Option<String>| mode.as_deref().unwrap_or("Filesystem").to_owned();
     let attributes = |name: &Option<String>| name.as_deref().unwrap_or_default().to_owned();
@@ -109,14 +105,14 @@ pub fn candidates<'v>(
     // An empty selector matches everything. Validation has already rejected invalid ones.
     let selector =
         selector.map(|selector| Selector::from_label_selector(Some(selector)).unwrap_or_else(|_| Selector::nothing()));
-    let can = |volume: &&Arc<PersistentVolume>| {
+    let can_bind = |volume: &&Arc<PersistentVolume>| {
         let selected = || selector.as_ref().is_none_or(|s| s.matches_opt(volume.metadata.labels.as_ref()));
         let phase = volume.status.as_ref().and_then(|status| status.phase.as_deref());
         let is_free = claim_ref(volume).is_none() && !matches!(phase, Some("Released" | "Failed"));
-        let open = is_promised(volume, claim) || (is_free && selected());
-        volume.metadata.deletion_timestamp.is_none() && open && mismatch(volume, claim).is_none()
+        let is_available = is_promised(volume, claim) || (is_free && selected());
+        volume.metadata.deletion_timestamp.is_none() && is_available && mismatch(volume, claim).is_none()
     };
-    let mut found: Vec<_> = volumes.filter(can).collect();
+    let mut found: Vec<_> = volumes.filter(can_bind).collect();
     let size = |volume: &PersistentVolume| storage(volume.spec.as_ref().and_then(|spec| spec.capacity.as_ref()));
     let promised = |volume: &PersistentVolume| claim_ref(volume).is_some();
     found.sort_by(|a, b| {

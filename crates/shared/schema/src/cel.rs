@@ -156,7 +156,7 @@ impl Expression {
     }
 
     fn evaluate_seeing(&self, visible: Visible, with: &Variables) -> Result<Value, EvaluationError> {
-        let mut budget = Budget::after(with.spent.get()).after_cost(with.cost.get());
+        let mut budget = Budget::after(with.spent.get(), with.cost.get());
         let run = || evaluate::evaluate(self, visible, with, &mut budget);
         // The library panics on some arguments, which must not close the client's connection.
         let outcome = std::panic::catch_unwind(std::panic::AssertUnwindSafe(run));
@@ -215,7 +215,7 @@ pub struct Variables {
 impl Variables {
     /// Variables whose evaluations run out of budget after a little work.
     pub(crate) fn quick() -> Self {
-        Self { spent: Cell::new(budget::QUICK_PRESPENT), ..Self::default() }
+        Self { spent: Cell::new(budget::QUICK_ALREADY_SPENT), ..Self::default() }
     }
 
     /// Gives the following evaluations a new shared cost budget, of at most [`COST_BUDGET`].
@@ -241,14 +241,7 @@ impl Variables {
 
     /// Binds `authorizer`. `written` describes the request itself, without a verb, for `authorizer.requestResource`.
     pub fn authorize(&mut self, decide: Authorize, written: Check) {
-        let builder = |stage, check| {
-            Value::Opaque(Arc::new(CheckBuilder {
-                decide: decide.clone(),
-                stage,
-                check,
-                label_selector: String::new(),
-            }))
-        };
+        let builder = |stage, check| Value::Opaque(Arc::new(CheckBuilder { decide: decide.clone(), stage, check }));
         self.bind_value(AUTHORIZER, builder(Stage::Principal, Check::default()));
         self.bind_value(REQUEST_RESOURCE, builder(Stage::Resource, written));
     }

@@ -60,7 +60,7 @@ struct Compiled {
 
 impl Compiled {
     fn new(schema: &JSONSchemaProps, mut shared: Shared) -> Result<Self, BadSchema> {
-        let root = Subschema::root_with(schema, &mut shared)?;
+        let root = Subschema::root(schema, &mut shared)?;
         Ok(Self {
             node: json_schema::node(schema),
             has_rules: root.has_rules(),
@@ -93,7 +93,7 @@ pub struct BadSchema {
 }
 
 impl Custom {
-    /// Without a schema, everything is pruned but metadata.
+    /// Compiles a schema. Without one, all fields except the metadata are pruned.
     pub fn new(gvk: Gvk, schema: Option<&JSONSchemaProps>) -> Result<Self, BadSchema> {
         let nothing = JSONSchemaProps { type_: Some("object".to_owned()), ..JSONSchemaProps::default() };
         let compiled = Compiled::new(schema.unwrap_or(&nothing), Shared::default())?;
@@ -109,7 +109,7 @@ impl Custom {
         load: impl Fn() -> JSONSchemaProps + Send + Sync + UnwindSafe + RefUnwindSafe + 'static,
     ) -> Result<Self, BadSchema> {
         let mut shared = Shared::default();
-        Subschema::root_with(schema, &mut shared)?;
+        Subschema::root(schema, &mut shared)?;
         Ok(Self::assemble(gvk, OnceLock::new(), Some(Deferred { load: Box::new(load), shared })))
     }
 
@@ -152,7 +152,7 @@ impl Custom {
         self.pruned(object, unknown, validation).map(|read| self.without_nulls(read))
     }
 
-    /// The result of an apply. A null that the schema does not allow stays in it, for validation to refuse.
+    /// Decodes the result of a server-side apply. Nulls that the schema does not allow are kept, for validation to reject.
     pub fn decode_applied(&self, value: &Value) -> Result<Value, DecodeError> {
         let (object, _) = decode::decode_value(value, &self.gvk, &self.envelope, FieldValidation::Ignore)?;
         let (mut object, _) = self.pruned(object, Vec::new(), FieldValidation::Ignore)?;
@@ -172,7 +172,7 @@ impl Custom {
         validation: FieldValidation,
     ) -> Result<(Value, Vec<String>), DecodeError> {
         api::meta::whole_numbers(&mut object);
-        let unfit = |cause: String| DecodeError::Unfit {
+        let undecodable = |cause: String| DecodeError::Unfit {
             found: self.gvk.kind.to_string(),
             version: self.gvk.version.to_string(),
             expected: self.gvk.kind.to_string(),
@@ -180,12 +180,12 @@ impl Custom {
         };
         let pruned = prune::prune(&mut object, self.root());
         if let Some(error) = pruned.malformed {
-            return Err(unfit(error.to_string()));
+            return Err(undecodable(error.to_string()));
         }
         strict.extend(pruned.unknown);
         match validation {
             FieldValidation::Strict if !strict.is_empty() => {
-                Err(unfit(format!("strict decoding error: {}", strict.join(", "))))
+                Err(undecodable(format!("strict decoding error: {}", strict.join(", "))))
             }
             FieldValidation::Warn => Ok((object, strict)),
             _ => Ok((object, Vec::new())),
@@ -300,9 +300,9 @@ impl Custom {
         if self.compiled().has_rules && errors.iter().any(blocks_rules) {
             errors.push(Error::invalid(&Path::new("<nil>"), Value::Null, UNCHECKED));
         } else if self.compiled().has_rules {
-            let verdict = self.check_rules(effort, object, old);
-            self.has_ratcheted.fetch_or(!verdict.ratcheted.is_empty(), Ordering::Relaxed);
-            errors.extend(verdict.errors);
+            let result = self.check_rules(effort, object, old);
+            self.has_ratcheted.fetch_or(!result.ratcheted.is_empty(), Ordering::Relaxed);
+            errors.extend(result.errors);
         }
         errors
     }
@@ -312,10 +312,10 @@ impl Custom {
         let root = self.root();
         let has_rules = |name| root.member(name).is_some_and(Subschema::has_rules);
         if root.rules.is_empty() && !["apiVersion", "kind", "metadata"].into_iter().any(has_rules) {
-            return rules::check_with(effort, object, old, root);
+            return rules::check(effort, object, old, root);
         }
         let old = old.map(|old| self.seen_by_rules(old));
-        rules::check_with(effort, &self.seen_by_rules(object), old.as_ref(), root)
+        rules::check(effort, &self.seen_by_rules(object), old.as_ref(), root)
     }
 
     /// Returns a copy whose metadata has only the names, as CEL rules see it.

@@ -16,6 +16,7 @@ use serde_json::Value;
 use crate::builtin::Schemas;
 use crate::node::{Gvk, Node};
 pub use duplicates::duplicate_fields;
+pub(crate) use go::kind_of;
 pub use syntax::error as syntax_error;
 use walk::{Seed, State};
 
@@ -162,18 +163,18 @@ fn outcome(
     expected: &Gvk,
     validation: FieldValidation,
 ) -> Result<(Value, Vec<String>), DecodeError> {
-    let unfit = |cause: String| DecodeError::Unfit {
+    let undecodable = |cause: String| DecodeError::Unfit {
         found: expected.kind.to_string(),
         version: expected.version.to_string(),
         expected: expected.kind.to_string(),
         cause,
     };
-    let decoded = decoded.map_err(|e| unfit(e.to_string()))?;
+    let decoded = decoded.map_err(|e| undecodable(e.to_string()))?;
     if let Some(error) = state.type_error {
-        return Err(unfit(error));
+        return Err(undecodable(error));
     }
     if validation == FieldValidation::Strict && !state.strict.is_empty() {
-        return Err(unfit(format!("strict decoding error: {}", state.strict.join(", "))));
+        return Err(undecodable(format!("strict decoding error: {}", state.strict.join(", "))));
     }
     let mut object = decoded.filter(Value::is_object).unwrap_or_else(|| Value::Object(serde_json::Map::new()));
     object["apiVersion"] = expected.api_version().into();
@@ -196,7 +197,7 @@ fn check_kind(header: &go::Header, expected: &Gvk) -> Result<(), DecodeError> {
     if found == *expected || options || eviction {
         return Ok(());
     }
-    let unfit = |cause: String| DecodeError::Unfit {
+    let undecodable = |cause: String| DecodeError::Unfit {
         found: kind.to_owned(),
         version: found.version.to_string(),
         expected: expected.kind.to_string(),
@@ -205,14 +206,16 @@ fn check_kind(header: &go::Header, expected: &Gvk) -> Result<(), DecodeError> {
     if Schemas::builtin().get(&found).is_none() {
         let scheme = "pkg/api/legacyscheme/scheme.go:30";
         let version = found.api_version();
-        return Err(unfit(format!("no kind {kind:?} is registered for version {version:?} in scheme {scheme:?}")));
+        return Err(undecodable(format!(
+            "no kind {kind:?} is registered for version {version:?} in scheme {scheme:?}"
+        )));
     }
     if found.group == expected.group && found.kind == expected.kind {
         return Err(DecodeError::Version { found: found.api_version(), expected: expected.api_version() });
     }
     let package = expected.group.split('.').next().filter(|g| !g.is_empty()).unwrap_or("core");
     let cause = format!("converting ({}.{kind}) to ({package}.{}): unknown conversion", found.version, expected.kind);
-    Err(unfit(cause))
+    Err(undecodable(cause))
 }
 
 #[cfg(test)]

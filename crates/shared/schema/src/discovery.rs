@@ -23,7 +23,7 @@ pub fn groups(table: &Table) -> Value {
     json!({"kind": "APIGroupList", "apiVersion": "v1", "groups": groups})
 }
 
-/// `/apis/<group>`: the APIGroup, as the list of all has it.
+/// `/apis/<group>`: one APIGroup from the result of [`groups`].
 pub fn group(groups: &Value, name: &str) -> Option<Value> {
     let mut body = groups["groups"].as_array()?.iter().find(|group| group["name"] == name)?.clone();
     body["kind"] = "APIGroup".into();
@@ -52,7 +52,7 @@ pub fn resources(table: &Table, group: &str, version: &str) -> Option<Value> {
     Some(body)
 }
 
-/// Which shape of aggregated discovery a client asks for.
+/// The version of aggregated discovery that a client asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Aggregated {
     V2,

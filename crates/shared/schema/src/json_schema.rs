@@ -137,9 +137,10 @@ fn merge(schema: &JSONSchemaProps) -> Option<Merge> {
     })
 }
 
-fn element(schema: &JSONSchemaProps) -> Option<&JSONSchemaProps> {
+/// Returns the schema of a list's items or a map's values.
+pub(crate) fn element(schema: &JSONSchemaProps) -> Option<&JSONSchemaProps> {
     match (&schema.items, &schema.additional_properties) {
-        (Some(JSONSchemaPropsOrArray::Schema(of)), _) | (_, Some(JSONSchemaPropsOrBool::Schema(of))) => Some(&**of),
+        (Some(JSONSchemaPropsOrArray::Schema(of)), _) | (_, Some(JSONSchemaPropsOrBool::Schema(of))) => Some(of),
         _ => None,
     }
 }

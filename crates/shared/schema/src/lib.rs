@@ -22,5 +22,5 @@ pub use custom::Custom;
 pub use decode::{
     DecodeError, FieldValidation, check_claim, decode_json, decode_value, duplicate_fields, syntax_error, unrecognized,
 };
-pub use merge::{MergeError, strategic_merge, strategic_merge_with_warnings};
+pub use merge::{MergeError, strategic_merge};
 pub use node::{Definition, Field, Gvk, Node, Object, Scalar, Shape};

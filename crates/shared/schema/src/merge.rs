@@ -62,16 +62,12 @@ impl From<MergeError> for ApiError {
     }
 }
 
-/// `original` after `patch`, by the merge keys and strategies of `node`.
-pub fn strategic_merge(original: &Value, patch: &Value, node: &Node) -> Result<Value, MergeError> {
-    strategic_merge_with_warnings(original, patch, node, false).map(|(merged, _)| merged)
-}
-
-/// Like [`strategic_merge`], and also returns a warning for each part of the patch that may not do what was meant.
+/// Applies a patch by the merge keys and strategies of `node`. Also returns a warning for each part of the patch that
+/// may not do what was meant.
 ///
 /// List entries that share a merge key are taken from the last-applied annotation if the patch sets it.
 /// Set `is_apply` for a client-side apply, including one that does not change the annotation.
-pub fn strategic_merge_with_warnings(
+pub fn strategic_merge(
     original: &Value,
     patch: &Value,
     node: &Node,
@@ -80,10 +76,7 @@ pub fn strategic_merge_with_warnings(
     let object = |value: &Value| match value {
         Value::Object(map) => Ok(map.clone()),
         Value::Null => Ok(Object::new()),
-        Value::Array(_) => Err(MergeError::NotAnObject("array")),
-        Value::String(_) => Err(MergeError::NotAnObject("string")),
-        Value::Number(_) => Err(MergeError::NotAnObject("number")),
-        Value::Bool(_) => Err(MergeError::NotAnObject("bool")),
+        other => Err(MergeError::NotAnObject(crate::decode::kind_of(other))),
     };
     let (mut original, mut patch) = (object(original)?, object(patch)?);
     let warnings = duplicates::resolve(&mut original, &mut patch, node, is_apply)?;

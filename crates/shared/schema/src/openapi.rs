@@ -27,7 +27,7 @@ pub use v3_fragments::v3_fragment;
 #[derive(Clone, Copy, Debug)]
 pub struct Release<'a>(pub &'a str);
 
-/// Which OpenAPI a document is written in.
+/// The OpenAPI version of a document.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Dialect {
     V2,

@@ -88,7 +88,7 @@ impl Pattern {
     }
 
     /// Returns the pattern of a CEL rule, and how many bytes had to be compiled: none, if it was known.
-    pub(crate) fn remembered(written: &str) -> (Result<Self, Error>, usize) {
+    pub(crate) fn for_rule(written: &str) -> (Result<Self, Error>, usize) {
         Self::cached(written, true)
     }
 
@@ -314,14 +314,14 @@ mod tests {
 
     #[test]
     fn compiled_once() {
-        assert_eq!([(); 2].map(|()| Pattern::remembered("^once$").1 > 0), [true, false]);
+        assert_eq!([(); 2].map(|()| Pattern::for_rule("^once$").1 > 0), [true, false]);
     }
 
     #[test]
     fn only_patterns_that_nothing_uses_are_freed() {
         let [held, dropped, shared] =
             ["^held$", "^dropped$", "^shared$"].map(|it| Pattern::new(it).expect("a pattern"));
-        let [own, shared_by_rule] = ["^rule$", "^shared$"].map(|it| Pattern::remembered(it).0.expect("a pattern"));
+        let [own, shared_by_rule] = ["^rule$", "^shared$"].map(|it| Pattern::for_rule(it).0.expect("a pattern"));
         let compiled = [dropped, own, shared_by_rule].map(|pattern| Arc::downgrade(&pattern.regex));
         drop(shared);
         forget_unused();

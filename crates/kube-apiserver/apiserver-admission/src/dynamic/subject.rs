@@ -28,7 +28,7 @@ use crate::operation::Operation;
 const NAMESPACES: GroupResource<'static> = GroupResource { group: "", resource: "namespaces" };
 
 /// The results of CEL authorizer checks in one request, by their arguments.
-type Decisions = Arc<Mutex<HashMap<String, (Decision, Option<String>)>>>;
+type Decisions = Arc<Mutex<HashMap<String, Decision>>>;
 const MAX_DECISIONS: usize = 256;
 
 pub struct Subject<'a> {
@@ -262,8 +262,8 @@ impl<'a> Subject<'a> {
     fn authorize(&self, variables: &mut Variables) {
         let (decide, user) = (self.api.authorizer().decider(), self.request.user.clone());
         let decisions = self.decisions.clone();
-        let answer = move |check: &Check, label_selector: &str| {
-            let key = format!("{check:?} {label_selector:?}");
+        let answer = move |check: &Check| {
+            let key = format!("{check:?}");
             if let Some(known) = decisions.lock().get(&key) {
                 return known.clone();
             }
@@ -273,9 +273,9 @@ impl<'a> Subject<'a> {
                 account.groups.retain(|group| group != AUTHENTICATED);
                 account
             });
-            let decision = decide(account.as_ref().unwrap_or(&user), &attributes(check, label_selector));
+            let decision = decide(account.as_ref().unwrap_or(&user), &attributes(check));
             let error = authz::failure(&decision).map(str::to_owned);
-            let answer = (Decision { allowed: decision.allowed, reason: decision.reason }, error);
+            let answer = Decision { allowed: decision.allowed, reason: decision.reason, error };
             let mut decisions = decisions.lock();
             if decisions.len() < MAX_DECISIONS {
                 decisions.insert(key, answer.clone());
@@ -295,7 +295,8 @@ impl<'a> Subject<'a> {
     }
 }
 
-fn attributes(check: &Check, label_selector: &str) -> Attributes {
+fn attributes(check: &Check) -> Attributes {
+    let label_selector = check.label_selector.as_str();
     if !check.path.is_empty() {
         return Attributes { verb: check.verb.clone(), path: check.path.clone(), ..Attributes::default() };
     }

@@ -8,7 +8,7 @@ use api::field::{self, Path};
 use api::jsonpath::JsonPath;
 use api::table::{Resource, ScalePaths, Sub};
 use api::{ErrorList, meta};
-use registry::{Context, Erased};
+use registry::{Checked, Context, Decoded, Erased, Flags};
 use schema::Custom;
 use serde_json::{Error, Value};
 
@@ -98,21 +98,21 @@ fn mistyped(value: &Value, path: &str, wanted: &str) -> String {
 }
 
 impl Erased for CustomStrategy {
-    fn default(&self, object: &mut Value) -> Result<(), Error> {
+    fn fill_defaults(&self, object: &mut Value, _: &mut Decoded) -> Result<(), Error> {
         registry::check_size(object)?;
         self.custom.default(object).map_err(serde::de::Error::custom)
     }
 
-    fn prepare_create(&self, object: &mut Value, _ctx: &Context) -> Result<(), Error> {
+    fn prepare_create(&self, object: &mut Value, _: &Context, decoded: &mut Decoded) -> Result<(), Error> {
         if self.has_status {
             meta::copy(object, &Value::Null, "status");
             // A status may have a default, such as a Gateway's Pending conditions.
-            self.default(object)?;
+            self.fill_defaults(object, decoded)?;
         }
         Ok(())
     }
 
-    fn prepare_update(&self, new: &mut Value, old: &Value, ctx: &Context) -> Result<(), Error> {
+    fn prepare_update(&self, new: &mut Value, old: &Value, ctx: &Context, _: &mut Decoded) -> Result<(), Error> {
         if ctx.status {
             keep_all_but_status(new, old);
         } else if self.has_status {
@@ -121,45 +121,21 @@ impl Erased for CustomStrategy {
         Ok(())
     }
 
-    fn validate_create(&self, object: &Value, _ctx: &Context) -> Result<ErrorList, Error> {
-        let mut object = Cow::Borrowed(object);
-        if self.has_status && object.get("status").is_some() {
-            object = Cow::Owned(crate::object::copy_fields(&object, |part| part != "status"));
+    fn check(&self, new: &Value, old: Option<&Value>, ctx: &Context, _: &mut Decoded) -> Result<Checked, Error> {
+        let mut new = Cow::Borrowed(new);
+        if old.is_none() && self.has_status && new.get("status").is_some() {
+            new = Cow::Owned(crate::object::copy_fields(&new, |part| part != "status"));
         }
-        Ok(self.and_scale(self.validate(&object, None), &object, &Value::Null))
-    }
-
-    fn validate_update(&self, new: &Value, old: &Value, ctx: &Context) -> Result<ErrorList, Error> {
-        let errors = match ctx.status {
-            true if self.custom.is_status_quickly_valid(new, old) => ErrorList::new(),
-            true => run_blocking(|| self.custom.validate_status(new, old)),
-            false => self.validate(new, Some(old)),
+        let errors = match old.filter(|_| ctx.status) {
+            Some(old) if self.custom.is_status_quickly_valid(&new, old) => ErrorList::new(),
+            Some(old) => run_blocking(|| self.custom.validate_status(&new, old)),
+            None => self.validate(&new, old),
         };
-        Ok(self.and_scale(errors, new, old))
+        Ok((self.and_scale(errors, &new, old.unwrap_or(&Value::Null)), Vec::new()))
     }
 
-    fn warnings(&self, _object: &Value) -> Result<Vec<String>, Error> {
-        Ok(Vec::new())
-    }
-
-    fn has_generation(&self) -> bool {
-        true
-    }
-
-    fn allow_create_on_update(&self) -> bool {
-        false
-    }
-
-    fn allow_unconditional_update(&self) -> bool {
-        false
-    }
-
-    fn orphans_by_default(&self) -> bool {
-        false
-    }
-
-    fn grace_period_seconds(&self, _object: &Value) -> Result<Option<i64>, Error> {
-        Ok(None)
+    fn flags(&self) -> Flags {
+        Flags { has_generation: true, ..Flags::default() }
     }
 }
 

@@ -98,7 +98,7 @@ impl Kind {
 
     fn new(row: &Arc<Resource>, features: Features) -> Self {
         let strategy =
-            registry::strategy_with(features, &row.group, &row.version, &row.kind).unwrap_or(&DefaultStrategy);
+            registry::strategy_for(features, &row.group, &row.version, &row.kind).unwrap_or(&DefaultStrategy);
         let strategy = Strategy::Builtin(strategy);
         let storage_path = storage_path(&row.group, &row.plural);
         let schemas = Schemas::builtin();

@@ -16,7 +16,8 @@ pub async fn handle(call: &Call<'_>) -> Result<Reply, ApiError> {
         let kind = call.kind;
         // The create validation of a Namespace checks only these finalizers.
         let ctx = write::context(old, &Writer::of(call.request, false), Rules::Main, "");
-        let errors = kind.strategy.validate_create(new, &ctx).map_err(|e| validation::decode_error(&kind.row, &e))?;
+        let checked = kind.strategy.check(new, None, &ctx, &mut registry::Decoded::default());
+        let (errors, _) = checked.map_err(|e| validation::decode_error(&kind.row, &e))?;
         validation::refuse(kind, new, &errors)?;
         write::validate(kind, new, Some(old), &ctx).map(drop)
     };

@@ -97,7 +97,7 @@ pub(super) async fn put(
         None => draft(decode::from_body(request, kind.object_schema(), &body, options.field_validation)?),
     };
     // Unlike upstream, a PUT to the status of a missing Service returns 404.
-    let mut may_make = !status && kind.strategy.allow_create_on_update();
+    let mut may_make = !status && kind.strategy.flags().allow_create_on_update;
     loop {
         match update_drafted(deps, &writer, &target, abridged.take(), &|_| next()).await {
             Err(error) if error.code() == 404 && may_make => {}

@@ -273,7 +273,7 @@ fn is_client_side_apply(request: &Request) -> bool {
 
 fn strategic(request: &Request, form: ObjectSchema<'_>, old: &Value, patch: &Value) -> Result<Value, ApiError> {
     let node = form.typed().ok_or_else(|| ApiError::unsupported_media_type(&[JSON_PATCH, MERGE_PATCH, APPLY]))?;
-    let (mut new, warnings) = schema::strategic_merge_with_warnings(old, patch, node, is_client_side_apply(request))?;
+    let (mut new, warnings) = schema::strategic_merge(old, patch, node, is_client_side_apply(request))?;
     warnings.into_iter().for_each(|warning| request.warn(warning));
     // A patch that was made from an old manifest may name another version.
     form.row.set_type(&mut new);
@@ -314,7 +314,7 @@ pub(super) async fn patch_object(
     let makes = patch.config().filter(|_| !status);
     let whole = |old: &Value| defaulted(kind, patched_object(kind, request, &patch, old, &options)?);
     let ignores_spec = status && (kind.custom.is_some() || kind.is(crd::GROUP, crd::PLURAL));
-    let spares_spec = (ignores_spec || kind.strategy.has_independent_status()) && patch.leaves_spec();
+    let spares_spec = (ignores_spec || kind.strategy.flags().independent_status) && patch.leaves_spec();
     let change = |old: &Value| if spares_spec { around_spec(old, status, &whole) } else { whole(old) };
     for _ in 0..MAX_APPLY_ATTEMPTS {
         let abridged = if spares_spec { Abridged::of(deps, kind, &writer).await? } else { None };

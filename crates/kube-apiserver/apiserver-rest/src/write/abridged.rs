@@ -124,7 +124,7 @@ fn needed_spec(kind: &Kind) -> Option<Fields> {
     }
     match (&*kind.row.group, &*kind.row.plural) {
         (crd::GROUP, crd::PLURAL) => Some(CRD_SPEC),
-        _ if !kind.strategy.has_independent_status() => None,
+        _ if !kind.strategy.flags().independent_status => None,
         ("", "pods") => Some(POD_SPEC),
         ("apps", "deployments" | "replicasets") => Some(Fields::Only(&[])),
         _ => None,

@@ -231,7 +231,7 @@ fn stamp(object: &mut Value, writer: &Writer<'_>, kind: &Kind) {
     let metadata = meta::metadata_mut(object);
     metadata.insert("uid".to_owned(), uuid::Builder::from_random_bytes(rand::random()).into_uuid().to_string().into());
     metadata.insert("creationTimestamp".to_owned(), meta::format_time(writer.now).into());
-    if kind.strategy.has_generation() {
+    if kind.strategy.flags().has_generation {
         metadata.insert("generation".to_owned(), 1.into());
     }
 }

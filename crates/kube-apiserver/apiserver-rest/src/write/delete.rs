@@ -252,7 +252,7 @@ fn propagation(kind: &Kind, object: &Value, writer: &Writer<'_>, options: &Delet
         return Propagation::Default;
     }
     let decided = meta::finalizers(object).iter().any(|f| *f == ORPHAN || *f == FOREGROUND);
-    if options.propagation != Propagation::Default || decided || !kind.strategy.orphans_by_default() {
+    if options.propagation != Propagation::Default || decided || !kind.strategy.flags().orphans_by_default {
         return options.propagation;
     }
     if kind.is("batch", "jobs") {

@@ -86,7 +86,6 @@ pub fn context(object: &Value, writer: &Writer<'_>, rules: Rules, subresource: &
     Context {
         now: writer.now,
         namespace: meta::namespace(object).to_owned(),
-        seed: rand::random(),
         status: rules == Rules::Status,
         approval: subresource == Sub::Approval.name(),
     }
@@ -98,7 +97,7 @@ const WITH_EXPRESSIONS: [&str; 3] = [crd::GROUP, "admissionregistration.k8s.io",
 /// Runs the metadata's and the strategy's validation of a new or a changed object, and returns the warnings.
 pub fn validate(kind: &Kind, new: &Value, old: Option<&Value>, ctx: &Context) -> Result<Vec<String>, ApiError> {
     let _panics = PanicGuard;
-    let checked = check_strategy(kind, || kind.strategy.check(new, old, ctx));
+    let checked = check_strategy(kind, || kind.strategy.check(new, old, ctx, &mut registry::Decoded::default()));
     finish_validation(kind, new, old, ctx, checked, [None, None])
 }
 

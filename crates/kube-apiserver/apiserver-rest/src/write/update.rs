@@ -330,7 +330,7 @@ async fn prepare(
     }
     // A binding completes the requested spec, so it does not increment the generation.
     let binding = target.subresource == "binding";
-    if kind.strategy.has_generation() && !status && !binding && super::spec_changed(kind, new, &old.value) {
+    if kind.strategy.flags().has_generation && !status && !binding && super::spec_changed(kind, new, &old.value) {
         let generation = meta::generation(&old.value) + 1;
         meta::metadata_mut(new.edit(Changed::Metadata)).insert("generation".to_owned(), generation.into());
     }
@@ -351,8 +351,9 @@ fn validate(
     if target.rules != Rules::Trusted {
         let warnings = super::validate_draft(kind, new, Some(&old.value), ctx)?;
         // A metadata-only update does not repeat the warnings about the spec.
-        let same_spec =
-            !ctx.status && kind.strategy.has_generation() && meta::generation(new) == meta::generation(&old.value);
+        let same_spec = !ctx.status
+            && kind.strategy.flags().has_generation
+            && meta::generation(new) == meta::generation(&old.value);
         // Upstream warns about admission configuration at every update.
         let is_warned = !same_spec || kind.row.group == "admissionregistration.k8s.io";
         warnings.into_iter().filter(|_| is_warned).for_each(|warning| writer.warn(warning));
@@ -469,7 +470,7 @@ fn check_preconditions(kind: &Kind, new: &Value, old: &Current) -> Result<(), Ap
     let name = meta::name(&old.value);
     check_uid(kind, new, meta::uid(&old.value))?;
     match meta::resource_version(new) {
-        "" | "0" if kind.strategy.allow_unconditional_update() => Ok(()),
+        "" | "0" if kind.strategy.flags().allow_unconditional_update => Ok(()),
         "" | "0" => {
             let path = Path::new("metadata").child("resourceVersion");
             let error = Error::invalid(&path, 0, "must be specified for an update");

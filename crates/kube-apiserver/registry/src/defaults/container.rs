@@ -38,7 +38,7 @@ fn pull_policy(image: &str, policy: &mut Option<String>) {
     fill_text(policy, pull_policy_of(image));
 }
 
-/// `Always` for `:latest` or neither tag nor digest, `IfNotPresent` for the rest.
+/// Returns `Always` for an image with the tag `latest`, or without tag and digest, and otherwise `IfNotPresent`.
 pub(crate) fn pull_policy_of(image: &str) -> &'static str {
     let (named, digest) = image.split_once('@').unwrap_or((image, ""));
     let (name, tag) = match named.rsplit_once(':') {
@@ -58,9 +58,10 @@ fn is_repository(name: &str) -> bool {
         port.parse::<u32>().is_ok() && host.bytes().all(|b| b.is_ascii_alphanumeric() || b".-[:]".contains(&b))
     };
     let is_letter = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
-    let is_joint = |joint: &str| matches!(joint, "." | "_" | "__") || joint.bytes().all(|b| b == b'-');
-    let is_part =
-        |part: &str| part.starts_with(is_letter) && part.ends_with(is_letter) && part.split(is_letter).all(is_joint);
+    let is_separator = |separator: &str| matches!(separator, "." | "_" | "__") || separator.bytes().all(|b| b == b'-');
+    let is_part = |part: &str| {
+        part.starts_with(is_letter) && part.ends_with(is_letter) && part.split(is_letter).all(is_separator)
+    };
     let path = name.split_once('/').filter(|(first, _)| is_host(first)).map_or(name, |(_, path)| path);
     // A path has at most 255 bytes, including the default namespace if it has none.
     path.len() + if name.contains('/') { 0 } else { "library/".len() } <= 255 && path.split('/').all(is_part)
@@ -111,14 +112,8 @@ fn lifecycle(hooks: &mut Lifecycle) {
 
 /// A container's requests default to its limits, resource by resource. Applies to pods, not to templates.
 pub fn requests_from_limits(resources: &mut Option<ResourceRequirements>) {
-    let Some(resources) = resources else { return };
-    let Some(limits) = &resources.limits else { return };
-    if limits.is_empty() {
-        return;
-    }
-    let requests = resources.requests.get_or_insert_default();
-    for (name, quantity) in limits {
-        requests.entry(name.clone()).or_insert_with(|| quantity.clone());
+    if let Some(resources) = resources {
+        super::fill_list(&mut resources.requests, resources.limits.as_ref());
     }
 }
 

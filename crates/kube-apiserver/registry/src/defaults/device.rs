@@ -4,7 +4,7 @@ use k8s_openapi::api::resource::v1::{DeviceToleration, ResourceClaimSpec};
 
 use super::{fill_number, fill_text};
 
-/// One device, unless the request says otherwise.
+/// A request defaults to exactly one device.
 pub fn claim(spec: &mut ResourceClaimSpec) {
     let devices = spec.devices.get_or_insert_default();
     for request in devices.requests.iter_mut().flatten() {

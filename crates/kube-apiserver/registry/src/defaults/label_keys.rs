@@ -58,8 +58,8 @@ fn terms(spec: &mut PodSpec) -> Vec<&mut PodAffinityTerm> {
 
 fn add(selector: &mut Option<LabelSelector>, keys: &Option<Vec<String>>, operator: &str, labels: &Labels) {
     let Some(selector) = selector else { return };
-    let alike = selector.match_expressions.iter().flatten().filter(|there| there.operator == operator);
-    let there: BTreeSet<_> = alike.map(|there| (there.key.clone(), there.values.clone())).collect();
+    let same_operator = selector.match_expressions.iter().flatten().filter(|existing| existing.operator == operator);
+    let existing: BTreeSet<_> = same_operator.map(|existing| (existing.key.clone(), existing.values.clone())).collect();
     // A repeated key is added twice, so that validation rejects it, but no more often.
     let (mut once, mut twice) = (BTreeSet::new(), BTreeSet::new());
     // Labels have not been checked yet, and a long one would be copied into every term.
@@ -71,7 +71,7 @@ fn add(selector: &mut Option<LabelSelector>, keys: &Option<Vec<String>>, operato
     for (key, value) in found.filter(|(_, value)| value.len() <= MAX_LABEL_VALUE) {
         let values = Some(vec![value.clone()]);
         // Unlike upstream, the selector may already contain this requirement.
-        if !there.contains(&(key.clone(), values.clone())) {
+        if !existing.contains(&(key.clone(), values.clone())) {
             let requirement = LabelSelectorRequirement { key: key.clone(), operator: operator.to_owned(), values };
             selector.match_expressions.get_or_insert_default().push(requirement);
         }

@@ -19,24 +19,31 @@ use crate::amounts::ResourceList;
 
 type Labels = BTreeMap<String, String>;
 
-/// `field = value` when absent.
+/// Sets a field if it is absent.
 pub(crate) fn fill<T>(field: &mut Option<T>, value: T) {
     if field.is_none() {
         *field = Some(value);
     }
 }
 
-/// As `fill`, for strings, where upstream cannot tell an empty string from an absent one.
+/// Like [`fill`], for strings, where upstream cannot tell an empty string from an absent one.
 pub(crate) fn fill_text(field: &mut Option<String>, value: &str) {
     if field.as_deref().unwrap_or_default().is_empty() {
         *field = Some(value.to_owned());
     }
 }
 
-/// As `fill`, for numbers that are not pointers in Go, so that zero means absent.
+/// Like [`fill`], for numbers that are not pointers in Go, so that zero means absent.
 pub(crate) fn fill_number<T: Default + PartialEq>(field: &mut Option<T>, value: T) {
     if field.as_ref().is_none_or(|v| *v == T::default()) {
         *field = Some(value);
+    }
+}
+
+/// Adds the resources of `defaults` that a list lacks.
+pub(crate) fn fill_list(list: &mut Option<ResourceList>, defaults: Option<&ResourceList>) {
+    for (name, quantity) in defaults.into_iter().flatten() {
+        list.get_or_insert_default().entry(name.clone()).or_insert_with(|| quantity.clone());
     }
 }
 

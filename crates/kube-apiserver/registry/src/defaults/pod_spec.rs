@@ -5,8 +5,7 @@ use std::collections::BTreeSet;
 
 use k8s_openapi::api::core::v1::{AppArmorProfile, Container, Lifecycle, PodSecurityContext, PodSpec};
 
-use super::{Labels, container, fill, fill_number, fill_text, volume};
-use crate::amounts::ResourceList;
+use super::{Labels, container, fill, fill_list, fill_number, fill_text, volume};
 use crate::pod_amounts;
 
 pub(crate) const APP_ARMOR: &str = "container.apparmor.security.beta.kubernetes.io/";
@@ -36,7 +35,7 @@ pub fn pod_only(spec: &mut PodSpec) {
     for c in containers(spec) {
         container::requests_from_limits(&mut c.resources);
     }
-    whole(spec);
+    pod_level_resources(spec);
     if spec.host_network == Some(true) {
         for port in containers(spec).flat_map(|c| c.ports.iter_mut().flatten()) {
             fill_number(&mut port.host_port, port.container_port);
@@ -46,28 +45,21 @@ pub fn pod_only(spec: &mut PodSpec) {
 
 /// Defaults the pod-level resources. The limit of huge pages defaults to the sum of the containers' limits. If the pod
 /// has limits, each request defaults to the sum of the containers' requests, or else to the limit.
-fn whole(spec: &mut PodSpec) {
-    if spec.resources.as_ref().is_none_or(|whole| whole.limits.is_none() && whole.requests.is_none()) {
+fn pod_level_resources(spec: &mut PodSpec) {
+    if spec.resources.as_ref().is_none_or(|pod_level| pod_level.limits.is_none() && pod_level.requests.is_none()) {
         return;
     }
     let containers = pod_amounts::of_containers(spec);
-    let whole = spec.resources.get_or_insert_default();
-    let is_open = |name: &str| whole.requests.as_ref().is_none_or(|asked| !asked.contains_key(name));
-    let pages = containers.limits.filter(|name, _| name.starts_with("hugepages-") && is_open(name));
-    if !pages.is_empty() {
-        fill_list(whole.limits.get_or_insert_default(), pages.into());
-    }
-    let Some(limits) = whole.limits.clone().filter(|limits| !limits.is_empty()) else { return };
-    let asked = containers.requests.filter(|name, _| matches!(name, "cpu" | "memory"));
-    let requests = whole.requests.get_or_insert_default();
-    fill_list(requests, asked.into());
-    fill_list(requests, limits.into_iter().filter(|(name, _)| pod_amounts::is_pod_level(name)).collect());
-}
-
-fn fill_list(list: &mut ResourceList, defaults: ResourceList) {
-    for (name, quantity) in defaults {
-        list.entry(name).or_insert(quantity);
-    }
+    let pod_level = spec.resources.get_or_insert_default();
+    let has_no_request = |name: &str| pod_level.requests.as_ref().is_none_or(|requested| !requested.contains_key(name));
+    let pages = containers.limits.filter(|name, _| name.starts_with("hugepages-") && has_no_request(name));
+    fill_list(&mut pod_level.limits, Some(&pages.into()));
+    let Some(limits) = pod_level.limits.clone().filter(|limits| !limits.is_empty()) else { return };
+    let requested = containers.requests.filter(|name, _| matches!(name, "cpu" | "memory"));
+    let limits = limits.into_iter().filter(|(name, _)| pod_amounts::is_pod_level(name)).collect();
+    pod_level.requests.get_or_insert_default();
+    fill_list(&mut pod_level.requests, Some(&requested.into()));
+    fill_list(&mut pod_level.requests, Some(&limits));
 }
 
 /// `serviceAccount` is the old name of `serviceAccountName`; both are always written.
@@ -126,12 +118,12 @@ mod tests {
     /// The expected values are those of upstream's API server 1.34.
     #[test]
     fn what_a_whole_pod_asks_for() {
-        let check = |whole: Value, container: Value, expected: Value| {
+        let check = |pod_level: Value, container: Value, expected: Value| {
             let container = json!({"name": "c", "image": "i", "resources": container});
-            let spec = json!({"resources": whole, "containers": [container]});
+            let spec = json!({"resources": pod_level, "containers": [container]});
             let mut spec: PodSpec = serde_json::from_value(spec).expect("a pod spec");
             pod_only(&mut spec);
-            assert_eq!(json!(spec.resources), expected, "{whole}");
+            assert_eq!(json!(spec.resources), expected, "{pod_level}");
         };
         check(
             json!({"limits": {"cpu": "1", "memory": "1Gi"}}),

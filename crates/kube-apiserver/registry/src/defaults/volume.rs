@@ -37,14 +37,10 @@ pub fn volume(v: &mut Volume) {
         fill_text(&mut image.pull_policy, policy);
     }
     old_drivers(v);
-    if !has_source(v) {
+    // Upstream defaults a volume without a source to an emptyDir.
+    if sources(v).is_empty() {
         v.empty_dir = Some(Default::default());
     }
-}
-
-/// Upstream defaults a volume without a source to an emptyDir.
-fn has_source(v: &Volume) -> bool {
-    !sources(v).is_empty()
 }
 
 /// The names of the sources that a volume sets, in the order of the type's fields.

@@ -8,7 +8,9 @@ use k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1::{
 
 use crate::defaults::fill;
 use crate::strategy::{Context, Strategy};
-use crate::validation::{Error, ErrorList, PORT_RANGE, each, items, metadata, required, spec, status, text};
+use crate::validation::{
+    Error, ErrorList, PORT_RANGE, check_name, items, maybe_name, metadata, required, spec, status, supported, text,
+};
 
 const HTTPS_PORT: i32 = 443;
 const MAX_GROUP_PRIORITY: i32 = 20_000;
@@ -21,6 +23,7 @@ impl Strategy for Rules {
     type Object = APIService;
 
     const PREPARE_KEEPS_SPEC: bool = true;
+    const ALLOW_UNCONDITIONAL_UPDATE: bool = false;
 
     fn default(&self, object: &mut APIService) {
         if let Some(service) = object.spec.as_mut().and_then(|spec| spec.service.as_mut()) {
@@ -39,10 +42,6 @@ impl Strategy for Rules {
         super::keep_metadata(&mut new.metadata, &old.metadata, ctx);
     }
 
-    fn allow_unconditional_update(&self) -> bool {
-        false
-    }
-
     fn validate_create(&self, object: &APIService, _ctx: &Context) -> ErrorList {
         let mut errs = ErrorList::new();
         let of = object.spec.clone().unwrap_or_default();
@@ -54,8 +53,8 @@ impl Strategy for Rules {
         group_version(&of, &mut errs);
         priorities(&of, &mut errs);
         match &of.service {
-            Some(service) => remote(&of, service, &mut errs),
-            None => no_security(&of, &mut errs),
+            Some(service) => service_reference(&of, service, &mut errs),
+            None => forbid_tls_settings(&of, &mut errs),
         }
         errs
     }
@@ -67,9 +66,7 @@ impl Strategy for Rules {
         let mut errs = ErrorList::new();
         let conditions = new.status.as_ref().map(|status| status.conditions.clone()).unwrap_or_default();
         for (path, condition) in items(&conditions, &status().child("conditions")) {
-            if !STATES.contains(&condition.status.as_str()) {
-                errs.push(Error::not_supported(&path.child("status"), condition.status.as_str(), STATES));
-            }
+            supported(&condition.status, STATES, &path.child("status"), &mut errs);
         }
         errs
     }
@@ -92,10 +89,8 @@ fn group_version(of: &APIServiceSpec, errs: &mut ErrorList) {
     if group.is_empty() && version != "v1" {
         errs.push(Error::required(&at, "only v1 may have an empty group and it better be legacy kube"));
     }
-    if !group.is_empty() {
-        each(names::dns_1123_subdomain(group), group, &at, errs);
-    }
-    each(names::dns_1035_label(version), version, &spec().child("version"), errs);
+    maybe_name(group, names::dns_1123_subdomain, &at, errs);
+    check_name(version, names::dns_1035_label, &spec().child("version"), errs);
 }
 
 fn priorities(of: &APIServiceSpec, errs: &mut ErrorList) {
@@ -110,7 +105,7 @@ fn priorities(of: &APIServiceSpec, errs: &mut ErrorList) {
 }
 
 /// Rejects TLS settings on a local APIService, which has no server to verify.
-fn no_security(of: &APIServiceSpec, errs: &mut ErrorList) {
+fn forbid_tls_settings(of: &APIServiceSpec, errs: &mut ErrorList) {
     if let Some(bundle) = of.ca_bundle.as_ref().filter(|bundle| !bundle.0.is_empty()) {
         let given = format!("{} bytes", bundle.0.len());
         errs.push(Error::invalid(&spec().child("caBundle"), given, "local APIServices may not have a caBundle"));
@@ -121,15 +116,15 @@ fn no_security(of: &APIServiceSpec, errs: &mut ErrorList) {
     }
 }
 
-fn remote(of: &APIServiceSpec, service: &ServiceReference, errs: &mut ErrorList) {
+fn service_reference(of: &APIServiceSpec, service: &ServiceReference, errs: &mut ErrorList) {
     let at = spec().child("service");
     required(text(&service.namespace), &at.child("namespace"), errs);
     required(text(&service.name), &at.child("name"), errs);
     if let Some(port) = service.port.filter(|port| !(1..=65535).contains(port)) {
         errs.push(Error::invalid(&at.child("port"), port, &format!("port is not valid: {PORT_RANGE}")));
     }
-    let bundled = of.ca_bundle.as_ref().is_some_and(|bundle| !bundle.0.is_empty());
-    if of.insecure_skip_tls_verify == Some(true) && bundled {
+    let has_ca_bundle = of.ca_bundle.as_ref().is_some_and(|bundle| !bundle.0.is_empty());
+    if of.insecure_skip_tls_verify == Some(true) && has_ca_bundle {
         let why = "may not be true if caBundle is present";
         errs.push(Error::invalid(&spec().child("insecureSkipTLSVerify"), true, why));
     }

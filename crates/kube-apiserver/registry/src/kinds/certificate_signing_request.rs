@@ -9,7 +9,7 @@ use k8s_openapi::api::certificates::v1::{
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use crate::strategy::{Context, Strategy};
-use crate::validation::{Error, ErrorList, Path, json, signer, spec, status};
+use crate::validation::{Error, ErrorList, Path, json, one_of, repeated, required, signer, spec, status};
 
 const LEGACY_SIGNER: &str = "kubernetes.io/legacy-unknown";
 const MIN_SECONDS: i32 = 600;
@@ -47,7 +47,7 @@ pub struct Rules;
 impl Strategy for Rules {
     type Object = CertificateSigningRequest;
 
-    /// Upstream always writes the status out.
+    /// Upstream always serializes the status.
     fn default(&self, object: &mut CertificateSigningRequest) {
         object.status.get_or_insert_with(CertificateSigningRequestStatus::default);
     }
@@ -69,7 +69,7 @@ impl Strategy for Rules {
         }
         let known = conditions(old);
         if let Some(list) = new.status.as_mut().and_then(|status| status.conditions.as_mut()) {
-            note_times(list, known, ctx);
+            fill_condition_times(list, known, ctx);
         }
         if let Some(now) = new.status.as_mut().and_then(|status| status.conditions.as_mut()).filter(|_| !ctx.approval) {
             // A signer cannot edit an approval or denial. Adding or removing one is left for validation to reject.
@@ -85,8 +85,8 @@ impl Strategy for Rules {
 
     fn validate_create(&self, object: &CertificateSigningRequest, _ctx: &Context) -> ErrorList {
         let mut errs = ErrorList::new();
-        asked(&object.spec, &mut errs);
-        given(object, &CertificateSigningRequest::default(), &mut errs);
+        validate_spec(&object.spec, &mut errs);
+        validate_status(object, &CertificateSigningRequest::default(), &mut errs);
         errs
     }
 
@@ -97,8 +97,8 @@ impl Strategy for Rules {
         ctx: &Context,
     ) -> ErrorList {
         let mut errs = ErrorList::new();
-        asked(&new.spec, &mut errs);
-        given(new, old, &mut errs);
+        validate_spec(&new.spec, &mut errs);
+        validate_status(new, old, &mut errs);
         decisions(new, old, ctx, &mut errs);
         let (now, before) = (certificate(new), certificate(old));
         if now != before {
@@ -121,7 +121,7 @@ fn certificate(of: &CertificateSigningRequest) -> &[u8] {
     of.status.as_ref().and_then(|status| status.certificate.as_ref()).map_or(&[], |bytes| &bytes.0)
 }
 
-fn note_times(list: &mut [Condition], known: &[Condition], ctx: &Context) {
+fn fill_condition_times(list: &mut [Condition], known: &[Condition], ctx: &Context) {
     let now = || Time(ctx.now);
     let known: BTreeMap<&str, &Condition> = known.iter().map(|old| (old.type_.as_str(), old)).collect();
     for condition in list {
@@ -132,7 +132,7 @@ fn note_times(list: &mut [Condition], known: &[Condition], ctx: &Context) {
     }
 }
 
-fn asked(of: &CertificateSigningRequestSpec, errs: &mut ErrorList) {
+fn validate_spec(of: &CertificateSigningRequestSpec, errs: &mut ErrorList) {
     if let Err(why) = signer::request(&of.request.0) {
         errs.push(Error::invalid(&spec().child("request"), json(&of.request), &why));
     }
@@ -157,19 +157,16 @@ fn usages(usages: &[String], path: &Path, errs: &mut ErrorList) {
     for (n, usage) in usages.iter().enumerate().filter(|(_, usage)| !USAGES.contains(&usage.as_str())) {
         errs.push(Error::not_supported(&path.index(n), usage.as_str(), USAGES));
     }
-    let mut seen = BTreeSet::new();
-    for (n, usage) in usages.iter().enumerate() {
-        if !seen.insert(usage) {
-            errs.push(Error::duplicate(&path.index(n), usage.as_str()));
-        }
+    for (n, usage) in repeated(usages) {
+        errs.push(Error::duplicate(&path.index(n), usage.as_str()));
     }
 }
 
 /// Validates the conditions and the certificate, as far as they have changed.
-fn given(new: &CertificateSigningRequest, old: &CertificateSigningRequest, errs: &mut ErrorList) {
+fn validate_status(new: &CertificateSigningRequest, old: &CertificateSigningRequest, errs: &mut ErrorList) {
     let path = status().child("conditions");
     if conditions(new) != conditions(old) {
-        well_formed(conditions(new), &path, errs);
+        validate_conditions(conditions(new), &path, errs);
     }
     let signed = certificate(new);
     if !signed.is_empty()
@@ -180,24 +177,16 @@ fn given(new: &CertificateSigningRequest, old: &CertificateSigningRequest, errs:
     }
 }
 
-fn well_formed(list: &[Condition], path: &Path, errs: &mut ErrorList) {
+fn validate_conditions(list: &[Condition], path: &Path, errs: &mut ErrorList) {
     let mut seen = BTreeSet::new();
     for (n, condition) in list.iter().enumerate() {
         let at = path.index(n);
-        if condition.type_.is_empty() {
-            errs.push(Error::required(&at.child("type"), ""));
-        }
+        required(&condition.type_, &at.child("type"), errs);
         let allowed: &[&str] = match condition.type_.as_str() {
             APPROVED | DENIED | FAILED => &["True"],
             _ => &["False", "True", "Unknown"],
         };
-        match condition.status.as_str() {
-            "" => errs.push(Error::required(&at.child("status"), "")),
-            given if !allowed.contains(&given) => {
-                errs.push(Error::not_supported(&at.child("status"), given, allowed));
-            }
-            _ => {}
-        }
+        one_of(&condition.status, allowed, &at.child("status"), errs);
         if !seen.insert(condition.type_.as_str()) {
             errs.push(Error::duplicate(&at.child("type"), condition.type_.as_str()));
         }
@@ -215,20 +204,20 @@ fn decisions(new: &CertificateSigningRequest, old: &CertificateSigningRequest, c
     let of = |object, kind: &str| -> Vec<&Condition> {
         conditions(object).iter().filter(|condition| condition.type_ == kind).collect()
     };
-    let mut refuse = |what: &str, kind: &str| {
+    let mut reject = |what: &str, kind: &str| {
         errs.push(Error::forbidden(&path, &format!("updates may not {what} a condition of type {kind:?}")));
     };
     for kind in [APPROVED, DENIED, FAILED] {
         if of(new, kind).len() < of(old, kind).len() {
-            refuse("remove", kind);
+            reject("remove", kind);
         }
     }
     for kind in [APPROVED, DENIED].into_iter().filter(|_| !ctx.approval) {
         let (now, before) = (of(new, kind), of(old, kind));
         if now.len() > before.len() {
-            refuse("add", kind);
+            reject("add", kind);
         } else if now.len() == before.len() && now != before {
-            refuse("modify", kind);
+            reject("modify", kind);
         }
     }
 }

@@ -11,8 +11,7 @@ impl Strategy for Rules {
     type Object = ClusterRole;
 
     const PREPARES: bool = false;
-
-    fn default(&self, _object: &mut ClusterRole) {}
+    const ALLOW_CREATE_ON_UPDATE: bool = true;
 
     fn validate_create(&self, object: &ClusterRole, _ctx: &Context) -> ErrorList {
         let mut errs = ErrorList::new();
@@ -25,19 +24,11 @@ impl Strategy for Rules {
             }
             for (path, s) in items(&rule.cluster_role_selectors, &path) {
                 selector::label_selector(s, &path, &mut errs);
-                if !selector::is_sound(s) {
+                if !selector::is_valid(s) {
                     errs.push(Error::invalid_shown(&path, "null", "invalid label selector."));
                 }
             }
         }
         errs
-    }
-
-    fn validate_update(&self, new: &ClusterRole, _old: &ClusterRole, ctx: &Context) -> ErrorList {
-        Strategy::validate_create(self, new, ctx)
-    }
-
-    fn allow_create_on_update(&self) -> bool {
-        true
     }
 }

@@ -6,7 +6,7 @@ use k8s_openapi::api::certificates::v1::ClusterTrustBundle;
 
 use crate::strategy::{Context, Strategy};
 use crate::validation::certificate::{bundle_name, parse};
-use crate::validation::{Error, ErrorList, each, immutable_text, metadata, signer, spec, text};
+use crate::validation::{Error, ErrorList, immutable_text, metadata, push_invalid, signer, spec, text};
 
 const MAX_BYTES: usize = 1 << 20;
 
@@ -14,6 +14,8 @@ pub(super) struct Rules;
 
 impl Strategy for Rules {
     type Object = ClusterTrustBundle;
+
+    const ALLOW_UNCONDITIONAL_UPDATE: bool = false;
 
     fn default(&self, object: &mut ClusterTrustBundle) {
         object.spec.signer_name.take_if(|name| name.is_empty());
@@ -25,7 +27,7 @@ impl Strategy for Rules {
         let (prefix, name) = (text(&object.metadata.generate_name), text(&object.metadata.name));
         for (field, value, is_prefix) in [("generateName", prefix, true), ("name", name, false)] {
             if !value.is_empty() {
-                each(bundle_name(signer_name, value, is_prefix), value, &metadata().child(field), &mut errs);
+                push_invalid(bundle_name(signer_name, value, is_prefix), value, &metadata().child(field), &mut errs);
             }
         }
         if !signer_name.is_empty() {
@@ -43,10 +45,6 @@ impl Strategy for Rules {
         immutable_text(&new.spec.signer_name, &old.spec.signer_name, &spec().child("signerName"), &mut errs);
         errs
     }
-
-    fn allow_unconditional_update(&self) -> bool {
-        false
-    }
 }
 
 fn trust_anchors(pem: &str, errs: &mut ErrorList) {
@@ -55,30 +53,30 @@ fn trust_anchors(pem: &str, errs: &mut ErrorList) {
         return errs.push(Error::too_long(&path, MAX_BYTES));
     }
     let blocks = pki::pem::blocks(pem);
-    let mut faults = Vec::new();
+    let mut problems = Vec::new();
     let mut indices = BTreeMap::<&[u8], Vec<String>>::new();
     for (index, block) in blocks.iter().enumerate() {
-        faults.extend(anchor_fault(block).map(|fault| format!("entry {index} {fault}")));
+        problems.extend(anchor_error(block).map(|problem| format!("entry {index} {problem}")));
         indices.entry(&block.der).or_default().push(index.to_string());
     }
     if blocks.is_empty() {
-        faults.push("at least one trust anchor must be provided".to_owned());
-    } else if faults.is_empty() {
+        problems.push("at least one trust anchor must be provided".to_owned());
+    } else if problems.is_empty() {
         let repeated = indices.values().filter(|indices| indices.len() > 1);
-        faults.extend(repeated.map(|indices| format!("duplicate trust anchor (indices [{}])", indices.join(" "))));
+        problems.extend(repeated.map(|indices| format!("duplicate trust anchor (indices [{}])", indices.join(" "))));
     }
-    each(faults, "<value omitted>", &path, errs);
+    push_invalid(problems, "<value omitted>", &path, errs);
 }
 
-fn anchor_fault(block: &pki::pem::Block<'_>) -> Option<String> {
+fn anchor_error(block: &pki::pem::Block<'_>) -> Option<String> {
     if block.label != "CERTIFICATE" {
         return Some(format!("has bad block type: {}", api::field::shortened(block.label)));
     }
-    let fault = match parse(&block.der) {
+    let problem = match parse(&block.der) {
         _ if block.has_headers => "has PEM block headers",
         None => "does not parse as X.509",
         Some(certificate) if !certificate.is_ca() => "does not have the CA bit set",
         Some(_) => return None,
     };
-    Some(fault.to_owned())
+    Some(problem.to_owned())
 }

@@ -12,8 +12,6 @@ impl Strategy for Rules {
 
     const PREPARES: bool = false;
 
-    fn default(&self, _object: &mut ControllerRevision) {}
-
     fn validate_create(&self, object: &ControllerRevision, _ctx: &Context) -> ErrorList {
         let mut errs = ErrorList::new();
         if object.data.0.is_null() {
@@ -26,7 +24,7 @@ impl Strategy for Rules {
     }
 
     fn validate_update(&self, new: &ControllerRevision, old: &ControllerRevision, ctx: &Context) -> ErrorList {
-        let mut errs = Strategy::validate_create(self, new, ctx);
+        let mut errs = self.validate_create(new, ctx);
         immutable(&new.data, &old.data, &Path::new("data"), &mut errs);
         errs
     }

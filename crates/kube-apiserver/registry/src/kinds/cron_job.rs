@@ -16,6 +16,7 @@ impl Strategy for Rules {
     type Object = CronJob;
 
     const PREPARE_KEEPS_SPEC: bool = true;
+    const HAS_GENERATION: bool = true;
 
     fn default(&self, object: &mut CronJob) {
         let spec = &mut object.spec;
@@ -25,7 +26,7 @@ impl Strategy for Rules {
         fill(&mut spec.failed_jobs_history_limit, 1);
         fill(&mut spec.job_template.metadata, ObjectMeta::default());
         // The Job gets its own defaults when it is created. Only nested fields are defaulted here.
-        super::job::part_defaults(spec.job_template.spec.get_or_insert_with(JobSpec::default));
+        super::job::nested_defaults(spec.job_template.spec.get_or_insert_with(JobSpec::default));
         object.status.get_or_insert_default();
     }
 
@@ -62,10 +63,6 @@ impl Strategy for Rules {
             object.spec.job_template.spec.as_ref(),
             &spec().child("jobTemplate.spec"),
         )
-    }
-
-    fn has_generation(&self) -> bool {
-        true
     }
 }
 

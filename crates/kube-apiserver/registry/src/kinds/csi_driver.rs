@@ -14,12 +14,17 @@ const MIN_UPDATE_SECONDS: i64 = 10;
 const LIFECYCLE_MODES: [&str; 2] = ["Persistent", "Ephemeral"];
 const GROUP_POLICIES: [&str; 3] = ["File", "None", "ReadWriteOnceWithFSType"];
 
-pub struct Rules;
+pub type Rules = GatedRules<false>;
 
-impl Strategy for Rules {
+/// `LIMIT_SCALING` is the VolumeLimitScaling gate.
+pub struct GatedRules<const LIMIT_SCALING: bool>;
+
+impl<const LIMIT_SCALING: bool> Strategy for GatedRules<LIMIT_SCALING> {
     type Object = CSIDriver;
 
     const PREPARE_KEEPS_SPEC: bool = true;
+    const HAS_GENERATION: bool = true;
+    const ALLOW_UNCONDITIONAL_UPDATE: bool = false;
 
     fn default(&self, object: &mut CSIDriver) {
         let spec = &mut object.spec;
@@ -28,6 +33,9 @@ impl Strategy for Rules {
         fill(&mut spec.storage_capacity, false);
         fill(&mut spec.requires_republish, false);
         fill(&mut spec.se_linux_mount, false);
+        if LIMIT_SCALING {
+            fill(&mut spec.prevent_pod_scheduling_if_missing, false);
+        }
         fill(&mut spec.fs_group_policy, "ReadWriteOnceWithFSType".to_owned());
         if spec.volume_lifecycle_modes.as_ref().is_none_or(Vec::is_empty) {
             spec.volume_lifecycle_modes = Some(vec!["Persistent".to_owned()]);
@@ -52,7 +60,7 @@ impl Strategy for Rules {
         }
         supported(text(&of.fs_group_policy), &GROUP_POLICIES, &spec().child("fsGroupPolicy"), &mut errs);
         token_requests(&of.token_requests, &spec().child("tokenRequests"), &mut errs);
-        if let Some(in_secrets) = of.service_account_token_in_secrets.filter(|_| !asks_for_tokens(object)) {
+        if let Some(in_secrets) = of.service_account_token_in_secrets.filter(|_| !has_token_requests(object)) {
             let detail = "serviceAccountTokenInSecrets is set but no tokenRequests are specified";
             errs.push(Error::invalid(&spec().child("serviceAccountTokenInSecrets"), in_secrets, detail));
         }
@@ -67,8 +75,8 @@ impl Strategy for Rules {
     }
 
     fn validate_update(&self, new: &CSIDriver, old: &CSIDriver, ctx: &Context) -> ErrorList {
-        let mut errs = Strategy::validate_create(self, new, ctx);
-        // Upstream's own name for the field.
+        let mut errs = self.validate_create(new, ctx);
+        // Upstream misspells the field in this error.
         let path = spec().child("attachedRequired");
         immutable(&new.spec.attach_required, &old.spec.attach_required, &path, &mut errs);
         let modes = (&new.spec.volume_lifecycle_modes, &old.spec.volume_lifecycle_modes);
@@ -79,62 +87,16 @@ impl Strategy for Rules {
     fn warnings(&self, object: &CSIDriver) -> Vec<String> {
         const ADVICE: &str = "spec.serviceAccountTokenInSecrets is unset; if supported by this CSI driver, set to true to \
                               prevent possible logging of tokens in volume attributes";
-        let is_unsaid = asks_for_tokens(object) && object.spec.service_account_token_in_secrets.is_none();
-        Vec::from_iter(is_unsaid.then(|| ADVICE.to_owned()))
+        let is_unset = has_token_requests(object) && object.spec.service_account_token_in_secrets.is_none();
+        Vec::from_iter(is_unset.then(|| ADVICE.to_owned()))
     }
 
     fn update_warnings(&self, new: &CSIDriver, old: &CSIDriver) -> Vec<String> {
-        if new.spec.token_requests == old.spec.token_requests { Vec::new() } else { Strategy::warnings(self, new) }
-    }
-
-    fn has_generation(&self) -> bool {
-        true
-    }
-
-    fn allow_unconditional_update(&self) -> bool {
-        false
+        if new.spec.token_requests == old.spec.token_requests { Vec::new() } else { self.warnings(new) }
     }
 }
 
-/// [`Rules`] with the VolumeLimitScaling gate.
-pub(super) struct WithLimitScaling;
-
-impl Strategy for WithLimitScaling {
-    type Object = CSIDriver;
-
-    const PREPARE_KEEPS_SPEC: bool = true;
-
-    fn default(&self, object: &mut CSIDriver) {
-        Strategy::default(&Rules, object);
-        fill(&mut object.spec.prevent_pod_scheduling_if_missing, false);
-    }
-
-    fn prepare_create(&self, object: &mut CSIDriver, ctx: &Context) {
-        Strategy::prepare_create(&Rules, object, ctx);
-    }
-
-    fn validate_create(&self, object: &CSIDriver, ctx: &Context) -> ErrorList {
-        Strategy::validate_create(&Rules, object, ctx)
-    }
-
-    fn validate_update(&self, new: &CSIDriver, old: &CSIDriver, ctx: &Context) -> ErrorList {
-        Strategy::validate_update(&Rules, new, old, ctx)
-    }
-
-    fn warnings(&self, object: &CSIDriver) -> Vec<String> {
-        Strategy::warnings(&Rules, object)
-    }
-
-    fn has_generation(&self) -> bool {
-        Strategy::has_generation(&Rules)
-    }
-
-    fn allow_unconditional_update(&self) -> bool {
-        Strategy::allow_unconditional_update(&Rules)
-    }
-}
-
-fn asks_for_tokens(driver: &CSIDriver) -> bool {
+fn has_token_requests(driver: &CSIDriver) -> bool {
     driver.spec.token_requests.as_ref().is_some_and(|requests| !requests.is_empty())
 }
 

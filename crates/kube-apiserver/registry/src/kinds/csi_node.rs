@@ -6,7 +6,7 @@ use k8s_openapi::api::storage::v1::CSINode;
 
 use crate::strategy::{Context, Strategy};
 use crate::validation::{
-    Error, ErrorList, each, maybe_non_negative, names, repeated, required, shown, spec, volume_driver,
+    Error, ErrorList, check_name, maybe_non_negative, names, repeated, required, shown, spec, volume_driver,
 };
 
 const MAX_ID_BYTES: usize = 256;
@@ -17,8 +17,7 @@ impl Strategy for Rules {
     type Object = CSINode;
 
     const PREPARES: bool = false;
-
-    fn default(&self, _object: &mut CSINode) {}
+    const ALLOW_UNCONDITIONAL_UPDATE: bool = false;
 
     fn validate_create(&self, object: &CSINode, _ctx: &Context) -> ErrorList {
         let mut errs = ErrorList::new();
@@ -36,7 +35,7 @@ impl Strategy for Rules {
             maybe_non_negative(count, &path.child("allocatable").child("count"), &mut errs);
             for key in driver.topology_keys.iter().flatten() {
                 required(key, &path, &mut errs);
-                each(names::qualified_name(key), key, &path, &mut errs);
+                check_name(key, names::qualified_name, &path, &mut errs);
             }
             for (_, key) in repeated(driver.topology_keys.iter().flatten()) {
                 errs.push(Error::duplicate(&path, key.as_str()));
@@ -49,7 +48,7 @@ impl Strategy for Rules {
     }
 
     fn validate_update(&self, new: &CSINode, old: &CSINode, ctx: &Context) -> ErrorList {
-        let mut errs = Strategy::validate_create(self, new, ctx);
+        let mut errs = self.validate_create(new, ctx);
         let drivers: BTreeMap<_, _> = new.spec.drivers.iter().map(|driver| (&driver.name, driver)).collect();
         for before in &old.spec.drivers {
             let now = drivers.get(&before.name).copied();
@@ -58,9 +57,5 @@ impl Strategy for Rules {
             }
         }
         errs
-    }
-
-    fn allow_unconditional_update(&self) -> bool {
-        false
     }
 }

@@ -4,7 +4,7 @@ use k8s_openapi::api::storage::v1::CSIStorageCapacity;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
 use crate::strategy::{Context, Strategy};
-use crate::validation::{Error, ErrorList, NOT_NEGATIVE, Path, each, immutable, names, resources, selector};
+use crate::validation::{Error, ErrorList, NOT_NEGATIVE, Path, check_name, immutable, names, resources, selector};
 use crate::warnings;
 
 pub struct Rules;
@@ -13,13 +13,12 @@ impl Strategy for Rules {
     type Object = CSIStorageCapacity;
 
     const PREPARES: bool = false;
-
-    fn default(&self, _object: &mut CSIStorageCapacity) {}
+    const ALLOW_UNCONDITIONAL_UPDATE: bool = false;
 
     fn validate_create(&self, object: &CSIStorageCapacity, _ctx: &Context) -> ErrorList {
         let mut errs = ErrorList::new();
         let class = object.storage_class_name.as_str();
-        each(names::dns_subdomain(class), class, &Path::new("storageClassName"), &mut errs);
+        check_name(class, names::dns_subdomain, &Path::new("storageClassName"), &mut errs);
         amount(object.capacity.as_ref(), "capacity", &mut errs);
         if let Some(topology) = &object.node_topology {
             selector::label_selector(topology, &Path::new("nodeTopology"), &mut errs);
@@ -28,7 +27,7 @@ impl Strategy for Rules {
     }
 
     fn validate_update(&self, new: &CSIStorageCapacity, old: &CSIStorageCapacity, ctx: &Context) -> ErrorList {
-        let mut errs = Strategy::validate_create(self, new, ctx);
+        let mut errs = self.validate_create(new, ctx);
         immutable(&new.node_topology, &old.node_topology, &Path::new("nodeTopology"), &mut errs);
         immutable(&new.storage_class_name, &old.storage_class_name, &Path::new("storageClassName"), &mut errs);
         errs
@@ -42,10 +41,6 @@ impl Strategy for Rules {
         (expressions.filter_map(|(i, requirement)| warnings::old_node_key(&requirement.key, &at(i))))
             .chain(labels.filter_map(|(key, _)| warnings::old_node_label(key, &path.child("matchLabels").child(key))))
             .collect()
-    }
-
-    fn allow_unconditional_update(&self) -> bool {
-        false
     }
 }
 

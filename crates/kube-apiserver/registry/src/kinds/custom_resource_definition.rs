@@ -31,11 +31,13 @@ impl Strategy for Rules {
     type Object = CustomResourceDefinition;
     const FRACTIONS: bool = true;
     const PREPARE_KEEPS_SPEC: bool = true;
+    const HAS_GENERATION: bool = true;
+    const ALLOW_UNCONDITIONAL_UPDATE: bool = false;
 
     fn default(&self, object: &mut CustomResourceDefinition) {
         object.status.get_or_insert_default().accepted_names.get_or_insert_default();
         let spec = &mut object.spec;
-        complete(&mut spec.names);
+        default_names(&mut spec.names);
         spec.versions
             .iter_mut()
             .filter_map(|version| version.schema.as_mut()?.open_api_v3_schema.as_mut())
@@ -52,7 +54,7 @@ impl Strategy for Rules {
         // Go always writes the names. If encoding had to add them, the whole CRD would be decoded again.
         object.status =
             Some(CustomResourceDefinitionStatus { accepted_names: Some(Default::default()), ..Default::default() });
-        note_storage(object);
+        record_storage_version(object);
     }
 
     fn prepare_update(&self, new: &mut CustomResourceDefinition, old: &CustomResourceDefinition, ctx: &Context) {
@@ -60,17 +62,17 @@ impl Strategy for Rules {
             new.spec.clone_from(&old.spec);
             super::keep_metadata(&mut new.metadata, &old.metadata, ctx);
             if new.status.as_ref().and_then(|status| status.stored_versions.as_ref()).is_none_or(Vec::is_empty) {
-                note_storage(new);
+                record_storage_version(new);
             }
             return;
         }
         new.status.clone_from(&old.status);
-        note_storage(new);
+        record_storage_version(new);
     }
 
     fn validate_create(&self, object: &CustomResourceDefinition, _ctx: &Context) -> ErrorList {
         let mut errs = ErrorList::new();
-        crd::names::whole(object, &mut errs);
+        crd::names::object_name(object, &mut errs);
         crd::approval(object, &mut errs);
         crd::spec(&object.spec, &mut errs);
         crd::stored_versions(object, &mut errs);
@@ -85,7 +87,7 @@ impl Strategy for Rules {
     ) -> ErrorList {
         let mut errs = ErrorList::new();
         if let Some(names) = new.status.as_ref().and_then(|status| status.accepted_names.as_ref()) {
-            crd::names::given(names, &status().child("acceptedNames"), &mut errs);
+            crd::names::optional_names(names, &status().child("acceptedNames"), &mut errs);
         }
         if ctx.status {
             return errs;
@@ -116,17 +118,9 @@ impl Strategy for Rules {
         let formats: BTreeSet<_> = schemas.flat_map(structural::unknown_formats).collect();
         formats.iter().map(|format| format!("unrecognized format {format:?}")).collect()
     }
-
-    fn has_generation(&self) -> bool {
-        true
-    }
-
-    fn allow_unconditional_update(&self) -> bool {
-        false
-    }
 }
 
-fn complete(names: &mut CustomResourceDefinitionNames) {
+fn default_names(names: &mut CustomResourceDefinitionNames) {
     if text(&names.singular).is_empty() {
         names.singular = Some(names.kind.to_lowercase());
     }
@@ -137,7 +131,7 @@ fn complete(names: &mut CustomResourceDefinitionNames) {
 
 /// Adds the storage version to `storedVersions`. It stays listed until a client has migrated the objects and removed
 /// it.
-fn note_storage(object: &mut CustomResourceDefinition) {
+fn record_storage_version(object: &mut CustomResourceDefinition) {
     let Some(storage) = object.spec.versions.iter().find(|version| version.storage) else { return };
     let status = object.status.get_or_insert_with(CustomResourceDefinitionStatus::default);
     let stored = status.stored_versions.get_or_insert_default();
@@ -185,7 +179,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::strategy::Erased;
+    use crate::strategy::{Decoded, Erased};
 
     fn definition(change: impl FnOnce(&mut Value)) -> Value {
         let mut object = json!({
@@ -198,19 +192,23 @@ mod tests {
             },
         });
         change(&mut object);
-        Erased::default(&Rules, &mut object).expect("fits");
+        Rules.fill_defaults(&mut object, &mut Decoded::default()).expect("fits");
         object
     }
 
     fn context() -> Context {
         let now = "2026-01-01T00:00:00Z".parse().expect("a time");
-        Context { now, namespace: String::new(), seed: 0, status: false, approval: false }
+        Context { now, namespace: String::new(), status: false, approval: false }
+    }
+
+    fn validate(new: &Value, old: Option<&Value>) -> ErrorList {
+        Rules.check(new, old, &context(), &mut Decoded::default()).expect("fits").0
     }
 
     fn check(change: impl FnOnce(&mut Value), expected: &[&str]) {
         let mut object = definition(change);
-        Erased::prepare_create(&Rules, &mut object, &context()).expect("fits");
-        let found = Erased::validate_create(&Rules, &object, &context()).expect("fits");
+        Erased::prepare_create(&Rules, &mut object, &context(), &mut Decoded::default()).expect("fits");
+        let found = validate(&object, None);
         assert_eq!(found.iter().map(ToString::to_string).collect::<Vec<_>>(), expected);
     }
 
@@ -223,7 +221,7 @@ mod tests {
         });
         let mut new = old.clone();
         new["spec"]["names"]["shortNames"] = json!(["ct"]);
-        assert_eq!(Erased::validate_update(&Rules, &new, &old, &context()).expect("fits"), ErrorList::new());
+        assert_eq!(validate(&new, Some(&old)), ErrorList::new());
     }
 
     #[test]
@@ -271,7 +269,7 @@ mod tests {
         old["status"] = json!({"storedVersions": ["v1"], "conditions": [{"type": "Established", "status": "True"}]});
         let mut new = old.clone();
         new["spec"]["names"]["kind"] = "Other".into();
-        let found = Erased::validate_update(&Rules, &new, &old, &context()).expect("fits");
+        let found = validate(&new, Some(&old));
         assert_eq!(found.to_string(), r#"spec.names.kind: Invalid value: "Other": field is immutable"#);
     }
 
@@ -298,7 +296,7 @@ mod tests {
         new["status"] = json!({"storedVersions": ["v1"]});
         let mut old = new.clone();
         old["spec"]["preserveUnknownFields"] = true.into();
-        let found = Erased::validate_update(&Rules, &new, &old, &context()).expect("fits");
+        let found = validate(&new, Some(&old));
         assert_eq!(found.to_string(), "spec.versions[0].schema.openAPIV3Schema: Required value");
     }
 
@@ -311,7 +309,7 @@ mod tests {
             let first = json!({"name": "v1", "schema": schema, "selectableFields": [{"jsonPath": "['a']"}]});
             o["spec"]["versions"] = json!([first, {"name": "v2", "schema": schema, "subresources": {"status": {}}}]);
         });
-        let found = Erased::validate_create(&Rules, &object, &context()).expect("fits").to_string();
+        let found = validate(&object, None).to_string();
         for expected in ["either a URL or", "array notation is not allowed", "if the status subresource is enabled"] {
             assert!(found.contains(expected), "{found}");
         }
@@ -359,7 +357,7 @@ mod tests {
         let errors = |field: &str, value: Value| {
             let mut new = old.clone();
             new["spec"]["versions"][0]["schema"]["openAPIV3Schema"][field] = value;
-            Erased::validate_update(&Rules, &new, &old, &context()).expect("fits")
+            validate(&new, Some(&old))
         };
         assert_eq!(errors("description", json!("a")), ErrorList::new());
         let found = errors("x-kubernetes-validations", json!([{"rule": "true"}])).to_string();

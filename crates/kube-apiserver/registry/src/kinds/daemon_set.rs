@@ -21,6 +21,7 @@ impl Strategy for Rules {
     type Object = DaemonSet;
 
     const PREPARE_KEEPS_SPEC: bool = true;
+    const HAS_GENERATION: bool = true;
 
     fn default(&self, object: &mut DaemonSet) {
         let spec = &mut object.spec;
@@ -78,10 +79,6 @@ impl Strategy for Rules {
     fn warnings(&self, object: &DaemonSet) -> Vec<String> {
         warnings::template(&object.spec.template, &spec().child("template"))
     }
-
-    fn has_generation(&self) -> bool {
-        true
-    }
 }
 
 fn template_generation(set: &DaemonSet) -> &str {
@@ -121,7 +118,7 @@ fn validate_strategy(strategy: &DaemonSetUpdateStrategy, path: &Path, errs: &mut
     let surge = update.max_surge.clone().unwrap_or_default();
     for (value, name) in [(&unavailable, "maxUnavailable"), (&surge, "maxSurge")] {
         rolling::count_or_percent(value, &path.child(name), errs);
-        rolling::at_most_all(value, &path.child(name), errs);
+        rolling::at_most_100_percent(value, &path.child(name), errs);
     }
     match (rolling::is_zero(&unavailable), rolling::is_zero(&surge)) {
         (false, false) => {

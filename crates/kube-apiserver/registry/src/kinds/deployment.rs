@@ -19,6 +19,7 @@ impl Strategy for Rules {
     const INDEPENDENT_STATUS: bool = true;
     const PREPARES_WITHOUT_SPEC: bool = true;
     const STATUS_NEEDS_SPEC: bool = false;
+    const HAS_GENERATION: bool = true;
 
     fn default(&self, object: &mut Deployment) {
         let spec = &mut object.spec;
@@ -75,10 +76,6 @@ impl Strategy for Rules {
     fn warnings(&self, object: &Deployment) -> Vec<String> {
         warnings::workload(&object.metadata, Some(&object.spec.template), &spec().child("template"))
     }
-
-    fn has_generation(&self) -> bool {
-        true
-    }
 }
 
 fn validate(s: &DeploymentSpec, errs: &mut ErrorList) {
@@ -103,14 +100,14 @@ fn validate(s: &DeploymentSpec, errs: &mut ErrorList) {
 
 /// Validates the rollback annotation. It used to be a field, and errors still use that field's path.
 fn rollback(object: &Deployment, errs: &mut ErrorList) {
-    let asked = object.metadata.annotations.as_ref().and_then(|all| all.get("deprecated.deployment.rollback.to"));
+    let annotation = object.metadata.annotations.as_ref().and_then(|all| all.get("deprecated.deployment.rollback.to"));
     // Unlike upstream, an empty annotation is kept, and one that is not a number gets 422.
-    let Some(asked) = asked.filter(|asked| !asked.is_empty()) else { return };
+    let Some(annotation) = annotation.filter(|annotation| !annotation.is_empty()) else { return };
     let path = spec().child("rollback.version");
-    match asked.parse::<i64>() {
+    match annotation.parse::<i64>() {
         Ok(0..) => {}
         Ok(revision) => errs.push(Error::invalid(&path, revision, "must be greater than or equal to 0")),
-        Err(_) => errs.push(Error::invalid(&path, asked.as_str(), "must be an integer")),
+        Err(_) => errs.push(Error::invalid(&path, annotation.as_str(), "must be an integer")),
     }
 }
 
@@ -129,7 +126,7 @@ fn validate_strategy(strategy: &DeploymentStrategy, path: &Path, errs: &mut Erro
                 let detail = "may not be 0 when `maxSurge` is 0";
                 errs.push(Error::invalid(&at.child("maxUnavailable"), json(&unavailable), detail));
             }
-            rolling::at_most_all(&unavailable, &at.child("maxUnavailable"), errs);
+            rolling::at_most_100_percent(&unavailable, &at.child("maxUnavailable"), errs);
         }
         ("RollingUpdate", None) => errs.push(Error::required(&at, "this should be defaulted and never be nil")),
         ("Recreate", None) => {}
@@ -152,21 +149,7 @@ fn validate_status(new: &Deployment, old: &Deployment, errs: &mut ErrorList) {
         maybe_non_negative(count, &status().child(name), errs);
     }
     maybe_non_negative(s.observed_generation, &status().child("observedGeneration"), errs);
-    let all = s.replicas.unwrap_or(0);
-    for (count, name) in &counts[1..4] {
-        let count = count.unwrap_or(0);
-        if count > all {
-            errs.push(Error::invalid(&status().child(name), count, "cannot be greater than status.replicas"));
-        }
-    }
-    let (available, ready) = (s.available_replicas.unwrap_or(0), s.ready_replicas.unwrap_or(0));
-    if available > ready {
-        errs.push(Error::invalid(
-            &status().child("availableReplicas"),
-            available,
-            "cannot be greater than readyReplicas",
-        ));
-    }
+    super::replica_set::counts_are_consistent(&counts[..4], &status(), errs);
     // An absent count equals zero, so, unlike upstream, a zero can be removed.
     if let Some(count) = was.collision_count
         && s.collision_count.unwrap_or(0) < count

@@ -11,6 +11,7 @@ impl Strategy for Rules {
     type Object = DeviceClass;
 
     const PREPARES: bool = false;
+    const HAS_GENERATION: bool = true;
 
     fn default(&self, object: &mut DeviceClass) {
         object.spec.get_or_insert_default();
@@ -26,9 +27,5 @@ impl Strategy for Rules {
         let mut errs = ErrorList::new();
         device::class(&new.spec.clone().unwrap_or_default(), old.spec.as_ref(), &spec(), &mut errs);
         errs
-    }
-
-    fn has_generation(&self) -> bool {
-        true
     }
 }

@@ -1,13 +1,12 @@
 //! DeviceTaintRule: a taint for all devices that match a selector.
 
-use k8s_openapi::api::resource::v1::DeviceTaint;
 use k8s_openapi::api::resource::v1::DeviceTaintRule;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use crate::defaults::fill;
 use crate::strategy::{Context, Strategy};
 use crate::validation::device::{self, names};
-use crate::validation::{Error, ErrorList, condition, spec, status};
+use crate::validation::{ErrorList, condition, max_items, spec, status};
 
 const MAX_CONDITIONS: usize = 8;
 
@@ -16,7 +15,9 @@ pub(super) struct Rules;
 impl Strategy for Rules {
     type Object = DeviceTaintRule;
 
-    /// Upstream always writes the status out.
+    const HAS_GENERATION: bool = true;
+
+    /// Upstream always serializes the status.
     fn default(&self, object: &mut DeviceTaintRule) {
         object.status.get_or_insert_default();
     }
@@ -45,26 +46,18 @@ impl Strategy for Rules {
             selector.pool.iter().for_each(|name| names::pool(name, &path.child("pool"), &mut errs));
             selector.device.iter().for_each(|name| names::label(name, &path.child("device"), &mut errs));
         }
-        let taint = object.spec.taint.clone();
-        let taint = DeviceTaint { effect: taint.effect, key: taint.key, time_added: None, value: taint.value };
-        device::taint(&taint, &spec().child("taint"), &mut errs);
+        device::taint(&object.spec.taint, &spec().child("taint"), &mut errs);
         errs
     }
 
     fn validate_update(&self, new: &DeviceTaintRule, _old: &DeviceTaintRule, ctx: &Context) -> ErrorList {
         if !ctx.status {
-            return Strategy::validate_create(self, new, ctx);
+            return self.validate_create(new, ctx);
         }
         let conditions = new.status.clone().unwrap_or_default().conditions;
         let (path, mut errs) = (status().child("conditions"), ErrorList::new());
         condition::conditions(&conditions, &path, &mut errs);
-        if let Some(count) = conditions.map(|all| all.len()).filter(|count| *count > MAX_CONDITIONS) {
-            errs.push(Error::too_many(&path, count, MAX_CONDITIONS));
-        }
+        max_items(conditions.map_or(0, |all| all.len()), MAX_CONDITIONS, &path, &mut errs);
         errs
-    }
-
-    fn has_generation(&self) -> bool {
-        true
     }
 }

@@ -8,7 +8,8 @@ use super::endpoints::routable;
 use crate::defaults::fill;
 use crate::strategy::{Context, Strategy};
 use crate::validation::{
-    Error, ErrorList, Path, absent_or_one_of, each, immutable, items, names, one_of, repeated, text,
+    Error, ErrorList, Path, absent_or_one_of, check_name, immutable, items, maybe_name, names, one_of, push_invalid,
+    repeated, text,
 };
 
 const MAX_ENDPOINTS: usize = 1000;
@@ -23,6 +24,7 @@ impl Strategy for Rules {
     type Object = EndpointSlice;
 
     const PREPARES: bool = false;
+    const HAS_GENERATION: bool = true;
 
     fn default(&self, object: &mut EndpointSlice) {
         // The deprecated topology cannot be written through v1.
@@ -50,7 +52,7 @@ impl Strategy for Rules {
     }
 
     fn validate_update(&self, new: &EndpointSlice, old: &EndpointSlice, ctx: &Context) -> ErrorList {
-        let mut errs = Strategy::validate_create(self, new, ctx);
+        let mut errs = self.validate_create(new, ctx);
         immutable(&new.address_type, &old.address_type, &Path::new("addressType"), &mut errs);
         errs
     }
@@ -59,10 +61,6 @@ impl Strategy for Rules {
         let advice = "spec.addressType: FQDN endpoints are deprecated";
         let applies = object.address_type == "FQDN";
         Vec::from_iter(applies.then(|| advice.to_owned()))
-    }
-
-    fn has_generation(&self) -> bool {
-        true
     }
 }
 
@@ -77,10 +75,10 @@ fn endpoint(e: &Endpoint, kind: &str, path: &Path, errs: &mut ErrorList) {
         address(value, kind, &at, i, errs);
     }
     if let Some(node) = e.node_name.as_deref() {
-        each(names::dns_subdomain(node), node, &path.child("nodeName"), errs);
+        check_name(node, names::dns_subdomain, &path.child("nodeName"), errs);
     }
     if let Some(host) = e.hostname.as_deref() {
-        each(names::dns_label(host), host, &path.child("hostname"), errs);
+        check_name(host, names::dns_label, &path.child("hostname"), errs);
     }
     if let Some(of) = &e.hints {
         let zones: Vec<_> = of.for_zones.iter().flatten().map(|zone| zone.name.as_str()).collect();
@@ -95,16 +93,16 @@ fn hints(list: &[&str], rule: fn(&str) -> Vec<String>, path: &Path, errs: &mut E
         return errs.push(Error::too_many(path, list.len(), MAX_HINTS));
     }
     for (i, name) in list.iter().enumerate() {
-        each(rule(name), name, &path.index(i).child("name"), errs);
+        check_name(name, rule, &path.index(i).child("name"), errs);
     }
     repeated(list).for_each(|(i, name)| errs.push(Error::duplicate(&path.index(i).child("name"), *name)));
 }
 
 fn address(value: &str, kind: &str, list: &Path, index: usize, errs: &mut ErrorList) {
-    let (path, faults) = (list.index(index), names::ip(value));
+    let (path, problems) = (list.index(index), names::ip(value));
     match kind {
         "FQDN" => domain(value, &path, errs),
-        "IPv4" | "IPv6" if !faults.is_empty() => each(faults, value, &path, errs),
+        "IPv4" | "IPv6" if !problems.is_empty() => push_invalid(problems, value, &path, errs),
         "IPv4" | "IPv6" if value.contains(':') != (kind == "IPv6") => {
             errs.push(Error::invalid(list, value, &format!("must be an {kind} address")));
         }
@@ -124,13 +122,13 @@ fn domain(value: &str, path: &Path, errs: &mut ErrorList) {
         return errs.push(Error::required(path, ""));
     }
     let name = value.strip_suffix('.').unwrap_or(value);
-    let faults = names::dns_subdomain(name);
-    if !faults.is_empty() {
-        errs.push(Error::invalid(path, name, &faults.join(",")));
+    let problems = names::dns_subdomain(name);
+    if !problems.is_empty() {
+        errs.push(Error::invalid(path, name, &problems.join(",")));
     } else if !name.contains('.') {
         errs.push(Error::invalid(path, name, "should be a domain with at least two segments separated by dots"));
     } else {
-        name.split('.').for_each(|label| each(names::dns_label(label), label, path, errs));
+        name.split('.').for_each(|label| check_name(label, names::dns_label, path, errs));
     }
 }
 
@@ -143,15 +141,13 @@ fn ports(list: &Option<Vec<EndpointPort>>, path: &Path, errs: &mut ErrorList) {
     let mut seen = BTreeSet::new();
     for (path, p) in items(list, path) {
         let name = text(&p.name);
-        if !name.is_empty() {
-            each(names::dns_label(name), name, &path.child("name"), errs);
-        }
+        maybe_name(name, names::dns_label, &path.child("name"), errs);
         if !seen.insert(name) {
             errs.push(Error::duplicate(&path.child("name"), name));
         }
         absent_or_one_of(&p.protocol, &["SCTP", "TCP", "UDP"], &path.child("protocol"), errs);
         if let Some(protocol) = p.app_protocol.as_deref() {
-            each(names::qualified_name(protocol), protocol, &path.child("appProtocol"), errs);
+            check_name(protocol, names::qualified_name, &path.child("appProtocol"), errs);
         }
     }
 }

@@ -6,7 +6,9 @@ use k8s_openapi::api::core::v1::{EndpointAddress, EndpointPort, Endpoints};
 
 use crate::defaults::fill_text;
 use crate::strategy::{Context, Strategy};
-use crate::validation::{Error, ErrorList, Path, each, items, names, one_of, port, text};
+use crate::validation::{
+    Error, ErrorList, Path, check_name, items, maybe_name, names, one_of, port, required_name, text,
+};
 use crate::warnings;
 
 pub struct Rules;
@@ -15,6 +17,7 @@ impl Strategy for Rules {
     type Object = Endpoints;
 
     const PREPARES: bool = false;
+    const ALLOW_CREATE_ON_UPDATE: bool = true;
 
     fn default(&self, object: &mut Endpoints) {
         for subset in object.subsets.iter_mut().flatten() {
@@ -38,10 +41,6 @@ impl Strategy for Rules {
         errs
     }
 
-    fn validate_update(&self, new: &Endpoints, _old: &Endpoints, ctx: &Context) -> ErrorList {
-        Strategy::validate_create(self, new, ctx)
-    }
-
     fn warnings(&self, object: &Endpoints) -> Vec<String> {
         let mut found = vec!["v1 Endpoints is deprecated in v1.33+; use discovery.k8s.io/v1 EndpointSlice".to_owned()];
         for (path, subset) in items(&object.subsets, &Path::new("subsets")) {
@@ -53,20 +52,14 @@ impl Strategy for Rules {
         }
         found
     }
-
-    fn allow_create_on_update(&self) -> bool {
-        true
-    }
 }
 
 fn addresses(list: &Option<Vec<EndpointAddress>>, path: &Path, errs: &mut ErrorList) {
     for (path, address) in items(list, path) {
-        each(names::ip(&address.ip), &address.ip, &path.child("ip"), errs);
-        if !text(&address.hostname).is_empty() {
-            each(names::dns_label(text(&address.hostname)), text(&address.hostname), &path.child("hostname"), errs);
-        }
+        check_name(&address.ip, names::ip, &path.child("ip"), errs);
+        maybe_name(text(&address.hostname), names::dns_label, &path.child("hostname"), errs);
         if let Some(node) = address.node_name.as_deref() {
-            each(names::dns_subdomain(node), node, &path.child("nodeName"), errs);
+            check_name(node, names::dns_subdomain, &path.child("nodeName"), errs);
         }
         routable(&address.ip, &path.child("ip"), errs);
     }
@@ -76,15 +69,13 @@ fn ports(list: &Option<Vec<EndpointPort>>, path: &Path, errs: &mut ErrorList) {
     let named = list.as_ref().is_some_and(|l| l.len() > 1);
     for (path, p) in items(list, path) {
         let name = text(&p.name);
-        if name.is_empty() && named {
-            errs.push(Error::required(&path.child("name"), ""));
-        } else if !name.is_empty() {
-            each(names::dns_label(name), name, &path.child("name"), errs);
+        if named || !name.is_empty() {
+            required_name(name, names::dns_label, &path.child("name"), errs);
         }
         port(p.port, &path.child("port"), errs);
         one_of(text(&p.protocol), &["SCTP", "TCP", "UDP"], &path.child("protocol"), errs);
         if let Some(protocol) = p.app_protocol.as_deref() {
-            each(names::qualified_name(protocol), protocol, &path.child("appProtocol"), errs);
+            check_name(protocol, names::qualified_name, &path.child("appProtocol"), errs);
         }
     }
 }

@@ -13,8 +13,7 @@ impl Strategy for Rules {
     type Object = Event;
 
     const PREPARES: bool = false;
-
-    fn default(&self, _object: &mut Event) {}
+    const ALLOW_CREATE_ON_UPDATE: bool = true;
 
     fn validate_create(&self, object: &Event, ctx: &Context) -> ErrorList {
         let mut errs = ErrorList::new();
@@ -27,7 +26,7 @@ impl Strategy for Rules {
             errs.push(Error::invalid(&Path::new("type"), "", &format!("has invalid value: {}", text(&object.type_))));
         }
         series(object, &mut errs);
-        unset(object, &mut errs);
+        forbid_deprecated_fields(object, &mut errs);
         errs
     }
 
@@ -41,14 +40,10 @@ impl Strategy for Rules {
         let [now, was] = [new, old].map(|e| e.deprecated_source.clone().unwrap_or_default());
         immutable(&now, &was, &Path::new("source"), &mut errs);
         immutable(&new.related, &old.related, &Path::new("related"), &mut errs);
-        for ((field, now), (_, was)) in recorded(new).iter().zip(&recorded(old)) {
+        for ((field, now), (_, was)) in immutable_fields(new).iter().zip(&immutable_fields(old)) {
             immutable(now, was, &Path::new(field), &mut errs);
         }
         errs
-    }
-
-    fn allow_create_on_update(&self) -> bool {
-        true
     }
 }
 
@@ -57,7 +52,7 @@ fn common(object: &Event, ctx: &Context, errs: &mut ErrorList) {
     let namespace = text(&object.metadata.namespace);
     let namespace = if namespace.is_empty() { ctx.namespace.as_str() } else { namespace };
     let involved = object.regarding.as_ref().map_or("", |r| text(&r.namespace));
-    event::agree(namespace, involved, object.event_time.is_some(), errs);
+    event::involved_namespace(namespace, involved, object.event_time.is_some(), errs);
     if object.event_time.is_some() {
         event::recorder(
             "reportingController",
@@ -78,7 +73,7 @@ fn series(object: &Event, errs: &mut ErrorList) {
 }
 
 /// The deprecated fields can be set only through the core group.
-fn unset(e: &Event, errs: &mut ErrorList) {
+fn forbid_deprecated_fields(e: &Event, errs: &mut ErrorList) {
     let set = [
         (e.deprecated_first_timestamp.is_some(), "firstTimestamp"),
         (e.deprecated_last_timestamp.is_some(), "lastTimestamp"),
@@ -91,7 +86,7 @@ fn unset(e: &Event, errs: &mut ErrorList) {
 }
 
 /// Returns the immutable fields, treating absent and empty as equal.
-fn recorded(e: &Event) -> [(&'static str, Value); 10] {
+fn immutable_fields(e: &Event) -> [(&'static str, Value); 10] {
     [
         ("count", e.deprecated_count.unwrap_or(0).into()),
         ("firstTimestamp", json(&e.deprecated_first_timestamp)),

@@ -6,6 +6,7 @@ use k8s_openapi::api::flowcontrol::v1::{
 
 use crate::defaults::fill_number;
 use crate::strategy::{Context, Strategy};
+use crate::validation::admission::rules::wildcard_is_alone;
 use crate::validation::{
     Error, ErrorList, Path, condition, items, maybe_name, names, required, shown, spec, status, supported, text,
 };
@@ -21,6 +22,7 @@ impl Strategy for Rules {
     type Object = FlowSchema;
 
     const PREPARE_KEEPS_SPEC: bool = true;
+    const HAS_GENERATION: bool = true;
 
     fn default(&self, object: &mut FlowSchema) {
         fill_number(&mut object.spec.matching_precedence, 1000);
@@ -61,7 +63,7 @@ impl Strategy for Rules {
             errs.push(Error::required(&at, "must reference a priority level"));
         }
         maybe_name(level, names::dns_subdomain, &at, &mut errs);
-        items(&of.rules, &spec().child("rules")).for_each(|(path, rules)| check(rules, &path, &mut errs));
+        items(&of.rules, &spec().child("rules")).for_each(|(path, rules)| validate_rules(rules, &path, &mut errs));
         errs
     }
 
@@ -72,30 +74,27 @@ impl Strategy for Rules {
         condition::types(&types, &status().child("conditions"), &mut errs);
         errs
     }
-
-    fn has_generation(&self) -> bool {
-        true
-    }
 }
 
-fn check(rules: &PolicyRulesWithSubjects, path: &Path, errs: &mut ErrorList) {
+fn validate_rules(rules: &PolicyRulesWithSubjects, path: &Path, errs: &mut ErrorList) {
     if rules.subjects.is_empty() {
         errs.push(Error::required(&path.child("subjects"), "subjects must contain at least one value"));
     }
     for (at, subject) in rules.subjects.iter().enumerate() {
-        who(subject, &path.child("subjects").index(at), errs);
+        validate_subject(subject, &path.child("subjects").index(at), errs);
     }
-    let none = |count: usize| count == 0;
     let (resources, paths) = (rules.resource_rules.iter().flatten(), rules.non_resource_rules.iter().flatten());
-    if none(resources.count()) && none(paths.count()) {
+    if resources.count() + paths.count() == 0 {
         errs.push(Error::required(path, "at least one of resourceRules and nonResourceRules has to be non-empty"));
     }
-    items(&rules.resource_rules, &path.child("resourceRules")).for_each(|(path, rule)| resources_of(rule, &path, errs));
-    items(&rules.non_resource_rules, &path.child("nonResourceRules")).for_each(|(path, rule)| urls(rule, &path, errs));
+    items(&rules.resource_rules, &path.child("resourceRules"))
+        .for_each(|(path, rule)| resource_rule(rule, &path, errs));
+    items(&rules.non_resource_rules, &path.child("nonResourceRules"))
+        .for_each(|(path, rule)| non_resource_rule(rule, &path, errs));
 }
 
 /// Validates a subject. Exactly the field that its kind names must be set.
-fn who(subject: &Subject, path: &Path, errs: &mut ErrorList) {
+fn validate_subject(subject: &Subject, path: &Path, errs: &mut ErrorList) {
     if !SUBJECTS.contains(&subject.kind.as_str()) {
         return supported(&subject.kind, SUBJECTS, &path.child("kind"), errs);
     }
@@ -138,21 +137,13 @@ fn verbs(verbs: &[String], path: &Path, errs: &mut ErrorList) {
     if verbs.is_empty() {
         return errs.push(Error::required(&at, "verbs must contain at least one value"));
     }
-    alone(verbs, "verbs", &at, errs);
+    wildcard_is_alone(verbs, "verbs", &at, errs);
     if verbs.iter().any(|verb| verb != "*" && !VERBS.contains(&verb.as_str())) {
         errs.push(Error::not_supported(&at, verbs.to_vec(), VERBS));
     }
 }
 
-/// A list that contains `*` may contain nothing else.
-fn alone(list: &[String], what: &str, path: &Path, errs: &mut ErrorList) {
-    if list.len() > 1 && list.iter().any(|item| item == "*") {
-        let why = format!("if '*' is present, must not specify other {what}");
-        errs.push(Error::invalid(path, list.to_vec(), &why));
-    }
-}
-
-fn resources_of(rule: &ResourcePolicyRule, path: &Path, errs: &mut ErrorList) {
+fn resource_rule(rule: &ResourcePolicyRule, path: &Path, errs: &mut ErrorList) {
     verbs(&rule.verbs, path, errs);
     let lists = [
         (&rule.api_groups, "apiGroups", "api groups", "resource rules must supply at least one api group"),
@@ -162,14 +153,14 @@ fn resources_of(rule: &ResourcePolicyRule, path: &Path, errs: &mut ErrorList) {
         if list.is_empty() {
             errs.push(Error::required(&path.child(field), none));
         }
-        alone(list, what, &path.child(field), errs);
+        wildcard_is_alone(list, what, &path.child(field), errs);
     }
     let namespaces = rule.namespaces.as_deref().unwrap_or_default();
     if namespaces.is_empty() && rule.cluster_scope != Some(true) {
         let why = "resource rules that are not cluster scoped must supply at least one namespace";
         errs.push(Error::required(&path.child("namespaces"), why));
     }
-    alone(namespaces, "namespaces", &path.child("namespaces"), errs);
+    wildcard_is_alone(namespaces, "namespaces", &path.child("namespaces"), errs);
     for (path, name) in items(&rule.namespaces, &path.child("namespaces")).filter(|(_, name)| *name != "*") {
         for why in names::dns_label(name) {
             let why = format!("each member of this list must be '*' or a DNS-1123 label; {why}");
@@ -178,13 +169,13 @@ fn resources_of(rule: &ResourcePolicyRule, path: &Path, errs: &mut ErrorList) {
     }
 }
 
-fn urls(rule: &NonResourcePolicyRule, path: &Path, errs: &mut ErrorList) {
+fn non_resource_rule(rule: &NonResourcePolicyRule, path: &Path, errs: &mut ErrorList) {
     verbs(&rule.verbs, path, errs);
     let at = path.child("nonResourceURLs");
     if rule.non_resource_urls.is_empty() {
         errs.push(Error::required(&at, "nonResourceURLs must contain at least one value"));
     }
-    alone(&rule.non_resource_urls, "non-resource URLs", &at, errs);
+    wildcard_is_alone(&rule.non_resource_urls, "non-resource URLs", &at, errs);
     for (n, url) in rule.non_resource_urls.iter().enumerate().filter(|(_, url)| *url != "*") {
         let why = match url.as_str() {
             "" => "must not be empty",

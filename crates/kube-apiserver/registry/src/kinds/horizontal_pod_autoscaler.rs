@@ -8,7 +8,6 @@ use k8s_openapi::api::autoscaling::v2::{
 
 use super::reset_spec_or_status;
 use crate::defaults::fill;
-use crate::ratchet::Ratchet;
 use crate::strategy::{Context, Erased, Strategy};
 use crate::validation::{
     Error, ErrorList, Path, items, maybe_non_negative, metric, non_negative, reference, resources, spec, status,
@@ -19,23 +18,27 @@ const TARGET_UTILIZATION: i32 = 80;
 const MAX_WINDOW_SECONDS: i32 = 3600;
 const MAX_PERIOD_SECONDS: i32 = 1800;
 
-pub struct Rules;
+pub type Rules = GatedRules<false, false>;
 
-impl Strategy for Rules {
+/// The parameters are the HPAScaleToZero and HPAGeneration gates.
+pub struct GatedRules<const SCALE_TO_ZERO: bool, const GENERATION: bool>;
+
+impl<const SCALE_TO_ZERO: bool, const GENERATION: bool> Strategy for GatedRules<SCALE_TO_ZERO, GENERATION> {
     type Object = HorizontalPodAutoscaler;
 
     const PREPARE_KEEPS_SPEC: bool = true;
+    const HAS_GENERATION: bool = GENERATION;
 
     fn default(&self, object: &mut HorizontalPodAutoscaler) {
         fill(&mut object.spec.min_replicas, 1);
         if object.spec.metrics.as_ref().is_none_or(Vec::is_empty) {
-            object.spec.metrics = Some(vec![processor_use()]);
+            object.spec.metrics = Some(vec![default_cpu_metric()]);
         }
         if let Some(behavior) = &mut object.spec.behavior {
             let up = behavior.scale_up.get_or_insert_default();
             fill(&mut up.stabilization_window_seconds, 0);
-            scaling(up, &[("Pods", 4), ("Percent", 100)]);
-            scaling(behavior.scale_down.get_or_insert_default(), &[("Percent", 100)]);
+            default_scaling_rules(up, &[("Pods", 4), ("Percent", 100)]);
+            default_scaling_rules(behavior.scale_down.get_or_insert_default(), &[("Percent", 100)]);
         }
         object.status.get_or_insert_default();
     }
@@ -50,7 +53,7 @@ impl Strategy for Rules {
 
     fn validate_create(&self, object: &HorizontalPodAutoscaler, _ctx: &Context) -> ErrorList {
         let mut errs = ErrorList::new();
-        validate(&object.spec, 1, &mut errs);
+        validate(&object.spec, if SCALE_TO_ZERO { 0 } else { 1 }, &mut errs);
         errs
     }
 
@@ -61,7 +64,7 @@ impl Strategy for Rules {
         ctx: &Context,
     ) -> ErrorList {
         if !ctx.status {
-            return Strategy::validate_create(self, new, ctx);
+            return self.validate_create(new, ctx);
         }
         let (s, mut errs) = (new.status.clone().unwrap_or_default(), ErrorList::new());
         maybe_non_negative(s.current_replicas, &status().child("currentReplicas"), &mut errs);
@@ -70,64 +73,16 @@ impl Strategy for Rules {
     }
 }
 
-/// [`Rules`] with the HPAScaleToZero and HPAGeneration gates.
-struct WithGates {
-    /// The lower bound of `minReplicas`.
-    fewest_replicas: i32,
-    has_generation: bool,
-}
-
 pub(super) fn variant(features: Features) -> &'static dyn Erased {
     match (features.is_on(Gate::HPAScaleToZero), features.is_on(Gate::HPAGeneration)) {
-        (false, false) => &Ratchet(Rules),
-        (false, true) => &Ratchet(WithGates { fewest_replicas: 1, has_generation: true }),
-        (true, false) => &Ratchet(WithGates { fewest_replicas: 0, has_generation: false }),
-        (true, true) => &Ratchet(WithGates { fewest_replicas: 0, has_generation: true }),
+        (false, false) => &GatedRules::<false, false>,
+        (false, true) => &GatedRules::<false, true>,
+        (true, false) => &GatedRules::<true, false>,
+        (true, true) => &GatedRules::<true, true>,
     }
 }
 
-impl Strategy for WithGates {
-    type Object = HorizontalPodAutoscaler;
-
-    const PREPARE_KEEPS_SPEC: bool = true;
-
-    fn default(&self, object: &mut HorizontalPodAutoscaler) {
-        Strategy::default(&Rules, object);
-    }
-
-    fn prepare_create(&self, object: &mut HorizontalPodAutoscaler, ctx: &Context) {
-        Strategy::prepare_create(&Rules, object, ctx);
-    }
-
-    fn prepare_update(&self, new: &mut HorizontalPodAutoscaler, old: &HorizontalPodAutoscaler, ctx: &Context) {
-        Strategy::prepare_update(&Rules, new, old, ctx);
-    }
-
-    fn validate_create(&self, object: &HorizontalPodAutoscaler, _ctx: &Context) -> ErrorList {
-        let mut errs = ErrorList::new();
-        validate(&object.spec, self.fewest_replicas, &mut errs);
-        errs
-    }
-
-    fn validate_update(
-        &self,
-        new: &HorizontalPodAutoscaler,
-        old: &HorizontalPodAutoscaler,
-        ctx: &Context,
-    ) -> ErrorList {
-        if ctx.status {
-            Strategy::validate_update(&Rules, new, old, ctx)
-        } else {
-            Strategy::validate_create(self, new, ctx)
-        }
-    }
-
-    fn has_generation(&self) -> bool {
-        self.has_generation
-    }
-}
-
-fn processor_use() -> MetricSpec {
+fn default_cpu_metric() -> MetricSpec {
     let target = MetricTarget {
         type_: "Utilization".to_owned(),
         average_utilization: Some(TARGET_UTILIZATION),
@@ -140,7 +95,7 @@ fn processor_use() -> MetricSpec {
     }
 }
 
-fn scaling(rules: &mut HPAScalingRules, policies: &[(&str, i32)]) {
+fn default_scaling_rules(rules: &mut HPAScalingRules, policies: &[(&str, i32)]) {
     fill(&mut rules.select_policy, "Max".to_owned());
     if rules.policies.is_none() {
         let policy = |(kind, value): &(&str, i32)| HPAScalingPolicy {
@@ -152,11 +107,11 @@ fn scaling(rules: &mut HPAScalingRules, policies: &[(&str, i32)]) {
     }
 }
 
-fn validate(s: &HorizontalPodAutoscalerSpec, fewest_replicas: i32, errs: &mut ErrorList) {
+fn validate(s: &HorizontalPodAutoscalerSpec, lowest_min_replicas: i32, errs: &mut ErrorList) {
     let (min, max) = (s.min_replicas.unwrap_or(1), s.max_replicas);
     let scales_to_zero = s.metrics.iter().flatten().any(|m| matches!(m.type_.as_str(), "Object" | "External"));
-    if min < fewest_replicas {
-        let detail = format!("must be greater than or equal to {fewest_replicas}");
+    if min < lowest_min_replicas {
+        let detail = format!("must be greater than or equal to {lowest_min_replicas}");
         errs.push(Error::invalid(&spec().child("minReplicas"), min, &detail));
     }
     if min == 0 && !scales_to_zero {
@@ -170,7 +125,7 @@ fn validate(s: &HorizontalPodAutoscalerSpec, fewest_replicas: i32, errs: &mut Er
         let detail = "must be greater than or equal to `minReplicas`";
         errs.push(Error::invalid(&spec().child("maxReplicas"), max, detail));
     }
-    scaled(&s.scale_target_ref, &spec().child("scaleTargetRef"), errs);
+    scale_target(&s.scale_target_ref, &spec().child("scaleTargetRef"), errs);
     for (path, m) in items(&s.metrics, &spec().child("metrics")) {
         metric::metric(m, &path, errs);
     }
@@ -181,7 +136,7 @@ fn validate(s: &HorizontalPodAutoscalerSpec, fewest_replicas: i32, errs: &mut Er
     }
 }
 
-fn scaled(r: &CrossVersionObjectReference, path: &Path, errs: &mut ErrorList) {
+fn scale_target(r: &CrossVersionObjectReference, path: &Path, errs: &mut ErrorList) {
     reference::kind_and_name(&r.kind, &r.name, path, errs);
     reference::api_version(text(&r.api_version), path, errs);
     // No other kind of the core group has a scale subresource.

@@ -21,13 +21,4 @@ impl Strategy for Rules {
     fn validate_create(&self, _object: &HorizontalPodAutoscaler, _ctx: &Context) -> ErrorList {
         ErrorList::new()
     }
-
-    fn validate_update(
-        &self,
-        _new: &HorizontalPodAutoscaler,
-        _old: &HorizontalPodAutoscaler,
-        _ctx: &Context,
-    ) -> ErrorList {
-        ErrorList::new()
-    }
 }

@@ -7,8 +7,8 @@ use k8s_openapi::api::networking::v1::{
 use super::reset_spec_or_status;
 use crate::strategy::{Context, Strategy};
 use crate::validation::{
-    Error, ErrorList, Path, each, items, json, load_balancer, maybe_name, names, port, reference, required_name, spec,
-    status, text,
+    Error, ErrorList, Path, check_name, items, json, load_balancer, maybe_name, names, port, reference, required_name,
+    spec, status, text,
 };
 use crate::warnings;
 
@@ -22,6 +22,7 @@ impl Strategy for Rules {
     type Object = Ingress;
 
     const PREPARE_KEEPS_SPEC: bool = true;
+    const HAS_GENERATION: bool = true;
 
     fn default(&self, object: &mut Ingress) {
         object.spec.get_or_insert_with(IngressSpec::default);
@@ -54,8 +55,8 @@ impl Strategy for Rules {
         if !ctx.status {
             validate(&new.spec.clone().unwrap_or_default(), &mut errs);
         } else if let Some(of) = new.status.as_ref().and_then(|s| s.load_balancer.as_ref()) {
-            for (path, point) in items(&of.ingress, &status().child("loadBalancer.ingress")) {
-                load_balancer::address(text(&point.ip), text(&point.hostname), &path, &mut errs);
+            for (path, entry) in items(&of.ingress, &status().child("loadBalancer.ingress")) {
+                load_balancer::address(text(&entry.ip), text(&entry.hostname), &path, &mut errs);
             }
         }
         errs
@@ -70,11 +71,7 @@ impl Strategy for Rules {
 
     fn status_warnings(&self, object: &Ingress) -> Vec<String> {
         let all = object.status.iter().filter_map(|of| of.load_balancer.as_ref()?.ingress.as_ref()).flatten();
-        warnings::balancer(all.map(|ingress| &ingress.ip))
-    }
-
-    fn has_generation(&self) -> bool {
-        true
+        warnings::load_balancer_status(all.map(|ingress| &ingress.ip))
     }
 }
 
@@ -105,13 +102,12 @@ fn validate(s: &IngressSpec, errs: &mut ErrorList) {
     }
     for (path, tls) in items(&s.tls, &spec().child("tls")) {
         for (path, name) in items(&tls.hosts, &path.child("hosts")) {
-            let rule = if name.contains('*') { names::wildcard_subdomain } else { names::dns_subdomain };
-            each(rule(name), name, &path, errs);
+            check_name(name, host_name, &path, errs);
         }
         maybe_name(text(&tls.secret_name), names::dns_subdomain, &path.child("secretName"), errs);
     }
     if let Some(class) = s.ingress_class_name.as_deref() {
-        each(names::dns_subdomain(class), class, &spec().child("ingressClassName"), errs);
+        check_name(class, names::dns_subdomain, &spec().child("ingressClassName"), errs);
     }
 }
 
@@ -122,11 +118,11 @@ fn host(name: &str, path: &Path, errs: &mut ErrorList) {
     if names::lenient_ip(name).is_some() {
         errs.push(Error::invalid(path, name, "must be a DNS name, not an IP address"));
     }
-    if name.contains('*') {
-        each(names::wildcard_subdomain(name), name, path, errs);
-    } else {
-        each(names::dns_subdomain(name), name, path, errs);
-    }
+    check_name(name, host_name, path, errs);
+}
+
+fn host_name(name: &str) -> Vec<String> {
+    if name.contains('*') { names::wildcard_subdomain(name) } else { names::dns_subdomain(name) }
 }
 
 fn http_path(p: &HTTPIngressPath, path: &Path, errs: &mut ErrorList) {
@@ -138,10 +134,13 @@ fn http_path(p: &HTTPIngressPath, path: &Path, errs: &mut ErrorList) {
                 errs.push(Error::invalid(&path.child("path"), target, "must be an absolute path"));
             }
             for bad in BAD_SEQUENCES {
-                let last = bad == "/.." || bad == "/.";
-                if (last && target.ends_with(bad)) || (!last && target.contains(bad)) {
-                    let detail =
-                        if last { format!("cannot end with '{bad}'") } else { format!("must not contain '{bad}'") };
+                let is_suffix = bad == "/.." || bad == "/.";
+                if (is_suffix && target.ends_with(bad)) || (!is_suffix && target.contains(bad)) {
+                    let detail = if is_suffix {
+                        format!("cannot end with '{bad}'")
+                    } else {
+                        format!("must not contain '{bad}'")
+                    };
                     errs.push(Error::invalid(&path.child("path"), target, &detail));
                 }
             }
@@ -172,7 +171,7 @@ fn backend(b: &IngressBackend, path: &Path, errs: &mut ErrorList) {
             match (name, number) {
                 ("", 0) => errs.push(Error::required(path, "port name or number is required")),
                 ("", number) => port(number, &path.child("service.port").child("number"), errs),
-                (name, 0) => each(names::port_name(name), name, &path.child("service.port").child("name"), errs),
+                (name, 0) => check_name(name, names::port_name, &path.child("service.port").child("name"), errs),
                 _ => errs.push(Error::invalid(path, "", "cannot set both port name & port number")),
             }
         }

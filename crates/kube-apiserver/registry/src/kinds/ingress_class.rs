@@ -4,7 +4,9 @@ use k8s_openapi::api::networking::v1::{IngressClass, IngressClassParametersRefer
 
 use crate::defaults::fill;
 use crate::strategy::{Context, Strategy};
-use crate::validation::{Error, ErrorList, Path, each, immutable_text, names, reference, spec, supported, text};
+use crate::validation::{
+    Error, ErrorList, Path, check_name, immutable_text, max_bytes, names, reference, spec, supported, text,
+};
 
 const MAX_CONTROLLER_BYTES: usize = 250;
 
@@ -14,6 +16,7 @@ impl Strategy for Rules {
     type Object = IngressClass;
 
     const PREPARES: bool = false;
+    const HAS_GENERATION: bool = true;
 
     fn default(&self, object: &mut IngressClass) {
         let spec = object.spec.get_or_insert_default();
@@ -26,9 +29,7 @@ impl Strategy for Rules {
         let mut errs = ErrorList::new();
         let s = object.spec.clone().unwrap_or_default();
         let (controller, path) = (text(&s.controller), spec().child("controller"));
-        if controller.len() > MAX_CONTROLLER_BYTES {
-            errs.push(Error::too_long(&path, MAX_CONTROLLER_BYTES));
-        }
+        max_bytes(controller.len(), MAX_CONTROLLER_BYTES, &path, &mut errs);
         reference::domain_prefixed(controller, &path, &mut errs);
         if let Some(p) = &s.parameters {
             parameters(p, &spec().child("parameters"), &mut errs);
@@ -37,14 +38,10 @@ impl Strategy for Rules {
     }
 
     fn validate_update(&self, new: &IngressClass, old: &IngressClass, ctx: &Context) -> ErrorList {
-        let mut errs = Strategy::validate_create(self, new, ctx);
+        let mut errs = self.validate_create(new, ctx);
         let controller = |c: &IngressClass| c.spec.as_ref().and_then(|s| s.controller.clone());
         immutable_text(&controller(new), &controller(old), &spec().child("controller"), &mut errs);
         errs
-    }
-
-    fn has_generation(&self) -> bool {
-        true
     }
 }
 
@@ -61,6 +58,6 @@ fn parameters(p: &IngressClassParametersReference, path: &Path, errs: &mut Error
         let detail = "`parameters.scope` is set to 'Cluster'";
         errs.push(Error::forbidden(&path.child("namespace"), detail));
     } else if p.namespace.is_some() {
-        each(names::dns_label(namespace), namespace, &path.child("namespace"), errs);
+        check_name(namespace, names::dns_label, &path.child("namespace"), errs);
     }
 }

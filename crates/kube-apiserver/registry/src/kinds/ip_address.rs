@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use k8s_openapi::api::networking::v1::{IPAddress, ParentReference};
 
 use crate::strategy::{Context, Strategy};
-use crate::validation::{Error, ErrorList, Path, each, immutable, maybe_name, metadata, names, spec, text};
+use crate::validation::{Error, ErrorList, Path, immutable, maybe_name, metadata, names, required_name, spec, text};
 
 pub struct Rules;
 
@@ -13,8 +13,6 @@ impl Strategy for Rules {
     type Object = IPAddress;
 
     const PREPARES: bool = false;
-
-    fn default(&self, _object: &mut IPAddress) {}
 
     fn validate_create(&self, object: &IPAddress, _ctx: &Context) -> ErrorList {
         let mut errs = ErrorList::new();
@@ -45,18 +43,10 @@ fn parent(of: &ParentReference, path: &Path, errs: &mut ErrorList) {
         return errs.push(Error::required(path, ""));
     }
     let group = text(&of.group);
-    if !group.is_empty() {
-        each(names::dns_subdomain(group), group, &path.child("group"), errs);
-    }
+    maybe_name(group, names::dns_subdomain, &path.child("group"), errs);
     for (value, field) in [(of.resource.as_str(), "resource"), (of.name.as_str(), "name")] {
-        if value.is_empty() {
-            errs.push(Error::required(&path.child(field), ""));
-        } else {
-            each(api::names::path_segment(value, false), value, &path.child(field), errs);
-        }
+        required_name(value, names::path_segment, &path.child(field), errs);
     }
     let namespace = text(&of.namespace);
-    if !namespace.is_empty() {
-        each(api::names::path_segment(namespace, false), namespace, &path.child("namespace"), errs);
-    }
+    maybe_name(namespace, names::path_segment, &path.child("namespace"), errs);
 }

@@ -9,8 +9,8 @@ use super::reset_spec_or_status;
 use crate::defaults::{fill, fill_text, template};
 use crate::strategy::{Context, Strategy};
 use crate::validation::{
-    Error, ErrorList, Path, absent_or_one_of, immutable, job_policy, job_status, maybe_non_negative, metadata, names,
-    pod_update, reference, selector, shown, spec, supported, template as check, text,
+    Error, ErrorList, Path, absent_or_one_of, immutable, job_policy, job_status, max_bytes, maybe_non_negative,
+    metadata, names, pod_update, reference, selector, shown, spec, supported, template as check, text,
 };
 use crate::warnings;
 
@@ -29,6 +29,8 @@ impl Strategy for Rules {
     type Object = Job;
 
     const PREPARE_KEEPS_SPEC: bool = true;
+    const ORPHANS_BY_DEFAULT: bool = true;
+    const HAS_GENERATION: bool = true;
 
     /// A new Job gets a generated selector.
     fn prepare_create_keeps_spec(&self, _object: &Job) -> bool {
@@ -88,14 +90,6 @@ impl Strategy for Rules {
     fn warnings(&self, object: &Job) -> Vec<String> {
         spec_warnings(&object.metadata, object.spec.as_ref(), &spec())
     }
-
-    fn orphans_by_default(&self) -> bool {
-        true
-    }
-
-    fn has_generation(&self) -> bool {
-        true
-    }
 }
 
 /// Returns the warnings for a Job's spec, or a CronJob's template of one.
@@ -125,11 +119,11 @@ fn defaults(spec: &mut JobSpec) {
     fill(&mut spec.manual_selector, false);
     let replacement = if spec.pod_failure_policy.is_some() { "Failed" } else { "TerminatingOrFailed" };
     fill(&mut spec.pod_replacement_policy, replacement.to_owned());
-    part_defaults(spec);
+    nested_defaults(spec);
 }
 
 /// Applies the defaults that a CronJob's template gets too.
-pub(super) fn part_defaults(spec: &mut JobSpec) {
+pub(super) fn nested_defaults(spec: &mut JobSpec) {
     for rule in spec.pod_failure_policy.iter_mut().flat_map(|p| &mut p.rules) {
         for pattern in rule.on_pod_conditions.iter_mut().flatten() {
             fill_text(&mut pattern.status, "True");
@@ -179,7 +173,7 @@ fn generated_selector(object: &Job, job: &JobSpec, errs: &mut ErrorList) {
         }
     }
     let own = own.map(|(label, value)| (label.to_owned(), value.to_owned())).into();
-    if let Some(s) = job.selector.as_ref().filter(|s| selector::is_sound(s) && !selector::matches(s, &own)) {
+    if let Some(s) = job.selector.as_ref().filter(|s| selector::is_valid(s) && !selector::matches(s, &own)) {
         errs.push(shown::invalid(&spec().child("selector"), s, "`selector` not auto-generated"));
     }
 }
@@ -200,12 +194,12 @@ fn validate(job: &JobSpec, errs: &mut ErrorList) {
     match &job.selector {
         None => {
             errs.push(Error::required(&path.child("selector"), ""));
-            check::selected(&job.template, &Default::default(), &path.child("template"), errs);
+            check::matches_selector(&job.template, &Default::default(), &path.child("template"), errs);
         }
         Some(s) => {
             selector::label_selector(s, &path.child("selector"), errs);
-            if !selector::is_empty(s) && selector::is_sound(s) {
-                check::selected(&job.template, s, &path.child("template"), errs);
+            if !selector::is_empty(s) && selector::is_valid(s) {
+                check::matches_selector(&job.template, s, &path.child("template"), errs);
             }
         }
     }
@@ -228,9 +222,7 @@ pub(super) fn job_spec(job: &JobSpec, path: &Path, errs: &mut ErrorList) {
     indexes(job, path, errs);
     if let Some(manager) = &job.managed_by {
         reference::domain_prefixed(manager, &path.child("managedBy"), errs);
-        if manager.len() > MAX_MANAGER_BYTES {
-            errs.push(Error::too_long(&path.child("managedBy"), MAX_MANAGER_BYTES));
-        }
+        max_bytes(manager.len(), MAX_MANAGER_BYTES, &path.child("managedBy"), errs);
     }
     job_policy::policies(job, path, errs);
     check::template(&job.template, &path.child("template"), errs);
@@ -249,12 +241,12 @@ fn restart_policy(job: &JobSpec, path: &Path, errs: &mut ErrorList) {
 }
 
 fn failed_indexes(job: &JobSpec, path: &Path, errs: &mut ErrorList) {
-    let Some(most) = job.max_failed_indexes else { return };
-    if job.completions.is_some_and(|all| most > all) {
-        errs.push(Error::invalid(path, most, "must be less than or equal to completions"));
+    let Some(max) = job.max_failed_indexes else { return };
+    if job.completions.is_some_and(|all| max > all) {
+        errs.push(Error::invalid(path, max, "must be less than or equal to completions"));
     }
-    if most > MAX_INDEXED {
-        errs.push(Error::invalid(path, most, &format!("must be less than or equal to {MAX_INDEXED}")));
+    if max > MAX_INDEXED {
+        errs.push(Error::invalid(path, max, &format!("must be less than or equal to {MAX_INDEXED}")));
     }
 }
 
@@ -325,11 +317,11 @@ fn completions(now: &JobSpec, was: &JobSpec, errs: &mut ErrorList) {
 fn pod_template(now: &JobSpec, old: &Job, errs: &mut ErrorList) {
     let was = old.spec.clone().unwrap_or_default();
     let status = old.status.clone().unwrap_or_default();
-    let rests =
-        status.active.unwrap_or(0) == 0 && (status.start_time.is_none() || job_status::holds(&status, "Suspended"));
+    let is_idle = status.active.unwrap_or(0) == 0
+        && (status.start_time.is_none() || job_status::is_condition_true(&status, "Suspended"));
     let mut template = now.template.clone();
     if was.suspend == Some(true)
-        && rests
+        && is_idle
         && let (Some(new), Some(old)) = (&mut template.spec, &was.template.spec)
     {
         let init = new.init_containers.iter_mut().flatten().zip(old.init_containers.iter().flatten());

@@ -11,6 +11,8 @@ impl Strategy for Rules {
     type Object = Lease;
 
     const PREPARES: bool = false;
+    const ALLOW_CREATE_ON_UPDATE: bool = true;
+    const ALLOW_UNCONDITIONAL_UPDATE: bool = false;
 
     fn default(&self, object: &mut Lease) {
         let spec = object.spec.get_or_insert_default();
@@ -27,17 +29,5 @@ impl Strategy for Rules {
         maybe_non_negative(lease.lease_transitions, &spec().child("leaseTransitions"), &mut errs);
 
         errs
-    }
-
-    fn validate_update(&self, new: &Lease, _old: &Lease, ctx: &Context) -> ErrorList {
-        Strategy::validate_create(self, new, ctx)
-    }
-
-    fn allow_create_on_update(&self) -> bool {
-        true
-    }
-
-    fn allow_unconditional_update(&self) -> bool {
-        false
     }
 }

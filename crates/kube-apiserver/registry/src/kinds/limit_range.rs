@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use k8s_openapi::api::core::v1::{LimitRange, LimitRangeItem, LimitRangeSpec};
 
-use crate::defaults::{fill_text, round};
+use crate::defaults::{fill_list, fill_text, round};
 use crate::strategy::{Context, Strategy};
 use crate::validation::resources::{self, ResourceList};
-use crate::validation::{Error, ErrorList, Path, each, names, spec, text};
+use crate::validation::{Error, ErrorList, Path, check_name, names, spec, text};
 
 pub struct Rules;
 
@@ -15,6 +15,7 @@ impl Strategy for Rules {
     type Object = LimitRange;
 
     const PREPARE_KEEPS_SPEC: bool = true;
+    const ALLOW_CREATE_ON_UPDATE: bool = true;
 
     fn default(&self, object: &mut LimitRange) {
         for item in &mut object.spec.get_or_insert_with(LimitRangeSpec::default).limits {
@@ -36,8 +37,7 @@ impl Strategy for Rules {
         let mut seen = BTreeSet::new();
         for (i, item) in object.spec.iter().flat_map(|s| &s.limits).enumerate() {
             let path = spec().child("limits").index(i);
-            let messages = names::qualified_name(&item.type_);
-            each(messages, &item.type_, &path.child("type"), &mut errs);
+            check_name(&item.type_, names::qualified_name, &path.child("type"), &mut errs);
             if !seen.insert(item.type_.as_str()) {
                 errs.push(Error::duplicate(&path.child("type"), item.type_.as_str()));
             }
@@ -45,31 +45,15 @@ impl Strategy for Rules {
         }
         errs
     }
-
-    fn validate_update(&self, new: &LimitRange, _old: &LimitRange, ctx: &Context) -> ErrorList {
-        Strategy::validate_create(self, new, ctx)
-    }
-
-    fn allow_create_on_update(&self) -> bool {
-        true
-    }
 }
 
 /// The default limit falls back to the maximum, the default request to the limit, then to the minimum.
 fn container_defaults(item: &mut LimitRangeItem) {
-    let merge = |into: &mut ResourceList, from: &Option<ResourceList>| {
-        for (name, quantity) in from.iter().flatten() {
-            into.entry(name.clone()).or_insert_with(|| quantity.clone());
-        }
-    };
-    let mut limits = item.default.take().unwrap_or_default();
-    merge(&mut limits, &item.max);
-    let limits = Some(limits);
-    let mut requests = item.default_request.take().unwrap_or_default();
-    merge(&mut requests, &limits);
-    merge(&mut requests, &item.min);
-    item.default = limits.filter(|l| !l.is_empty());
-    item.default_request = Some(requests).filter(|r| !r.is_empty());
+    fill_list(&mut item.default, item.max.as_ref());
+    fill_list(&mut item.default_request, item.default.as_ref());
+    fill_list(&mut item.default_request, item.min.as_ref());
+    item.default.take_if(|list| list.is_empty());
+    item.default_request.take_if(|list| list.is_empty());
 }
 
 fn validate(item: &LimitRangeItem, path: &Path, errs: &mut ErrorList) {
@@ -159,8 +143,8 @@ fn ordered(item: &LimitRangeItem, path: &Path, errs: &mut ErrorList) {
             let (Some(a), Some(b)) = (resources::value(&quantity.0), resources::value(&bound.0)) else { continue };
             if a > b {
                 let detail = format!("{low_name} value {} is greater than {high_name} value {}", quantity.0, bound.0);
-                let blamed = if upper { bound } else { quantity };
-                errs.push(Error::invalid(&path.child(field).key(name), blamed.0.as_str(), &detail));
+                let reported_value = if upper { bound } else { quantity };
+                errs.push(Error::invalid(&path.child(field).key(name), reported_value.0.as_str(), &detail));
             }
         }
     }

@@ -76,7 +76,6 @@ use features::Features;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use crate::gated::Gated;
-use crate::ratchet::Ratchet;
 use crate::strategy::{Context, Erased};
 
 /// A built-in kind and its strategy.
@@ -84,7 +83,7 @@ pub struct Row {
     pub group: &'static str,
     pub version: &'static str,
     pub kind: &'static str,
-    /// Does not handle gated fields, unlike the result of [`strategy_with`].
+    /// Does not handle gated fields, unlike the result of [`strategy_for`].
     strategy: &'static dyn Erased,
 }
 
@@ -93,19 +92,14 @@ const fn row<T: k8s_openapi::Resource>(strategy: &'static dyn Erased) -> Row {
 }
 
 macro_rules! table {
-    ($($module:ident: $kind:ty,)*) => { &[$(row::<$kind>(&Ratchet($module::Rules))),*] };
+    ($($module:ident: $kind:ty,)*) => { &[$(row::<$kind>(&$module::Rules {})),*] };
 }
 
 /// The stored kinds of all versions.
 pub static TABLE: &[Row] = schema::stored_kinds!(table);
 
-/// Returns the rules of a built-in kind in 1.36, or `None` for any other kind.
-pub fn strategy_for(group: &str, version: &str, kind: &str) -> Option<&'static dyn Erased> {
-    strategy_with(Features::DEFAULT, group, version, kind)
-}
-
-/// Like [`strategy_for`], for the given version and feature gates.
-pub fn strategy_with(features: Features, group: &str, version: &str, kind: &str) -> Option<&'static dyn Erased> {
+/// Returns the strategy of a built-in kind, or `None` for any other kind.
+pub fn strategy_for(features: Features, group: &str, version: &str, kind: &str) -> Option<&'static dyn Erased> {
     // A process uses few combinations, so each is built once and kept.
     type Built = HashMap<(Features, [String; 3]), Option<&'static dyn Erased>>;
     static BUILT: LazyLock<Mutex<Built>> = LazyLock::new(Mutex::default);
@@ -123,7 +117,7 @@ pub fn strategy_with(features: Features, group: &str, version: &str, kind: &str)
 /// Returns the rules of a kind whose defaults or validation depend on the version or a gate.
 fn variant(features: Features, row: &Row) -> &'static dyn Erased {
     match row.kind {
-        "CSIDriver" if features.is_on(features::Gate::VolumeLimitScaling) => &Ratchet(csi_driver::WithLimitScaling),
+        "CSIDriver" if features.is_on(features::Gate::VolumeLimitScaling) => &csi_driver::GatedRules::<true>,
         "HorizontalPodAutoscaler" if row.version == "v2" => horizontal_pod_autoscaler::variant(features),
         _ => row.strategy,
     }
@@ -166,6 +160,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
+    use crate::Decoded;
 
     #[test]
     fn zero_values_are_filled_for_every_row() {
@@ -174,19 +169,22 @@ mod tests {
     }
 
     #[test]
-    fn a_status_that_is_apart_keeps_the_old_spec_and_is_checked_against_it() {
-        let pods: &dyn Erased = &Ratchet(pod::Rules);
-        assert!(pods.has_independent_status());
+    fn an_independent_status_keeps_the_old_spec_and_is_checked_against_it() {
+        let pods: &dyn Erased = &pod::Rules;
+        assert!(pods.flags().independent_status);
         let now = jiff::Timestamp::UNIX_EPOCH;
-        let ctx = Context { now, namespace: "a".into(), seed: 0, status: true, approval: false };
+        let ctx = Context { now, namespace: "a".into(), status: true, approval: false };
         let spec = |claim: &str| json!({"containers": [{"name": "a"}], "resourceClaims": [{"name": claim}]});
         let old = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "a"}, "spec": spec("old")});
         for (claim, sent) in [("old", spec("old")), ("old", Value::Null), ("new", spec("new"))] {
             let mut new = old.clone();
             (new["spec"], new["status"]) = (sent, json!({"resourceClaimStatuses": [{"name": claim}]}));
-            pods.prepare_update(&mut new, &old, &ctx).expect("a pod");
+            pods.prepare_update(&mut new, &old, &ctx, &mut Decoded::default()).expect("a pod");
             assert_eq!(new["spec"], old["spec"]);
-            assert_eq!(pods.check(&new, Some(&old), &ctx).expect("a pod").0.is_empty(), claim == "old");
+            assert_eq!(
+                pods.check(&new, Some(&old), &ctx, &mut Decoded::default()).expect("a pod").0.is_empty(),
+                claim == "old"
+            );
         }
     }
 }

@@ -6,7 +6,7 @@ use schema::cel::{ResultType, Scope};
 use crate::defaults::fill;
 use crate::strategy::{Context, Strategy};
 use crate::validation::admission::{
-    FAILURE_POLICIES, Names, REINVOCATION_POLICIES, conditions, expression, matching, policy,
+    Environment, FAILURE_POLICIES, REINVOCATION_POLICIES, conditions, expression, matching, policy,
 };
 use crate::validation::{Error, ErrorList, Path, items, one_of, spec, text};
 
@@ -19,6 +19,8 @@ impl Strategy for Rules {
     type Object = MutatingAdmissionPolicy;
 
     const PREPARES: bool = false;
+    const HAS_GENERATION: bool = true;
+    const ALLOW_UNCONDITIONAL_UPDATE: bool = false;
 
     fn default(&self, object: &mut MutatingAdmissionPolicy) {
         let spec = object.spec.get_or_insert_default();
@@ -31,23 +33,6 @@ impl Strategy for Rules {
         validate(&object.spec.clone().unwrap_or_default(), &mut errs);
         errs
     }
-
-    fn validate_update(
-        &self,
-        new: &MutatingAdmissionPolicy,
-        _old: &MutatingAdmissionPolicy,
-        ctx: &Context,
-    ) -> ErrorList {
-        self.validate_create(new, ctx)
-    }
-
-    fn has_generation(&self) -> bool {
-        true
-    }
-
-    fn allow_unconditional_update(&self) -> bool {
-        false
-    }
 }
 
 fn validate(of: &MutatingAdmissionPolicySpec, errs: &mut ErrorList) {
@@ -57,18 +42,18 @@ fn validate(of: &MutatingAdmissionPolicySpec, errs: &mut ErrorList) {
     let conditional = Scope { params: of.param_kind.is_some(), ..Scope::default() };
     conditions(&of.match_conditions, conditional, &spec().child("matchConditions"), errs);
     let scope = Scope { variables: true, ..conditional };
-    let known = &mut policy::variables(&of.variables, scope, &spec().child("variables"), errs);
+    let env = &mut policy::variables(&of.variables, scope, &spec().child("variables"), errs);
     let mutations = spec().child("mutations");
     if of.mutations.as_ref().is_none_or(Vec::is_empty) {
         errs.push(Error::required(&mutations, "mutations must contain at least one item"));
     }
-    known.scope.makes_objects = true;
-    items(&of.mutations, &mutations).for_each(|(path, one)| mutation(one, known, &path, errs));
+    env.scope.makes_objects = true;
+    items(&of.mutations, &mutations).for_each(|(path, one)| mutation(one, env, &path, errs));
     let reinvocation = text(&of.reinvocation_policy);
     one_of(reinvocation, REINVOCATION_POLICIES, &spec().child("reinvocationPolicy"), errs);
 }
 
-fn mutation(of: &Mutation, known: &Names, path: &Path, errs: &mut ErrorList) {
+fn mutation(of: &Mutation, env: &Environment, path: &Path, errs: &mut ErrorList) {
     let (patch, configuration) = (path.child("jsonPatch"), path.child("applyConfiguration"));
     one_of(&of.patch_type, &[CONFIGURATION, PATCH], &path.child("patchType"), errs);
     let (given, at, other, other_at) = match of.patch_type.as_str() {
@@ -88,7 +73,7 @@ fn mutation(of: &Mutation, known: &Names, path: &Path, errs: &mut ErrorList) {
     };
     let wanted = if of.patch_type == PATCH { ResultType::Patches } else { ResultType::Object };
     match given {
-        Some(given) => expression(given, known, wanted, "", &at.child("expression"), errs),
+        Some(given) => expression(given, env, wanted, "", &at.child("expression"), errs),
         None => errs.push(Error::required(&at, &format!("must be specified when patchType is {}", of.patch_type))),
     }
     if other {

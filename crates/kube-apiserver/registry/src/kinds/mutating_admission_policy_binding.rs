@@ -4,7 +4,7 @@ use k8s_openapi::api::admissionregistration::v1::MutatingAdmissionPolicyBinding;
 
 use crate::strategy::{Context, Strategy};
 use crate::validation::admission::{matching, policy};
-use crate::validation::{ErrorList, spec, text};
+use crate::validation::{ErrorList, names, required_name, spec, text};
 
 pub struct Rules;
 
@@ -12,6 +12,8 @@ impl Strategy for Rules {
     type Object = MutatingAdmissionPolicyBinding;
 
     const PREPARES: bool = false;
+    const HAS_GENERATION: bool = true;
+    const ALLOW_UNCONDITIONAL_UPDATE: bool = false;
 
     fn default(&self, object: &mut MutatingAdmissionPolicyBinding) {
         object.spec.get_or_insert_default().match_resources.iter_mut().for_each(matching::default);
@@ -20,27 +22,10 @@ impl Strategy for Rules {
     fn validate_create(&self, object: &MutatingAdmissionPolicyBinding, _ctx: &Context) -> ErrorList {
         let mut errs = ErrorList::new();
         let of = object.spec.clone().unwrap_or_default();
-        policy::policy_name(text(&of.policy_name), &spec().child("policyName"), &mut errs);
+        required_name(text(&of.policy_name), names::dns_subdomain, &spec().child("policyName"), &mut errs);
         of.param_ref.iter().for_each(|given| policy::param_ref(given, &spec().child("paramRef"), &mut errs));
         let path = spec().child("matchResources");
         of.match_resources.iter().for_each(|given| matching::check_mutable(given, &path, &mut errs));
         errs
-    }
-
-    fn validate_update(
-        &self,
-        new: &MutatingAdmissionPolicyBinding,
-        _old: &MutatingAdmissionPolicyBinding,
-        ctx: &Context,
-    ) -> ErrorList {
-        self.validate_create(new, ctx)
-    }
-
-    fn has_generation(&self) -> bool {
-        true
-    }
-
-    fn allow_unconditional_update(&self) -> bool {
-        false
     }
 }

@@ -12,6 +12,8 @@ impl Strategy for Rules {
     type Object = MutatingWebhookConfiguration;
 
     const PREPARES: bool = false;
+    const HAS_GENERATION: bool = true;
+    const ALLOW_UNCONDITIONAL_UPDATE: bool = false;
 
     fn default(&self, object: &mut MutatingWebhookConfiguration) {
         for hook in object.webhooks.iter_mut().flatten() {
@@ -22,24 +24,7 @@ impl Strategy for Rules {
 
     fn validate_create(&self, object: &MutatingWebhookConfiguration, _ctx: &Context) -> ErrorList {
         let mut errs = ErrorList::new();
-        webhook::all(object.webhooks.as_deref().unwrap_or_default(), &mut errs);
+        webhook::webhooks(object.webhooks.as_deref().unwrap_or_default(), &mut errs);
         errs
-    }
-
-    fn validate_update(
-        &self,
-        new: &MutatingWebhookConfiguration,
-        _old: &MutatingWebhookConfiguration,
-        ctx: &Context,
-    ) -> ErrorList {
-        self.validate_create(new, ctx)
-    }
-
-    fn has_generation(&self) -> bool {
-        true
-    }
-
-    fn allow_unconditional_update(&self) -> bool {
-        false
     }
 }

@@ -3,7 +3,7 @@
 use k8s_openapi::api::core::v1::{Namespace, NamespaceSpec, NamespaceStatus};
 
 use crate::strategy::{Context, Strategy};
-use crate::validation::{Error, ErrorList, each, metadata, names, spec, status, text};
+use crate::validation::{Error, ErrorList, check_name, metadata, names, spec, status, text};
 
 const NAME_LABEL: &str = "kubernetes.io/metadata.name";
 const FINALIZER: &str = "kubernetes";
@@ -27,7 +27,7 @@ impl Strategy for Rules {
 
     fn prepare_create(&self, object: &mut Namespace, _ctx: &Context) {
         // A generated name is known only now.
-        Strategy::default(self, object);
+        self.default(object);
         object.status = Some(NamespaceStatus { phase: Some("Active".to_owned()), ..NamespaceStatus::default() });
         let finalizers = object.spec.get_or_insert_default().finalizers.get_or_insert_default();
         if !finalizers.iter().any(|f| f == FINALIZER) {
@@ -46,7 +46,7 @@ impl Strategy for Rules {
         let mut errs = ErrorList::new();
         let path = spec().child("finalizers");
         for finalizer in object.spec.iter().flat_map(|s| s.finalizers.iter().flatten()) {
-            each(names::qualified_name(finalizer), finalizer, &path, &mut errs);
+            check_name(finalizer, names::qualified_name, &path, &mut errs);
             errs.extend(api::objectmeta::unknown_finalizer(finalizer, &path).into_iter().collect());
         }
         errs

@@ -10,7 +10,7 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use crate::defaults::fill;
 use crate::strategy::{Context, Strategy};
 use crate::validation::{
-    Error, ErrorList, Path, absent_or_one_of, each, items, json, names, port_or_name, selector, spec,
+    Error, ErrorList, Path, absent_or_one_of, check_name, items, json, names, port_or_name, selector, spec, supported,
 };
 
 pub struct Rules;
@@ -19,6 +19,7 @@ impl Strategy for Rules {
     type Object = NetworkPolicy;
 
     const PREPARES: bool = false;
+    const HAS_GENERATION: bool = true;
 
     fn default(&self, object: &mut NetworkPolicy) {
         let spec = object.spec.get_or_insert_with(NetworkPolicySpec::default);
@@ -43,10 +44,6 @@ impl Strategy for Rules {
         errs
     }
 
-    fn validate_update(&self, new: &NetworkPolicy, _old: &NetworkPolicy, ctx: &Context) -> ErrorList {
-        Strategy::validate_create(self, new, ctx)
-    }
-
     fn warnings(&self, object: &NetworkPolicy) -> Vec<String> {
         let (Some(s), mut found) = (&object.spec, Vec::new()) else { return Vec::new() };
         let ingress = s.ingress.iter().flatten().enumerate().map(|(at, rule)| ("ingress", at, "from", &rule.from));
@@ -60,10 +57,6 @@ impl Strategy for Rules {
             }
         }
         found
-    }
-
-    fn has_generation(&self) -> bool {
-        true
     }
 }
 
@@ -85,9 +78,7 @@ fn validate(s: &NetworkPolicySpec, errs: &mut ErrorList) {
         return;
     }
     for (path, kind) in items(&s.policy_types, &path) {
-        if !matches!(kind.as_str(), "Ingress" | "Egress") {
-            errs.push(Error::not_supported(&path, kind.as_str(), &["Ingress", "Egress"]));
-        }
+        supported(kind, &["Ingress", "Egress"], &path, errs);
     }
 }
 
@@ -139,10 +130,10 @@ fn ip_block(block: &IPBlock, path: &Path, errs: &mut ErrorList) {
         errs.push(Error::required(&path.child("cidr"), ""));
         return;
     }
-    each(names::cidr(&block.cidr), &block.cidr, &path.child("cidr"), errs);
+    check_name(&block.cidr, names::cidr, &path.child("cidr"), errs);
     let Ok(whole) = block.cidr.parse::<IpNet>() else { return };
     for (path, except) in items(&block.except, &path.child("except")) {
-        each(names::cidr(except), except, &path, errs);
+        check_name(except, names::cidr, &path, errs);
         if let Ok(part) = except.parse::<IpNet>()
             && !(whole.contains(&part) && part.prefix_len() > whole.prefix_len())
         {

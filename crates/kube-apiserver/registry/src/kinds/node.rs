@@ -7,10 +7,10 @@ use super::{keeps_spec_or_status, reset_spec_or_status};
 use crate::defaults::round;
 use crate::strategy::{Context, Strategy};
 use crate::validation::{
-    Error, ErrorList, Path, each, items, json, names, repeated, resources, scheduling, shown, spec, status, text,
+    Error, ErrorList, Path, check_name, items, json, names, repeated, resources, scheduling, shown, spec, status, text,
 };
 
-const AVOIDED: &str = "scheduler.alpha.kubernetes.io/preferAvoidPods";
+const PREFER_AVOID_PODS: &str = "scheduler.alpha.kubernetes.io/preferAvoidPods";
 const MAX_FEATURE_BYTES: usize = 253;
 
 pub struct Rules;
@@ -68,7 +68,7 @@ impl Strategy for Rules {
             return errs;
         }
         validate(new, &mut errs);
-        given_once(new, old, &mut errs);
+        write_once_fields(new, old, &mut errs);
         errs
     }
 
@@ -76,8 +76,9 @@ impl Strategy for Rules {
         let advice = "spec.externalID: this field is deprecated, and is unused by Kubernetes";
         let applies = object.spec.as_ref().is_some_and(|s| !text(&s.external_id).is_empty());
         let ranges = object.spec.iter().flat_map(|s| s.pod_cidrs.iter().flatten()).enumerate();
-        let odd = ranges.filter_map(|(at, range)| crate::warnings::range(range, &Path::new("spec.podCIDRs").index(at)));
-        applies.then(|| advice.to_owned()).into_iter().chain(odd).collect()
+        let cidr_warnings =
+            ranges.filter_map(|(at, range)| crate::warnings::range(range, &Path::new("spec.podCIDRs").index(at)));
+        applies.then(|| advice.to_owned()).into_iter().chain(cidr_warnings).collect()
     }
 }
 
@@ -95,11 +96,12 @@ fn avoid_pods(json: &str, errs: &mut ErrorList) {
         Ok(all) => Value::Object(all.unwrap_or_default()),
         Err(error) => {
             let why = schema::syntax_error(json.as_bytes()).unwrap_or_else(|| error.to_string());
-            return errs.push(Error::invalid(&path.child("AvoidPods"), AVOIDED, &why));
+            return errs.push(Error::invalid(&path.child("AvoidPods"), PREFER_AVOID_PODS, &why));
         }
     };
     for (i, one) in all["preferAvoidPods"].as_array().into_iter().flatten().enumerate() {
-        let (path, owner) = (path.child(AVOIDED).index(i).child("PodSignature"), &one["podSignature"]["podController"]);
+        let (path, owner) =
+            (path.child(PREFER_AVOID_PODS).index(i).child("PodSignature"), &one["podSignature"]["podController"]);
         if owner.is_null() {
             errs.push(Error::required(&path, ""));
         } else if owner["controller"] != true {
@@ -118,7 +120,7 @@ fn annotations(object: &Node, errs: &mut ErrorList) {
             errs,
         );
     }
-    if let Some(json) = object.metadata.annotations.as_ref().and_then(|all| all.get(AVOIDED)) {
+    if let Some(json) = object.metadata.annotations.as_ref().and_then(|all| all.get(PREFER_AVOID_PODS)) {
         avoid_pods(json, errs);
     }
 }
@@ -129,7 +131,7 @@ fn validate(object: &Node, errs: &mut ErrorList) {
     let Some(node) = &object.spec else { return };
     scheduling::taints(&node.taints, &Path::new("metadata").child("taints"), errs);
     for (path, cidr) in items(&node.pod_cidrs, &spec().child("podCIDRs")) {
-        each(names::cidr(cidr), cidr, &path, errs);
+        check_name(cidr, names::cidr, &path, errs);
     }
     if repeated(node.pod_cidrs.iter().flatten().map(|cidr| cidr.contains(':'))).next().is_some() {
         let detail = "may specify no more than one CIDR for each IP family";
@@ -142,7 +144,7 @@ fn features(object: &Node, errs: &mut ErrorList) {
     let all = object.status.as_ref().and_then(|of| of.declared_features.as_deref()).unwrap_or_default();
     let at = |i: usize| status().child("declaredFeatures").index(i);
     for (i, name) in all.iter().enumerate() {
-        if let Some(why) = misnamed(name) {
+        if let Some(why) = feature_name_error(name) {
             errs.push(Error::invalid(&at(i), name.as_str(), &format!("invalid feature name {name:?}: {why}")));
         }
         match all[..i].last() {
@@ -155,15 +157,15 @@ fn features(object: &Node, errs: &mut ErrorList) {
     }
 }
 
-fn misnamed(feature: &str) -> Option<String> {
-    const FORM: &str = "must start with an UpperCamelCase segment, with subsequent segments separated by '/' (e.g., \
+fn feature_name_error(feature: &str) -> Option<String> {
+    const FORMAT: &str = "must start with an UpperCamelCase segment, with subsequent segments separated by '/' (e.g., \
         MyFeature or MyFeature/mySubFeature), and contain only alphanumeric characters and slashes";
     if feature.len() > MAX_FEATURE_BYTES {
         return Some(format!("must be no more than {MAX_FEATURE_BYTES} characters"));
     }
     let is_word = |part: &str| part.starts_with(char::is_alphabetic) && part.bytes().all(|b| b.is_ascii_alphanumeric());
     let fits = feature.starts_with(char::is_uppercase) && feature.split('/').all(is_word);
-    (!fits).then(|| FORM.to_owned())
+    (!fits).then(|| FORMAT.to_owned())
 }
 
 fn capacity(object: &Node, errs: &mut ErrorList) {
@@ -178,7 +180,7 @@ fn capacity(object: &Node, errs: &mut ErrorList) {
     }
 }
 
-fn given_once(new: &Node, old: &Node, errs: &mut ErrorList) {
+fn write_once_fields(new: &Node, old: &Node, errs: &mut ErrorList) {
     let (new, old) = (new.spec.clone().unwrap_or_default(), old.spec.clone().unwrap_or_default());
     if old.pod_cidrs.as_ref().is_some_and(|c| !c.is_empty()) && new.pod_cidrs != old.pod_cidrs {
         let detail = "node updates may not change podCIDR except from \"\" to valid";

@@ -15,7 +15,7 @@ use crate::validation::{
 };
 use crate::warnings::{self, OLD_NODE_LABELS};
 
-const OLD_OPTIONS: &str = "volume.beta.kubernetes.io/mount-options";
+const MOUNT_OPTIONS_ANNOTATION: &str = "volume.beta.kubernetes.io/mount-options";
 /// The volume sources. If several are set, the first is validated and the others are rejected.
 const SOURCES: &str = "hostPath gcePersistentDisk awsElasticBlockStore glusterfs flocker nfs rbd quobyte cephfs iscsi \
     cinder fc flexVolume azureFile vsphereVolume photonPersistentDisk portworxVolume azureDisk scaleIO \
@@ -105,7 +105,7 @@ impl Strategy for Rules {
         let advice = "spec.persistentVolumeReclaimPolicy: The Recycle reclaim policy is deprecated. \
             Instead, the recommended approach is to use dynamic provisioning.";
         let mut found = Vec::from_iter(warnings::superseded(&object.metadata, OLD_CLASS, "v1.8", "storageClassName"));
-        found.extend(warnings::superseded(&object.metadata, OLD_OPTIONS, "v1.31", "mountOptions"));
+        found.extend(warnings::superseded(&object.metadata, MOUNT_OPTIONS_ANNOTATION, "v1.31", "mountOptions"));
         let Some(s) = &object.spec else { return found };
         found.extend((text(&s.persistent_volume_reclaim_policy) == "Recycle").then(|| advice.to_owned()));
         if let Some(nodes) = s.node_affinity.as_ref().and_then(|of| of.required.as_ref()) {
@@ -129,12 +129,13 @@ fn iscsi_interface(object: &PersistentVolume, errs: &mut ErrorList) {
 
 /// Only the drivers that predate the `mountOptions` field support its annotation.
 fn old_options(object: &PersistentVolume, errs: &mut ErrorList) {
-    let is_set = object.metadata.annotations.as_ref().is_some_and(|all| all.contains_key(OLD_OPTIONS));
+    let is_set = object.metadata.annotations.as_ref().is_some_and(|all| all.contains_key(MOUNT_OPTIONS_ANNOTATION));
     let Some(s) = object.spec.as_ref().filter(|_| is_set) else { return };
-    let deaf = [s.host_path.is_some(), s.local.is_some(), s.csi.is_some(), s.fc.is_some(), s.flex_volume.is_some()];
-    let gone = [s.flocker.is_some(), s.portworx_volume.is_some(), s.scale_io.is_some(), s.storageos.is_some()];
-    if deaf.contains(&true) || gone.contains(&true) {
-        let path = Path::new("metadata.annotations").child(OLD_OPTIONS);
+    let unsupported =
+        [s.host_path.is_some(), s.local.is_some(), s.csi.is_some(), s.fc.is_some(), s.flex_volume.is_some()];
+    let removed = [s.flocker.is_some(), s.portworx_volume.is_some(), s.scale_io.is_some(), s.storageos.is_some()];
+    if unsupported.contains(&true) || removed.contains(&true) {
+        let path = Path::new("metadata.annotations").child(MOUNT_OPTIONS_ANNOTATION);
         errs.push(Error::forbidden(&path, "may not specify mount options for this volume type"));
     }
 }
@@ -142,10 +143,11 @@ fn old_options(object: &PersistentVolume, errs: &mut ErrorList) {
 /// Returns the old node affinity, with beta labels replaced where the new one has their stable names.
 fn with_new_labels(old: &PersistentVolumeSpec, new: &PersistentVolumeSpec) -> Option<VolumeNodeAffinity> {
     let mut affinity = old.node_affinity.clone()?;
-    let asked = new.node_affinity.iter().flat_map(|of| &of.required).flat_map(|nodes| &nodes.node_selector_terms);
-    let asked = asked.flat_map(|term| term.match_expressions.iter().flatten());
+    let new_requirements =
+        new.node_affinity.iter().flat_map(|of| &of.required).flat_map(|nodes| &nodes.node_selector_terms);
+    let new_requirements = new_requirements.flat_map(|term| term.match_expressions.iter().flatten());
     let terms = affinity.required.iter_mut().flat_map(|nodes| &mut nodes.node_selector_terms);
-    for (was, now) in terms.flat_map(|term| term.match_expressions.iter_mut().flatten()).zip(asked) {
+    for (was, now) in terms.flat_map(|term| term.match_expressions.iter_mut().flatten()).zip(new_requirements) {
         if OLD_NODE_LABELS.iter().any(|(beta, .., stable)| *beta == was.key && *stable == now.key) {
             was.key.clone_from(&now.key);
         }

@@ -9,11 +9,11 @@ use crate::strategy::{Context, Strategy};
 use crate::validation::resources::{Amount, ResourceList};
 use crate::validation::volume_claim::claim_spec;
 use crate::validation::{
-    Error, ErrorList, IMMUTABLE, Path, each, immutable, names, resources, shown, spec, status, supported, text,
+    Error, ErrorList, IMMUTABLE, Path, check_name, immutable, names, resources, shown, spec, status, supported, text,
 };
 use crate::warnings;
 
-const ONLY: &str =
+const MUTABLE_FIELDS_ONLY: &str =
     "spec is immutable after creation except resources.requests and volumeAttributesClassName for bound claims";
 
 const RESIZE_STATES: [&str; 5] = [
@@ -45,13 +45,13 @@ impl Strategy for Rules {
     }
 
     fn prepare_create(&self, object: &mut PersistentVolumeClaim, _ctx: &Context) {
-        settle_source(object.spec.get_or_insert_default(), None);
+        normalize_data_source(object.spec.get_or_insert_default(), None);
         let phase = Some("Pending".to_owned());
         object.status = Some(PersistentVolumeClaimStatus { phase, ..PersistentVolumeClaimStatus::default() });
     }
 
     fn prepare_update(&self, new: &mut PersistentVolumeClaim, old: &PersistentVolumeClaim, ctx: &Context) {
-        settle_source(new.spec.get_or_insert_default(), old.spec.as_ref());
+        normalize_data_source(new.spec.get_or_insert_default(), old.spec.as_ref());
         reset_spec_or_status!(new, old, ctx);
     }
 
@@ -76,12 +76,12 @@ impl Strategy for Rules {
         let mut rest = masked(&new, &old, bound);
         class(&mut rest, &old, annotated, &mut errs);
         if rest != old {
-            errs.push(shown::changed(&spec(), ONLY, &rest, &old));
+            errs.push(shown::changed(&spec(), MUTABLE_FIELDS_ONLY, &rest, &old));
         }
-        shrunk(&new, &old, capacity, &mut errs);
+        forbid_shrinking(&new, &old, capacity, &mut errs);
         immutable(&new.volume_mode, &old.volume_mode, &Path::new("volumeMode"), &mut errs);
         if is_modified && new.volume_attributes_class_name != old.volume_attributes_class_name {
-            attributes_kept(&new, &mut errs);
+            forbid_unset_attributes_class(&new, &mut errs);
         }
         errs
     }
@@ -92,7 +92,7 @@ impl Strategy for Rules {
     }
 }
 
-fn settle_source(spec: &mut PersistentVolumeClaimSpec, old: Option<&PersistentVolumeClaimSpec>) {
+fn normalize_data_source(spec: &mut PersistentVolumeClaimSpec, old: Option<&PersistentVolumeClaimSpec>) {
     // Sources in other namespaces are behind a gate that is off upstream.
     if old.is_none_or(|old| old.data_source_ref.is_none()) {
         spec.data_source_ref.take_if(|source| !text(&source.namespace).is_empty());
@@ -141,7 +141,7 @@ fn class(
 }
 
 /// Once a VolumeAttributesClass has been applied, it can be replaced but not removed.
-fn attributes_kept(new: &PersistentVolumeClaimSpec, errs: &mut ErrorList) {
+fn forbid_unset_attributes_class(new: &PersistentVolumeClaimSpec, errs: &mut ErrorList) {
     let what = match new.volume_attributes_class_name.as_deref() {
         None => "nil",
         Some("") => "empty string",
@@ -156,7 +156,12 @@ fn storage(list: Option<&ResourceList>) -> Amount {
 }
 
 /// An expansion request may be lowered again, as long as it stays above the current capacity.
-fn shrunk(new: &PersistentVolumeClaimSpec, old: &PersistentVolumeClaimSpec, capacity: Amount, errs: &mut ErrorList) {
+fn forbid_shrinking(
+    new: &PersistentVolumeClaimSpec,
+    old: &PersistentVolumeClaimSpec,
+    capacity: Amount,
+    errs: &mut ErrorList,
+) {
     let [now, was] = [new, old].map(|s| storage(s.resources.as_ref().and_then(|r| r.requests.as_ref())));
     if now < was && now <= capacity {
         let path = spec().child("resources").child("requests").child("storage");
@@ -185,7 +190,7 @@ fn validate_status(of: &PersistentVolumeClaimStatus, errs: &mut ErrorList) {
     let amounts = of.allocated_resources.iter().flatten().map(|(name, _)| (name, "allocatedResources"));
     let states = of.allocated_resource_statuses.iter().flatten().map(|(name, _)| (name, "allocatedResourceStatuses"));
     for (name, field) in amounts.chain(states) {
-        each(names::qualified_name(name), name, &status().child(field), errs);
+        check_name(name, names::qualified_name, &status().child(field), errs);
         if resources::is_native(name) {
             supported(name, &["storage"], &status().child(field), errs);
         }

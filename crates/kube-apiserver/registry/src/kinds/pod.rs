@@ -22,6 +22,7 @@ impl Strategy for Rules {
 
     const INDEPENDENT_STATUS: bool = true;
     const PREPARES_WITHOUT_SPEC: bool = true;
+    const HAS_GENERATION: bool = true;
 
     fn default(&self, object: &mut Pod) {
         let spec = object.spec.get_or_insert_with(PodSpec::default);
@@ -109,12 +110,12 @@ impl Strategy for Rules {
         let mut errs = ErrorList::new();
         let empty = PodSpec::default();
         let pod = object.spec.as_ref().unwrap_or(&empty);
-        pod_spec::pod_spec(pod, &pod_spec::Options { is_pod: true }, &spec(), &mut errs);
+        pod_spec::pod_spec(pod, true, &spec(), &mut errs);
         if let Some(name) = &object.metadata.name {
-            volume::claims_made(name, &pod.volumes, &spec().child("volumes"), &mut errs);
+            volume::ephemeral_claim_names(name, &pod.volumes, &spec().child("volumes"), &mut errs);
         }
         if text(&pod.service_account_name).is_empty() {
-            volume::no_tokens(&pod.volumes, &spec().child("volumes"), &mut errs);
+            volume::forbid_token_volumes(&pod.volumes, &spec().child("volumes"), &mut errs);
         }
         if pod.ephemeral_containers.as_ref().is_some_and(|e| !e.is_empty()) {
             errs.push(Error::forbidden(&spec().child("ephemeralContainers"), "cannot be set on create"));
@@ -146,7 +147,7 @@ impl Strategy for Rules {
         }
         // A caller that wants the errors of a stored pod passes it as both `new` and `old`.
         if new.spec != old.spec || std::ptr::eq(new, old) {
-            pod_spec::pod_spec(pod, &pod_spec::Options { is_pod: true }, &spec(), &mut errs);
+            pod_spec::pod_spec(pod, true, &spec(), &mut errs);
             pod_update::pod_update(new, old, &spec(), &mut errs);
         }
         errs
@@ -170,10 +171,6 @@ impl Strategy for Rules {
         let hosts = status.host_ips.iter().flatten().enumerate().map(|(at, of)| ("hostIPs", at, &of.ip));
         let path = |list, at| Path::new("status").child(list).index(at).child("ip");
         own.chain(hosts).filter_map(|(list, at, ip)| warnings::address(ip, &path(list, at))).collect()
-    }
-
-    fn has_generation(&self) -> bool {
-        true
     }
 
     /// Returns the pod's own grace period, used if the delete options have none. An unscheduled or finished pod needs
@@ -230,19 +227,10 @@ fn keep_observed(new: &mut PodStatus, old: &PodStatus) {
     }
 }
 
-/// A write to `/ephemeralcontainers`: everything but the list of ephemeral containers is kept.
-pub fn prepare_ephemeral_containers(new: &mut Pod, old: &Pod) {
-    let asked = new.spec.take().and_then(|s| s.ephemeral_containers);
-    let resource_version = new.metadata.resource_version.take();
-    *new = old.clone();
-    new.metadata.resource_version = resource_version;
-    new.spec.get_or_insert_with(PodSpec::default).ephemeral_containers = asked;
-}
-
 pub fn validate_ephemeral_containers(new: &Pod, old: &Pod) -> ErrorList {
     let mut errs = ErrorList::new();
     let (Some(now), Some(before)) = (&new.spec, &old.spec) else { return errs };
-    pod_spec::pod_spec(now, &pod_spec::Options { is_pod: true }, &spec(), &mut errs);
+    pod_spec::pod_spec(now, true, &spec(), &mut errs);
     let is_static = old.metadata.annotations.as_ref().is_some_and(|all| all.contains_key(MIRROR));
     if is_static && now.ephemeral_containers != before.ephemeral_containers {
         errs.push(Error::forbidden(&Path::default(), "static pods do not support ephemeral containers"));
@@ -265,7 +253,7 @@ mod tests {
         Rules.default(&mut new);
         assert_eq!(json!(new.status)["containerStatuses"][0]["allocatedResources"]["cpu"], "1m");
         let now = jiff::Timestamp::UNIX_EPOCH;
-        let ctx = Context { now, namespace: "a".into(), seed: 0, status: true, approval: false };
+        let ctx = Context { now, namespace: "a".into(), status: true, approval: false };
         let errors = Rules.validate_update(&new, &Pod::default(), &ctx);
         assert!(errors.iter().any(|error| error.to_string().contains("must be a 32bit integer")));
     }

@@ -18,7 +18,7 @@ use super::{keep_metadata, reset_spec_or_status};
 use crate::strategy::{Context, Strategy};
 use crate::validation::certificate::{MIN_LIFETIME_SECONDS, max_lifetime_seconds, parse, user_annotations};
 use crate::validation::{
-    Error, ErrorList, IMMUTABLE, condition, each, json, names, signer, spec, status, supported, text,
+    Error, ErrorList, IMMUTABLE, check_name, condition, json, names, signer, spec, status, supported, text,
 };
 
 const DEFAULT_LIFETIME_SECONDS: i32 = 24 * 3600;
@@ -68,6 +68,8 @@ pub(super) struct Rules;
 
 impl Strategy for Rules {
     type Object = PodCertificateRequest;
+
+    const ALLOW_UNCONDITIONAL_UPDATE: bool = false;
 
     fn default(&self, object: &mut PodCertificateRequest) {
         object.spec.max_expiration_seconds.get_or_insert(DEFAULT_LIFETIME_SECONDS);
@@ -126,15 +128,11 @@ impl Strategy for Rules {
         }
         errs
     }
-
-    fn allow_unconditional_update(&self) -> bool {
-        false
-    }
 }
 
 /// Checks the fields `<object>Name` and `<object>UID`.
 fn reference(object: &str, name: &str, uid: &str, errs: &mut ErrorList) {
-    each(names::dns_subdomain(name), name, &spec().child(&format!("{object}Name")), errs);
+    check_name(name, names::dns_subdomain, &spec().child(&format!("{object}Name")), errs);
     let path = spec().child(&format!("{object}UID"));
     if uid.is_empty() {
         errs.push(Error::invalid(&path, uid, "must not be empty"));
@@ -158,9 +156,9 @@ fn proven_key(of: &Spec) -> Result<PublicKey, Error> {
     const PROOF: &str = "proofOfPossession";
     let stub = bytes(STUB, Some(&of.stub_pkc_s10_request))?;
     match (stub, bytes(KEY, of.pkix_public_key.as_ref())?, bytes(PROOF, of.proof_of_possession.as_ref())?) {
-        ([_, ..], [], []) => PublicKey::from_request(stub).map_err(|why| refused_key(STUB, why, "PKCS#10 CSR")),
+        ([_, ..], [], []) => PublicKey::from_request(stub).map_err(|why| key_error(STUB, why, "PKCS#10 CSR")),
         ([], key @ [_, ..], proof @ [_, ..]) => {
-            let key = PublicKey::from_der(key).map_err(|why| refused_key(KEY, why, "PKIX-serialized public key"))?;
+            let key = PublicKey::from_der(key).map_err(|why| key_error(KEY, why, "PKIX-serialized public key"))?;
             if key.has_signed(of.pod_uid.as_bytes(), proof) {
                 return Ok(key);
             }
@@ -173,7 +171,7 @@ fn proven_key(of: &Spec) -> Result<PublicKey, Error> {
     }
 }
 
-fn refused_key(field: &str, why: Refusal, format: &str) -> Error {
+fn key_error(field: &str, why: Refusal, format: &str) -> Error {
     let path = spec().child(field);
     let detail = match why {
         Refusal::RsaSize(bits) => {
@@ -230,28 +228,29 @@ fn issued(request: &Spec, of: &Status, now: Timestamp) -> Result<(), Error> {
     if chain.len() > MAX_CHAIN_BYTES {
         return Err(Error::too_long(&path, MAX_CHAIN_BYTES));
     }
-    let refuse = |detail| Error::invalid(&path, chain, detail);
+    let reject = |detail| Error::invalid(&path, chain, detail);
     let blocks = pki::pem::blocks(chain);
     let (leaf, intermediates) =
-        blocks.split_first().ok_or_else(|| refuse("issued certificate chain must contain at least one certificate"))?;
+        blocks.split_first().ok_or_else(|| reject("issued certificate chain must contain at least one certificate"))?;
     if blocks.iter().any(|block| block.label != "CERTIFICATE") {
-        return Err(refuse("issued certificate chain must consist entirely of CERTIFICATE PEM blocks"));
+        return Err(reject("issued certificate chain must consist entirely of CERTIFICATE PEM blocks"));
     }
-    let leaf = parse(&leaf.der).ok_or_else(|| refuse("leaf certificate does not parse as valid X.509"))?;
+    let leaf = parse(&leaf.der).ok_or_else(|| reject("leaf certificate does not parse as valid X.509"))?;
     let alternatives = leaf.subject_alternative_name().ok().flatten();
-    if let Some((name, detail)) = alternatives.iter().flat_map(|all| &all.value.general_names).find_map(name_fault) {
+    if let Some((name, detail)) = alternatives.iter().flat_map(|all| &all.value.general_names).find_map(alt_name_error)
+    {
         return Err(Error::invalid(&path, name, detail));
     }
     if PublicKey::from_der(leaf.public_key().raw) != Ok(proven_key(request)?) {
-        return Err(refuse("leaf certificate was not issued to the requested public key"));
+        return Err(reject("leaf certificate was not issued to the requested public key"));
     }
     if intermediates.iter().any(|block| parse(&block.der).is_none()) {
-        return Err(refuse("intermediate certificate does not parse as valid X.509"));
+        return Err(reject("intermediate certificate does not parse as valid X.509"));
     }
     times(request, of, &leaf, now)
 }
 
-fn name_fault<'a>(name: &GeneralName<'a>) -> Option<(&'a str, &'static str)> {
+fn alt_name_error<'a>(name: &GeneralName<'a>) -> Option<(&'a str, &'static str)> {
     match *name {
         GeneralName::DNSName("") => Some(("", "leaf certificate should not contain empty DNSName")),
         GeneralName::DNSName(name) if name.contains("..") => {

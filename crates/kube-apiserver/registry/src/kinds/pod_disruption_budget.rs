@@ -14,15 +14,17 @@ impl Strategy for Rules {
     type Object = PodDisruptionBudget;
 
     const PREPARE_KEEPS_SPEC: bool = true;
+    const HAS_GENERATION: bool = true;
+    const ALLOW_UNCONDITIONAL_UPDATE: bool = false;
 
     fn default(&self, object: &mut PodDisruptionBudget) {
         object.spec.get_or_insert_default();
-        counted(object.status.get_or_insert_default());
+        fill_counts(object.status.get_or_insert_default());
     }
 
     fn prepare_create(&self, object: &mut PodDisruptionBudget, _ctx: &Context) {
         let mut status = PodDisruptionBudgetStatus::default();
-        counted(&mut status);
+        fill_counts(&mut status);
         object.status = Some(status);
     }
 
@@ -55,18 +57,10 @@ impl Strategy for Rules {
         }
         errs
     }
-
-    fn has_generation(&self) -> bool {
-        true
-    }
-
-    fn allow_unconditional_update(&self) -> bool {
-        false
-    }
 }
 
-/// Upstream writes these four out, zero or not.
-fn counted(status: &mut PodDisruptionBudgetStatus) {
+/// Upstream serializes these counts even if they are zero.
+fn fill_counts(status: &mut PodDisruptionBudgetStatus) {
     for count in [
         &mut status.disruptions_allowed,
         &mut status.current_healthy,
@@ -84,7 +78,7 @@ fn validate(s: &PodDisruptionBudgetSpec, errs: &mut ErrorList) {
     for (value, name) in [(&s.min_available, "minAvailable"), (&s.max_unavailable, "maxUnavailable")] {
         if let Some(value) = value {
             rolling::count_or_percent(value, &spec().child(name), errs);
-            rolling::at_most_all(value, &spec().child(name), errs);
+            rolling::at_most_100_percent(value, &spec().child(name), errs);
         }
     }
     if let Some(s) = &s.selector {

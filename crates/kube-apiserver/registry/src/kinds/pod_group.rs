@@ -49,8 +49,8 @@ impl Strategy for Rules {
         let path = spec().child("podGroupTemplateRef");
         immutable(&is.pod_group_template_ref, &was.pod_group_template_ref, &path, &mut errs);
         immutable(&is.scheduling_policy, &was.scheduling_policy, &spec().child("schedulingPolicy"), &mut errs);
-        if let Some(said) = &new.status {
-            condition::conditions(&said.conditions, &status().child("conditions"), &mut errs);
+        if let Some(new_status) = &new.status {
+            condition::conditions(&new_status.conditions, &status().child("conditions"), &mut errs);
         }
         errs
     }
@@ -76,7 +76,9 @@ pub(super) fn policy(policy: &PodGroupSchedulingPolicy, path: &Path, errs: &mut 
             errs.push(Error::invalid(&path.child("basic"), basic.0.clone(), "must be an empty object"));
         }
         (None, Some(0)) => errs.push(Error::required(&count(), "")),
-        (None, Some(few @ ..0)) => errs.push(Error::invalid(&count(), few, "must be greater than or equal to 1")),
+        (None, Some(negative @ ..0)) => {
+            errs.push(Error::invalid(&count(), negative, "must be greater than or equal to 1"))
+        }
         _ => {}
     }
 }

@@ -13,6 +13,7 @@ impl Strategy for Rules {
     type Object = PodTemplate;
 
     const PREPARES: bool = false;
+    const HAS_GENERATION: bool = true;
 
     fn default(&self, object: &mut PodTemplate) {
         template::template(object.template.get_or_insert_default());
@@ -24,15 +25,7 @@ impl Strategy for Rules {
         errs
     }
 
-    fn validate_update(&self, new: &PodTemplate, _old: &PodTemplate, ctx: &Context) -> ErrorList {
-        Strategy::validate_create(self, new, ctx)
-    }
-
     fn warnings(&self, object: &PodTemplate) -> Vec<String> {
         object.template.as_ref().map(|t| warnings::template(t, &Path::new("template"))).unwrap_or_default()
-    }
-
-    fn has_generation(&self) -> bool {
-        true
     }
 }

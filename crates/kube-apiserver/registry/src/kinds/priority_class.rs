@@ -15,6 +15,7 @@ impl Strategy for Rules {
     type Object = PriorityClass;
 
     const PREPARES: bool = false;
+    const HAS_GENERATION: bool = true;
 
     fn default(&self, object: &mut PriorityClass) {
         fill(&mut object.preemption_policy, "PreemptLowerPriority".to_owned());
@@ -25,7 +26,7 @@ impl Strategy for Rules {
         let mut errs = ErrorList::new();
         let (name, value) = (text(&object.metadata.name), object.value.unwrap_or(0));
         if name.starts_with("system-") {
-            if let Some(why) = unlike_system(name, value, object.global_default == Some(true)) {
+            if let Some(why) = system_class_mismatch(name, value, object.global_default == Some(true)) {
                 let detail = format!(
                     "priority class names with 'system-' prefix are reserved for system use only. error: {why}"
                 );
@@ -52,14 +53,10 @@ impl Strategy for Rules {
         );
         errs
     }
-
-    fn has_generation(&self) -> bool {
-        true
-    }
 }
 
 /// Describes how a class differs from the system class of that name.
-fn unlike_system(name: &str, value: i32, is_default: bool) -> Option<String> {
+fn system_class_mismatch(name: &str, value: i32, is_default: bool) -> Option<String> {
     match SYSTEM.iter().find(|(known, _)| *known == name) {
         None => Some(format!("{name} is not a known system priority class")),
         Some((_, fixed)) if *fixed != value => Some(format!("value of {name} PriorityClass must be {fixed}")),

@@ -17,6 +17,7 @@ impl Strategy for Rules {
     type Object = PriorityLevelConfiguration;
 
     const PREPARE_KEEPS_SPEC: bool = true;
+    const HAS_GENERATION: bool = true;
 
     fn default(&self, object: &mut PriorityLevelConfiguration) {
         let spec = &mut object.spec;
@@ -56,7 +57,12 @@ impl Strategy for Rules {
         if of.type_ == "Limited" && of.exempt.is_some() {
             errs.push(Error::forbidden(&spec().child("exempt"), "must be nil if the type is Limited"));
         } else if let Some(given) = &of.exempt {
-            seats(given.nominal_concurrency_shares, given.lendable_percent, &spec().child("exempt"), &mut errs);
+            shares_and_lending(
+                given.nominal_concurrency_shares,
+                given.lendable_percent,
+                &spec().child("exempt"),
+                &mut errs,
+            );
         }
         match (&of.limited, of.type_.as_str()) {
             (None, "Limited") => {
@@ -65,7 +71,7 @@ impl Strategy for Rules {
             (Some(_), "Exempt") => {
                 errs.push(Error::forbidden(&spec().child("limited"), "must be nil if the type is not Limited"));
             }
-            (Some(limited), _) => check(limited, &spec().child("limited"), &mut errs),
+            (Some(limited), _) => validate_limited(limited, &spec().child("limited"), &mut errs),
             (None, _) => {}
         }
         errs
@@ -83,14 +89,10 @@ impl Strategy for Rules {
         condition::types(&types, &status().child("conditions"), &mut errs);
         errs
     }
-
-    fn has_generation(&self) -> bool {
-        true
-    }
 }
 
 /// Validates the shares and the lendable percentage of a limited or exempt level.
-fn seats(shares: Option<i32>, lends: Option<i32>, path: &Path, errs: &mut ErrorList) {
+fn shares_and_lending(shares: Option<i32>, lends: Option<i32>, path: &Path, errs: &mut ErrorList) {
     let shares = shares.unwrap_or(0);
     if shares < 0 {
         let at = path.child("nominalConcurrencyShares");
@@ -103,8 +105,8 @@ fn seats(shares: Option<i32>, lends: Option<i32>, path: &Path, errs: &mut ErrorL
     }
 }
 
-fn check(limited: &LimitedPriorityLevelConfiguration, path: &Path, errs: &mut ErrorList) {
-    seats(limited.nominal_concurrency_shares, limited.lendable_percent, path, errs);
+fn validate_limited(limited: &LimitedPriorityLevelConfiguration, path: &Path, errs: &mut ErrorList) {
+    shares_and_lending(limited.nominal_concurrency_shares, limited.lendable_percent, path, errs);
     if let Some(borrows) = limited.borrowing_limit_percent.filter(|borrows| *borrows < 0) {
         let at = path.child("borrowingLimitPercent");
         errs.push(Error::invalid(&at, borrows, "if specified, must be a non-negative integer"));

@@ -17,6 +17,7 @@ impl Strategy for Rules {
     const INDEPENDENT_STATUS: bool = true;
     const PREPARES_WITHOUT_SPEC: bool = true;
     const STATUS_NEEDS_SPEC: bool = false;
+    const HAS_GENERATION: bool = true;
 
     fn default(&self, object: &mut ReplicaSet) {
         let spec = &mut object.spec;
@@ -67,10 +68,6 @@ impl Strategy for Rules {
         let template = object.spec.template.as_ref();
         warnings::workload(&object.metadata, template, &spec().child("template"))
     }
-
-    fn has_generation(&self) -> bool {
-        true
-    }
 }
 
 fn validate(s: &ReplicaSetSpec, errs: &mut ErrorList) {
@@ -88,6 +85,11 @@ pub(super) fn counts(all: &[(Option<i32>, &str); 4], path: &Path, errs: &mut Err
     for (count, name) in all {
         maybe_non_negative(*count, &path.child(name), errs);
     }
+    counts_are_consistent(all, path, errs);
+}
+
+/// No count may exceed `replicas`, and only ready replicas can be available. `all` is ordered as for [`counts`].
+pub(super) fn counts_are_consistent(all: &[(Option<i32>, &str)], path: &Path, errs: &mut ErrorList) {
     let replicas = all[0].0.unwrap_or(0);
     for (count, name) in &all[1..] {
         let count = count.unwrap_or(0);

@@ -15,6 +15,8 @@ impl Strategy for Rules {
     type Object = ReplicationController;
 
     const PREPARE_KEEPS_SPEC: bool = true;
+    const ORPHANS_BY_DEFAULT: bool = true;
+    const HAS_GENERATION: bool = true;
 
     fn default(&self, object: &mut ReplicationController) {
         let spec = object.spec.get_or_insert_with(ReplicationControllerSpec::default);
@@ -69,14 +71,6 @@ impl Strategy for Rules {
         let template = object.spec.as_ref().and_then(|s| s.template.as_ref());
         warnings::workload(&object.metadata, template, &spec().child("template"))
     }
-
-    fn orphans_by_default(&self) -> bool {
-        true
-    }
-
-    fn has_generation(&self) -> bool {
-        true
-    }
 }
 
 fn validate(s: &ReplicationControllerSpec, errs: &mut ErrorList) {
@@ -99,6 +93,6 @@ fn validate(s: &ReplicationControllerSpec, errs: &mut ErrorList) {
 fn selects(t: &PodTemplateSpec, s: &ReplicationControllerSpec, errs: &mut ErrorList) {
     if s.selector.as_ref().is_some_and(|s| !s.is_empty()) {
         let selector = LabelSelector { match_labels: s.selector.clone(), match_expressions: None };
-        check::selected(t, &selector, &spec().child("template"), errs);
+        check::matches_selector(t, &selector, &spec().child("template"), errs);
     }
 }

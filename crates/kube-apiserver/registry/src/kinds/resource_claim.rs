@@ -15,7 +15,7 @@ impl Strategy for Rules {
 
     const PREPARE_KEEPS_SPEC: bool = true;
 
-    /// Upstream always writes the status out.
+    /// Upstream always serializes the status.
     fn default(&self, object: &mut ResourceClaim) {
         defaults::claim(object.spec.get_or_insert_default());
         let status = object.status.get_or_insert_default();
@@ -57,10 +57,10 @@ impl Strategy for Rules {
 /// Drops the statuses of devices that are no longer allocated.
 fn drop_deallocated_statuses(new: &mut ResourceClaim, old: &ResourceClaim) {
     let kept = allocated(new);
-    let returned: BTreeSet<_> = allocated(old).difference(&kept).cloned().collect();
+    let deallocated: BTreeSet<_> = allocated(old).difference(&kept).cloned().collect();
     let Some(status) = &mut new.status else { return };
     let Some(devices) = &mut status.devices else { return };
-    devices.retain(|of| !returned.contains(&[of.driver.clone(), of.pool.clone(), of.device.clone()]));
+    devices.retain(|of| !deallocated.contains(&[of.driver.clone(), of.pool.clone(), of.device.clone()]));
     if devices.is_empty() {
         status.devices = None;
     }

@@ -13,7 +13,7 @@ impl Strategy for Rules {
 
     const PREPARES: bool = false;
 
-    /// Upstream always writes the metadata out.
+    /// Upstream always serializes the metadata.
     fn default(&self, object: &mut ResourceClaimTemplate) {
         let template = object.spec.get_or_insert_default();
         template.metadata.get_or_insert_default();
@@ -33,7 +33,7 @@ impl Strategy for Rules {
     fn validate_update(&self, new: &ResourceClaimTemplate, old: &ResourceClaimTemplate, ctx: &Context) -> ErrorList {
         let mut errs = ErrorList::new();
         if new.spec != old.spec {
-            errs = Strategy::validate_create(self, new, ctx);
+            errs = self.validate_create(new, ctx);
         }
         immutable(&new.spec, &old.spec, &spec(), &mut errs);
         errs

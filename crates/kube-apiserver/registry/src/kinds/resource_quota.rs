@@ -79,11 +79,11 @@ fn validate(s: &ResourceQuotaSpec, errs: &mut ErrorList) {
     if s.scopes.iter().flatten().any(|scope| !SCOPES.contains(&scope.as_str())) {
         errs.push(shown::invalid(&path, &s.scopes, "unsupported scope"));
     }
-    let held = |scope: &str| s.scopes.iter().flatten().any(|s| s == scope);
-    if SCOPES.iter().any(|scope| held(scope) && !covers(scope, s)) {
+    let has_scope = |scope: &str| s.scopes.iter().flatten().any(|s| s == scope);
+    if SCOPES.iter().any(|scope| has_scope(scope) && !covers(scope, s)) {
         errs.push(shown::invalid(&path, &s.scopes, NOT_COVERED));
     }
-    if conflict(held) {
+    if conflict(has_scope) {
         errs.push(shown::invalid(&path, &s.scopes, "conflicting scopes"));
     }
     scope_selector(s, errs);
@@ -98,8 +98,8 @@ fn beyond_limit(hard: &ResourceList, name: &str) -> Option<String> {
         .then(|| format!("ResourceQuota {key} ({}) should be less than limits.{name} ({limit})", request.0))
 }
 
-fn conflict(held: impl Fn(&str) -> bool) -> bool {
-    (held("BestEffort") && held("NotBestEffort")) || (held("Terminating") && held("NotTerminating"))
+fn conflict(has_scope: impl Fn(&str) -> bool) -> bool {
+    (has_scope("BestEffort") && has_scope("NotBestEffort")) || (has_scope("Terminating") && has_scope("NotTerminating"))
 }
 
 /// Storage is counted as `requests.storage`.

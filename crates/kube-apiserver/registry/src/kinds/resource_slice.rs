@@ -13,13 +13,15 @@ pub struct Rules;
 impl Strategy for Rules {
     type Object = ResourceSlice;
 
+    const HAS_GENERATION: bool = true;
+
     fn default(&self, object: &mut ResourceSlice) {
         let sets = object.spec.shared_counters.iter_mut().flatten().map(|set| &mut set.counters);
         sets.flat_map(|counters| counters.values_mut()).for_each(|counter| amount(&mut counter.value));
         for device in object.spec.devices.iter_mut().flatten() {
             device.capacity.iter_mut().flat_map(|all| all.values_mut()).for_each(|of| amount(&mut of.value));
-            let drawn = device.consumes_counters.iter_mut().flatten().flat_map(|of| of.counters.values_mut());
-            drawn.for_each(|counter| amount(&mut counter.value));
+            let consumed = device.consumes_counters.iter_mut().flatten().flat_map(|of| of.counters.values_mut());
+            consumed.for_each(|counter| amount(&mut counter.value));
         }
     }
 
@@ -50,13 +52,9 @@ impl Strategy for Rules {
     fn warnings(&self, object: &ResourceSlice) -> Vec<String> {
         let driver = &object.spec.driver;
         let upper = driver.chars().any(char::is_uppercase);
-        let words =
+        let message =
             || format!("spec.driver: driver names should be lowercase; {driver:?} contains uppercase characters");
-        upper.then(words).into_iter().collect()
-    }
-
-    fn has_generation(&self) -> bool {
-        true
+        upper.then(message).into_iter().collect()
     }
 }
 

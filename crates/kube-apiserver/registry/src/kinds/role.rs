@@ -11,20 +11,11 @@ impl Strategy for Rules {
     type Object = Role;
 
     const PREPARES: bool = false;
-
-    fn default(&self, _object: &mut Role) {}
+    const ALLOW_CREATE_ON_UPDATE: bool = true;
 
     fn validate_create(&self, object: &Role, _ctx: &Context) -> ErrorList {
         let mut errs = ErrorList::new();
         rbac::rules(&object.rules, true, &mut errs);
         errs
-    }
-
-    fn validate_update(&self, new: &Role, _old: &Role, ctx: &Context) -> ErrorList {
-        Strategy::validate_create(self, new, ctx)
-    }
-
-    fn allow_create_on_update(&self) -> bool {
-        true
     }
 }

@@ -11,6 +11,7 @@ impl Strategy for Rules {
     type Object = RoleBinding;
 
     const PREPARES: bool = false;
+    const ALLOW_CREATE_ON_UPDATE: bool = true;
 
     fn default(&self, object: &mut RoleBinding) {
         rbac::default_ref(&mut object.role_ref);
@@ -25,12 +26,8 @@ impl Strategy for Rules {
     }
 
     fn validate_update(&self, new: &RoleBinding, old: &RoleBinding, ctx: &Context) -> ErrorList {
-        let mut errs = Strategy::validate_create(self, new, ctx);
+        let mut errs = self.validate_create(new, ctx);
         rbac::same_ref(&new.role_ref, &old.role_ref, &mut errs);
         errs
-    }
-
-    fn allow_create_on_update(&self) -> bool {
-        true
     }
 }

@@ -4,7 +4,9 @@ use k8s_openapi::api::core::v1::ResourceRequirements;
 use k8s_openapi::api::node::v1::RuntimeClass;
 
 use crate::strategy::{Context, Strategy};
-use crate::validation::{ErrorList, Path, each, immutable, names, repeated, resources, scheduling, selector, shown};
+use crate::validation::{
+    ErrorList, Path, check_name, immutable, names, repeated, resources, scheduling, selector, shown,
+};
 use crate::warnings;
 
 pub struct Rules;
@@ -13,12 +15,12 @@ impl Strategy for Rules {
     type Object = RuntimeClass;
 
     const PREPARES: bool = false;
-
-    fn default(&self, _object: &mut RuntimeClass) {}
+    const ALLOW_CREATE_ON_UPDATE: bool = true;
+    const ALLOW_UNCONDITIONAL_UPDATE: bool = false;
 
     fn validate_create(&self, object: &RuntimeClass, _ctx: &Context) -> ErrorList {
         let mut errs = ErrorList::new();
-        each(names::dns_label(&object.handler), &object.handler, &Path::new("handler"), &mut errs);
+        check_name(&object.handler, names::dns_label, &Path::new("handler"), &mut errs);
         let limits = object.overhead.as_ref().and_then(|overhead| overhead.pod_fixed.clone());
         let overhead = ResourceRequirements { limits, ..ResourceRequirements::default() };
         resources::requirements(&overhead, &Path::new("overhead"), &mut errs);
@@ -35,7 +37,7 @@ impl Strategy for Rules {
     }
 
     fn validate_update(&self, new: &RuntimeClass, old: &RuntimeClass, ctx: &Context) -> ErrorList {
-        let mut errs = Strategy::validate_create(self, new, ctx);
+        let mut errs = self.validate_create(new, ctx);
         immutable(&new.handler, &old.handler, &Path::new("handler"), &mut errs);
         errs
     }
@@ -43,13 +45,5 @@ impl Strategy for Rules {
     fn warnings(&self, object: &RuntimeClass) -> Vec<String> {
         let labels = object.scheduling.iter().flat_map(|of| of.node_selector.iter().flatten());
         labels.filter_map(|(key, _)| warnings::old_node_label(key, &Path::new("scheduling.nodeSelector"))).collect()
-    }
-
-    fn allow_create_on_update(&self) -> bool {
-        true
-    }
-
-    fn allow_unconditional_update(&self) -> bool {
-        false
     }
 }

@@ -4,10 +4,10 @@ use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
 use serde_json::Value;
 
-use super::config_map::{FROZEN, MAX_BYTES};
+use super::config_map::{MARKED_IMMUTABLE, MAX_BYTES};
 use crate::defaults::fill_text;
 use crate::strategy::{Context, Strategy};
-use crate::validation::{Error, ErrorList, Path, each, immutable_text, names, text};
+use crate::validation::{Error, ErrorList, Path, check_name, immutable_text, names, text};
 
 pub struct Rules;
 
@@ -34,7 +34,7 @@ impl Strategy for Rules {
         let at = Path::new("data");
         let mut total = 0;
         for (key, value) in object.data.iter().flatten() {
-            each(names::config_map_key(key), key, &at.key(key), &mut errs);
+            check_name(key, names::config_map_key, &at.key(key), &mut errs);
             total += value.0.len();
         }
         if total > MAX_BYTES {
@@ -51,7 +51,7 @@ impl Strategy for Rules {
         let pem =
             |key: &str| data.get(key).map(|value| String::from_utf8_lossy(&value.0).into_owned()).unwrap_or_default();
         let pair = pki::Pair { cert_pem: pem("tls.crt"), key_pem: pem("tls.key") };
-        Vec::from_iter(unusable(&pair).map(|why| format!("tls: {why}")))
+        Vec::from_iter(key_pair_error(&pair).map(|why| format!("tls: {why}")))
     }
 
     fn validate_update(&self, new: &Secret, old: &Secret, ctx: &Context) -> ErrorList {
@@ -59,26 +59,26 @@ impl Strategy for Rules {
         immutable_text(&new.type_, &old.type_, &Path::new("type"), &mut errs);
         if old.immutable == Some(true) {
             if new.immutable != Some(true) {
-                errs.push(Error::forbidden(&Path::new("immutable"), FROZEN));
+                errs.push(Error::forbidden(&Path::new("immutable"), MARKED_IMMUTABLE));
             }
             if new.data.clone().unwrap_or_default() != old.data.clone().unwrap_or_default() {
-                errs.push(Error::forbidden(&Path::new("data"), FROZEN));
+                errs.push(Error::forbidden(&Path::new("data"), MARKED_IMMUTABLE));
             }
         }
-        errs.extend(Strategy::validate_create(self, new, ctx));
+        errs.extend(self.validate_create(new, ctx));
         errs
     }
 }
 
 /// Returns why the certificate and key could not be used for TLS.
-fn unusable(pair: &pki::Pair) -> Option<&'static str> {
+fn key_pair_error(pair: &pki::Pair) -> Option<&'static str> {
     const ANY: &str = "-----BEGIN ";
     const CERTIFICATE: &str = "-----BEGIN CERTIFICATE-----";
     const KEY: &str = "PRIVATE KEY-----";
     const SWITCHED: &str = "failed to find certificate PEM data in certificate input, but did find a private key; \
         PEM inputs may have been switched";
     let (cert, key) = (&pair.cert_pem, &pair.key_pem);
-    let faults = [
+    let problems = [
         (!cert.contains(ANY), "failed to find any PEM data in certificate input"),
         (!cert.contains(CERTIFICATE) && cert.contains(KEY), SWITCHED),
         (!key.contains(ANY), "failed to find any PEM data in key input"),
@@ -88,12 +88,12 @@ fn unusable(pair: &pki::Pair) -> Option<&'static str> {
         ),
         (!pair.is_matched() && pki::inspect::facts(cert).is_ok(), "private key does not match public key"),
     ];
-    faults.into_iter().find_map(|(found, why)| found.then_some(why))
+    problems.into_iter().find_map(|(found, why)| found.then_some(why))
 }
 
 fn by_type(object: &Secret, at: &Path, errs: &mut ErrorList) {
     let value = |key: &str| object.data.as_ref().and_then(|d| d.get(key));
-    let need = |key: &str, errs: &mut ErrorList| {
+    let require = |key: &str, errs: &mut ErrorList| {
         if value(key).is_none() {
             errs.push(Error::required(&at.key(key), ""));
         }
@@ -103,15 +103,15 @@ fn by_type(object: &Secret, at: &Path, errs: &mut ErrorList) {
         "kubernetes.io/dockercfg" => docker(object, ".dockercfg", at, errs),
         "kubernetes.io/dockerconfigjson" => docker(object, ".dockerconfigjson", at, errs),
         "kubernetes.io/basic-auth" if value("username").is_none() && value("password").is_none() => {
-            need("username", errs);
-            need("password", errs);
+            require("username", errs);
+            require("password", errs);
         }
         "kubernetes.io/ssh-auth" if value("ssh-privatekey").is_none_or(|v| v.0.is_empty()) => {
             errs.push(Error::required(&at.key("ssh-privatekey"), ""));
         }
         "kubernetes.io/tls" => {
-            need("tls.crt", errs);
-            need("tls.key", errs);
+            require("tls.crt", errs);
+            require("tls.key", errs);
         }
         _ => {}
     }
@@ -131,13 +131,14 @@ fn docker(object: &Secret, key: &str, at: &Path, errs: &mut ErrorList) {
         return;
     };
     // serde's error for a wrong type would quote the secret.
-    let misfit = |sort: &str| format!("json: cannot unmarshal {sort} into Go value of type map[string]interface {{}}");
+    let wrong_type =
+        |go_type: &str| format!("json: cannot unmarshal {go_type} into Go value of type map[string]interface {{}}");
     let why = match serde_json::from_slice::<Value>(&value.0) {
         Ok(Value::Null | Value::Object(_)) => return,
-        Ok(Value::String(_)) => misfit("string"),
-        Ok(Value::Number(_)) => misfit("number"),
-        Ok(Value::Bool(_)) => misfit("bool"),
-        Ok(Value::Array(_)) => misfit("array"),
+        Ok(Value::String(_)) => wrong_type("string"),
+        Ok(Value::Number(_)) => wrong_type("number"),
+        Ok(Value::Bool(_)) => wrong_type("bool"),
+        Ok(Value::Array(_)) => wrong_type("array"),
         Err(error) => schema::syntax_error(&value.0).unwrap_or_else(|| error.to_string()),
     };
     errs.push(Error::invalid(&at.key(key), "<secret contents redacted>", &why));

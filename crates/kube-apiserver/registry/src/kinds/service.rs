@@ -27,6 +27,8 @@ pub struct Rules;
 impl Strategy for Rules {
     type Object = Service;
 
+    const ALLOW_CREATE_ON_UPDATE: bool = true;
+
     fn default(&self, object: &mut Service) {
         let spec = object.spec.get_or_insert_with(ServiceSpec::default);
         fill_text(&mut spec.session_affinity, "None");
@@ -75,7 +77,7 @@ impl Strategy for Rules {
 
     fn prepare_update(&self, new: &mut Service, old: &Service, ctx: &Context) {
         reset_spec_or_status!(new, old, ctx);
-        if !ctx.status && !is_balanced(new) {
+        if !ctx.status && !is_load_balancer(new) {
             new.status.get_or_insert_default().load_balancer = Some(LoadBalancerStatus::default());
         }
         let (Some(new), Some(old)) = (&mut new.spec, &old.spec) else { return };
@@ -96,17 +98,17 @@ impl Strategy for Rules {
         let mut errs = ErrorList::new();
         if ctx.status {
             let ingress = new.status.as_ref().and_then(|of| of.load_balancer.as_ref()?.ingress.as_ref()?.first());
-            if ingress.is_some() && !is_balanced(new) {
+            if ingress.is_some() && !is_load_balancer(new) {
                 let why = "may only be used when `spec.type` is 'LoadBalancer'";
                 return ErrorList::from_iter([Error::forbidden(&status().child("loadBalancer.ingress"), why)]);
             }
-            new.status.iter().for_each(|of| load_balancer::reported(of, &mut errs));
+            new.status.iter().for_each(|of| load_balancer::service_status(of, &mut errs));
             return errs;
         }
         check::validate(new, &mut errs);
         if let (Some(new), Some(old)) = (&new.spec, &old.spec) {
-            check::kept_ips(new, old, &mut errs);
-            load_balancer::kept(new, old, &mut errs);
+            check::immutable_ips(new, old, &mut errs);
+            load_balancer::immutable_fields(new, old, &mut errs);
         }
         errs
     }
@@ -126,7 +128,7 @@ impl Strategy for Rules {
             ignored.iter().filter(|(set, ..)| *set).map(|(_, field, when)| format!("spec.{field} is ignored {when}"));
         let (inner, outer) = (spec().child("clusterIPs"), spec().child("externalIPs"));
         let all = items(&s.cluster_ips, &inner).chain(items(&s.external_ips, &outer));
-        let odd = all.filter_map(|(at, ip)| warnings::address(ip, &at));
+        let ip_warnings = all.filter_map(|(at, ip)| warnings::address(ip, &at));
         let deprecated = [
             (
                 has_ips && !headless && !external,
@@ -137,23 +139,19 @@ impl Strategy for Rules {
                 r#"spec.trafficDistribution: "PreferClose" is deprecated; use "PreferSameZone""#,
             ),
         ];
-        let deprecated = deprecated.iter().filter(|(set, _)| *set).map(|(_, words)| (*words).to_owned());
+        let deprecated = deprecated.iter().filter(|(set, _)| *set).map(|(_, message)| (*message).to_owned());
         let balancer = warnings::address(text(&s.load_balancer_ip), &spec().child("loadBalancerIP"));
         let path = spec().child("loadBalancerSourceRanges");
         let sources =
             items(&s.load_balancer_source_ranges, &path).filter_map(|(at, range)| warnings::range(range, &at));
         let hints = object.metadata.annotations.as_ref().and_then(|all| all.get(OLD_HINTS));
         let hints = hints.map(|_| format!("annotation {OLD_HINTS} is deprecated, please use {TOPOLOGY_MODE} instead"));
-        hints.into_iter().chain(odd).chain(balancer).chain(sources).chain(ignored).chain(deprecated).collect()
+        hints.into_iter().chain(ip_warnings).chain(balancer).chain(sources).chain(ignored).chain(deprecated).collect()
     }
 
     fn status_warnings(&self, object: &Service) -> Vec<String> {
         let all = object.status.iter().filter_map(|of| of.load_balancer.as_ref()?.ingress.as_ref()).flatten();
-        warnings::balancer(all.map(|ingress| &ingress.ip))
-    }
-
-    fn allow_create_on_update(&self) -> bool {
-        true
+        warnings::load_balancer_status(all.map(|ingress| &ingress.ip))
     }
 }
 
@@ -183,7 +181,7 @@ fn default_port(p: &mut ServicePort) {
     }
 }
 
-fn is_balanced(service: &Service) -> bool {
+fn is_load_balancer(service: &Service) -> bool {
     service.spec.as_ref().is_some_and(|s| text(&s.type_) == "LoadBalancer")
 }
 

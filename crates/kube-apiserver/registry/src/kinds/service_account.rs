@@ -11,8 +11,6 @@ pub struct Rules;
 impl Strategy for Rules {
     type Object = ServiceAccount;
 
-    fn default(&self, _object: &mut ServiceAccount) {}
-
     fn is_prepared(&self, new: &ServiceAccount, _old: Option<&ServiceAccount>, _ctx: &Context) -> bool {
         new.secrets.is_none()
     }
@@ -26,10 +24,6 @@ impl Strategy for Rules {
     }
 
     fn validate_create(&self, _object: &ServiceAccount, _ctx: &Context) -> ErrorList {
-        ErrorList::new()
-    }
-
-    fn validate_update(&self, _new: &ServiceAccount, _old: &ServiceAccount, _ctx: &Context) -> ErrorList {
         ErrorList::new()
     }
 

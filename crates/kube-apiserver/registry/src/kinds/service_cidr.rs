@@ -4,7 +4,7 @@ use ipnet::IpNet;
 use k8s_openapi::api::networking::v1::{ServiceCIDR, ServiceCIDRStatus};
 
 use crate::strategy::{Context, Strategy};
-use crate::validation::{Error, ErrorList, IMMUTABLE, Path, each, names, shown, spec};
+use crate::validation::{Error, ErrorList, IMMUTABLE, Path, check_name, names, shown, spec};
 
 const FAMILIES: &str = "may specify no more than one IP for each IP family, i.e 192.168.0.0/24 and 2001:db8::/64";
 
@@ -15,7 +15,7 @@ impl Strategy for Rules {
 
     const PREPARE_KEEPS_SPEC: bool = true;
 
-    /// Upstream always writes the status out.
+    /// Upstream always serializes the status.
     fn default(&self, object: &mut ServiceCIDR) {
         object.status.get_or_insert_default();
     }
@@ -31,7 +31,7 @@ impl Strategy for Rules {
 
     fn validate_create(&self, object: &ServiceCIDR, _ctx: &Context) -> ErrorList {
         let mut errs = ErrorList::new();
-        ranges(given(object), &spec().child("cidrs"), &mut errs);
+        ranges(cidrs(object), &spec().child("cidrs"), &mut errs);
         errs
     }
 
@@ -40,7 +40,7 @@ impl Strategy for Rules {
         if ctx.status {
             return errs;
         }
-        let (now, before) = (given(new), given(old));
+        let (now, before) = (cidrs(new), cidrs(old));
         let path = spec().child("cidrs");
         // A range of the other family may be added later.
         let grows = before.len() == 1 && now.len() == 2;
@@ -58,7 +58,7 @@ impl Strategy for Rules {
     }
 }
 
-fn given(object: &ServiceCIDR) -> &[String] {
+fn cidrs(object: &ServiceCIDR) -> &[String] {
     object.spec.as_ref().and_then(|of| of.cidrs.as_deref()).unwrap_or_default()
 }
 
@@ -71,7 +71,7 @@ fn ranges(given: &[String], path: &Path, errs: &mut ErrorList) {
         return;
     }
     for (n, range) in given.iter().enumerate() {
-        each(canonical(range), range, &path.index(n), errs);
+        check_name(range, canonical, &path.index(n), errs);
     }
     if let [Ok(first), Ok(second)] = given.iter().map(|range| range.parse::<IpNet>()).collect::<Vec<_>>()[..]
         && first.addr().is_ipv4() == second.addr().is_ipv4()

@@ -20,7 +20,7 @@ use crate::validation::{
 };
 use crate::warnings;
 
-const ONLY: &str = "updates to statefulset spec for fields other than 'replicas', 'ordinals', 'template', \
+const MUTABLE_FIELDS_ONLY: &str = "updates to statefulset spec for fields other than 'replicas', 'ordinals', 'template', \
     'updateStrategy', 'revisionHistoryLimit', 'persistentVolumeClaimRetentionPolicy' and 'minReadySeconds' are forbidden";
 
 pub struct Rules;
@@ -29,6 +29,7 @@ impl Strategy for Rules {
     type Object = StatefulSet;
 
     const PREPARE_KEEPS_SPEC: bool = true;
+    const HAS_GENERATION: bool = true;
 
     fn default(&self, object: &mut StatefulSet) {
         let spec = &mut object.spec;
@@ -82,7 +83,7 @@ impl Strategy for Rules {
         }
         validate(&new.spec, &mut errs);
         if masked(&new.spec, &old.spec) != old.spec {
-            errs.push(Error::forbidden(&spec(), ONLY));
+            errs.push(Error::forbidden(&spec(), MUTABLE_FIELDS_ONLY));
         }
         errs
     }
@@ -98,10 +99,6 @@ impl Strategy for Rules {
             found.push(format!("spec.revisionHistoryLimit: {advice}"));
         }
         found
-    }
-
-    fn has_generation(&self) -> bool {
-        true
     }
 }
 
@@ -197,7 +194,7 @@ fn validate_strategy(strategy: &StatefulSetUpdateStrategy, path: &Path, errs: &m
                 if rolling::is_zero(unavailable) {
                     errs.push(shown::invalid(&at, unavailable, "cannot be 0"));
                 }
-                rolling::at_most_all(unavailable, &at, errs);
+                rolling::at_most_100_percent(unavailable, &at, errs);
             }
         }
         ("OnDelete" | "RollingUpdate", None) => {}

@@ -7,7 +7,7 @@ use k8s_openapi::api::storage::v1::StorageClass;
 use crate::defaults::fill;
 use crate::strategy::{Context, Strategy};
 use crate::validation::{
-    Error, ErrorList, Path, each, immutable, items, maybe_one_of, names, selector, supported, text,
+    Error, ErrorList, Path, immutable, items, maybe_one_of, names, required_name, selector, supported, text,
 };
 
 pub struct Rules;
@@ -24,13 +24,7 @@ impl Strategy for Rules {
 
     fn validate_create(&self, object: &StorageClass, _ctx: &Context) -> ErrorList {
         let mut errs = ErrorList::new();
-        let path = Path::new("provisioner");
-        if object.provisioner.is_empty() {
-            errs.push(Error::required(&path, ""));
-        } else {
-            let lower = object.provisioner.to_lowercase();
-            each(names::qualified_name(&lower), &lower, &path, &mut errs);
-        }
+        required_name(&object.provisioner.to_lowercase(), names::qualified_name, &Path::new("provisioner"), &mut errs);
         super::volume_attributes_class::parameters(&object.parameters, &Path::new("parameters"), &mut errs);
         maybe_one_of(text(&object.reclaim_policy), &["Delete", "Retain"], &Path::new("reclaimPolicy"), &mut errs);
         let modes = ["Immediate", "WaitForFirstConsumer"];
@@ -50,7 +44,7 @@ impl Strategy for Rules {
     }
 
     fn validate_update(&self, new: &StorageClass, old: &StorageClass, ctx: &Context) -> ErrorList {
-        let mut errs = Strategy::validate_create(self, new, ctx);
+        let mut errs = self.validate_create(new, ctx);
         if new.parameters.clone().unwrap_or_default() != old.parameters.clone().unwrap_or_default() {
             errs.push(Error::forbidden(&Path::new("parameters"), "updates to parameters are forbidden."));
         }

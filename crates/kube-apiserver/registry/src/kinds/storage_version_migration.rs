@@ -3,12 +3,14 @@
 use k8s_openapi::api::storagemigration::v1::StorageVersionMigration;
 
 use crate::strategy::{Context, Strategy};
-use crate::validation::{Error, ErrorList, IMMUTABLE, Path, condition, json, spec, status};
+use crate::validation::{Error, ErrorList, IMMUTABLE, Path, condition, json, push_joined, spec, status};
 
 pub(super) struct Rules;
 
 impl Strategy for Rules {
     type Object = StorageVersionMigration;
+
+    const ALLOW_UNCONDITIONAL_UPDATE: bool = false;
 
     /// Upstream always writes the spec and the status out.
     fn default(&self, object: &mut StorageVersionMigration) {
@@ -45,22 +47,17 @@ impl Strategy for Rules {
         if ctx.status {
             return validate_status(new, old);
         }
-        let mut errs = Strategy::validate_create(self, new, ctx);
+        let mut errs = self.validate_create(new, ctx);
         if new.spec != old.spec {
             errs.push(Error::invalid(&spec(), json(&new.spec), IMMUTABLE));
         }
         errs
     }
-
-    fn allow_unconditional_update(&self) -> bool {
-        false
-    }
 }
 
 fn name(value: &str, rule: fn(&str) -> Vec<String>, path: &Path, errs: &mut ErrorList) {
-    let messages = if value.is_empty() { Vec::new() } else { rule(value) };
-    if !messages.is_empty() {
-        errs.push(Error::invalid(path, value, &messages.join(",")));
+    if !value.is_empty() {
+        push_joined(&rule(value), value, path, errs);
     }
 }
 

@@ -12,16 +12,16 @@ use schema::cel::{ResultType, Scope};
 use crate::defaults::fill;
 use crate::strategy::{Context, Strategy};
 use crate::validation::admission::{
-    FAILURE_POLICIES, Names, conditions, expression, matching, message_expression, policy,
+    Environment, FAILURE_POLICIES, conditions, expression, matching, message_expression, policy,
 };
 use crate::validation::{
-    Error, ErrorList, Path, absent_or_one_of, condition, each, items, required, spec, status, supported, text,
+    Error, ErrorList, Path, absent_or_one_of, check_name, condition, items, required, spec, status, supported, text,
 };
 
 const REASONS: &[&str] = &["Forbidden", "Invalid", "RequestEntityTooLarge"];
 const MAX_ANNOTATIONS: usize = 20;
 const MAX_ANNOTATION_EXPRESSION: usize = 5 << 10;
-const NOTHING: &str = "validations or auditAnnotations must contain at least one item";
+const NO_RULES: &str = "validations or auditAnnotations must contain at least one item";
 
 pub struct Rules;
 
@@ -29,6 +29,8 @@ impl Strategy for Rules {
     type Object = ValidatingAdmissionPolicy;
 
     const PREPARE_KEEPS_SPEC: bool = true;
+    const HAS_GENERATION: bool = true;
+    const ALLOW_UNCONDITIONAL_UPDATE: bool = false;
 
     fn default(&self, object: &mut ValidatingAdmissionPolicy) {
         let spec = object.spec.get_or_insert_default();
@@ -64,14 +66,6 @@ impl Strategy for Rules {
         }
         self.validate_create(new, ctx)
     }
-
-    fn has_generation(&self) -> bool {
-        true
-    }
-
-    fn allow_unconditional_update(&self) -> bool {
-        false
-    }
 }
 
 fn validate(name: &str, of: &ValidatingAdmissionPolicySpec, errs: &mut ErrorList) {
@@ -81,26 +75,19 @@ fn validate(name: &str, of: &ValidatingAdmissionPolicySpec, errs: &mut ErrorList
     let conditional = Scope { params: of.param_kind.is_some(), ..Scope::default() };
     conditions(&of.match_conditions, conditional, &spec().child("matchConditions"), errs);
     let scope = Scope { variables: of.variables.is_some(), ..conditional };
-    let known = &policy::variables(&of.variables, scope, &spec().child("variables"), errs);
+    let env = &policy::variables(&of.variables, scope, &spec().child("variables"), errs);
     let (rules, annotations) = (spec().child("validations"), spec().child("auditAnnotations"));
     let counts = [of.validations.as_ref().map(Vec::len), of.audit_annotations.as_ref().map(Vec::len)];
     if counts.iter().all(|count| count.is_none_or(|count| count == 0)) {
-        errs.push(Error::required(&rules, NOTHING));
-        errs.push(Error::required(&annotations, NOTHING));
+        errs.push(Error::required(&rules, NO_RULES));
+        errs.push(Error::required(&annotations, NO_RULES));
     }
-    items(&of.validations, &rules).for_each(|(path, rule)| validation(rule, known, &path, errs));
-    audit_annotations(name, &of.audit_annotations, known, &annotations, errs);
+    items(&of.validations, &rules).for_each(|(path, rule)| validation(rule, env, &path, errs));
+    audit_annotations(name, &of.audit_annotations, env, &annotations, errs);
 }
 
-fn validation(rule: &Validation, known: &Names, path: &Path, errs: &mut ErrorList) {
-    expression(
-        &rule.expression,
-        known,
-        ResultType::Bool,
-        "expression is not specified",
-        &path.child("expression"),
-        errs,
-    );
+fn validation(rule: &Validation, env: &Environment, path: &Path, errs: &mut ErrorList) {
+    expression(&rule.expression, env, ResultType::Bool, "expression is not specified", &path.child("expression"), errs);
     let (message, at) = (text(&rule.message), path.child("message"));
     if !message.is_empty() && message.trim().is_empty() {
         errs.push(Error::invalid(&at, message, "must be non-empty if specified"));
@@ -111,7 +98,7 @@ fn validation(rule: &Validation, known: &Names, path: &Path, errs: &mut ErrorLis
     if !message.is_empty() && message.trim().is_empty() {
         errs.push(Error::invalid(&at, message, "must be non-empty if specified"));
     } else if !message.is_empty() {
-        message_expression(message, known, &at, errs);
+        message_expression(message, env, &at, errs);
     }
     absent_or_one_of(&rule.reason, REASONS, &path.child("reason"), errs);
 }
@@ -119,7 +106,7 @@ fn validation(rule: &Validation, known: &Names, path: &Path, errs: &mut ErrorLis
 fn audit_annotations(
     name: &str,
     list: &Option<Vec<AuditAnnotation>>,
-    known: &Names,
+    env: &Environment,
     path: &Path,
     errs: &mut ErrorList,
 ) {
@@ -134,7 +121,7 @@ fn audit_annotations(
             errs.push(Error::invalid(&at, key, "requires metadata.name be non-empty"));
         } else {
             let full = format!("{name}/{key}");
-            each(names::qualified_name(&full), &full, &at, errs);
+            check_name(&full, names::qualified_name, &at, errs);
         }
         if given[..n].iter().any(|other| other.key == key) {
             errs.push(Error::duplicate(&at, key));
@@ -143,7 +130,7 @@ fn audit_annotations(
         if value.trim().len() > MAX_ANNOTATION_EXPRESSION {
             errs.push(Error::required(&at, &format!("must not exceed {MAX_ANNOTATION_EXPRESSION} bytes in length")));
         } else {
-            expression(value, known, ResultType::StringOrNull, "valueExpression is not specified", &at, errs);
+            expression(value, env, ResultType::StringOrNull, "valueExpression is not specified", &at, errs);
         }
     }
 }

@@ -12,6 +12,8 @@ impl Strategy for Rules {
     type Object = ValidatingWebhookConfiguration;
 
     const PREPARES: bool = false;
+    const HAS_GENERATION: bool = true;
+    const ALLOW_UNCONDITIONAL_UPDATE: bool = false;
 
     fn default(&self, object: &mut ValidatingWebhookConfiguration) {
         for hook in object.webhooks.iter_mut().flatten() {
@@ -24,24 +26,7 @@ impl Strategy for Rules {
     fn validate_create(&self, object: &ValidatingWebhookConfiguration, _ctx: &Context) -> ErrorList {
         let mut errs = ErrorList::new();
         let hooks = object.webhooks.iter().flatten().cloned();
-        webhook::all(&hooks.map(webhook::as_mutating).collect::<Vec<MutatingWebhook>>(), &mut errs);
+        webhook::webhooks(&hooks.map(webhook::as_mutating).collect::<Vec<MutatingWebhook>>(), &mut errs);
         errs
-    }
-
-    fn validate_update(
-        &self,
-        new: &ValidatingWebhookConfiguration,
-        _old: &ValidatingWebhookConfiguration,
-        ctx: &Context,
-    ) -> ErrorList {
-        self.validate_create(new, ctx)
-    }
-
-    fn has_generation(&self) -> bool {
-        true
-    }
-
-    fn allow_unconditional_update(&self) -> bool {
-        false
     }
 }

@@ -6,8 +6,8 @@ use k8s_openapi::api::storage::v1::{VolumeAttachment, VolumeAttachmentSource, Vo
 use super::persistent_volume;
 use crate::strategy::{Context, Strategy};
 use crate::validation::{
-    Error, ErrorList, IMMUTABLE, Path, each, forbid_set, names, required, shown, spec, status, text, volume_claim,
-    volume_driver,
+    Error, ErrorList, IMMUTABLE, Path, check_name, forbid_set, names, required, shown, spec, status, text,
+    volume_claim, volume_driver,
 };
 
 const MAX_METADATA_BYTES: usize = 256 << 10;
@@ -19,8 +19,9 @@ impl Strategy for Rules {
     type Object = VolumeAttachment;
 
     const PREPARE_KEEPS_SPEC: bool = true;
+    const ALLOW_UNCONDITIONAL_UPDATE: bool = false;
 
-    /// Upstream always writes the status out.
+    /// Upstream always serializes the status.
     fn default(&self, object: &mut VolumeAttachment) {
         object.status.get_or_insert_with(VolumeAttachmentStatus::default);
     }
@@ -38,7 +39,7 @@ impl Strategy for Rules {
         let mut errs = validate(object);
         volume_driver::driver_name(&object.spec.attacher, &spec().child("attacher"), &mut errs);
         if let Some(name) = &object.spec.source.persistent_volume_name {
-            each(names::dns_subdomain(name), name, &spec().child("source.persistentVolumeName"), &mut errs);
+            check_name(name, names::dns_subdomain, &spec().child("source.persistentVolumeName"), &mut errs);
         }
         errs
     }
@@ -50,10 +51,6 @@ impl Strategy for Rules {
         }
         errs
     }
-
-    fn allow_unconditional_update(&self) -> bool {
-        false
-    }
 }
 
 fn validate(object: &VolumeAttachment) -> ErrorList {
@@ -61,7 +58,7 @@ fn validate(object: &VolumeAttachment) -> ErrorList {
     let of = &object.spec;
     required(&of.attacher, &spec().child("attacher"), &mut errs);
     source(&of.source, &spec().child("source"), &mut errs);
-    each(names::dns_subdomain(&of.node_name), &of.node_name, &spec().child("nodeName"), &mut errs);
+    check_name(&of.node_name, names::dns_subdomain, &spec().child("nodeName"), &mut errs);
     if let Some(of) = &object.status {
         metadata(of, &mut errs);
         failure(of.attach_error.as_ref(), &status().child("attachError"), &mut errs);
@@ -86,28 +83,28 @@ fn source(source: &VolumeAttachmentSource, path: &Path, errs: &mut ErrorList) {
 
 /// An inline volume must have a CSI source, and none of the fields that bind a PV to a PVC.
 fn inline(volume: &PersistentVolumeSpec, path: &Path, errs: &mut ErrorList) {
-    const HERE: &str = "in the context of inline volumes";
+    const INLINE_CONTEXT: &str = "in the context of inline volumes";
     let for_claims = [
         (volume.claim_ref.is_some(), "claimRef"),
         (volume.capacity.as_ref().is_some_and(|all| !all.is_empty()), "capacity"),
         (volume.node_affinity.is_some(), "nodeAffinity"),
         (!text(&volume.storage_class_name).is_empty(), "storageClassName"),
     ];
-    forbid_set(&for_claims, &format!("may not be specified {HERE}"), path, errs);
+    forbid_set(&for_claims, &format!("may not be specified {INLINE_CONTEXT}"), path, errs);
     if let Some(csi) = &volume.csi {
         volume_driver::sources(&serde_json::json!({"csi": csi}), path, errs);
         persistent_volume::csi(csi, &path.child("csi"), errs);
     } else {
-        errs.push(Error::required(&path.child("csi"), &format!("has to be specified {HERE}")));
+        errs.push(Error::required(&path.child("csi"), &format!("has to be specified {INLINE_CONTEXT}")));
     }
     persistent_volume::single_source(volume, path, errs);
     volume_claim::access_modes(&volume.access_modes, &path.child("accessModes"), errs);
     if !matches!(text(&volume.persistent_volume_reclaim_policy), "" | "Retain") {
-        let detail = format!("may only be Retain {HERE}");
+        let detail = format!("may only be Retain {INLINE_CONTEXT}");
         errs.push(Error::forbidden(&path.child("persistentVolumeReclaimPolicy"), &detail));
     }
     if volume.volume_mode.as_deref().is_some_and(|mode| mode != "Filesystem") {
-        let detail = format!("may not specify volumeMode other than Filesystem {HERE}");
+        let detail = format!("may not specify volumeMode other than Filesystem {INLINE_CONTEXT}");
         errs.push(Error::forbidden(&path.child("volumeMode"), &detail));
     }
 }

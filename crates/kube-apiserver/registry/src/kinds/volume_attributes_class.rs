@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use k8s_openapi::api::storage::v1::VolumeAttributesClass;
 
 use crate::strategy::{Context, Strategy};
-use crate::validation::{Error, ErrorList, Path, each, names};
+use crate::validation::{Error, ErrorList, Path, names, required_name};
 
 const MAX_PARAMETERS: usize = 512;
 const MAX_PARAMETERS_BYTES: usize = 256 << 10;
@@ -17,11 +17,9 @@ impl Strategy for Rules {
 
     const PREPARES: bool = false;
 
-    fn default(&self, _object: &mut VolumeAttributesClass) {}
-
     fn validate_create(&self, object: &VolumeAttributesClass, _ctx: &Context) -> ErrorList {
         let mut errs = ErrorList::new();
-        driver(&object.driver_name, &Path::new("driverName"), &mut errs);
+        required_name(&object.driver_name.to_lowercase(), names::qualified_name, &Path::new("driverName"), &mut errs);
         let path = Path::new("parameters");
         if object.parameters.as_ref().is_none_or(BTreeMap::is_empty) {
             errs.push(Error::required(&path, "must contain at least one key/value pair"));
@@ -39,15 +37,6 @@ impl Strategy for Rules {
             errs.push(Error::forbidden(&Path::new("parameters"), "updates to parameters are forbidden."));
         }
         errs
-    }
-}
-
-/// The name of a driver: a qualified name, in any case.
-fn driver(name: &str, path: &Path, errs: &mut ErrorList) {
-    if name.is_empty() {
-        errs.push(Error::required(path, ""));
-    } else {
-        each(names::qualified_name(&name.to_lowercase()), &name.to_lowercase(), path, errs);
     }
 }
 

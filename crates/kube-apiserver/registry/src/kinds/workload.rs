@@ -43,8 +43,7 @@ impl Strategy for Rules {
 
 fn controller(reference: &TypedLocalObjectReference, path: &Path, errs: &mut ErrorList) {
     maybe_name(text(&reference.api_group), names::dns_subdomain, &path.child("apiGroup"), errs);
-    required_name(&reference.kind, names::path_segment, &path.child("kind"), errs);
-    required_name(&reference.name, names::path_segment, &path.child("name"), errs);
+    crate::validation::reference::kind_and_name(&reference.kind, &reference.name, path, errs);
 }
 
 fn templates(list: &[PodGroupTemplate], path: &Path, errs: &mut ErrorList) {

@@ -91,8 +91,8 @@ impl Policy {
         // Warnings default to the enforced level. Otherwise a Deployment would be accepted silently, and its pods
         // rejected.
         let given = |name: &str| label(&format!("{PREFIX}{name}"));
-        let asked = given("enforce").and_then(|level| Level::parse(level).ok());
-        if given("warn").is_none() && asked.is_some_and(|level| level > warn.level) {
+        let enforced = given("enforce").and_then(|level| Level::parse(level).ok());
+        if given("warn").is_none() && enforced.is_some_and(|level| level > warn.level) {
             warn = Standard { version: given("warn-version").map_or(enforce.version, |_| warn.version), ..enforce };
         }
         (Self { enforce, audit, warn }, errs)
@@ -157,10 +157,10 @@ impl fmt::Display for Standard {
 /// Returns the violations of a standard in a pod or pod template.
 pub fn check(standard: Standard, metadata: &ObjectMeta, spec: &PodSpec) -> Vec<Finding> {
     let pod = Subject::new(metadata, spec);
-    let asked = |check: &&Check| check.level <= standard.level && check.revision(standard.version).is_some();
-    let replaced: Vec<&str> = TABLE.iter().filter(asked).flat_map(|check| check.replaces).copied().collect();
-    let counted = TABLE.iter().filter(asked).filter(|check| !replaced.contains(&check.id));
-    counted.filter_map(|check| check.revision(standard.version)?(&pod)).collect()
+    let applies = |check: &&Check| check.level <= standard.level && check.revision(standard.version).is_some();
+    let replaced: Vec<&str> = TABLE.iter().filter(applies).flat_map(|check| check.replaces).copied().collect();
+    let applicable = TABLE.iter().filter(applies).filter(|check| !replaced.contains(&check.id));
+    applicable.filter_map(|check| check.revision(standard.version)?(&pod)).collect()
 }
 
 /// `privileged (container "c" must not set securityContext.privileged=true), hostPort (..)`
@@ -187,16 +187,17 @@ pub fn warnings(
     }
     let mut out = Vec::new();
     if !violating.is_empty() {
-        let whose = format!("existing pods in namespace {namespace:?}");
-        out.push(format!("{whose} violate the new PodSecurity enforce level \"{standard}\""));
+        let subject = format!("existing pods in namespace {namespace:?}");
+        out.push(format!("{subject} violate the new PodSecurity enforce level \"{standard}\""));
     }
-    let mut each: Vec<String> = violating.into_iter().map(|(reasons, names)| named(&names, &reasons)).collect();
+    let mut each: Vec<String> =
+        violating.into_iter().map(|(reasons, names)| summarize_pods(&names, &reasons)).collect();
     each.sort();
     out.extend(each);
     out
 }
 
-fn named(names: &[String], reasons: &str) -> String {
+fn summarize_pods(names: &[String], reasons: &str) -> String {
     let first = names.iter().min().map_or("", String::as_str);
     match names.len() {
         1 => format!("{first}: {reasons}"),

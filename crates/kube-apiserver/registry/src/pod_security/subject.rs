@@ -47,7 +47,7 @@ impl<'a> Subject<'a> {
     }
 
     /// Returns the names of the containers that satisfy `holds`.
-    pub fn which(&self, holds: impl Fn(&Container<'a>) -> bool) -> Vec<&'a str> {
+    pub fn container_names_where(&self, holds: impl Fn(&Container<'a>) -> bool) -> Vec<&'a str> {
         self.containers.iter().filter(|c| holds(c)).map(|c| c.name).collect()
     }
 

@@ -100,16 +100,16 @@ fn restricted_asks_for_more() {
     );
     let security =
         json!({"allowPrivilegeEscalation": false, "capabilities": {"drop": ["ALL"], "add": ["NET_BIND_SERVICE"]}});
-    let good = |whole: Value, volumes: Value| {
+    let good = |pod_level: Value, volumes: Value| {
         let containers = json!([{"name": "c", "securityContext": security}]);
-        pod(json!({"securityContext": whole, "containers": containers, "volumes": volumes}))
+        pod(json!({"securityContext": pod_level, "containers": containers, "volumes": volumes}))
     };
-    let whole = json!({"runAsNonRoot": true, "seccompProfile": {"type": "RuntimeDefault"}});
-    assert_eq!(found(restricted, &good(whole.clone(), json!([]))), "");
+    let pod_level = json!({"runAsNonRoot": true, "seccompProfile": {"type": "RuntimeDefault"}});
+    assert_eq!(found(restricted, &good(pod_level.clone(), json!([]))), "");
     // Named once, by the stricter check.
     let volumes = json!([{"name": "v", "hostPath": {"path": "/"}}]);
     let volume = "restricted volume types (volume \"v\" uses restricted volume type \"hostPath\")";
-    assert_eq!(found(restricted, &good(whole, volumes)), volume);
+    assert_eq!(found(restricted, &good(pod_level, volumes)), volume);
     let root = json!({"runAsNonRoot": true, "runAsUser": 0, "seccompProfile": {"type": "RuntimeDefault"}});
     assert_eq!(found(restricted, &good(root, json!([]))), "runAsUser=0 (pod must not set runAsUser=0)");
 }
@@ -119,11 +119,11 @@ fn versions_have_checks_of_their_own() {
     let check = |minor: u64, spec: Value, expected: &str| {
         assert_eq!(found(standard(Level::Restricted, Version::Minor(minor)), &pod(spec)), expected, "v1.{minor}");
     };
-    let silent = || json!({"containers": [{"name": "c"}], "securityContext": {"runAsNonRoot": true}});
+    let unset = || json!({"containers": [{"name": "c"}], "securityContext": {"runAsNonRoot": true}});
     let escalation =
         "allowPrivilegeEscalation != false (container \"c\" must set securityContext.allowPrivilegeEscalation=false)";
-    check(7, silent(), "");
-    check(8, silent(), escalation);
+    check(7, unset(), "");
+    check(8, unset(), escalation);
     let windows =
         json!({"os": {"name": "windows"}, "securityContext": {"runAsNonRoot": true}, "containers": [{"name": "c"}]});
     check(25, windows, "");

@@ -13,8 +13,6 @@ const CLAIMS: &str = "persistentvolumeclaims";
 const STORAGE: &str = "requests.storage";
 /// `gold.storageclass.storage.k8s.io/requests.storage`
 const OF_CLASS: &str = ".storageclass.storage.k8s.io/";
-/// The annotation that preceded `storageClassName`.
-const CLASS_ANNOTATION: &str = "volume.beta.kubernetes.io/storage-class";
 
 pub fn is_measured(name: &str) -> bool {
     let name = name.split_once(OF_CLASS).map_or(name, |(_, name)| name);
@@ -28,9 +26,8 @@ pub fn usage(claim: &PersistentVolumeClaim) -> Amounts {
     if let Some(storage) = storage(claim) {
         amounts.set(STORAGE, storage);
     }
-    let annotated = claim.metadata.annotations.as_ref().and_then(|a| a.get(CLASS_ANNOTATION)).cloned();
-    let class = annotated.or_else(|| claim.spec.as_ref()?.storage_class_name.clone()).filter(|c| !c.is_empty());
-    if let Some(class) = class {
+    let class = api::volumes::class_of(claim);
+    if !class.is_empty() {
         for name in [CLAIMS, STORAGE] {
             if let Some(amount) = amounts.get(name) {
                 amounts.set(format!("{class}{OF_CLASS}{name}"), amount);
@@ -44,9 +41,9 @@ pub fn usage(claim: &PersistentVolumeClaim) -> Amounts {
 /// expansion.
 fn storage(claim: &PersistentVolumeClaim) -> Option<Quantity> {
     let resources = claim.spec.as_ref()?.resources.as_ref()?;
-    let asked = Amounts::of(resources.requests.as_ref()).get("storage")?;
+    let requested = Amounts::of(resources.requests.as_ref()).get("storage")?;
     let allocated = claim.status.as_ref().and_then(|s| s.allocated_resources.as_ref());
-    let amount = asked.max(Amounts::of(allocated).get("storage").unwrap_or_default());
+    let amount = requested.max(Amounts::of(allocated).get("storage").unwrap_or_default());
     Some(if amount.is_whole() { amount } else { Quantity::from_value(amount.value(), Format::BinarySi) })
 }
 

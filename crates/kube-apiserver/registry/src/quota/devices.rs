@@ -22,7 +22,7 @@ pub fn usage(claim: &ResourceClaim) -> Amounts {
     let mut amounts = Amounts::default();
     amounts.set_count("count/resourceclaims.resource.k8s.io", 1);
     for request in api::devices::requests(claim) {
-        amounts.add(&at_most(request));
+        amounts.add(&max_devices(request));
     }
     amounts
 }
@@ -38,24 +38,24 @@ pub fn as_extended(claim: &ResourceClaim, classes: &[&DeviceClass], pod: Option<
             amounts.set(format!("requests.{resource}"), count);
         }
     }
-    let is_its =
+    let owns_claim =
         |pod: &&Pod| claim_name(text(&pod.metadata.name), text(&pod.metadata.uid)) == text(&claim.metadata.name);
-    if let Some(pod) = pod.filter(is_its) {
+    if let Some(pod) = pod.filter(owns_claim) {
         amounts.subtract(&super::pod::usage(pod, now));
     }
     amounts.filter(|_, amount| amount > Quantity::default())
 }
 
 /// Only one alternative is allocated, and which is not known yet, so each class is charged its maximum.
-fn at_most(request: &DeviceRequest) -> Amounts {
-    let mut most = Amounts::default();
+fn max_devices(request: &DeviceRequest) -> Amounts {
+    let mut max = Amounts::default();
     if let Some(exact) = &request.exactly {
-        most.raise(&devices(&exact.device_class_name, text(&exact.allocation_mode), exact.count));
+        max.raise(&devices(&exact.device_class_name, text(&exact.allocation_mode), exact.count));
     }
     for one in request.first_available.iter().flatten() {
-        most.raise(&devices(&one.device_class_name, text(&one.allocation_mode), one.count));
+        max.raise(&devices(&one.device_class_name, text(&one.allocation_mode), one.count));
     }
-    most
+    max
 }
 
 fn devices(class: &str, mode: &str, count: Option<i64>) -> Amounts {

@@ -197,7 +197,7 @@ pub fn charge(quota: &ResourceQuota, demand: &Demand, now: Timestamp) -> Result<
     }
     let name = text(&quota.metadata.name);
     if let Subject::Pod(pod) = &demand.new {
-        pod::check_asks_for(pod, &hard).map_err(|why| format!("failed quota: {name}: {why}"))?;
+        pod::check_specified(pod, &hard).map_err(|why| format!("failed quota: {name}: {why}"))?;
     }
     if hard.names().any(|name| used.get(name).is_none()) {
         let names: Vec<&str> = hard.names().collect();

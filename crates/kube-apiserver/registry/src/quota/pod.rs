@@ -29,7 +29,7 @@ const MEASURED: [&str; 10] = [
     "requests.memory",
 ];
 /// If a quota limits one of these, every container must specify it.
-const DEMANDED: [&str; 6] = ["cpu", "limits.cpu", "limits.memory", "memory", "requests.cpu", "requests.memory"];
+const MUST_SPECIFY: [&str; 6] = ["cpu", "limits.cpu", "limits.memory", "memory", "requests.cpu", "requests.memory"];
 
 pub fn is_measured(name: &str) -> bool {
     let requested = name.strip_prefix(REQUESTS);
@@ -82,15 +82,15 @@ fn measured(amounts: &PodAmounts) -> Amounts {
 }
 
 /// Rejects a pod whose containers omit a resource that a quota limits. Pod-level resources are enough.
-pub fn check_asks_for(pod: &Pod, limited: &Amounts) -> Result<(), String> {
+pub fn check_specified(pod: &Pod, limited: &Amounts) -> Result<(), String> {
     let Some(spec) = &pod.spec else { return Ok(()) };
-    let whole = pod_amounts::of_requirements(spec.resources.as_ref());
-    if !whole.requests.is_empty() || !whole.limits.is_empty() {
+    let pod_level = pod_amounts::of_requirements(spec.resources.as_ref());
+    if !pod_level.requests.is_empty() || !pod_level.limits.is_empty() {
         return Ok(());
     }
     let mut missing: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
     for container in spec.containers.iter().chain(spec.init_containers.iter().flatten()) {
-        for name in left_open(container, limited) {
+        for name in unspecified(container, limited) {
             missing.entry(name).or_default().insert(&container.name);
         }
     }
@@ -102,39 +102,39 @@ pub fn check_asks_for(pod: &Pod, limited: &Amounts) -> Result<(), String> {
     Err(format!("must specify {}", parts.join("; ")))
 }
 
-fn left_open(container: &Container, limited: &Amounts) -> impl Iterator<Item = &'static str> {
+fn unspecified(container: &Container, limited: &Amounts) -> impl Iterator<Item = &'static str> {
     let given = measured(&pod_amounts::of_requirements(container.resources.as_ref()));
-    DEMANDED.into_iter().filter(move |name| limited.get(name).is_some() && given.get(name).is_none())
+    MUST_SPECIFY.into_iter().filter(move |name| limited.get(name).is_some() && given.get(name).is_none())
 }
 
 pub fn is_in_scope(pod: &Pod, scope: &Requirement) -> bool {
     let Some(spec) = &pod.spec else { return false };
-    let ends = spec.active_deadline_seconds.is_some_and(|seconds| seconds >= 0);
+    let has_deadline = spec.active_deadline_seconds.is_some_and(|seconds| seconds >= 0);
     match scope.scope_name.as_str() {
-        "Terminating" => ends,
-        "NotTerminating" => !ends,
+        "Terminating" => has_deadline,
+        "NotTerminating" => !has_deadline,
         "BestEffort" => qos_class(spec) == "BestEffort",
         "NotBestEffort" => qos_class(spec) != "BestEffort",
         "PriorityClass" => selects(scope, spec.priority_class_name.as_deref().filter(|name| !name.is_empty())),
-        "CrossNamespacePodAffinity" => looks_across_namespaces(spec),
+        "CrossNamespacePodAffinity" => has_cross_namespace_affinity(spec),
         _ => false,
     }
 }
 
-fn looks_across_namespaces(spec: &PodSpec) -> bool {
+fn has_cross_namespace_affinity(spec: &PodSpec) -> bool {
     let across = |term: &PodAffinityTerm| {
         term.namespaces.as_ref().is_some_and(|n| !n.is_empty()) || term.namespace_selector.is_some()
     };
     let Some(affinity) = &spec.affinity else { return false };
-    let near = affinity.pod_affinity.as_ref();
-    let far = affinity.pod_anti_affinity.as_ref();
+    let pod_affinity = affinity.pod_affinity.as_ref();
+    let anti_affinity = affinity.pod_anti_affinity.as_ref();
     let required = [
-        near.and_then(|a| a.required_during_scheduling_ignored_during_execution.as_ref()),
-        far.and_then(|a| a.required_during_scheduling_ignored_during_execution.as_ref()),
+        pod_affinity.and_then(|a| a.required_during_scheduling_ignored_during_execution.as_ref()),
+        anti_affinity.and_then(|a| a.required_during_scheduling_ignored_during_execution.as_ref()),
     ];
     let preferred = [
-        near.and_then(|a| a.preferred_during_scheduling_ignored_during_execution.as_ref()),
-        far.and_then(|a| a.preferred_during_scheduling_ignored_during_execution.as_ref()),
+        pod_affinity.and_then(|a| a.preferred_during_scheduling_ignored_during_execution.as_ref()),
+        anti_affinity.and_then(|a| a.preferred_during_scheduling_ignored_during_execution.as_ref()),
     ];
     required.into_iter().flatten().flatten().any(across)
         || preferred.into_iter().flatten().flatten().any(|weighted| across(&weighted.pod_affinity_term))

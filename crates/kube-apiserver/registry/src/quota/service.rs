@@ -15,7 +15,7 @@ pub fn is_measured(name: &str) -> bool {
 pub fn usage(service: &Service) -> Amounts {
     let Some(spec) = &service.spec else { return Amounts::default() };
     let ports = spec.ports.iter().flatten();
-    let balanced = text(&spec.type_) == "LoadBalancer";
+    let is_load_balancer = text(&spec.type_) == "LoadBalancer";
     let node_ports = match text(&spec.type_) {
         "LoadBalancer" if spec.allocate_load_balancer_node_ports == Some(false) => {
             ports.filter(|port| port.node_port.unwrap_or(0) != 0).count()
@@ -24,7 +24,8 @@ pub fn usage(service: &Service) -> Amounts {
         "LoadBalancer" | "NodePort" => ports.count(),
         _ => 0,
     };
-    let counts = [("count/services", 1), ("services", 1), (NODE_PORTS, node_ports), (LOAD_BALANCERS, balanced.into())];
+    let counts =
+        [("count/services", 1), ("services", 1), (NODE_PORTS, node_ports), (LOAD_BALANCERS, is_load_balancer.into())];
     let mut amounts = Amounts::default();
     counts.into_iter().for_each(|(name, count)| amounts.set_count(name, count));
     amounts

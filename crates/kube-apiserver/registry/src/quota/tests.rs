@@ -214,5 +214,5 @@ fn many_containers_are_checked_against_many_limits() {
     limited.set_count("cpu", 1);
     let containers = vec![json!({"name": "c"}); 20_000];
     let many: Pod = serde_json::from_value(json!({"spec": {"containers": containers}})).expect("a pod");
-    assert_eq!(pod::check_asks_for(&many, &limited), Err("must specify cpu for: c".to_owned()));
+    assert_eq!(pod::check_specified(&many, &limited), Err("must specify cpu for: c".to_owned()));
 }

@@ -3,12 +3,11 @@
 use std::any::Any;
 use std::ops::Deref;
 
-use api::ErrorList;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::{Error, Value};
 
 use super::changes::{Changed, Snapshot};
-use super::{Context, Erased};
+use super::{Checked, Context, Erased};
 
 /// Counts the conversions between JSON trees and typed objects in one write.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -90,33 +89,28 @@ impl Draft {
         self.tree
     }
 
-    /// Applies defaults, like [`Erased::default`].
+    /// Applies defaults, like [`Erased::fill_defaults`].
     pub fn defaulted(strategy: &dyn Erased, tree: Value) -> Result<Self, Error> {
         let mut draft = Self::from(tree);
-        strategy.default_with(&mut draft.tree, &mut draft.decoded).map(|()| draft)
+        strategy.fill_defaults(&mut draft.tree, &mut draft.decoded).map(|()| draft)
     }
 
     /// Prepares a new object, like [`Erased::prepare_create`].
     pub fn prepare_create(&mut self, strategy: &dyn Erased, ctx: &Context) -> Result<(), Error> {
         self.find_undeclared_edits();
-        strategy.prepare_create_with(&mut self.tree, ctx, &mut self.decoded)
+        strategy.prepare_create(&mut self.tree, ctx, &mut self.decoded)
     }
 
     /// Prepares an update, like [`Erased::prepare_update`].
     pub fn prepare_update(&mut self, strategy: &dyn Erased, old: &Value, ctx: &Context) -> Result<(), Error> {
         self.find_undeclared_edits();
-        strategy.prepare_update_with(&mut self.tree, old, ctx, &mut self.decoded)
+        strategy.prepare_update(&mut self.tree, old, ctx, &mut self.decoded)
     }
 
     /// Returns the errors and warnings of the prepared object, like [`Erased::check`], and frees the typed objects.
-    pub fn check(
-        &mut self,
-        strategy: &dyn Erased,
-        old: Option<&Value>,
-        ctx: &Context,
-    ) -> Result<(ErrorList, Vec<String>), Error> {
+    pub fn check(&mut self, strategy: &dyn Erased, old: Option<&Value>, ctx: &Context) -> Result<Checked, Error> {
         self.find_undeclared_edits();
-        strategy.check_with(&self.tree, old, ctx, &mut self.decoded)
+        strategy.check(&self.tree, old, ctx, &mut self.decoded)
     }
 
     /// Takes the metadata of the new and the stored object, without `managedFields`, if [`Self::check`] decoded them.

@@ -1,11 +1,14 @@
 //! Runs the steps of a typed strategy on a JSON tree, converting only what an earlier step has not left in [`Decoded`].
 
+use std::collections::BTreeSet;
+
 use api::ErrorList;
+use k8s_openapi::Metadata;
 use serde_json::{Error, Value};
 
 use super::changes::Changed;
 use super::draft::Decoded;
-use super::{Context, Strategy, check_size};
+use super::{Checked, Context, Strategy, check_size};
 use crate::decode;
 use crate::overwrite::overwrite;
 
@@ -88,13 +91,13 @@ pub(super) fn check<S: Strategy>(
     old: Option<&Value>,
     ctx: &Context,
     decoded: &mut Decoded,
-) -> Result<(ErrorList, Vec<String>), Error> {
+) -> Result<Checked, Error> {
     let with_spec = !(S::INDEPENDENT_STATUS && ctx.status);
     let mut new =
         reuse(rules, tree, with_spec, decoded)?.map_or_else(|| decode_new::<S>(tree, with_spec, decoded), Ok)?;
     let mut old = old.map(|old| stored(rules, old, with_spec || S::STATUS_NEEDS_SPEC, ctx, decoded)).transpose()?;
     let errors = match &old {
-        Some(old) => rules.validate_update(&new, old, ctx),
+        Some(old) => validate_update_ratcheted(rules, &new, old, ctx),
         None => rules.validate_create(&new, ctx),
     };
     let warnings = match &old {
@@ -103,9 +106,23 @@ pub(super) fn check<S: Strategy>(
         Some(old) => rules.update_warnings(&new, old),
         None => rules.warnings(&new),
     };
-    let metadata = [Some(&mut *new), old.as_deref_mut()].map(|object| rules.metadata_mut(object?).map(std::mem::take));
+    let metadata = [Some(&mut *new), old.as_deref_mut()].map(|object| Some(std::mem::take(object?.metadata_mut())));
     decoded.metadata = Some(Box::new(metadata));
     Ok((errors, warnings))
+}
+
+/// Returns only the errors that an update introduces. Rules get stricter and defaults change, and stored objects must
+/// still accept status updates and lose their finalizers.
+fn validate_update_ratcheted<S: Strategy>(rules: &S, new: &S::Object, old: &S::Object, ctx: &Context) -> ErrorList {
+    if rules.validate_update(new, old, ctx).is_empty() {
+        return ErrorList::new();
+    }
+    let (mut new, mut old) = (new.clone(), old.clone());
+    rules.default(&mut new);
+    rules.default(&mut old);
+    let known: BTreeSet<_> = rules.validate_update(&old, &old, ctx).iter().map(ToString::to_string).collect();
+    let errors = rules.validate_update(&new, &old, ctx);
+    errors.iter().filter(|error| errors.is_full() || !known.contains(&error.to_string())).cloned().collect()
 }
 
 /// Returns whether the kind has nothing to prepare, and the tree is still as defaulting wrote it.
@@ -135,8 +152,7 @@ fn reuse<S: Strategy>(
         return Ok(None);
     }
     if changed > Changed::Nothing {
-        let Some(metadata) = rules.metadata_mut(&mut object) else { return Ok(None) };
-        *metadata = decode::metadata_without_managed_fields(&tree["metadata"])?;
+        *object.metadata_mut() = decode::metadata_without_managed_fields(&tree["metadata"])?;
         decoded.conversions.partial += 1;
     }
     Ok(Some(object))

@@ -11,7 +11,7 @@ use api::names;
 use k8s_openapi::api::admissionregistration::v1::MatchCondition;
 use schema::cel::{Models, ResultType, Scope};
 
-use super::{Error, ErrorList, Path, each, items};
+use super::{Error, ErrorList, Path, check_name, items, max_items};
 
 pub(crate) const FAILURE_POLICIES: &[&str] = &["Fail", "Ignore"];
 pub(crate) const MATCH_POLICIES: &[&str] = &["Equivalent", "Exact"];
@@ -19,12 +19,12 @@ pub(crate) const REINVOCATION_POLICIES: &[&str] = &["IfNeeded", "Never"];
 const MAX_CONDITIONS: usize = 64;
 
 /// The names that an expression may use, and the types of the variables defined so far.
-pub struct Names {
+pub struct Environment {
     pub scope: Scope,
     models: Models<'static>,
 }
 
-impl From<Scope> for Names {
+impl From<Scope> for Environment {
     fn from(scope: Scope) -> Self {
         Self { scope, models: Models::of_admission() }
     }
@@ -33,7 +33,7 @@ impl From<Scope> for Names {
 /// Validates a required expression by compiling it. The kind of its objects is not known here.
 pub(crate) fn expression(
     text: &str,
-    known: &Names,
+    env: &Environment,
     wanted: ResultType,
     missing: &str,
     path: &Path,
@@ -41,22 +41,20 @@ pub(crate) fn expression(
 ) {
     if text.trim().is_empty() {
         errs.push(Error::required(path, missing));
-    } else if let Err(error) = known.models.admit(text, known.scope, wanted) {
+    } else if let Err(error) = env.models.admit(text, env.scope, wanted) {
         errs.push(Error::invalid(path, text, &error.to_string()));
     }
 }
 
-pub(crate) fn message_expression(text: &str, known: &Names, path: &Path, errs: &mut ErrorList) {
-    if let Err(error) = known.models.admit(text, Scope { message: true, ..known.scope }, ResultType::String) {
+pub(crate) fn message_expression(text: &str, env: &Environment, path: &Path, errs: &mut ErrorList) {
+    if let Err(error) = env.models.admit(text, Scope { message: true, ..env.scope }, ResultType::String) {
         errs.push(Error::invalid(path, text, &error.to_string()));
     }
 }
 
 pub(crate) fn conditions(list: &Option<Vec<MatchCondition>>, scope: Scope, path: &Path, errs: &mut ErrorList) {
     let given = list.as_deref().unwrap_or_default();
-    if given.len() > MAX_CONDITIONS {
-        errs.push(Error::too_many(path, given.len(), MAX_CONDITIONS));
-    }
+    max_items(given.len(), MAX_CONDITIONS, path, errs);
     let mut seen = BTreeSet::new();
     for (path, condition) in items(list, path) {
         expression(&condition.expression, &scope.into(), ResultType::Bool, "", &path.child("expression"), errs);
@@ -65,7 +63,7 @@ pub(crate) fn conditions(list: &Option<Vec<MatchCondition>>, scope: Scope, path:
             errs.push(Error::required(&path, ""));
             continue;
         }
-        each(names::qualified_name(name), name, &path, errs);
+        check_name(name, names::qualified_name, &path, errs);
         if !seen.insert(name) {
             errs.push(Error::duplicate(&path, name.as_str()));
         }

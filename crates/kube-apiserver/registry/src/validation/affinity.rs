@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::{
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 
-use super::{Error, ErrorList, Path, each, items, names, selector};
+use super::{Error, ErrorList, Path, check_name, items, names, selector};
 
 const REQUIRED: &str = "requiredDuringSchedulingIgnoredDuringExecution";
 const PREFERRED: &str = "preferredDuringSchedulingIgnoredDuringExecution";
@@ -67,19 +67,21 @@ fn term(t: &PodAffinityTerm, path: &Path, errs: &mut ErrorList) {
         selector::label_selector(selector, &path.child("namespaceSelector"), errs);
     }
     for namespace in t.namespaces.iter().flatten() {
-        each(names::dns_label(namespace), namespace, &path.child("namespace"), errs);
+        check_name(namespace, names::dns_label, &path.child("namespace"), errs);
     }
     label_keys(&t.match_label_keys, t.label_selector.is_some(), &path.child("matchLabelKeys"), errs);
     label_keys(&t.mismatch_label_keys, t.label_selector.is_some(), &path.child("mismatchLabelKeys"), errs);
-    selected_once(&t.match_label_keys, &t.label_selector, path, errs);
-    let unlike: BTreeSet<_> = t.mismatch_label_keys.iter().flatten().collect();
-    for (at, key) in items(&t.match_label_keys, &path.child("matchLabelKeys")).filter(|(_, key)| unlike.contains(key)) {
+    keys_not_in_selector(&t.match_label_keys, &t.label_selector, path, errs);
+    let mismatch_keys: BTreeSet<_> = t.mismatch_label_keys.iter().flatten().collect();
+    for (at, key) in
+        items(&t.match_label_keys, &path.child("matchLabelKeys")).filter(|(_, key)| mismatch_keys.contains(key))
+    {
         errs.push(Error::invalid(&at, key.as_str(), "exists in both matchLabelKeys and mismatchLabelKeys"));
     }
     if t.topology_key.is_empty() {
         errs.push(Error::required(&path.child("topologyKey"), "can not be empty"));
     }
-    each(names::qualified_name(&t.topology_key), &t.topology_key, &path.child("topologyKey"), errs);
+    check_name(&t.topology_key, names::qualified_name, &path.child("topologyKey"), errs);
 }
 
 pub(super) fn label_keys(keys: &Option<Vec<String>>, has_selector: bool, path: &Path, errs: &mut ErrorList) {
@@ -88,26 +90,26 @@ pub(super) fn label_keys(keys: &Option<Vec<String>>, has_selector: bool, path: &
         errs.push(Error::forbidden(path, "must not be specified when labelSelector is not set"));
     }
     for (i, key) in keys.iter().enumerate() {
-        each(names::qualified_name(key), key, &path.index(i), errs);
+        check_name(key, names::qualified_name, &path.index(i), errs);
     }
 }
 
 /// Rejects a key of `matchLabelKeys` that the selector also has. Creating a pod adds it once, so a second occurrence is
 /// the user's.
-pub(super) fn selected_once(
+pub(super) fn keys_not_in_selector(
     keys: &Option<Vec<String>>,
     selector: &Option<LabelSelector>,
     path: &Path,
     errs: &mut ErrorList,
 ) {
     let (Some(keys), Some(selector)) = (keys, selector) else { return };
-    let places: BTreeMap<_, _> = keys.iter().zip(0..).collect();
+    let indexes: BTreeMap<_, _> = keys.iter().zip(0..).collect();
     let mut seen: BTreeSet<_> = selector.match_labels.iter().flat_map(BTreeMap::keys).collect();
-    for again in selector.match_expressions.iter().flatten().filter(|r| !seen.insert(&r.key)) {
-        if let Some(i) = places.get(&again.key) {
+    for duplicate in selector.match_expressions.iter().flatten().filter(|r| !seen.insert(&r.key)) {
+        if let Some(i) = indexes.get(&duplicate.key) {
             errs.push(Error::invalid(
                 &path.index(*i),
-                again.key.as_str(),
+                duplicate.key.as_str(),
                 "exists in both matchLabelKeys and labelSelector",
             ));
         }

@@ -6,7 +6,7 @@ use pki::pod_key::KeyType;
 use x509_parser::certificate::X509Certificate;
 
 use super::selector::{Labels, label_selector};
-use super::{Error, ErrorList, Path, each, names, shown, signer, supported};
+use super::{Error, ErrorList, Path, names, push_invalid, shown, signer, supported};
 
 pub(crate) const MIN_LIFETIME_SECONDS: i32 = 3600;
 const MAX_ANNOTATION_BYTES: usize = 256 << 10;
@@ -21,10 +21,10 @@ pub(crate) fn max_lifetime_seconds(signer_name: &str) -> i32 {
 /// Parses a certificate in DER. Like Go, it refuses trailing data and malformed or repeated standard extensions.
 pub(crate) fn parse(der: &[u8]) -> Option<X509Certificate<'_>> {
     let Ok(([], certificate)) = x509_parser::parse_x509_certificate(der) else { return None };
-    let is_sound = certificate.extensions_map().is_ok()
+    let is_well_formed = certificate.extensions_map().is_ok()
         && certificate.basic_constraints().is_ok()
         && certificate.subject_alternative_name().is_ok();
-    is_sound.then_some(certificate)
+    is_well_formed.then_some(certificate)
 }
 
 /// Checks the name of a ClusterTrustBundle. `signer_name` is empty for a bundle without a signer.
@@ -43,13 +43,13 @@ pub(crate) fn bundle_name(signer_name: &str, name: &str, is_prefix: bool) -> Vec
 pub(crate) fn user_annotations(annotations: Option<&Labels>, path: &Path, errs: &mut ErrorList) {
     let entries = || annotations.into_iter().flatten();
     for key in entries().map(|(key, _)| key.to_lowercase()) {
-        let faults = names::qualified_name(&key);
+        let problems = names::qualified_name(&key);
         if key.is_empty() {
             errs.push(Error::required(path, ""));
-        } else if faults.is_empty() && !key.contains('/') {
+        } else if problems.is_empty() && !key.contains('/') {
             errs.push(Error::invalid(path, key, r#"must be a domain-prefixed key (such as "acme.io/foo")"#));
         } else {
-            each(faults, &key, path, errs);
+            push_invalid(problems, &key, path, errs);
         }
     }
     if entries().map(|(key, value)| key.len() + value.len()).sum::<usize>() > MAX_ANNOTATION_BYTES {
@@ -66,8 +66,8 @@ pub(super) fn bundle_source(source: &ClusterTrustBundleProjection, path: &Path, 
                 errs.push(Error::required(&path.child("name"), "must be a valid object name"));
             }
             let signer_name = name.rsplit_once(':').map(|(prefix, _)| prefix.replace(':', "/")).unwrap_or_default();
-            for fault in bundle_name(&signer_name, name, false) {
-                let detail = format!("not a valid clustertrustbundlename: {fault}");
+            for message in bundle_name(&signer_name, name, false) {
+                let detail = format!("not a valid clustertrustbundlename: {message}");
                 errs.push(Error::invalid(&path.child("name"), name.as_str(), &detail));
             }
             if let Some(selector) = &source.label_selector {

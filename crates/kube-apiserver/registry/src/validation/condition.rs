@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 
-use super::{Error, ErrorList, Path, each, items, names, repeated, required};
+use super::{Error, ErrorList, Path, check_name, items, max_bytes, names, repeated, required, supported};
 
 /// Go's zero time, the start of the year 1, in Unix seconds.
-const NO_TIME: i64 = -62_135_596_800;
+const GO_ZERO_TIME: i64 = -62_135_596_800;
 const MAX_REASON: usize = 1 << 10;
 const MAX_MESSAGE: usize = 32 << 10;
 
@@ -28,28 +28,24 @@ pub fn types(list: &[&str], path: &Path, errs: &mut ErrorList) {
 }
 
 fn condition(of: &Condition, path: &Path, errs: &mut ErrorList) {
-    each(names::qualified_name(&of.type_), &of.type_, &path.child("type"), errs);
+    check_name(&of.type_, names::qualified_name, &path.child("type"), errs);
     let known = ["False", "True", "Unknown"];
-    if !known.contains(&of.status.as_str()) {
-        errs.push(Error::not_supported(&path.child("status"), of.status.as_str(), &known));
-    }
+    supported(&of.status, &known, &path.child("status"), errs);
     if let Some(generation) = of.observed_generation.filter(|generation| *generation < 0) {
         let detail = "must be greater than or equal to zero";
         errs.push(Error::invalid(&path.child("observedGeneration"), generation, detail));
     }
-    if of.last_transition_time.0.as_second() == NO_TIME {
+    if of.last_transition_time.0.as_second() == GO_ZERO_TIME {
         errs.push(Error::required(&path.child("lastTransitionTime"), ""));
     }
     reason(&of.reason, &path.child("reason"), errs);
-    if of.message.len() > MAX_MESSAGE {
-        errs.push(Error::too_long(&path.child("message"), MAX_MESSAGE));
-    }
+    max_bytes(of.message.len(), MAX_MESSAGE, &path.child("message"), errs);
 }
 
 fn reason(reason: &str, path: &Path, errs: &mut ErrorList) {
-    const WORDS: &str = "a condition reason must start with alphabetic character, optionally followed by a string of \
+    const MESSAGE: &str = "a condition reason must start with alphabetic character, optionally followed by a string of \
                          alphanumeric characters or '_,:', and must end with an alphanumeric character or '_'";
-    const FORM: &str = "[A-Za-z]([A-Za-z0-9_,:]*[A-Za-z0-9_])?";
+    const PATTERN: &str = "[A-Za-z]([A-Za-z0-9_,:]*[A-Za-z0-9_])?";
     if reason.is_empty() {
         return errs.push(Error::required(path, ""));
     }
@@ -57,9 +53,7 @@ fn reason(reason: &str, path: &Path, errs: &mut ErrorList) {
     let ends = reason.ends_with(|c: char| c.is_ascii_alphanumeric() || c == '_');
     if !(starts && ends && reason.chars().all(|c| c.is_ascii_alphanumeric() || "_,:".contains(c))) {
         let examples = ["my_name", "MY_NAME", "MyName", "ReasonA,ReasonB", "ReasonA:ReasonB"];
-        errs.push(Error::invalid(path, reason, &api::names::regex_error(WORDS, FORM, &examples)));
+        errs.push(Error::invalid(path, reason, &api::names::regex_error(MESSAGE, PATTERN, &examples)));
     }
-    if reason.len() > MAX_REASON {
-        errs.push(Error::too_long(path, MAX_REASON));
-    }
+    max_bytes(reason.len(), MAX_REASON, path, errs);
 }

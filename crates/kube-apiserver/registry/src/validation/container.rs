@@ -6,8 +6,8 @@ use k8s_openapi::api::core::v1::{Container, ContainerPort, EphemeralContainer, L
 
 use super::pod_spec::Pod;
 use super::{
-    Error, ErrorList, Path, absent_or_one_of, each, env, items, names, one_of, pod_claims, port, probe, required,
-    resources, security, supported, text, volume_mount,
+    Error, ErrorList, Path, absent_or_one_of, env, forbid_set, items, max_items, names, one_of, pod_claims, port,
+    probe, push_invalid, required, required_name, resources, security, supported, text, volume_mount,
 };
 
 pub(crate) const PULL_POLICIES: [&str; 3] = ["Always", "IfNotPresent", "Never"];
@@ -16,7 +16,7 @@ const RESTART_POLICIES: [&str; 3] = ["Always", "Never", "OnFailure"];
 const MAX_RESTART_RULES: usize = 20;
 const MAX_EXIT_CODES: usize = 255;
 
-/// The main containers.
+/// Validates `spec.containers`.
 pub fn containers(list: &[Container], pod: &Pod<'_>, path: &Path, errs: &mut ErrorList) {
     if list.is_empty() {
         errs.push(Error::required(path, ""));
@@ -31,14 +31,13 @@ pub fn containers(list: &[Container], pod: &Pod<'_>, path: &Path, errs: &mut Err
         probes(c, pod, &path, errs);
         restart_policy(c, &path, errs);
         if pod.host_network {
-            own_ports(c, pod.is_pod, &path, errs);
+            host_network_ports(c, pod.is_pod, &path, errs);
         }
     }
     host_port_conflicts(list, path, errs);
 }
 
-/// Init containers run to completion one by one, unless they restart always: then they are sidecars and may have
-/// what a main container may.
+/// Only sidecars, the init containers with `restartPolicy: Always`, may have probes and lifecycle hooks.
 pub fn init_containers(list: &[Container], main: &[Container], pod: &Pod<'_>, path: &Path, errs: &mut ErrorList) {
     let mut seen: BTreeSet<String> = main.iter().map(|c| c.name.clone()).collect();
     for (i, c) in list.iter().enumerate() {
@@ -50,7 +49,7 @@ pub fn init_containers(list: &[Container], main: &[Container], pod: &Pod<'_>, pa
             lifecycle(&c.lifecycle, pod, &path.child("lifecycle"), errs);
             probes(c, pod, &path, errs);
         } else {
-            not_for_init(c, &path, errs);
+            forbid_sidecar_fields(c, &path, errs);
         }
     }
     // Init containers run one at a time, so each is checked on its own. As in upstream, the error therefore always has
@@ -58,17 +57,14 @@ pub fn init_containers(list: &[Container], main: &[Container], pod: &Pod<'_>, pa
     list.chunks(1).for_each(|one| host_port_conflicts(one, path, errs));
 }
 
-fn not_for_init(c: &Container, path: &Path, errs: &mut ErrorList) {
-    let mut forbid = |set: bool, field: &str| {
-        if set {
-            let detail = "may not be set for init containers without restartPolicy=Always";
-            errs.push(Error::forbidden(&path.child(field), detail));
-        }
-    };
-    forbid(c.lifecycle.is_some(), "lifecycle");
-    forbid(c.liveness_probe.is_some(), "livenessProbe");
-    forbid(c.readiness_probe.is_some(), "readinessProbe");
-    forbid(c.startup_probe.is_some(), "startupProbe");
+fn forbid_sidecar_fields(c: &Container, path: &Path, errs: &mut ErrorList) {
+    let set = [
+        (c.lifecycle.is_some(), "lifecycle"),
+        (c.liveness_probe.is_some(), "livenessProbe"),
+        (c.readiness_probe.is_some(), "readinessProbe"),
+        (c.startup_probe.is_some(), "startupProbe"),
+    ];
+    forbid_set(&set, "may not be set for init containers without restartPolicy=Always", path, errs);
     let policies = path.child("resizePolicy");
     for (at, _) in items(&c.resize_policy, &policies).filter(|(_, of)| of.restart_policy == "RestartContainer") {
         let detail = "must not be set to 'RestartContainer' for non-sidecar initContainers";
@@ -137,11 +133,7 @@ fn as_container(e: &EphemeralContainer) -> Container {
 }
 
 fn common(c: &Container, pod: &Pod<'_>, path: &Path, errs: &mut ErrorList) {
-    if c.name.is_empty() {
-        errs.push(Error::required(&path.child("name"), ""));
-    } else {
-        each(names::dns_label(&c.name), &c.name, &path.child("name"), errs);
-    }
+    required_name(&c.name, names::dns_label, &path.child("name"), errs);
     image(text(&c.image), pod.is_pod, &path.child("image"), errs);
     required(text(&c.termination_message_path), &path.child("terminationMessagePath"), errs);
     let policy = path.child("terminationMessagePolicy");
@@ -194,9 +186,7 @@ fn restart_policy(c: &Container, path: &Path, errs: &mut ErrorList) {
             None => errs.push(Error::required(&path.child("exitCodes"), "must be specified")),
         }
         let codes = rule.exit_codes.as_ref().and_then(|codes| codes.values.as_ref()).map_or(0, Vec::len);
-        if codes > MAX_EXIT_CODES {
-            errs.push(Error::too_many(&path.child("exitCodes.values"), codes, MAX_EXIT_CODES));
-        }
+        max_items(codes, MAX_EXIT_CODES, &path.child("exitCodes.values"), errs);
     }
 }
 
@@ -247,7 +237,7 @@ fn ports(list: &Option<Vec<ContainerPort>>, path: &Path, errs: &mut ErrorList) {
             if messages.is_empty() && !seen.insert(name) {
                 errs.push(Error::duplicate(&path.child("name"), name));
             }
-            each(messages, name, &path.child("name"), errs);
+            push_invalid(messages, name, &path.child("name"), errs);
         }
         if p.container_port == 0 {
             errs.push(Error::required(&path.child("containerPort"), ""));
@@ -262,7 +252,7 @@ fn ports(list: &Option<Vec<ContainerPort>>, path: &Path, errs: &mut ErrorList) {
 }
 
 /// With `hostNetwork`, each `hostPort` must equal its `containerPort`. A template may omit it.
-fn own_ports(c: &Container, is_pod: bool, path: &Path, errs: &mut ErrorList) {
+fn host_network_ports(c: &Container, is_pod: bool, path: &Path, errs: &mut ErrorList) {
     for (path, p) in items(&c.ports, &path.child("ports")) {
         let host_port = p.host_port.unwrap_or(0);
         if host_port != p.container_port && (is_pod || host_port != 0) {

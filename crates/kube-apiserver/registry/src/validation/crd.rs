@@ -13,7 +13,7 @@ use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
     CustomResourceDefinition, CustomResourceDefinitionSpec, CustomResourceDefinitionVersion,
 };
 
-use super::{Error, ErrorList, Path, one_of, repeated, shown, text};
+use super::{Error, ErrorList, Path, max_items, one_of, repeated, shown, text};
 use api::names as rules;
 
 const SCOPES: &[&str] = &["Cluster", "Namespaced"];
@@ -31,7 +31,7 @@ pub fn spec(spec: &CustomResourceDefinitionSpec, errs: &mut ErrorList) {
         errs.push(Error::invalid(&path.child("preserveUnknownFields"), true, why));
     }
     versions(&spec.versions, &path, errs);
-    names::all_given(&spec.names, &path.child("names"), errs);
+    names::required_names(&spec.names, &path.child("names"), errs);
     if let Some(conversion) = &spec.conversion {
         conversion::check(conversion, &path.child("conversion"), errs);
     }
@@ -49,8 +49,8 @@ pub fn changed_spec(new: &CustomResourceDefinitionSpec, old: &CustomResourceDefi
     }
     // A schema from v1beta1 must be structural before it can get defaults or extensions.
     let must_be_structural = old.preserve_unknown_fields == Some(true) && needs_structure(new) && !needs_structure(old);
-    let is_excused = |error: &&Error| !(must_be_structural && error.path.as_str().contains(".openAPIV3Schema"));
-    let known: BTreeSet<_> = known.iter().filter(is_excused).map(ToString::to_string).collect();
+    let is_tolerated = |error: &&Error| !(must_be_structural && error.path.as_str().contains(".openAPIV3Schema"));
+    let known: BTreeSet<_> = known.iter().filter(is_tolerated).map(ToString::to_string).collect();
     found.iter().filter(|error| !known.contains(&error.to_string())).cloned().collect()
 }
 
@@ -60,11 +60,11 @@ fn needs_structure(spec: &CustomResourceDefinitionSpec) -> bool {
 }
 
 fn group(group: &str, path: &Path, errs: &mut ErrorList) {
-    let complaints = rules::dns_1123_subdomain(group);
+    let messages = rules::dns_1123_subdomain(group);
     if group.is_empty() {
         errs.push(Error::required(path, ""));
-    } else if !complaints.is_empty() {
-        errs.push(Error::invalid(path, group, &complaints.join(",")));
+    } else if !messages.is_empty() {
+        errs.push(Error::invalid(path, group, &messages.join(",")));
     } else if !group.contains('.') {
         errs.push(Error::invalid(path, group, "should be a domain with at least one dot"));
     }
@@ -72,9 +72,7 @@ fn group(group: &str, path: &Path, errs: &mut ErrorList) {
 
 fn versions(versions: &[CustomResourceDefinitionVersion], spec: &Path, errs: &mut ErrorList) {
     let path = spec.child("versions");
-    if versions.len() > MAX_VERSIONS {
-        errs.push(Error::too_many(&path, versions.len(), MAX_VERSIONS));
-    }
+    max_items(versions.len(), MAX_VERSIONS, &path, errs);
     for (at, version) in versions.iter().enumerate() {
         let path = path.index(at);
         names::label(&version.name, path.child("name"), errs);
@@ -86,8 +84,8 @@ fn versions(versions: &[CustomResourceDefinitionVersion], spec: &Path, errs: &mu
             errs.push(Error::required(&path.child("schema").child("openAPIV3Schema"), ""));
         }
     }
-    all_parts(versions, spec, errs);
-    let bare: Vec<_> = versions.iter().map(without_parts).collect();
+    per_version_fields(versions, spec, errs);
+    let bare: Vec<_> = versions.iter().map(without_per_version_fields).collect();
     if repeated(versions.iter().map(|version| &version.name)).next().is_some() {
         errs.push(shown::invalid(&path, &bare, "must contain unique version names"));
     }
@@ -96,7 +94,7 @@ fn versions(versions: &[CustomResourceDefinitionVersion], spec: &Path, errs: &mu
     }
 }
 
-fn without_parts(of: &CustomResourceDefinitionVersion) -> CustomResourceDefinitionVersion {
+fn without_per_version_fields(of: &CustomResourceDefinitionVersion) -> CustomResourceDefinitionVersion {
     CustomResourceDefinitionVersion {
         name: of.name.clone(),
         served: of.served,
@@ -108,22 +106,29 @@ fn without_parts(of: &CustomResourceDefinitionVersion) -> CustomResourceDefiniti
 }
 
 /// Validates each per-version field, once if all versions share it and otherwise for each version.
-fn all_parts(versions: &[CustomResourceDefinitionVersion], spec: &Path, errs: &mut ErrorList) {
-    parts(versions, |v| v.schema.as_ref(), spec, ("validation", "schema"), errs, version::schema);
-    parts(versions, |v| v.subresources.as_ref(), spec, ("subresources", "subresources"), errs, version::subresources);
+fn per_version_fields(versions: &[CustomResourceDefinitionVersion], spec: &Path, errs: &mut ErrorList) {
+    check_field(versions, |v| v.schema.as_ref(), spec, ("validation", "schema"), errs, version::schema);
+    check_field(
+        versions,
+        |v| v.subresources.as_ref(),
+        spec,
+        ("subresources", "subresources"),
+        errs,
+        version::subresources,
+    );
     let columns = "additionalPrinterColumns";
-    parts(versions, |v| v.additional_printer_columns.as_ref(), spec, (columns, columns), errs, version::columns);
+    check_field(versions, |v| v.additional_printer_columns.as_ref(), spec, (columns, columns), errs, version::columns);
     // Even when they are the same, they must fit the schema of each version.
     let shared = versions.iter().all(|version| version.selectable_fields == versions[0].selectable_fields);
     for (at, version) in versions.iter().enumerate() {
         let path = if shared { spec.clone() } else { spec.child("versions").index(at) };
-        version::selectable(version, &path.child("selectableFields"), errs);
+        version::selectable_fields(version, &path.child("selectableFields"), errs);
     }
 }
 
 type Check<T> = fn(&T, &CustomResourceDefinitionVersion, &Path, &mut ErrorList);
 
-fn parts<T: PartialEq>(
+fn check_field<T: PartialEq>(
     versions: &[CustomResourceDefinitionVersion],
     part: fn(&CustomResourceDefinitionVersion) -> Option<&T>,
     spec: &Path,
@@ -160,14 +165,14 @@ pub fn stored_versions(object: &CustomResourceDefinition, errs: &mut ErrorList) 
         errs.push(Error::invalid(&path, stored.to_vec(), &why));
     }
     let defined: BTreeSet<&String> = object.spec.versions.iter().map(|version| &version.name).collect();
-    for (at, gone) in stored.iter().enumerate() {
-        if !defined.contains(gone) {
+    for (at, name) in stored.iter().enumerate() {
+        if !defined.contains(name) {
             let why = format!(
-                "missing from spec.versions; {gone} was previously a storage version, and must remain in spec.versions \
-                 until a storage migration ensures no data remains persisted in {gone} and removes {gone} from \
+                "missing from spec.versions; {name} was previously a storage version, and must remain in spec.versions \
+                 until a storage migration ensures no data remains persisted in {name} and removes {name} from \
                  status.storedVersions"
             );
-            errs.push(Error::invalid(&path.index(at), gone.as_str(), &why));
+            errs.push(Error::invalid(&path.index(at), name.as_str(), &why));
         }
     }
 }
@@ -189,7 +194,7 @@ pub fn approval(object: &CustomResourceDefinition, errs: &mut ErrorList) {
             errs.push(Error::required(&path, &why));
         }
         unapproved if unapproved.starts_with("unapproved") => {}
-        url if is_link(url) => {}
+        url if is_url(url) => {}
         other => {
             let why = format!(
                 "protected groups must have approval annotation {APPROVED:?} with either a URL or a reason starting with \
@@ -200,7 +205,7 @@ pub fn approval(object: &CustomResourceDefinition, errs: &mut ErrorList) {
     }
 }
 
-fn is_link(text: &str) -> bool {
+fn is_url(text: &str) -> bool {
     let is_scheme = |scheme: &str| !scheme.is_empty() && !scheme.contains([' ', '/']);
     text.split_once("://").is_some_and(|(scheme, rest)| is_scheme(scheme) && !rest.is_empty() && !rest.starts_with('/'))
 }

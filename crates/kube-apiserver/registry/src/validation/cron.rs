@@ -19,7 +19,7 @@ const FIELDS: [Bounds; 5] = [
 const DESCRIPTORS: [&str; 8] =
     ["@yearly", "@annually", "@monthly", "@weekly", "@daily", "@midnight", "@hourly", "@every"];
 
-/// `Err` says what is wrong.
+/// Checks a schedule. The error is the message for the client.
 pub fn parse(schedule: &str) -> Result<(), String> {
     if schedule.is_empty() {
         return Err("empty spec string".to_owned());

@@ -25,8 +25,8 @@ const MAX_TOLERATIONS: usize = 16;
 const MAX_BINDING_CONDITIONS: usize = 4;
 const EFFECTS: [&str; 3] = ["NoExecute", "NoSchedule", "None"];
 
-/// Checks each item. If there are too many, that is the only error.
-pub(crate) fn each_of<T>(
+/// Checks each item. If there are more than `max`, reports only that and returns false.
+pub(crate) fn bounded_list<T>(
     list: &Option<Vec<T>>,
     max: usize,
     path: &Path,
@@ -44,8 +44,8 @@ pub(crate) fn each_of<T>(
     true
 }
 
-/// `each_of` for items of which no two may have the same key.
-pub(crate) fn each_once<T>(
+/// Like [`bounded_list`], and the keys of the items must be unique.
+pub(crate) fn bounded_set<T>(
     list: &Option<Vec<T>>,
     max: usize,
     key: impl Fn(&T) -> &str,
@@ -53,7 +53,7 @@ pub(crate) fn each_once<T>(
     errs: &mut ErrorList,
     check: impl Fn(&T, &Path, &mut ErrorList),
 ) {
-    if !each_of(list, max, path, errs, check) {
+    if !bounded_list(list, max, path, errs, check) {
         return;
     }
     let mut seen = BTreeSet::new();
@@ -66,11 +66,11 @@ pub(crate) fn each_once<T>(
 
 /// Unchanged fields are not validated again, because the rules may have changed since they were written.
 pub fn class(new: &DeviceClassSpec, old: Option<&DeviceClassSpec>, path: &Path, errs: &mut ErrorList) {
-    let stored = old.is_some_and(|old| old.selectors == new.selectors);
-    selectors(&new.selectors, stored, &path.child("selectors"), errs);
-    let stored = old.is_some_and(|old| old.config == new.config);
-    each_of(&new.config, MAX_CONFIGS, &path.child("config"), errs, |config, path, errs| {
-        configuration(config.opaque.as_ref(), stored, path, errs);
+    let is_unchanged = old.is_some_and(|old| old.selectors == new.selectors);
+    selectors(&new.selectors, is_unchanged, &path.child("selectors"), errs);
+    let is_unchanged = old.is_some_and(|old| old.config == new.config);
+    bounded_list(&new.config, MAX_CONFIGS, &path.child("config"), errs, |config, path, errs| {
+        configuration(config.opaque.as_ref(), is_unchanged, path, errs);
     });
     if let Some(name) = new.extended_resource_name.as_deref().filter(|name| !resources::is_extended(name)) {
         let detail = "must be a valid extended resource name";
@@ -78,12 +78,12 @@ pub fn class(new: &DeviceClassSpec, old: Option<&DeviceClassSpec>, path: &Path, 
     }
 }
 
-pub(crate) fn selectors(list: &Option<Vec<DeviceSelector>>, stored: bool, path: &Path, errs: &mut ErrorList) {
-    each_of(list, MAX_SELECTORS, path, errs, |selector, path, errs| {
+pub(crate) fn selectors(list: &Option<Vec<DeviceSelector>>, is_unchanged: bool, path: &Path, errs: &mut ErrorList) {
+    bounded_list(list, MAX_SELECTORS, path, errs, |selector, path, errs| {
         let path = path.child("cel");
         match &selector.cel {
             None => errs.push(Error::required(&path, "")),
-            Some(_) if stored => {}
+            Some(_) if is_unchanged => {}
             Some(cel) => expression(&cel.expression, &path.child("expression"), errs),
         }
     });
@@ -96,7 +96,7 @@ fn expression(text: &str, path: &Path, errs: &mut ErrorList) {
     errs.push(match cel::device::admit(text) {
         Ok(true) => return,
         Ok(false) => Error::forbidden(path, "too complex, exceeds cost limit"),
-        Err(CheckError::Answer { found, .. }) => {
+        Err(CheckError::WrongType { found, .. }) => {
             Error::invalid(path, text, &format!("must evaluate to bool or the unknown type, not {found}"))
         }
         Err(CheckError::Compile(error)) => Error::invalid(path, text, &error.to_string()),
@@ -106,7 +106,7 @@ fn expression(text: &str, path: &Path, errs: &mut ErrorList) {
 /// Validates a driver's opaque configuration.
 pub(crate) fn configuration(
     given: Option<&OpaqueDeviceConfiguration>,
-    stored: bool,
+    is_unchanged: bool,
     path: &Path,
     errs: &mut ErrorList,
 ) {
@@ -115,7 +115,7 @@ pub(crate) fn configuration(
         return errs.push(Error::required(&path, ""));
     };
     names::driver(&given.driver, &path.child("driver"), errs);
-    let max = if stored { usize::MAX } else { MAX_PARAMETERS };
+    let max = if is_unchanged { usize::MAX } else { MAX_PARAMETERS };
     object(&given.parameters.0, max, &path.child("parameters"), errs);
 }
 
@@ -131,7 +131,7 @@ pub(crate) fn object(value: &Value, max: usize, path: &Path, errs: &mut ErrorLis
 }
 
 pub(crate) fn tolerations(list: &Option<Vec<DeviceToleration>>, path: &Path, errs: &mut ErrorList) {
-    each_of(list, MAX_TOLERATIONS, path, errs, toleration);
+    bounded_list(list, MAX_TOLERATIONS, path, errs, toleration);
 }
 
 fn toleration(t: &DeviceToleration, path: &Path, errs: &mut ErrorList) {
@@ -158,31 +158,31 @@ pub(crate) fn taint(t: &DeviceTaint, path: &Path, errs: &mut ErrorList) {
 /// Validates the conditions that a device needs before a pod is bound to its node, and those that mean that binding has
 /// failed.
 pub(crate) fn binding_conditions(
-    good: &Option<Vec<String>>,
-    bad: &Option<Vec<String>>,
+    success: &Option<Vec<String>>,
+    failure: &Option<Vec<String>>,
     path: &Path,
     errs: &mut ErrorList,
 ) {
-    let (good_path, bad_path) = (path.child("bindingConditions"), path.child("bindingFailureConditions"));
+    let (success_path, failure_path) = (path.child("bindingConditions"), path.child("bindingFailureConditions"));
     let name = |name: &String, path: &Path, errs: &mut ErrorList| names::label_name(name, path, errs);
-    each_once(good, MAX_BINDING_CONDITIONS, String::as_str, &good_path, errs, name);
-    each_once(bad, MAX_BINDING_CONDITIONS, String::as_str, &bad_path, errs, name);
-    let (good, bad) = (good.as_deref().unwrap_or_default(), bad.as_deref().unwrap_or_default());
-    if good.len().max(bad.len()) > MAX_BINDING_CONDITIONS {
+    bounded_set(success, MAX_BINDING_CONDITIONS, String::as_str, &success_path, errs, name);
+    bounded_set(failure, MAX_BINDING_CONDITIONS, String::as_str, &failure_path, errs, name);
+    let (success, failure) = (success.as_deref().unwrap_or_default(), failure.as_deref().unwrap_or_default());
+    if success.len().max(failure.len()) > MAX_BINDING_CONDITIONS {
         return;
     }
-    for (at, both) in bad.iter().enumerate().filter(|(_, name)| good.contains(name)) {
+    for (at, both) in failure.iter().enumerate().filter(|(_, name)| success.contains(name)) {
         let detail = "bindingFailureConditions must not overlap with bindingConditions";
-        errs.push(Error::invalid(&bad_path.index(at), both.as_str(), detail));
+        errs.push(Error::invalid(&failure_path.index(at), both.as_str(), detail));
     }
-    match (good.is_empty(), bad.is_empty()) {
+    match (success.is_empty(), failure.is_empty()) {
         (true, false) => {
             let detail = "bindingConditions are required to use bindingFailureConditions";
-            errs.push(Error::invalid(&good_path, Value::Null, detail));
+            errs.push(Error::invalid(&success_path, Value::Null, detail));
         }
         (false, true) => {
             let detail = "bindingFailureConditions are required to use bindingConditions";
-            errs.push(Error::invalid(&bad_path, Value::Null, detail));
+            errs.push(Error::invalid(&failure_path, Value::Null, detail));
         }
         _ => {}
     }

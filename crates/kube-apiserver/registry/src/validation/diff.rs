@@ -13,11 +13,11 @@ const MAX_LINES: usize = 2000;
 type Line<'a> = (char, &'a str);
 
 pub fn unified(old: &str, new: &str) -> String {
-    let lines = signed(&old.lines().collect::<Vec<_>>(), &new.lines().collect::<Vec<_>>());
+    let lines = diff_lines(&old.lines().collect::<Vec<_>>(), &new.lines().collect::<Vec<_>>());
     let changes: Vec<usize> = (0..lines.len()).filter(|at| lines[*at].0 != ' ').take(MAX_LINES).collect();
     let mut out = String::new();
-    for near in changes.chunk_by(|one, next| next - one <= 2 * CONTEXT + 1) {
-        let (from, to) = (near[0].saturating_sub(CONTEXT), lines.len().min(near[near.len() - 1] + CONTEXT + 1));
+    for hunk in changes.chunk_by(|one, next| next - one <= 2 * CONTEXT + 1) {
+        let (from, to) = (hunk[0].saturating_sub(CONTEXT), lines.len().min(hunk[hunk.len() - 1] + CONTEXT + 1));
         let [old, new] = ['+', '-'].map(|other| {
             let count = |lines: &[Line<'_>]| lines.iter().filter(|(sign, _)| *sign != other).count();
             format!("{},{}", count(&lines[..from]) + 1, count(&lines[from..to]))
@@ -30,21 +30,21 @@ pub fn unified(old: &str, new: &str) -> String {
     out
 }
 
-fn signed<'a>(old: &[&'a str], new: &[&'a str]) -> Vec<Line<'a>> {
+fn diff_lines<'a>(old: &[&'a str], new: &[&'a str]) -> Vec<Line<'a>> {
     let head = old.iter().zip(new).take_while(|(a, b)| a == b).count();
     let tail = old[head..].iter().rev().zip(new[head..].iter().rev()).take_while(|(a, b)| a == b).count();
     let middle = aligned(&old[head..old.len() - tail], &new[head..new.len() - tail]);
-    [all(' ', &old[..head]), middle, all(' ', &old[old.len() - tail..])].concat()
+    [with_sign(' ', &old[..head]), middle, with_sign(' ', &old[old.len() - tail..])].concat()
 }
 
-fn all<'a>(sign: char, lines: &[&'a str]) -> Vec<Line<'a>> {
+fn with_sign<'a>(sign: char, lines: &[&'a str]) -> Vec<Line<'a>> {
     lines.iter().map(|line| (sign, *line)).collect()
 }
 
 /// Aligns the lines by their longest common subsequence.
 fn aligned<'a>(old: &[&'a str], new: &[&'a str]) -> Vec<Line<'a>> {
     if (old.len() + 1).saturating_mul(new.len() + 1) > MAX_PAIRS {
-        return [all('-', old), all('+', new)].concat();
+        return [with_sign('-', old), with_sign('+', new)].concat();
     }
     // `common[i][j]` is the length of that subsequence for `old[i..]` and `new[j..]`.
     let mut common = vec![vec![0_u16; new.len() + 1]; old.len() + 1];
@@ -62,7 +62,7 @@ fn aligned<'a>(old: &[&'a str], new: &[&'a str]) -> Vec<Line<'a>> {
         j += usize::from(line.0 != '-');
         lines.push(line);
     }
-    [lines, all('-', &old[i..]), all('+', &new[j..])].concat()
+    [lines, with_sign('-', &old[i..]), with_sign('+', &new[j..])].concat()
 }
 
 #[cfg(test)]

@@ -5,9 +5,12 @@ use k8s_openapi::api::core::v1::{
 };
 
 use super::pod_spec::Pod;
-use super::{Error, ErrorList, Path, each, items, names, required, required_name, resources, text};
+use super::{
+    Error, ErrorList, Path, check_name, items, maybe_name, names, push_invalid, required, required_name, resources,
+    text,
+};
 
-const ENV_FIELDS: [&str; 8] = [
+const ENV_FIELDS: [&str; 9] = [
     "metadata.name",
     "metadata.namespace",
     "metadata.uid",
@@ -16,8 +19,8 @@ const ENV_FIELDS: [&str; 8] = [
     "status.hostIP",
     "status.hostIPs",
     "status.podIP",
+    "status.podIPs",
 ];
-const ENV_FIELDS_LAST: &str = "status.podIPs";
 const ENV_RESOURCES: [&str; 6] = [
     "limits.cpu",
     "limits.ephemeral-storage",
@@ -33,11 +36,7 @@ pub(crate) const VOLUME_FIELDS: [&str; 5] =
 
 pub fn env(vars: &Option<Vec<EnvVar>>, pod: &Pod<'_>, path: &Path, errs: &mut ErrorList) {
     for (path, var) in items(vars, path) {
-        if var.name.is_empty() {
-            errs.push(Error::required(&path.child("name"), ""));
-        } else {
-            each(names::env_name(&var.name), &var.name, &path.child("name"), errs);
-        }
+        required_name(&var.name, names::env_name, &path.child("name"), errs);
         if let Some(source) = &var.value_from {
             value_from(source, text(&var.value), &path.child("valueFrom"), errs);
             source.file_key_ref.iter().for_each(|file| file_ref(file, pod, &path.child("valueFrom.fileKeyRef"), errs));
@@ -49,8 +48,7 @@ fn value_from(source: &EnvVarSource, value: &str, path: &Path, errs: &mut ErrorL
     let mut sources = 0;
     if let Some(field) = &source.field_ref {
         sources += 1;
-        let allowed: Vec<&str> = ENV_FIELDS.iter().copied().chain([ENV_FIELDS_LAST]).collect();
-        field_ref(field, &allowed, &path.child("fieldRef"), errs);
+        field_ref(field, &ENV_FIELDS, &path.child("fieldRef"), errs);
     }
     if let Some(resource) = &source.resource_field_ref {
         sources += 1;
@@ -97,8 +95,8 @@ pub(crate) fn field_ref(field: &ObjectFieldSelector, allowed: &[&str], path: &Pa
         errs.push(Error::invalid(&at, field.field_path.as_str(), &detail));
     } else if let Some((map, key)) = subscript(&field.field_path) {
         match map {
-            "metadata.annotations" => each(names::qualified_name(&key.to_lowercase()), key, path, errs),
-            "metadata.labels" => each(names::qualified_name(key), key, path, errs),
+            "metadata.annotations" => push_invalid(names::qualified_name(&key.to_lowercase()), key, path, errs),
+            "metadata.labels" => check_name(key, names::qualified_name, path, errs),
             _ => {
                 let given = field.field_path.as_str();
                 let detail = format!("error converting fieldPath: field label does not support subscript: {given}");
@@ -170,20 +168,14 @@ fn divisor_fits(resource: &str, divisor: &str) -> bool {
 }
 
 fn key_ref(name: &str, key: &str, path: &Path, errs: &mut ErrorList) {
-    each(names::dns_subdomain(name), name, &path.child("name"), errs);
-    if key.is_empty() {
-        errs.push(Error::required(&path.child("key"), ""));
-    } else {
-        each(names::config_map_key(key), key, &path.child("key"), errs);
-    }
+    check_name(name, names::dns_subdomain, &path.child("name"), errs);
+    required_name(key, names::config_map_key, &path.child("key"), errs);
 }
 
 pub fn env_from(sources: &Option<Vec<EnvFromSource>>, list: &Path, errs: &mut ErrorList) {
     for (path, source) in items(sources, list) {
         let prefix = text(&source.prefix);
-        if !prefix.is_empty() {
-            each(names::env_name(prefix), prefix, &path.child("prefix"), errs);
-        }
+        maybe_name(prefix, names::env_name, &path.child("prefix"), errs);
         if let Some(config_map) = &source.config_map_ref {
             required_name(&config_map.name, source_name, &path.child("configMapRef").child("name"), errs);
         }

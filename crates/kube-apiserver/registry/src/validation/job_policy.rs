@@ -5,7 +5,8 @@ use k8s_openapi::api::batch::v1::{
 };
 
 use super::{
-    Error, ErrorList, Path, absent_or_one_of, each, items, maybe_one_of, names, non_negative, repeated, shown, text,
+    Error, ErrorList, Path, absent_or_one_of, check_name, items, max_bytes, max_items, maybe_one_of, names,
+    non_negative, repeated, shown, text,
 };
 
 const MAX_RULES: usize = 20;
@@ -16,7 +17,7 @@ const MAX_INDEXES_BYTES: usize = 64 << 10;
 pub fn policies(job: &JobSpec, path: &Path, errs: &mut ErrorList) {
     if let Some(policy) = &job.pod_failure_policy {
         let path = path.child("podFailurePolicy.rules");
-        at_most(policy.rules.len(), MAX_RULES, &path, errs);
+        max_items(policy.rules.len(), MAX_RULES, &path, errs);
         for (i, rule) in policy.rules.iter().take(MAX_RULES).enumerate() {
             failure_rule(rule, job, &path.index(i), errs);
         }
@@ -58,24 +59,18 @@ pub(super) fn count_indexes(list: &str, bound: i32) -> Result<i32, String> {
     Ok(count)
 }
 
-fn at_most(count: usize, max: usize, path: &Path, errs: &mut ErrorList) {
-    if count > max {
-        errs.push(Error::too_many(path, count, max));
-    }
-}
-
 fn failure_rule(rule: &PodFailurePolicyRule, job: &JobSpec, path: &Path, errs: &mut ErrorList) {
     let at = path.child("action");
-    choice(&rule.action, &["Count", "FailIndex", "FailJob", "Ignore"], &at, errs);
+    required_enum(&rule.action, &["Count", "FailIndex", "FailJob", "Ignore"], &at, errs);
     if rule.action == "FailIndex" && job.backoff_limit_per_index.is_none() {
         errs.push(Error::invalid(&at, "FailIndex", "requires the backoffLimitPerIndex to be set"));
     }
     if let Some(codes) = &rule.on_exit_codes {
         exit_codes(codes, job, &path.child("onExitCodes"), errs);
     }
-    at_most(rule.on_pod_conditions.as_ref().map_or(0, Vec::len), MAX_PATTERNS, &path.child("onPodConditions"), errs);
+    max_items(rule.on_pod_conditions.as_ref().map_or(0, Vec::len), MAX_PATTERNS, &path.child("onPodConditions"), errs);
     for (path, pattern) in items(&rule.on_pod_conditions, &path.child("onPodConditions")) {
-        each(names::qualified_name(&pattern.type_), &pattern.type_, &path.child("type"), errs);
+        check_name(&pattern.type_, names::qualified_name, &path.child("type"), errs);
         maybe_one_of(text(&pattern.status), &["False", "True", "Unknown"], &path.child("status"), errs);
     }
     let detail = match (&rule.on_exit_codes, rule.on_pod_conditions.iter().flatten().next()) {
@@ -87,7 +82,7 @@ fn failure_rule(rule: &PodFailurePolicyRule, job: &JobSpec, path: &Path, errs: &
 }
 
 fn exit_codes(codes: &PodFailurePolicyOnExitCodesRequirement, job: &JobSpec, path: &Path, errs: &mut ErrorList) {
-    choice(&codes.operator, &["In", "NotIn"], &path.child("operator"), errs);
+    required_enum(&codes.operator, &["In", "NotIn"], &path.child("operator"), errs);
     let mut all = job.template.spec.iter().flat_map(|pod| pod.init_containers.iter().flatten().chain(&pod.containers));
     if let Some(name) = codes.container_name.as_deref().filter(|name| !all.any(|c| c.name == *name)) {
         let detail = "must be one of the container or initContainer names in the pod template";
@@ -97,7 +92,7 @@ fn exit_codes(codes: &PodFailurePolicyOnExitCodesRequirement, job: &JobSpec, pat
     if values.is_empty() {
         errs.push(shown::invalid(&path, values, "at least one value is required"));
     }
-    at_most(values.len(), MAX_EXIT_CODES, &path, errs);
+    max_items(values.len(), MAX_EXIT_CODES, &path, errs);
     if let Some(i) = values.iter().position(|code| *code == 0 && codes.operator == "In") {
         errs.push(Error::invalid(&path.index(i), 0, "must not be 0 for the In operator"));
     }
@@ -115,7 +110,7 @@ fn success(policy: &SuccessPolicy, job: &JobSpec, path: &Path, errs: &mut ErrorL
     if policy.rules.is_empty() {
         errs.push(Error::required(&path, "at least one rules must be specified when the successPolicy is specified"));
     }
-    at_most(policy.rules.len(), MAX_RULES, &path, errs);
+    max_items(policy.rules.len(), MAX_RULES, &path, errs);
     for (i, rule) in policy.rules.iter().take(MAX_RULES).enumerate() {
         success_rule(rule, job.completions.unwrap_or(i32::MAX), &path.index(i), errs);
     }
@@ -125,9 +120,7 @@ fn success_rule(rule: &SuccessPolicyRule, completions: i32, path: &Path, errs: &
     if rule.succeeded_count.is_none() && rule.succeeded_indexes.is_none() {
         errs.push(Error::required(path, "at least one of succeededCount or succeededIndexes must be specified"));
     }
-    if text(&rule.succeeded_indexes).len() > MAX_INDEXES_BYTES {
-        errs.push(Error::too_long(&path.child("succeededIndexes"), MAX_INDEXES_BYTES));
-    }
+    max_bytes(text(&rule.succeeded_indexes).len(), MAX_INDEXES_BYTES, &path.child("succeededIndexes"), errs);
     let listed = rule.succeeded_indexes.as_deref().map(|list| {
         count_indexes(list, completions).unwrap_or_else(|why| {
             let detail = format!("error parsing succeededIndexes: {why}");
@@ -139,15 +132,15 @@ fn success_rule(rule: &SuccessPolicyRule, completions: i32, path: &Path, errs: &
     non_negative(count, &path, errs);
     let bounds =
         [(Some(completions), "specified completions"), (listed, "indexes in the specified succeededIndexes field")];
-    for (most, what) in bounds {
-        if let Some(most) = most.filter(|most| count > *most) {
-            let detail = format!("must be less than or equal to {most} (the number of {what})");
+    for (max, what) in bounds {
+        if let Some(max) = max.filter(|max| count > *max) {
+            let detail = format!("must be less than or equal to {max} (the number of {what})");
             errs.push(Error::invalid(&path, count, &detail));
         }
     }
 }
 
-fn choice(value: &str, allowed: &[&str], path: &Path, errs: &mut ErrorList) {
+fn required_enum(value: &str, allowed: &[&str], path: &Path, errs: &mut ErrorList) {
     if value.is_empty() {
         errs.push(Error::required(path, &format!("valid values: {allowed:?}").replace(',', "")));
     }

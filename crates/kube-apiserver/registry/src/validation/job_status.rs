@@ -7,39 +7,44 @@ use k8s_openapi::api::batch::v1::{Job, JobSpec, JobStatus};
 
 use super::{Error, ErrorList, IMMUTABLE, items, job_policy, json, maybe_non_negative, non_negative, status, text};
 
-const MET: &str = "SuccessCriteriaMet";
-const TARGET: &str = "FailureTarget";
+const CRITERIA_MET: &str = "SuccessCriteriaMet";
+const FAILURE_TARGET: &str = "FailureTarget";
 /// A true condition, another condition, and whether that one is then required or forbidden.
-const PAIRS: [(&str, &str, bool, &str); 6] = [
+const CONDITION_RULES: [(&str, &str, bool, &str); 6] = [
     ("Complete", "Failed", false, "cannot set Complete=True and Failed=true conditions"),
-    ("Complete", TARGET, false, "cannot set Complete=True and FailureTarget=true conditions"),
-    (MET, TARGET, false, "cannot set SuccessCriteriaMet=True and FailureTarget=true conditions"),
-    ("Failed", TARGET, true, "cannot set Failed=True condition without the FailureTarget=true condition"),
-    (MET, "Failed", false, "cannot set SuccessCriteriaMet=True and Failed=true conditions"),
-    ("Complete", MET, true, "cannot set Complete=True condition without the SuccessCriteriaMet=true condition"),
+    ("Complete", FAILURE_TARGET, false, "cannot set Complete=True and FailureTarget=true conditions"),
+    (CRITERIA_MET, FAILURE_TARGET, false, "cannot set SuccessCriteriaMet=True and FailureTarget=true conditions"),
+    ("Failed", FAILURE_TARGET, true, "cannot set Failed=True condition without the FailureTarget=true condition"),
+    (CRITERIA_MET, "Failed", false, "cannot set SuccessCriteriaMet=True and Failed=true conditions"),
+    (
+        "Complete",
+        CRITERIA_MET,
+        true,
+        "cannot set Complete=True condition without the SuccessCriteriaMet=true condition",
+    ),
 ];
 
 pub fn update(new: &Job, old: &Job, errs: &mut ErrorList) {
     let Some(job) = &new.spec else { return };
     let (now, was) = (new.status.clone().unwrap_or_default(), old.status.clone().unwrap_or_default());
-    running(&now, errs);
-    ended(&now, &was, job, errs);
+    active_counts(&now, errs);
+    terminated_counts(&now, &was, job, errs);
     uncounted(&now, errs);
     conditions(&now, &was, errs);
-    start(&now, &was, job, errs);
-    completion(&now, &was, errs);
+    start_time(&now, &was, job, errs);
+    completion_time(&now, &was, errs);
     indexes(&now, job, errs);
 }
 
-pub(crate) fn holds(of: &JobStatus, kind: &str) -> bool {
+pub(crate) fn is_condition_true(of: &JobStatus, kind: &str) -> bool {
     of.conditions.iter().flatten().any(|c| c.type_ == kind && c.status == "True")
 }
 
 fn is_finished(of: &JobStatus) -> bool {
-    holds(of, "Complete") || holds(of, "Failed")
+    is_condition_true(of, "Complete") || is_condition_true(of, "Failed")
 }
 
-fn running(now: &JobStatus, errs: &mut ErrorList) {
+fn active_counts(now: &JobStatus, errs: &mut ErrorList) {
     for (count, name) in [(now.active, "active"), (now.terminating, "terminating")] {
         maybe_non_negative(count, &status().child(name), errs);
         if count > Some(0) && is_finished(now) {
@@ -52,16 +57,16 @@ fn running(now: &JobStatus, errs: &mut ErrorList) {
     }
 }
 
-fn ended(now: &JobStatus, was: &JobStatus, job: &JobSpec, errs: &mut ErrorList) {
+fn terminated_counts(now: &JobStatus, was: &JobStatus, job: &JobSpec, errs: &mut ErrorList) {
     // An indexed Job that is scaled down loses the successes of the removed indexes.
     let elastic = text(&job.completion_mode) == "Indexed" && job.completions == job.parallelism;
-    for (count, least, name) in [
+    for (count, min, name) in [
         (now.succeeded, was.succeeded.or(Some(0)).filter(|_| !elastic), "succeeded"),
         (now.failed, was.failed.or(Some(0)), "failed"),
     ] {
         let (count, path) = (count.unwrap_or(0), status().child(name));
         non_negative(count, &path, errs);
-        if Some(count) < least {
+        if Some(count) < min {
             errs.push(Error::invalid(&path, count, &format!("cannot decrease the {name} counter")));
         }
     }
@@ -85,46 +90,48 @@ fn uncounted(now: &JobStatus, errs: &mut ErrorList) {
 }
 
 fn conditions(now: &JobStatus, was: &JobStatus, errs: &mut ErrorList) {
-    let mut refuse = |detail: &str| errs.push(Error::invalid_shown(&status().child("conditions"), detail, ""));
-    for (kind, other, wanted, detail) in PAIRS {
-        if holds(now, kind) && holds(now, other) != wanted {
-            refuse(detail);
+    let mut reject = |detail: &str| errs.push(Error::invalid_shown(&status().child("conditions"), detail, ""));
+    for (kind, other, wanted, detail) in CONDITION_RULES {
+        if is_condition_true(now, kind) && is_condition_true(now, other) != wanted {
+            reject(detail);
         }
     }
-    for (kind, sort) in [("Complete", "terminal "), ("Failed", "terminal "), (TARGET, "terminal "), (MET, "")] {
-        if holds(was, kind) && !holds(now, kind) {
-            refuse(&format!("cannot disable the {sort}{kind}=True condition"));
+    for (kind, qualifier) in
+        [("Complete", "terminal "), ("Failed", "terminal "), (FAILURE_TARGET, "terminal "), (CRITERIA_MET, "")]
+    {
+        if is_condition_true(was, kind) && !is_condition_true(now, kind) {
+            reject(&format!("cannot disable the {qualifier}{kind}=True condition"));
         }
     }
 }
 
-fn start(now: &JobStatus, was: &JobStatus, job: &JobSpec, errs: &mut ErrorList) {
+fn start_time(now: &JobStatus, was: &JobStatus, job: &JobSpec, errs: &mut ErrorList) {
     let (path, suspended) = (status().child("startTime"), job.suspend == Some(true));
     // A suspended Job with zero completions can complete without having started.
     if is_finished(now) && now.start_time.is_none() && !(suspended && job.completions == Some(0)) {
         errs.push(Error::required(&path, "startTime is required for finished job"));
     }
     // A resumed Job gets a new start time.
-    let resumes = holds(was, "Suspended") && now.start_time.is_some();
+    let resumes = is_condition_true(was, "Suspended") && now.start_time.is_some();
     if was.start_time.is_some() && now.start_time != was.start_time && !resumes && !suspended {
         errs.push(Error::required(&path, "startTime cannot be removed for unsuspended job"));
     }
 }
 
-fn completion(now: &JobStatus, was: &JobStatus, errs: &mut ErrorList) {
+fn completion_time(now: &JobStatus, was: &JobStatus, errs: &mut ErrorList) {
     let path = status().child("completionTime");
     let Some(time) = &now.completion_time else {
-        if holds(now, "Complete") {
+        if is_condition_true(now, "Complete") {
             errs.push(Error::required(&path, "completionTime is required for Complete jobs"));
         }
         return;
     };
-    let faults = [
-        (!holds(now, "Complete"), "cannot set completionTime when there is no Complete=True condition"),
+    let problems = [
+        (!is_condition_true(now, "Complete"), "cannot set completionTime when there is no Complete=True condition"),
         (now.start_time.as_ref().is_some_and(|start| time < start), "must be equal to or after `startTime`"),
         (was.completion_time.as_ref().is_some_and(|before| time != before), IMMUTABLE),
     ];
-    for (_, detail) in faults.iter().filter(|(found, _)| *found) {
+    for (_, detail) in problems.iter().filter(|(found, _)| *found) {
         errs.push(Error::invalid(&path, json(time), detail));
     }
 }
@@ -152,7 +159,7 @@ fn indexes(now: &JobStatus, job: &JobSpec, errs: &mut ErrorList) {
     }
 }
 
-/// The lowest index that two rising lists such as `1,3-5` both name.
+/// Returns the lowest index that is in both sorted lists, which look like `1,3-5`.
 fn first_shared(one: &str, other: &str) -> Option<i32> {
     let (mut one, mut other) = (one.split(',').map_while(interval), other.split(',').map_while(interval));
     let (mut a, mut b) = (one.next()?, other.next()?);

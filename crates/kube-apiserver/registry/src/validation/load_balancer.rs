@@ -4,46 +4,46 @@ use k8s_openapi::api::core::v1::{ServiceSpec, ServiceStatus};
 
 use super::selector::Labels;
 use super::{
-    Error, ErrorList, IMMUTABLE, Path, absent_or_one_of, each, forbid_set, items, json, maybe_name, names, spec,
-    status, text,
+    Error, ErrorList, IMMUTABLE, Path, absent_or_one_of, check_name, forbid_set, items, json, maybe_name, names,
+    push_invalid, spec, status, text,
 };
 
 /// Upstream's error path is capitalized.
 const RANGES: &str = "LoadBalancerSourceRanges";
-const OLD_RANGES: &str = "service.beta.kubernetes.io/load-balancer-source-ranges";
-const ONLY_BALANCED: &str = "may only be used when `type` is 'LoadBalancer'";
+const RANGES_ANNOTATION: &str = "service.beta.kubernetes.io/load-balancer-source-ranges";
+const ONLY_LOAD_BALANCER: &str = "may only be used when `type` is 'LoadBalancer'";
 
-pub fn asked(s: &ServiceSpec, errs: &mut ErrorList) {
+pub fn spec_fields(s: &ServiceSpec, errs: &mut ErrorList) {
     if text(&s.type_) != "LoadBalancer" {
         let set = [
             (s.load_balancer_source_ranges.as_ref().is_some_and(|ranges| !ranges.is_empty()), RANGES),
             (s.allocate_load_balancer_node_ports.is_some(), "allocateLoadBalancerNodePorts"),
             (s.load_balancer_class.is_some(), "loadBalancerClass"),
         ];
-        forbid_set(&set, ONLY_BALANCED, &spec(), errs);
+        forbid_set(&set, ONLY_LOAD_BALANCER, &spec(), errs);
     } else if let Some(class) = &s.load_balancer_class {
-        each(names::qualified_name(class), class, &spec().child("loadBalancerClass"), errs);
+        check_name(class, names::qualified_name, &spec().child("loadBalancerClass"), errs);
     }
     for (path, range) in items(&s.load_balancer_source_ranges, &spec().child(RANGES)) {
-        each(names::cidr(range.trim()), range, &path, errs);
+        push_invalid(names::cidr(range.trim()), range, &path, errs);
     }
 }
 
 /// Validates the source ranges annotation, which applies if the field is empty.
 pub fn annotated_ranges(all: &Labels, s: &ServiceSpec, errs: &mut ErrorList) {
     let has_field = s.load_balancer_source_ranges.as_ref().is_some_and(|ranges| !ranges.is_empty());
-    let Some(ranges) = all.get(OLD_RANGES).filter(|_| !has_field) else { return };
-    let path = Path::new("metadata.annotations").key(OLD_RANGES);
+    let Some(ranges) = all.get(RANGES_ANNOTATION).filter(|_| !has_field) else { return };
+    let path = Path::new("metadata.annotations").key(RANGES_ANNOTATION);
     if text(&s.type_) != "LoadBalancer" {
-        errs.push(Error::forbidden(&path, ONLY_BALANCED));
+        errs.push(Error::forbidden(&path, ONLY_LOAD_BALANCER));
     }
     if !ranges.trim().is_empty() {
-        ranges.split(',').map(str::trim).for_each(|range| each(names::cidr(range), range, &path, errs));
+        ranges.split(',').map(str::trim).for_each(|range| check_name(range, names::cidr, &path, errs));
     }
 }
 
 /// The fields that a load balancer was created with are immutable while the type is LoadBalancer.
-pub fn kept(new: &ServiceSpec, old: &ServiceSpec, errs: &mut ErrorList) {
+pub fn immutable_fields(new: &ServiceSpec, old: &ServiceSpec, errs: &mut ErrorList) {
     if text(&new.type_) != "LoadBalancer" || text(&old.type_) != "LoadBalancer" {
         return;
     }
@@ -57,14 +57,14 @@ pub fn kept(new: &ServiceSpec, old: &ServiceSpec, errs: &mut ErrorList) {
     }
 }
 
-pub fn reported(of: &ServiceStatus, errs: &mut ErrorList) {
-    let Some(balancer) = &of.load_balancer else { return };
-    for (path, point) in items(&balancer.ingress, &status().child("loadBalancer.ingress")) {
-        address(text(&point.ip), text(&point.hostname), &path, errs);
-        if point.ip_mode.is_some() && text(&point.ip).is_empty() {
+pub fn service_status(of: &ServiceStatus, errs: &mut ErrorList) {
+    let Some(lb_status) = &of.load_balancer else { return };
+    for (path, entry) in items(&lb_status.ingress, &status().child("loadBalancer.ingress")) {
+        address(text(&entry.ip), text(&entry.hostname), &path, errs);
+        if entry.ip_mode.is_some() && text(&entry.ip).is_empty() {
             errs.push(Error::forbidden(&path.child("ipMode"), "may not be specified when `ip` is not set"));
         }
-        absent_or_one_of(&point.ip_mode, &["Proxy", "VIP"], &path.child("ipMode"), errs);
+        absent_or_one_of(&entry.ip_mode, &["Proxy", "VIP"], &path.child("ipMode"), errs);
     }
 }
 

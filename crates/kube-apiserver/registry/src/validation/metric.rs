@@ -27,11 +27,11 @@ pub fn metric(m: &MetricSpec, path: &Path, errs: &mut ErrorList) {
             errs.push(Error::forbidden(&path.child(field), detail));
         }
     }
-    of_resources(m, path, errs);
-    custom(m, path, errs);
+    resource_metrics(m, path, errs);
+    custom_metrics(m, path, errs);
 }
 
-fn of_resources(m: &MetricSpec, path: &Path, errs: &mut ErrorList) {
+fn resource_metrics(m: &MetricSpec, path: &Path, errs: &mut ErrorList) {
     if let Some(of) = &m.resource {
         resource(&of.name, &of.target, &path.child("resource"), errs);
     }
@@ -68,20 +68,26 @@ fn resource(name: &str, of: &MetricTarget, path: &Path, errs: &mut ErrorList) {
     }
 }
 
-fn custom(m: &MetricSpec, path: &Path, errs: &mut ErrorList) {
+fn custom_metrics(m: &MetricSpec, path: &Path, errs: &mut ErrorList) {
     if let Some(of) = &m.object {
         let (object, path) = (&of.described_object, path.child("object"));
         reference::kind_and_name(&object.kind, &object.name, &path.child("describedObject"), errs);
         reference::api_version(text(&object.api_version), &path.child("describedObject"), errs);
-        named(&of.metric, &of.target, "must set either a target value or averageValue", &path, errs);
+        named_metric(&of.metric, &of.target, "must set either a target value or averageValue", &path, errs);
     }
     if let Some(of) = &m.pods {
         let per_pod = MetricTarget { value: None, ..of.target.clone() };
-        named(&of.metric, &per_pod, "must specify a positive target averageValue", &path.child("pods"), errs);
+        named_metric(&of.metric, &per_pod, "must specify a positive target averageValue", &path.child("pods"), errs);
     }
     if let Some(of) = &m.external {
         let path = path.child("external");
-        named(&of.metric, &of.target, "must set either a target value for metric or a per-pod target", &path, errs);
+        named_metric(
+            &of.metric,
+            &of.target,
+            "must set either a target value for metric or a per-pod target",
+            &path,
+            errs,
+        );
         if of.target.value.is_some() && of.target.average_value.is_some() {
             let detail = "may not set both a target value for metric and a per-pod target";
             errs.push(Error::forbidden(&path.child("target.value"), detail));
@@ -89,7 +95,7 @@ fn custom(m: &MetricSpec, path: &Path, errs: &mut ErrorList) {
     }
 }
 
-fn named(metric: &MetricIdentifier, of: &MetricTarget, no_value: &str, path: &Path, errs: &mut ErrorList) {
+fn named_metric(metric: &MetricIdentifier, of: &MetricTarget, no_value: &str, path: &Path, errs: &mut ErrorList) {
     if metric.name.is_empty() {
         errs.push(Error::required(&path.child("metric.name"), "must specify a metric name"));
     }

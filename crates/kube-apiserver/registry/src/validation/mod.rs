@@ -1,6 +1,6 @@
-//! Validation shared by several kinds, in upstream's field paths and words.
+//! Validation shared by several kinds, with upstream's field paths and messages.
 //!
-//! Every function appends its findings to `errs`; nothing here changes an object. An absent string and an empty one
+//! Every function appends its errors to `errs`; nothing here changes an object. An absent string and an empty one
 //! are the same thing, as in upstream's internal types.
 
 pub mod admission;
@@ -53,20 +53,39 @@ pub(crate) const NOT_NEGATIVE: &str = "must be greater than or equal to 0";
 pub(crate) const IMMUTABLE: &str = "field is immutable";
 pub(crate) const PORT_RANGE: &str = "must be between 1 and 65535, inclusive";
 
-/// The text of an optional string; absent is empty.
+/// Returns an optional string, or `""` if it is absent.
 pub(crate) fn text(value: &Option<String>) -> &str {
     value.as_deref().unwrap_or_default()
 }
 
-/// A value as an error message shows it.
+/// Encodes a value for an error message.
 pub(crate) fn json<T: Serialize>(value: &T) -> Value {
     codec::to_value(value).unwrap_or(Value::Null)
 }
 
-/// One `Invalid` per message.
-pub(crate) fn each(messages: Vec<String>, value: &str, path: &Path, errs: &mut ErrorList) {
+/// Adds one `Invalid` error per message.
+pub(crate) fn push_invalid(messages: Vec<String>, value: &str, path: &Path, errs: &mut ErrorList) {
     for message in messages {
         errs.push(Error::invalid(path, value, &message));
+    }
+}
+
+/// Adds one `Invalid` error with all messages, if there are any.
+pub(crate) fn push_joined(messages: &[String], value: &str, path: &Path, errs: &mut ErrorList) {
+    if !messages.is_empty() {
+        errs.push(Error::invalid(path, value, &messages.join(",")));
+    }
+}
+
+pub(crate) fn max_bytes(length: usize, max: usize, path: &Path, errs: &mut ErrorList) {
+    if length > max {
+        errs.push(Error::too_long(path, max));
+    }
+}
+
+pub(crate) fn max_items(count: usize, max: usize, path: &Path, errs: &mut ErrorList) {
+    if count > max {
+        errs.push(Error::too_many(path, count, max));
     }
 }
 
@@ -77,7 +96,7 @@ pub(crate) fn non_negative(value: impl Into<i64>, path: &Path, errs: &mut ErrorL
     }
 }
 
-/// `non_negative` of what may be absent.
+/// Like [`non_negative`], for an optional number.
 pub(crate) fn maybe_non_negative<T: Into<i64> + Copy>(value: Option<T>, path: &Path, errs: &mut ErrorList) {
     if let Some(value) = value {
         non_negative(value, path, errs);
@@ -94,11 +113,11 @@ pub(crate) fn port(value: i32, path: &Path, errs: &mut ErrorList) {
 pub(crate) fn port_or_name(value: &IntOrString, path: &Path, errs: &mut ErrorList) {
     match value {
         IntOrString::Int(number) => port(*number, path, errs),
-        IntOrString::String(name) => each(names::port_name(name), name, path, errs),
+        IntOrString::String(name) => check_name(name, names::port_name, path, errs),
     }
 }
 
-/// An enumerated field that must be set.
+/// Checks a required enum field.
 pub(crate) fn one_of(value: &str, allowed: &[&str], path: &Path, errs: &mut ErrorList) {
     if value.is_empty() {
         errs.push(Error::required(path, ""));
@@ -107,41 +126,55 @@ pub(crate) fn one_of(value: &str, allowed: &[&str], path: &Path, errs: &mut Erro
     }
 }
 
-/// An enumerated field that may be empty.
+/// Checks an enum field, unless it is empty.
 pub(crate) fn maybe_one_of(value: &str, allowed: &[&str], path: &Path, errs: &mut ErrorList) {
     if !value.is_empty() && !allowed.contains(&value) {
         errs.push(Error::not_supported(path, value, allowed));
     }
 }
 
-/// An enumerated field that upstream keeps behind a pointer: it may be absent, but not empty.
+/// Checks an enum field that is a pointer upstream: it may be absent, but not empty.
 pub(crate) fn absent_or_one_of(value: &Option<String>, allowed: &[&str], path: &Path, errs: &mut ErrorList) {
     if let Some(value) = value {
         supported(value, allowed, path, errs);
     }
 }
 
-/// An enumerated field for which empty is a wrong value like any other.
+/// Checks an enum field, and reports an empty value as unsupported.
 pub(crate) fn supported(value: &str, allowed: &[&str], path: &Path, errs: &mut ErrorList) {
     if !allowed.contains(&value) {
         errs.push(Error::not_supported(path, value, allowed));
     }
 }
 
-/// A name that must be there, and follow its rule.
+/// Checks a name against its rule, even if it is empty.
+pub(crate) fn check_name(value: &str, rule: fn(&str) -> Vec<String>, path: &Path, errs: &mut ErrorList) {
+    push_invalid(rule(value), value, path, errs);
+}
+
+/// Checks the name of a kind, unless it is empty.
+pub(crate) fn kind_name(kind: &str, path: &Path, errs: &mut ErrorList) {
+    let messages = api::names::dns_1035_label(&kind.to_lowercase());
+    if !kind.is_empty() && !messages.is_empty() {
+        let detail = format!("may have mixed case, but should otherwise match: {}", messages.join(","));
+        errs.push(Error::invalid(path, kind, &detail));
+    }
+}
+
+/// Checks a required name against its rule.
 pub(crate) fn required_name(value: &str, rule: fn(&str) -> Vec<String>, path: &Path, errs: &mut ErrorList) {
     required(value, path, errs);
     maybe_name(value, rule, path, errs);
 }
 
-/// A name that may be empty.
+/// Checks a name against its rule, unless it is empty.
 pub(crate) fn maybe_name(value: &str, rule: fn(&str) -> Vec<String>, path: &Path, errs: &mut ErrorList) {
     if !value.is_empty() {
-        each(rule(value), value, path, errs);
+        check_name(value, rule, path, errs);
     }
 }
 
-/// Refuses each of the fields that is set.
+/// Adds a `Forbidden` error for each field that is set.
 pub(crate) fn forbid_set(fields: &[(bool, &str)], why: &str, path: &Path, errs: &mut ErrorList) {
     for (_, field) in fields.iter().filter(|(set, _)| *set) {
         errs.push(Error::forbidden(&path.child(field), why));
@@ -166,7 +199,7 @@ pub(crate) fn immutable<T: shown::Show + PartialEq>(new: &T, old: &T, path: &Pat
     }
 }
 
-/// `immutable` for strings, where absent and empty are one.
+/// Like [`immutable`], treating an absent string as empty.
 pub(crate) fn immutable_text(new: &Option<String>, old: &Option<String>, path: &Path, errs: &mut ErrorList) {
     immutable(&text(new), &text(old), path, errs);
 }

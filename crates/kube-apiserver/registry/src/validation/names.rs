@@ -49,12 +49,13 @@ pub fn cidr(value: &str) -> Vec<String> {
 
 /// A domain that resolvers search: labels may have underscores, also at their start.
 pub fn search_domain(value: &str) -> Vec<String> {
-    const WORDS: &str = "a lowercase RFC 1123 subdomain must consist of lower case alphanumeric characters, '_', \
+    const MESSAGE: &str = "a lowercase RFC 1123 subdomain must consist of lower case alphanumeric characters, '_', \
         '-' or '.', and must start and end with an alphanumeric character";
-    const FORM: &str = r"_?[a-z0-9]([-_a-z0-9]*[a-z0-9])?(\._?[a-z0-9]([-_a-z0-9]*[a-z0-9])?)*";
+    const PATTERN: &str = r"_?[a-z0-9]([-_a-z0-9]*[a-z0-9])?(\._?[a-z0-9]([-_a-z0-9]*[a-z0-9])?)*";
     let plain = value.strip_prefix('_').unwrap_or(value).replace("._", ".").replace('_', "-");
-    let reworded =
-        |why: String| if why.contains("regex") { api::names::regex_error(WORDS, FORM, &["example.com"]) } else { why };
+    let reworded = |why: String| {
+        if why.contains("regex") { api::names::regex_error(MESSAGE, PATTERN, &["example.com"]) } else { why }
+    };
     dns_subdomain(&plain).into_iter().map(reworded).collect()
 }
 

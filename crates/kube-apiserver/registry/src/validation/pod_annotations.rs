@@ -33,7 +33,7 @@ pub fn annotations(all: &Option<Labels>, spec: &PodSpec, path: &Path, errs: &mut
         } else if is_seccomp(key) && !is_profile(value) && value != "docker/default" {
             errs.push(Error::invalid(&path.child(key), value, "must be a valid seccomp profile"));
         } else if let Some(file) = value.strip_prefix("localhost/").filter(|_| is_seccomp(key)) {
-            volume_mount::descending(file, &path.child(key), errs);
+            volume_mount::relative_path(file, &path.child(key), errs);
         }
     }
 }
@@ -71,38 +71,40 @@ pub fn mirror(all: &Option<Labels>, spec: &PodSpec, path: &Path, errs: &mut Erro
 pub fn same_profiles(all: &Option<Labels>, spec: &PodSpec, path: &Path, errs: &mut ErrorList) {
     let Some(all) = all else { return };
     let of_pod = spec.security_context.as_ref();
-    if let Some((said, profile)) = all.get(POD_SECCOMP).zip(of_pod.and_then(|of| of.seccomp_profile.as_ref())) {
-        same_seccomp(said, profile, &path.child("securityContext"), errs);
+    if let Some((annotation, profile)) = all.get(POD_SECCOMP).zip(of_pod.and_then(|of| of.seccomp_profile.as_ref())) {
+        same_seccomp(annotation, profile, &path.child("securityContext"), errs);
     }
-    let general = of_pod.and_then(|of| of.app_armor_profile.as_ref());
+    let pod_profile = of_pod.and_then(|of| of.app_armor_profile.as_ref());
     let on_windows = spec.os.as_ref().is_some_and(|os| os.name == "windows");
     // A long profile would be compared again for every container of the same name.
     let mut seen = BTreeSet::new();
     for (name, context, path) in security::contexts(spec, path).into_iter().filter(|(name, ..)| seen.insert(*name)) {
-        let said = |prefix: &str| all.get(&[prefix, name].concat());
-        if let Some((said, profile)) = said(CONTAINER_SECCOMP).zip(context.and_then(|of| of.seccomp_profile.as_ref())) {
-            same_seccomp(said, profile, &path, errs);
+        let annotation = |prefix: &str| all.get(&[prefix, name].concat());
+        if let Some((annotation, profile)) =
+            annotation(CONTAINER_SECCOMP).zip(context.and_then(|of| of.seccomp_profile.as_ref()))
+        {
+            same_seccomp(annotation, profile, &path, errs);
         }
-        let profile = context.and_then(|of| of.app_armor_profile.as_ref()).or(general).filter(|_| !on_windows);
-        if let Some((said, profile)) = said(APP_ARMOR).zip(profile) {
+        let profile = context.and_then(|of| of.app_armor_profile.as_ref()).or(pod_profile).filter(|_| !on_windows);
+        if let Some((annotation, profile)) = annotation(APP_ARMOR).zip(profile) {
             let at = path.child("appArmorProfile");
             errs.extend(
-                mismatch("apparmor", said, &profile.type_, &profile.localhost_profile, &at).into_iter().collect(),
+                mismatch("apparmor", annotation, &profile.type_, &profile.localhost_profile, &at).into_iter().collect(),
             );
         }
     }
 }
 
-fn same_seccomp(said: &str, profile: &SeccompProfile, context: &Path, errs: &mut ErrorList) {
-    let said = if said == "docker/default" { "runtime/default" } else { said };
+fn same_seccomp(annotation: &str, profile: &SeccompProfile, context: &Path, errs: &mut ErrorList) {
+    let annotation = if annotation == "docker/default" { "runtime/default" } else { annotation };
     let at = context.child("seccompProfile");
-    errs.extend(mismatch("seccomp", said, &profile.type_, &profile.localhost_profile, &at).into_iter().collect());
+    errs.extend(mismatch("seccomp", annotation, &profile.type_, &profile.localhost_profile, &at).into_iter().collect());
 }
 
-fn mismatch(module: &str, said: &str, kind: &str, file: &Option<String>, path: &Path) -> Option<Error> {
-    let (field, what) = match (kind, said.strip_prefix("localhost/")) {
-        ("Unconfined", _) if said != "unconfined" => ("type", "type"),
-        ("RuntimeDefault", _) if said != "runtime/default" => ("type", "type"),
+fn mismatch(module: &str, annotation: &str, kind: &str, file: &Option<String>, path: &Path) -> Option<Error> {
+    let (field, what) = match (kind, annotation.strip_prefix("localhost/")) {
+        ("Unconfined", _) if annotation != "unconfined" => ("type", "type"),
+        ("RuntimeDefault", _) if annotation != "runtime/default" => ("type", "type"),
         ("Localhost", None) => ("type", "type"),
         ("Localhost", named) if named != file.as_deref() => ("localhostProfile", "profile"),
         _ => return None,
@@ -137,6 +139,6 @@ fn is_cost(value: &str) -> bool {
 }
 
 fn container_names(spec: &PodSpec) -> BTreeSet<&str> {
-    let lasting = spec.init_containers.iter().flatten().chain(&spec.containers).map(|c| c.name.as_str());
-    lasting.chain(spec.ephemeral_containers.iter().flatten().map(|c| c.name.as_str())).collect()
+    let regular = spec.init_containers.iter().flatten().chain(&spec.containers).map(|c| c.name.as_str());
+    regular.chain(spec.ephemeral_containers.iter().flatten().map(|c| c.name.as_str())).collect()
 }

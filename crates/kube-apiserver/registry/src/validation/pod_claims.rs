@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use k8s_openapi::api::core::v1::{PodResourceClaim, PodResourceClaimStatus, ResourceClaim};
 
-use super::{Error, ErrorList, Path, each, items, names, shown, text};
+use super::{Error, ErrorList, Path, check_name, items, maybe_name, names, shown, text};
 
 /// The most claims of the pod that an error about an unknown claim lists.
 const MAX_NAMED: usize = 100;
@@ -18,7 +18,7 @@ pub fn claims(list: &Option<Vec<PodResourceClaim>>, path: &Path, errs: &mut Erro
         } else if !seen.insert(claim.name.as_str()) {
             errs.push(Error::duplicate(&at, claim.name.as_str()));
         } else {
-            each(names::dns_label(&claim.name), &claim.name, &at, errs);
+            check_name(&claim.name, names::dns_label, &at, errs);
         }
         source(claim, &path, errs);
     }
@@ -41,7 +41,7 @@ fn source(claim: &PodResourceClaim, path: &Path, errs: &mut ErrorList) {
         (&claim.resource_claim_template_name, "resourceClaimTemplateName"),
     ];
     for (name, field) in named.into_iter().filter_map(|(name, field)| Some((name.as_ref()?, field))) {
-        each(names::dns_subdomain(name), name, &path.child(field), errs);
+        check_name(name, names::dns_subdomain, &path.child(field), errs);
     }
 }
 
@@ -54,9 +54,7 @@ pub fn used(list: &Option<Vec<ResourceClaim>>, of_pod: &BTreeSet<&str>, path: &P
             errs.push(Error::required(&path, ""));
             continue;
         }
-        if !request.is_empty() {
-            each(names::dns_label(request), request, &path.child("request"), errs);
-        }
+        maybe_name(request, names::dns_label, &path.child("request"), errs);
         if seen.contains(&(name, "")) {
             errs.push(Error::duplicate(&path, name));
         } else if seen.contains(&(name, request)) {
@@ -95,7 +93,7 @@ pub fn statuses(
             errs.push(Error::duplicate(&at, status.name.as_str()));
         }
         if let Some(name) = &status.resource_claim_name {
-            each(names::dns_subdomain(name), name, &at, errs);
+            check_name(name, names::dns_subdomain, &at, errs);
         }
     }
 }

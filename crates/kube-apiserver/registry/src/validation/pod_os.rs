@@ -2,9 +2,9 @@
 
 use k8s_openapi::api::core::v1::{PodSecurityContext, PodSpec, SecurityContext, WindowsSecurityContextOptions};
 
-use super::{Error, ErrorList, Path, each, forbid_set, names, security};
+use super::{Error, ErrorList, Path, check_name, forbid_set, names, push_invalid, security};
 
-const NOT_IN_USERS: &str = r#""/\:;|=,+*?<>@[]"#;
+const INVALID_USER_CHARS: &str = r#""/\:;|=,+*?<>@[]"#;
 const MAX_USER_BYTES: usize = 104;
 const MAX_CREDENTIAL_BYTES: usize = 64 << 10;
 const NOT_ON_WINDOWS: &str = "cannot be set for a windows pod";
@@ -21,10 +21,10 @@ pub fn fields(pod: &PodSpec, path: &Path, errs: &mut ErrorList) {
     }
     host_processes(pod, path, errs);
     if let Some(context) = &pod.security_context {
-        of_pod(context, pod, &path.child("securityContext"), errs);
+        pod_context(context, pod, &path.child("securityContext"), errs);
     }
     for (_, context, path) in security::contexts(pod, path) {
-        context.into_iter().for_each(|context| of_container(context, pod, &path, errs));
+        context.into_iter().for_each(|context| container_context(context, pod, &path, errs));
     }
 }
 
@@ -32,7 +32,7 @@ fn runs_on(pod: &PodSpec, name: &str) -> bool {
     pod.os.as_ref().is_some_and(|os| os.name == name)
 }
 
-fn of_pod(c: &PodSecurityContext, pod: &PodSpec, path: &Path, errs: &mut ErrorList) {
+fn pod_context(c: &PodSecurityContext, pod: &PodSpec, path: &Path, errs: &mut ErrorList) {
     c.windows_options.iter().for_each(|of| options(of, pod, &path.child("windowsOptions"), errs));
     if runs_on(pod, "windows") {
         let set = [
@@ -52,7 +52,7 @@ fn of_pod(c: &PodSecurityContext, pod: &PodSpec, path: &Path, errs: &mut ErrorLi
     }
 }
 
-fn of_container(c: &SecurityContext, pod: &PodSpec, path: &Path, errs: &mut ErrorList) {
+fn container_context(c: &SecurityContext, pod: &PodSpec, path: &Path, errs: &mut ErrorList) {
     c.windows_options.iter().for_each(|of| options(of, pod, &path.child("windowsOptions"), errs));
     if runs_on(pod, "windows") {
         let set = [
@@ -76,14 +76,14 @@ fn options(of: &WindowsSecurityContextOptions, pod: &PodSpec, path: &Path, errs:
         errs.push(Error::forbidden(path, "windows options cannot be set for a linux pod"));
     }
     if let Some(name) = &of.gmsa_credential_spec_name {
-        each(names::dns_subdomain(name), name, &path.child("gmsaCredentialSpecName"), errs);
+        check_name(name, names::dns_subdomain, &path.child("gmsaCredentialSpecName"), errs);
     }
     if of.gmsa_credential_spec.as_ref().is_some_and(|given| given.len() > MAX_CREDENTIAL_BYTES) {
         let detail = "gmsaCredentialSpec size must be under 64 KiB";
         errs.push(Error::invalid(&path.child("gmsaCredentialSpec"), of.gmsa_credential_spec.as_deref(), detail));
     }
     if let Some(name) = of.run_as_user_name.as_deref().filter(|name| !name.is_empty()) {
-        each(Vec::from_iter(user_fault(name)), name, &path.child("runAsUserName"), errs);
+        push_invalid(Vec::from_iter(user_name_error(name)), name, &path.child("runAsUserName"), errs);
     }
     for (value, field) in [(&of.gmsa_credential_spec, "gmsaCredentialSpec"), (&of.run_as_user_name, "runAsUserName")] {
         if value.as_deref() == Some("") {
@@ -93,7 +93,7 @@ fn options(of: &WindowsSecurityContextOptions, pod: &PodSpec, path: &Path, errs:
 }
 
 /// The name is `USER` or `DOMAIN\USER`.
-fn user_fault(name: &str) -> Option<String> {
+fn user_name_error(name: &str) -> Option<String> {
     let (domain, user) = name.split_once('\\').unwrap_or(("", name));
     let is_dns = || names::dns_subdomain(&domain.to_lowercase()).is_empty();
     let is_net_bios = domain.len() <= 15
@@ -114,8 +114,8 @@ fn user_fault(name: &str) -> Option<String> {
         format!("runAsUserName's User length must not be longer than {MAX_USER_BYTES} characters")
     } else if user.trim_matches(['.', ' ']).is_empty() {
         "runAsUserName's User cannot contain only periods or spaces".to_owned()
-    } else if user.contains(|c: char| NOT_IN_USERS.contains(c)) {
-        format!("runAsUserName's User cannot contain the following characters: {NOT_IN_USERS}")
+    } else if user.contains(|c: char| INVALID_USER_CHARS.contains(c)) {
+        format!("runAsUserName's User cannot contain the following characters: {INVALID_USER_CHARS}")
     } else {
         return None;
     };
@@ -128,13 +128,13 @@ fn host_processes(pod: &PodSpec, path: &Path, errs: &mut ErrorList) {
     let (mut any, mut all) = (false, true);
     for (_, context, at) in security::contexts(pod, path) {
         let own = context.and_then(|of| of.windows_options.as_ref()?.host_process);
-        if let Some((own, general)) = own.zip(of_pod).filter(|(own, general)| own != general) {
-            let detail = format!("pod hostProcess value must be identical if both are specified, was {general}");
+        if let Some((own, pod_level)) = own.zip(of_pod).filter(|(own, pod_level)| own != pod_level) {
+            let detail = format!("pod hostProcess value must be identical if both are specified, was {pod_level}");
             errs.push(Error::invalid(&at.child("windowsOptions.hostProcess"), own, &detail));
         }
-        let is_of_host = own.or(of_pod) == Some(true);
-        any |= is_of_host;
-        all &= is_of_host;
+        let is_host_process = own.or(of_pod) == Some(true);
+        any |= is_host_process;
+        all &= is_host_process;
     }
     if any && !all {
         let detail = "If pod contains any hostProcess containers then all containers must be HostProcess containers";

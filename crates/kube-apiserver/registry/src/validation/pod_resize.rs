@@ -2,10 +2,10 @@
 
 use k8s_openapi::api::core::v1::{Container, Pod, PodSpec, ResourceRequirements};
 
+use super::pod_annotations::MIRROR;
 use super::resources::{self, ResourceList};
 use super::{Error, ErrorList, Path, container, pod_resources, text};
 
-const MIRROR: &str = "kubernetes.io/config.mirror";
 const RESIZABLE: [&str; 2] = ["cpu", "memory"];
 
 pub fn pod_resize(new: &Pod, old: &Pod, errs: &mut ErrorList) {

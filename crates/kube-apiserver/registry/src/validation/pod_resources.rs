@@ -9,17 +9,17 @@ use crate::pod_amounts::{self, is_pod_level};
 const SUPPORTED: [&str; 3] = ["cpu", "hugepages-", "memory"];
 
 pub fn pod_resources(spec: &PodSpec, path: &Path, errs: &mut ErrorList) {
-    let Some(whole) = &spec.resources else { return };
+    let Some(pod_level) = &spec.resources else { return };
     if spec.os.as_ref().is_some_and(|os| os.name == "windows") {
         errs.push(Error::forbidden(path, "may not be set for a windows pod"));
         return;
     }
-    if whole.claims.as_ref().is_some_and(|claims| !claims.is_empty()) {
+    if pod_level.claims.as_ref().is_some_and(|claims| !claims.is_empty()) {
         errs.push(Error::forbidden(&path.child("claims"), "claims may not be set for Resources at pod-level"));
     }
-    resources::requirements_named(whole, resource_name, path, errs);
-    hold_all(spec, whole, path, errs);
-    limits_bound_each(spec, whole, path, errs);
+    resources::requirements_named(pod_level, resource_name, path, errs);
+    covers_container_sums(spec, pod_level, path, errs);
+    covers_container_limits(spec, pod_level, path, errs);
 }
 
 fn resource_name(name: &str, path: &Path, errs: &mut ErrorList) {
@@ -30,8 +30,8 @@ fn resource_name(name: &str, path: &Path, errs: &mut ErrorList) {
     }
 }
 
-fn hold_all(spec: &PodSpec, whole: &ResourceRequirements, path: &Path, errs: &mut ErrorList) {
-    let (given, sums) = (pod_amounts::of_requirements(Some(whole)), pod_amounts::of_containers(spec));
+fn covers_container_sums(spec: &PodSpec, pod_level: &ResourceRequirements, path: &Path, errs: &mut ErrorList) {
+    let (given, sums) = (pod_amounts::of_requirements(Some(pod_level)), pod_amounts::of_containers(spec));
     let pages = sums.limits.filter(|name, _| name.starts_with("hugepages-"));
     for (what, given, sums) in [("requests", &given.requests, &sums.requests), ("limits", &given.limits, &pages)] {
         for (name, sum) in sums.iter() {
@@ -43,14 +43,14 @@ fn hold_all(spec: &PodSpec, whole: &ResourceRequirements, path: &Path, errs: &mu
     }
 }
 
-fn limits_bound_each(spec: &PodSpec, whole: &ResourceRequirements, path: &Path, errs: &mut ErrorList) {
-    let most = Amounts::of(whole.limits.as_ref());
+fn covers_container_limits(spec: &PodSpec, pod_level: &ResourceRequirements, path: &Path, errs: &mut ErrorList) {
+    let max = Amounts::of(pod_level.limits.as_ref());
     for (index, container) in spec.containers.iter().enumerate() {
         for (name, limit) in pod_amounts::of_requirements(container.resources.as_ref()).limits.iter() {
-            if let Some(most) = most.get(name).filter(|most| limit > *most && is_pod_level(name)) {
+            if let Some(max) = max.get(name).filter(|max| limit > *max && is_pod_level(name)) {
                 // Upstream's own path, odd as it is.
                 let at = path.child("containers").index(index).key(name).child("limits");
-                let detail = format!("must be less than or equal to pod limits of {most}");
+                let detail = format!("must be less than or equal to pod limits of {max}");
                 errs.push(Error::invalid(&at, limit.to_string(), &detail));
             }
         }
@@ -84,8 +84,8 @@ mod tests {
 
     use super::*;
 
-    fn spec(whole: &Value, containers: &Value) -> PodSpec {
-        serde_json::from_value(json!({"resources": whole, "containers": containers})).expect("a pod spec")
+    fn spec(pod_level: &Value, containers: &Value) -> PodSpec {
+        serde_json::from_value(json!({"resources": pod_level, "containers": containers})).expect("a pod spec")
     }
 
     fn said(errs: &ErrorList) -> String {
@@ -95,10 +95,10 @@ mod tests {
     /// The expected messages are those of upstream's API server 1.34.
     #[test]
     fn beside_what_containers_say() {
-        let check = |whole: Value, containers: Value, expected: &str| {
+        let check = |pod_level: Value, containers: Value, expected: &str| {
             let mut errs = ErrorList::new();
-            pod_resources(&spec(&whole, &containers), &Path::new("spec").child("resources"), &mut errs);
-            assert_eq!(said(&errs), expected, "{whole}");
+            pod_resources(&spec(&pod_level, &containers), &Path::new("spec").child("resources"), &mut errs);
+            assert_eq!(said(&errs), expected, "{pod_level}");
         };
         let asks = |cpu: &str| json!({"name": "c", "image": "i", "resources": {"requests": {"cpu": cpu}}});
         check(json!({"requests": {"cpu": "2"}}), json!([asks("1"), asks("1")]), "");

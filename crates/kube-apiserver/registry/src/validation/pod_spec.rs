@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use k8s_openapi::api::core::v1::{HostAlias, PodDNSConfig, PodReadinessGate, PodSpec, ResourceRequirements};
 
 use super::{
-    Error, ErrorList, Path, affinity, container, each, items, json, maybe_one_of, names, one_of, pod_claims, pod_os,
-    pod_resources, resources, scheduling, security, selector, text, volume,
+    Error, ErrorList, Path, affinity, check_name, container, items, json, maybe_name, maybe_one_of, names, one_of,
+    pod_claims, pod_os, pod_resources, resources, scheduling, security, selector, text, volume,
 };
 
 const RESTART_POLICIES: [&str; 3] = ["Always", "OnFailure", "Never"];
@@ -16,13 +16,6 @@ const MAX_SEARCHES: usize = 32;
 const MAX_SEARCH_BYTES: usize = 2048;
 /// The kernel's limit.
 const MAX_HOSTNAME_BYTES: usize = 64;
-
-/// The context of the validated spec.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Options {
-    /// In a pod, not in a template.
-    pub is_pod: bool,
-}
 
 /// The properties of a pod that the validation of its containers needs.
 pub struct Pod<'a> {
@@ -41,12 +34,12 @@ pub struct Pod<'a> {
 }
 
 impl<'a> Pod<'a> {
-    fn new(spec: &'a PodSpec, volumes: BTreeSet<&'a str>, options: &Options) -> Self {
+    fn new(spec: &'a PodSpec, volumes: BTreeSet<&'a str>, is_pod: bool) -> Self {
         let named = || spec.volumes.iter().flatten();
         let block =
             |v: &&k8s_openapi::api::core::v1::Volume| v.persistent_volume_claim.is_some() || v.ephemeral.is_some();
         Self {
-            is_pod: options.is_pod,
+            is_pod,
             volumes,
             empty_dirs: named().filter(|v| v.empty_dir.is_some()).map(|v| v.name.as_str()).collect(),
             claims: named().filter(block).map(|v| v.name.as_str()).collect(),
@@ -59,10 +52,11 @@ impl<'a> Pod<'a> {
     }
 }
 
-pub fn pod_spec(spec: &PodSpec, options: &Options, path: &Path, errs: &mut ErrorList) {
-    let volumes = volume::volumes(&spec.volumes, options.is_pod, &path.child("volumes"), errs);
+/// `is_pod` is false for the spec in a template.
+pub fn pod_spec(spec: &PodSpec, is_pod: bool, path: &Path, errs: &mut ErrorList) {
+    let volumes = volume::volumes(&spec.volumes, is_pod, &path.child("volumes"), errs);
     pod_claims::claims(&spec.resource_claims, &path.child("resourceClaims"), errs);
-    containers(spec, &Pod::new(spec, volumes, options), path, errs);
+    containers(spec, &Pod::new(spec, volumes, is_pod), path, errs);
     one_of(text(&spec.restart_policy), &RESTART_POLICIES, &path.child("restartPolicy"), errs);
     dns(spec, path, errs);
     selector::labels(&spec.node_selector, &path.child("nodeSelector"), errs);
@@ -129,7 +123,7 @@ fn dns_config(config: &PodDNSConfig, path: &Path, errs: &mut ErrorList) {
         errs.push(Error::invalid(&path.child("nameservers"), json(&nameservers), &detail));
     }
     for (i, server) in nameservers.iter().enumerate() {
-        each(names::ip(server), server, &path.child("nameservers").index(i), errs);
+        check_name(server, names::ip, &path.child("nameservers").index(i), errs);
     }
     let searches = config.searches.as_deref().unwrap_or_default();
     let at = path.child("searches");
@@ -145,7 +139,7 @@ fn dns_config(config: &PodDNSConfig, path: &Path, errs: &mut ErrorList) {
     for (i, search) in searches.iter().enumerate() {
         let name = search.strip_suffix('.').unwrap_or(search);
         if search != "." {
-            each(names::search_domain(name), name, &at.index(i), errs);
+            check_name(name, names::search_domain, &at.index(i), errs);
         }
     }
     for (path, option) in items(&config.options, &path.child("options")) {
@@ -174,7 +168,7 @@ fn host_namespaces(spec: &PodSpec, path: &Path, errs: &mut ErrorList) {
 fn readiness_gates(list: &Option<Vec<PodReadinessGate>>, path: &Path, errs: &mut ErrorList) {
     for (path, gate) in items(list, path) {
         let at = path.child("conditionType");
-        each(names::qualified_name(&gate.condition_type), &gate.condition_type, &at, errs);
+        check_name(&gate.condition_type, names::qualified_name, &at, errs);
     }
 }
 
@@ -185,17 +179,13 @@ fn name_fields(spec: &PodSpec, path: &Path, errs: &mut ErrorList) {
         (&spec.priority_class_name, "priorityClassName"),
     ];
     for (value, name) in subdomains {
-        if !text(value).is_empty() {
-            each(names::dns_subdomain(text(value)), text(value), &path.child(name), errs);
-        }
+        maybe_name(text(value), names::dns_subdomain, &path.child(name), errs);
     }
     for (value, name) in [(&spec.hostname, "hostname"), (&spec.subdomain, "subdomain")] {
-        if !text(value).is_empty() {
-            each(names::dns_label(text(value)), text(value), &path.child(name), errs);
-        }
+        maybe_name(text(value), names::dns_label, &path.child(name), errs);
     }
     if let Some(name) = &spec.runtime_class_name {
-        each(names::dns_subdomain(name), name, &path.child("runtimeClassName"), errs);
+        check_name(name, names::dns_subdomain, &path.child("runtimeClassName"), errs);
     }
     hostname_override(spec, &path.child("hostnameOverride"), errs);
 }
@@ -210,7 +200,7 @@ fn hostname_override(spec: &PodSpec, path: &Path, errs: &mut ErrorList) {
     if name.len() > MAX_HOSTNAME_BYTES {
         errs.push(Error::too_long(path, MAX_HOSTNAME_BYTES));
     }
-    each(names::dns_subdomain(name), name, path, errs);
+    check_name(name, names::dns_subdomain, path, errs);
 }
 
 fn deadline(spec: &PodSpec, path: &Path, errs: &mut ErrorList) {
@@ -224,9 +214,9 @@ fn deadline(spec: &PodSpec, path: &Path, errs: &mut ErrorList) {
 
 fn host_aliases(list: &Option<Vec<HostAlias>>, path: &Path, errs: &mut ErrorList) {
     for (path, alias) in items(list, path) {
-        each(names::ip(&alias.ip), &alias.ip, &path.child("ip"), errs);
+        check_name(&alias.ip, names::ip, &path.child("ip"), errs);
         for (i, host) in alias.hostnames.iter().flatten().enumerate() {
-            each(names::dns_subdomain(host), host, &path.child("hostnames").index(i), errs);
+            check_name(host, names::dns_subdomain, &path.child("hostnames").index(i), errs);
         }
     }
 }

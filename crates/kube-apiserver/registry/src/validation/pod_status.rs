@@ -5,18 +5,18 @@ use std::collections::BTreeMap;
 use k8s_openapi::api::core::v1::{PodSpec, PodStatus};
 
 use super::shown::{self, Show};
-use super::{Error, ErrorList, Path, each, items, names, repeated, required_name, security, text};
+use super::{Error, ErrorList, Path, check_name, items, names, repeated, required_name, security, text};
 
-pub fn reported(now: &PodStatus, path: &Path, errs: &mut ErrorList) {
+pub fn fields(now: &PodStatus, path: &Path, errs: &mut ErrorList) {
     addresses(&now.pod_ips, |of| &of.ip, &path.child("podIPs"), errs);
     if let Some(first) = now.host_ips.iter().flatten().next().filter(|first| first.ip != text(&now.host_ip)) {
         errs.push(Error::invalid(&path.child("hostIPs[0].ip"), first.ip.as_str(), "must be equal to `hostIP`"));
     }
     addresses(&now.host_ips, |of| &of.ip, &path.child("hostIPs"), errs);
-    observed(now.observed_generation, path, errs);
+    observed_generation(now.observed_generation, path, errs);
     for (path, of) in items(&now.conditions, &path.child("conditions")) {
-        each(names::qualified_name(&of.type_), &of.type_, &path.child("Type"), errs);
-        observed(of.observed_generation, &path, errs);
+        check_name(&of.type_, names::qualified_name, &path.child("Type"), errs);
+        observed_generation(of.observed_generation, &path, errs);
     }
     users(now, path, errs);
     if let Some(claim) = &now.extended_resource_claim_status {
@@ -36,22 +36,22 @@ pub fn mappings(now: &PodStatus, spec: &PodSpec, path: &Path, errs: &mut ErrorLi
     let Some(claim) = &now.extended_resource_claim_status else { return };
     let path = path.child("extendedResourceClaimStatus");
     let containers = spec.init_containers.iter().flatten().chain(&spec.containers);
-    let asked: BTreeMap<_, _> =
+    let requests_by_container: BTreeMap<_, _> =
         containers.map(|c| (&c.name, c.resources.as_ref().and_then(|of| of.requests.as_ref()))).collect();
     for (i, of) in claim.request_mappings.iter().enumerate() {
         let at = path.child("requestMappings").index(i);
-        match asked.get(&of.container_name) {
+        match requests_by_container.get(&of.container_name) {
             Some(Some(requests)) if requests.contains_key(&of.resource_name) => {}
             Some(_) => errs.push(Error::invalid(&at.child("resourceName"), of.resource_name.as_str(), RESOURCE)),
             None => errs.push(Error::invalid(&at.child("containerName"), of.container_name.as_str(), CONTAINER)),
         }
-        each(names::dns_label(&of.request_name), &of.request_name, &path.child("requestName"), errs);
+        check_name(&of.request_name, names::dns_label, &path.child("requestName"), errs);
     }
 }
 
 fn addresses<T: Show>(list: &Option<Vec<T>>, ip: fn(&T) -> &String, path: &Path, errs: &mut ErrorList) {
     for (path, of) in items(list, path) {
-        each(names::ip(ip(of)), ip(of), &path, errs);
+        check_name(ip(of), names::ip, &path, errs);
     }
     if repeated(list.iter().flatten().map(|of| ip(of).contains(':'))).next().is_some() {
         errs.push(shown::invalid(path, list, "may specify no more than one IP for each IP family"));
@@ -68,24 +68,19 @@ fn users(now: &PodStatus, path: &Path, errs: &mut ErrorList) {
         for (i, of) in list.iter().flatten().enumerate() {
             let Some(user) = of.user.as_ref().and_then(|user| user.linux.as_ref()) else { continue };
             // An image can use IDs beyond those that a pod spec allows, and the status must still be accepted.
-            for (id, name) in
-                [(user.uid, "uid"), (user.gid, "gid")].into_iter().filter(|(id, _)| u32::try_from(*id).is_err())
-            {
-                security::id(Some(id), &path.child(field).index(i).child("user.linux").child(name), errs);
+            let is_invalid = |id: i64| u32::try_from(id).is_err();
+            let at = |name: &str| path.child(field).index(i).child("user.linux").child(name);
+            for (id, name) in [(user.uid, "uid"), (user.gid, "gid")].into_iter().filter(|(id, _)| is_invalid(*id)) {
+                security::id(Some(id), &at(name), errs);
             }
-            let groups = user.supplemental_groups.iter().flatten().copied().enumerate();
-            for (nth, id) in groups.filter(|(_, id)| u32::try_from(*id).is_err()) {
-                security::id(
-                    Some(id),
-                    &path.child(field).index(i).child("user.linux.supplementalGroups").index(nth),
-                    errs,
-                );
+            for (nth, id) in user.supplemental_groups.iter().flatten().enumerate().filter(|(_, id)| is_invalid(**id)) {
+                security::id(Some(*id), &at("supplementalGroups").index(nth), errs);
             }
         }
     }
 }
 
-fn observed(generation: Option<i64>, path: &Path, errs: &mut ErrorList) {
+fn observed_generation(generation: Option<i64>, path: &Path, errs: &mut ErrorList) {
     if generation.is_some_and(i64::is_negative) {
         errs.push(Error::invalid(&path.child("observedGeneration"), generation, "must be a non-negative integer"));
     }

@@ -7,9 +7,9 @@ use k8s_openapi::api::core::v1::{
     Pod, PodSpec, PodStatus, Toleration,
 };
 
-use super::{Error, ErrorList, Path, each, items, names, pod_claims, pod_status, resources, shown, text};
+use super::{Error, ErrorList, Path, check_name, items, names, pod_claims, pod_status, resources, shown, text};
 
-const ONLY: &str = "pod updates may not change fields other than `spec.containers[*].image`,\
+const MUTABLE_FIELDS_ONLY: &str = "pod updates may not change fields other than `spec.containers[*].image`,\
     `spec.initContainers[*].image`,`spec.activeDeadlineSeconds`,`spec.tolerations` (only additions to existing \
     tolerations),`spec.terminationGracePeriodSeconds` (allow it to be set to 1 if it was previously negative)";
 
@@ -23,11 +23,11 @@ pub fn pod_update(new: &Pod, old: &Pod, path: &Path, errs: &mut ErrorList) {
     tolerations(new, old, &path.child("tolerations"), errs);
     gates(new, old, &path.child("schedulingGates"), errs);
     if is_gated(old) {
-        narrowed(new, old, path, errs);
+        node_selection_only_narrows(new, old, path, errs);
     }
     let rest = masked(new, old);
     if rest != *old {
-        errs.push(shown::changed(path, ONLY, &rest, old));
+        errs.push(shown::changed(path, MUTABLE_FIELDS_ONLY, &rest, old));
     }
 }
 
@@ -76,7 +76,7 @@ fn tolerations(new: &PodSpec, old: &PodSpec, path: &Path, errs: &mut ErrorList) 
     }
 }
 
-/// A gate may be taken away, never added.
+/// Scheduling gates may only be removed.
 fn gates(new: &PodSpec, old: &PodSpec, path: &Path, errs: &mut ErrorList) {
     let was: BTreeSet<_> = old.scheduling_gates.iter().flatten().map(|gate| &gate.name).collect();
     for (i, gate) in new.scheduling_gates.iter().flatten().enumerate() {
@@ -102,8 +102,8 @@ fn masked(new: &PodSpec, old: &PodSpec) -> PodSpec {
     spec.tolerations.clone_from(&old.tolerations);
     if is_gated(old) {
         spec.node_selector.clone_from(&old.node_selector);
-        let to_pods = |of: &PodSpec| Affinity { node_affinity: None, ..of.affinity.clone().unwrap_or_default() };
-        if to_pods(new) == to_pods(old) {
+        let pod_affinities = |of: &PodSpec| Affinity { node_affinity: None, ..of.affinity.clone().unwrap_or_default() };
+        if pod_affinities(new) == pod_affinities(old) {
             spec.affinity.clone_from(&old.affinity);
         }
     }
@@ -141,7 +141,7 @@ fn is_gated(spec: &PodSpec) -> bool {
 
 /// While a pod has scheduling gates, its node selection may be narrowed. Terms are alternatives, so adding one would
 /// widen it.
-fn narrowed(new: &PodSpec, old: &PodSpec, path: &Path, errs: &mut ErrorList) {
+fn node_selection_only_narrows(new: &PodSpec, old: &PodSpec, path: &Path, errs: &mut ErrorList) {
     let now = new.node_selector.clone().unwrap_or_default();
     if old.node_selector.iter().flatten().any(|(key, value)| now.get(key) != Some(value)) {
         let detail = "only additions to spec.nodeSelector are allowed (no mutations or deletions)";
@@ -189,7 +189,7 @@ pub fn status_update(new: &Pod, old: &Pod, errs: &mut ErrorList) {
     {
         let name = text(&now.nominated_node_name);
         let at = path.child("nominatedNodeName");
-        each(names::dns_subdomain(name), name, &at, errs);
+        check_name(name, names::dns_subdomain, &at, errs);
         if old.spec.as_ref().is_some_and(|spec| !text(&spec.node_name).is_empty()) {
             errs.push(Error::forbidden(&at, "may not be set on pods that are already bound to a node"));
         }
@@ -202,9 +202,11 @@ pub fn status_update(new: &Pod, old: &Pod, errs: &mut ErrorList) {
     let claims = old.spec.as_ref().and_then(|spec| spec.resource_claims.clone());
     pod_claims::statuses(&now.resource_claim_statuses, &claims, &path.child("resourceClaimStatuses"), errs);
     old.spec.iter().for_each(|spec| restarts(now, before, spec, &path, errs));
-    pod_status::reported(now, &path, errs);
-    old.spec.iter().for_each(|spec| pod_status::mappings(now, spec, &path, errs));
-    old.spec.iter().for_each(|spec| super::resource_health::reported(now, spec, &path, errs));
+    pod_status::fields(now, &path, errs);
+    if let Some(spec) = &old.spec {
+        pod_status::mappings(now, spec, &path, errs);
+        super::resource_health::statuses_of_pod(now, spec, &path, errs);
+    }
 }
 
 /// A container that has terminated and may not restart cannot be reported as running again.
@@ -255,10 +257,10 @@ fn may_restart(pod: &PodSpec, own: Option<&Container>, is_init: bool, code: i32)
     restarts(own.and_then(|own| own.restart_policy.as_deref()).unwrap_or(text(&pod.restart_policy)))
         // In a new sandbox an init container runs again, whatever its own policy.
         || (is_init && restarts(text(&pod.restart_policy)))
-        || rules.any(|rule| rule.exit_codes.as_ref().is_some_and(|on| meets(on, code)))
+        || rules.any(|rule| rule.exit_codes.as_ref().is_some_and(|on| matches_exit_code(on, code)))
 }
 
-fn meets(on: &ContainerRestartRuleOnExitCodes, code: i32) -> bool {
+fn matches_exit_code(on: &ContainerRestartRuleOnExitCodes, code: i32) -> bool {
     on.values.iter().flatten().any(|value| *value == code) == (on.operator == "In")
 }
 
@@ -266,17 +268,13 @@ fn meets(on: &ContainerRestartRuleOnExitCodes, code: i32) -> bool {
 pub fn ephemeral_update(new: &PodSpec, old: &PodSpec, path: &Path, errs: &mut ErrorList) {
     let by_name: BTreeMap<_, _> = new.ephemeral_containers.iter().flatten().rev().map(|e| (&e.name, e)).collect();
     for before in old.ephemeral_containers.iter().flatten() {
-        match by_name.get(&before.name).copied() {
-            None => {
-                let detail = format!("existing ephemeral containers \"{}\" may not be removed\n", before.name);
-                errs.push(Error::forbidden(path, &detail));
-            }
-            Some(now) if now != before => {
-                let detail = format!("existing ephemeral containers \"{}\" may not be changed\n", before.name);
-                errs.push(Error::forbidden(path, &detail));
-            }
-            Some(_) => {}
-        }
+        let change = match by_name.get(&before.name).copied() {
+            None => "removed",
+            Some(now) if now != before => "changed",
+            Some(_) => continue,
+        };
+        let detail = format!("existing ephemeral containers \"{}\" may not be {change}\n", before.name);
+        errs.push(Error::forbidden(path, &detail));
     }
 }
 

@@ -2,7 +2,9 @@
 
 use k8s_openapi::api::core::v1::{ExecAction, GRPCAction, HTTPGetAction, LifecycleHandler, Probe, TCPSocketAction};
 
-use super::{Error, ErrorList, Path, each, maybe_non_negative, names, one_of, port, port_or_name, required, text};
+use super::{
+    Error, ErrorList, Path, check_name, maybe_non_negative, names, one_of, port, port_or_name, required, text,
+};
 
 /// The action of a probe or a lifecycle hook. A `sleep` may not exceed the pod's grace period.
 pub struct Handler<'a> {
@@ -114,7 +116,7 @@ fn http_get(action: &HTTPGetAction, path: &Path, errs: &mut ErrorList) {
     port_or_name(&action.port, &path.child("port"), errs);
     one_of(text(&action.scheme), &["HTTP", "HTTPS"], &path.child("scheme"), errs);
     for header in action.http_headers.iter().flatten() {
-        each(names::http_header(&header.name), &header.name, &path.child("httpHeaders"), errs);
+        check_name(&header.name, names::http_header, &path.child("httpHeaders"), errs);
     }
 }
 

@@ -1,8 +1,8 @@
-//! What the four RBAC kinds share: rules, subjects, references to roles.
+//! Validates the rules, subjects and role references of the RBAC kinds.
 
 use k8s_openapi::api::rbac::v1::{PolicyRule, RoleRef, Subject};
 
-use super::{Error, ErrorList, Path, each, items, json, names, required, shown, text};
+use super::{Error, ErrorList, Path, items, json, maybe_name, names, required, required_name, shown, supported, text};
 
 const GROUP: &str = "rbac.authorization.k8s.io";
 
@@ -17,11 +17,6 @@ pub fn default_subjects(subjects: &mut Option<Vec<Subject>>) {
             crate::defaults::fill_text(&mut subject.api_group, GROUP);
         }
     }
-}
-
-/// Names in RBAC are path segments: they may have colons and capitals.
-pub fn name(value: &str) -> Vec<String> {
-    api::names::path_segment(value, false)
 }
 
 pub fn rules(list: &Option<Vec<PolicyRule>>, namespaced: bool, errs: &mut ErrorList) {
@@ -57,17 +52,9 @@ fn rule(r: &PolicyRule, namespaced: bool, path: &Path, errs: &mut ErrorList) {
 
 pub fn role_ref(role: &RoleRef, kinds: &[&str], errs: &mut ErrorList) {
     let path = Path::new("roleRef");
-    if text(&role.api_group) != GROUP {
-        errs.push(Error::not_supported(&path.child("apiGroup"), text(&role.api_group), &[GROUP]));
-    }
-    if !kinds.contains(&role.kind.as_str()) {
-        errs.push(Error::not_supported(&path.child("kind"), role.kind.as_str(), kinds));
-    }
-    if role.name.is_empty() {
-        errs.push(Error::required(&path.child("name"), ""));
-    } else {
-        each(name(&role.name), &role.name, &path.child("name"), errs);
-    }
+    supported(text(&role.api_group), &[GROUP], &path.child("apiGroup"), errs);
+    supported(&role.kind, kinds, &path.child("kind"), errs);
+    required_name(&role.name, names::path_segment, &path.child("name"), errs);
 }
 
 pub fn subjects(list: &Option<Vec<Subject>>, namespaced: bool, errs: &mut ErrorList) {
@@ -81,21 +68,13 @@ fn subject(s: &Subject, namespaced: bool, path: &Path, errs: &mut ErrorList) {
     let group = text(&s.api_group);
     match s.kind.as_str() {
         "ServiceAccount" => {
-            if !s.name.is_empty() {
-                each(names::dns_subdomain(&s.name), &s.name, &path.child("name"), errs);
-            }
-            if !group.is_empty() {
-                errs.push(Error::not_supported(&path.child("apiGroup"), group, &[""]));
-            }
+            maybe_name(&s.name, names::dns_subdomain, &path.child("name"), errs);
+            supported(group, &[""], &path.child("apiGroup"), errs);
             if !namespaced && text(&s.namespace).is_empty() {
                 errs.push(Error::required(&path.child("namespace"), ""));
             }
         }
-        "User" | "Group" => {
-            if group != GROUP {
-                errs.push(Error::not_supported(&path.child("apiGroup"), group, &[GROUP]));
-            }
-        }
+        "User" | "Group" => supported(group, &[GROUP], &path.child("apiGroup"), errs),
         other => {
             errs.push(Error::not_supported(&path.child("kind"), other, &["ServiceAccount", "User", "Group"]));
         }

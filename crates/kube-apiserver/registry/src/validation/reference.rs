@@ -2,14 +2,14 @@
 
 use k8s_openapi::api::core::v1::SecretReference;
 
-use super::{Error, ErrorList, Path, each, names, required_name, text};
+use super::{Error, ErrorList, Path, check_name, names, required_name, text};
 
 pub fn secret(reference: &SecretReference, path: &Path, errs: &mut ErrorList) {
     required_name(text(&reference.name), names::dns_subdomain, &path.child("name"), errs);
     required_name(text(&reference.namespace), names::dns_label, &path.child("namespace"), errs);
 }
 
-/// `example.com/path`
+/// Validates a path such as `example.com/path`.
 pub fn domain_prefixed(value: &str, path: &Path, errs: &mut ErrorList) {
     if value.is_empty() {
         errs.push(Error::required(path, ""));
@@ -17,7 +17,7 @@ pub fn domain_prefixed(value: &str, path: &Path, errs: &mut ErrorList) {
     }
     match value.split_once('/') {
         Some((domain, rest)) if !domain.is_empty() && !rest.is_empty() => {
-            each(names::dns_subdomain(domain), domain, path, errs);
+            check_name(domain, names::dns_subdomain, path, errs);
             if !rest.chars().all(|c| c.is_ascii_alphanumeric() || "/-._~%!$&'()*+,;=:".contains(c)) {
                 let detail = api::names::regex_error("Invalid path", r"[A-Za-z0-9/\-._~%!$&'()*+,;=:]+", &[]);
                 errs.push(Error::invalid(path, rest, &detail));
@@ -36,7 +36,7 @@ pub fn kind_and_name(kind: &str, name: &str, path: &Path, errs: &mut ErrorList) 
     required_name(name, names::path_segment, &path.child("name"), errs);
 }
 
-/// `v1` or `apps/v1`
+/// Validates an `apiVersion` such as `v1` or `apps/v1`.
 pub fn api_version(version: &str, path: &Path, errs: &mut ErrorList) {
     if version.matches('/').count() > 1 {
         let detail = format!("unexpected GroupVersion string: {version}");
@@ -46,6 +46,6 @@ pub fn api_version(version: &str, path: &Path, errs: &mut ErrorList) {
 
 pub fn group(group: &Option<String>, path: &Path, errs: &mut ErrorList) {
     if let Some(group) = group {
-        each(names::dns_subdomain(group), group, &path.child("apiGroup"), errs);
+        check_name(group, names::dns_subdomain, &path.child("apiGroup"), errs);
     }
 }

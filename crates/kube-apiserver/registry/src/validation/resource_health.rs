@@ -13,7 +13,7 @@ const MAX_MESSAGE_BYTES: usize = 1024;
 /// The ResourceClaims that a container uses, as pairs of claim name and request name.
 type Claims<'a> = BTreeSet<(&'a str, &'a str)>;
 
-pub fn reported(now: &PodStatus, spec: &PodSpec, path: &Path, errs: &mut ErrorList) {
+pub fn statuses_of_pod(now: &PodStatus, spec: &PodSpec, path: &Path, errs: &mut ErrorList) {
     let init = spec.init_containers.as_deref().unwrap_or_default();
     for (statuses, containers, field) in [
         (&now.container_statuses, spec.containers.as_slice(), "containerStatuses"),
@@ -40,15 +40,18 @@ pub fn reported(now: &PodStatus, spec: &PodSpec, path: &Path, errs: &mut ErrorLi
 }
 
 fn claims(container: &Container) -> Claims<'_> {
-    let all = container.resources.iter().flat_map(|asked| asked.claims.iter().flatten());
+    let all = container.resources.iter().flat_map(|requirements| requirements.claims.iter().flatten());
     all.map(|claim| (claim.name.as_str(), text(&claim.request))).collect()
 }
 
 /// Health may be reported only for resources that the container requests.
 fn name(name: &str, container: &Container, claims: &Claims<'_>, path: &Path, errs: &mut ErrorList) {
-    let asked = container.resources.as_ref();
+    let requirements = container.resources.as_ref();
     let Some(claim) = name.strip_prefix("claim:") else {
-        if !asked.and_then(|asked| asked.requests.as_ref()).is_some_and(|requests| requests.contains_key(name)) {
+        if !requirements
+            .and_then(|requirements| requirements.requests.as_ref())
+            .is_some_and(|requests| requests.contains_key(name))
+        {
             errs.push(Error::invalid(path, name, "must match one of the container's resource requests"));
         }
         return;
@@ -93,7 +96,7 @@ mod tests {
         };
         let now = PodStatus { container_statuses: Some((0..=COUNT).map(status).collect()), ..Default::default() };
         let mut errs = ErrorList::new();
-        reported(&now, &PodSpec { containers, ..Default::default() }, &Path::new("status"), &mut errs);
+        statuses_of_pod(&now, &PodSpec { containers, ..Default::default() }, &Path::new("status"), &mut errs);
         let paths = Vec::from_iter(errs.iter().map(|error| error.path.as_str()));
         assert_eq!(paths, ["status.containerStatuses[50000].allocatedResourcesStatus[0].name"]);
     }

@@ -1,14 +1,12 @@
 //! Resource requirements and the names resources may have.
 
-use std::collections::BTreeMap;
-
 use k8s_openapi::api::core::v1::ResourceRequirements;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
-use super::{Error, ErrorList, NOT_NEGATIVE, Path, each, names};
+use super::{Error, ErrorList, NOT_NEGATIVE, Path, names, push_invalid};
 pub(crate) use api::quantity::Quantity as Amount;
 
-pub(crate) type ResourceList = BTreeMap<String, Quantity>;
+pub(crate) use crate::amounts::ResourceList;
 
 const HUGE_PAGES: &str = "hugepages-";
 const CONTAINER_RESOURCES: [&str; 3] = ["cpu", "ephemeral-storage", "memory"];
@@ -101,7 +99,7 @@ fn is_integer(name: &str) -> bool {
 pub(crate) fn resource_name(name: &str, path: &Path, errs: &mut ErrorList) {
     let messages = names::qualified_name(name);
     let well_formed = messages.is_empty();
-    each(messages, name, path, errs);
+    push_invalid(messages, name, path, errs);
     if well_formed && !name.contains('/') && !is_standard(name) {
         errs.push(Error::invalid(path, name, "must be a standard resource type or fully qualified"));
     }
@@ -159,11 +157,11 @@ fn against_limit(name: &str, request: &Quantity, limits: Option<&ResourceList>, 
         }
         return;
     };
-    let (Some(asked), Some(most)) = (value(&request.0), value(&limit.0)) else { return };
-    if asked != most && !may_overcommit(name) {
+    let (Some(requested), Some(max)) = (value(&request.0), value(&limit.0)) else { return };
+    if requested != max && !may_overcommit(name) {
         let detail = format!("must be equal to {name} limit of {}", limit.0);
         errs.push(Error::invalid(&requests, request.0.as_str(), &detail));
-    } else if asked > most {
+    } else if requested > max {
         let detail = format!("must be less than or equal to {name} limit of {}", limit.0);
         errs.push(Error::invalid(&requests, request.0.as_str(), &detail));
     }
@@ -172,7 +170,7 @@ fn against_limit(name: &str, request: &Quantity, limits: Option<&ResourceList>, 
 fn huge_pages(r: &ResourceRequirements, path: &Path, errs: &mut ErrorList) {
     let mut all = r.limits.iter().flatten().chain(r.requests.iter().flatten()).map(|(name, _)| name.as_str());
     for (list, field) in [(&r.limits, "limits"), (&r.requests, "requests")] {
-        for (name, q) in list.iter().flatten().filter(|(name, q)| splits_a_page(name, q)) {
+        for (name, q) in list.iter().flatten().filter(|(name, q)| is_partial_page(name, q)) {
             let detail = format!("{} is not positive integer multiple of {name}", q.0);
             errs.push(Error::invalid(&path.child(field).key(name), q.0.as_str(), &detail));
         }
@@ -184,7 +182,7 @@ fn huge_pages(r: &ResourceRequirements, path: &Path, errs: &mut ErrorList) {
     }
 }
 
-fn splits_a_page(name: &str, quantity: &Quantity) -> bool {
+fn is_partial_page(name: &str, quantity: &Quantity) -> bool {
     let Some(size) = name.strip_prefix(HUGE_PAGES) else { return false };
     let size = value(size).filter(|size| size.is_whole() && !size.is_negative());
     value(&quantity.0).zip(size).and_then(|(amount, size)| amount.value().checked_rem(size.value())) != Some(0)
@@ -192,7 +190,7 @@ fn splits_a_page(name: &str, quantity: &Quantity) -> bool {
 
 /// Returns the pod's QoS class.
 pub fn qos_class(spec: &k8s_openapi::api::core::v1::PodSpec) -> &'static str {
-    let counted = |list: Option<&ResourceList>| -> [Option<Amount>; 2] {
+    let cpu_and_memory = |list: Option<&ResourceList>| -> [Option<Amount>; 2] {
         ["cpu", "memory"].map(|name| value(&list?.get(name)?.0).filter(|v| !v.is_zero() && !v.is_negative()))
     };
     let pod_level = spec.resources.as_ref().filter(|r| r.limits.is_some() || r.requests.is_some());
@@ -200,8 +198,8 @@ pub fn qos_class(spec: &k8s_openapi::api::core::v1::PodSpec) -> &'static str {
     let parts = containers.filter(|_| pod_level.is_none()).map(|c| c.resources.as_ref()).chain(pod_level.map(Some));
     let (mut any, mut guaranteed) = (false, true);
     for part in parts {
-        let requests = counted(part.and_then(|part| part.requests.as_ref()));
-        let limits = counted(part.and_then(|part| part.limits.as_ref()));
+        let requests = cpu_and_memory(part.and_then(|part| part.requests.as_ref()));
+        let limits = cpu_and_memory(part.and_then(|part| part.limits.as_ref()));
         any |= requests.iter().chain(&limits).any(Option::is_some);
         guaranteed &= limits.iter().all(Option::is_some) && requests == limits;
     }

@@ -13,9 +13,9 @@ pub fn access_review(review: &Value, errs: &mut ErrorList) {
         }
     }
     let is_local = review["kind"] == "LocalSubjectAccessReview";
-    let is_spare =
+    let is_ignored =
         |field: &str| matches!(field, "managedFields" | "creationTimestamp") || (is_local && field == "namespace");
-    if review["metadata"].as_object().is_some_and(|given| !given.keys().all(|field| is_spare(field))) {
+    if review["metadata"].as_object().is_some_and(|given| !given.keys().all(|field| is_ignored(field))) {
         let detail = if is_local { "must be empty except for namespace" } else { "must be empty" };
         errs.push(Error::invalid(&metadata(), review["metadata"].clone(), detail));
     }
@@ -24,12 +24,12 @@ pub fn access_review(review: &Value, errs: &mut ErrorList) {
 /// Returns the evaluation error for selectors with an unknown operator.
 pub fn ignored_selectors(review: &Value) -> Option<String> {
     let is_known = |of: &Value| matches!(of["operator"].as_str(), Some("In" | "NotIn" | "Exists" | "DoesNotExist"));
-    let said = |field: &str| {
+    let message = |field: &str| {
         let list = review["spec"]["resourceAttributes"][field]["requirements"].as_array()?;
         let how = if list.iter().any(is_known) { "partially ignored" } else { "ignored" };
         (!list.iter().all(is_known)).then(|| format!("spec.resourceAttributes.{field} {how} due to parse error"))
     };
-    ["fieldSelector", "labelSelector"].into_iter().filter_map(said).reduce(|a, b| format!("{a}; {b}"))
+    ["fieldSelector", "labelSelector"].into_iter().filter_map(message).reduce(|a, b| format!("{a}; {b}"))
 }
 
 fn selection(given: &Value, field: &str, errs: &mut ErrorList) {
@@ -53,19 +53,7 @@ fn selection(given: &Value, field: &str, errs: &mut ErrorList) {
         let path = path.child("requirements").index(i);
         if field == "fieldSelector" {
             required(&r.key, &path.child("key"), errs);
-            match (r.operator.as_str(), r.values.as_ref().is_some_and(|values| !values.is_empty())) {
-                ("In" | "NotIn", false) => {
-                    errs.push(Error::required(
-                        &path.child("values"),
-                        "must be specified when `operator` is 'In' or 'NotIn'",
-                    ));
-                }
-                ("Exists" | "DoesNotExist", true) => {
-                    let why = "may not be specified when `operator` is 'Exists' or 'DoesNotExist'";
-                    errs.push(Error::forbidden(&path.child("values"), why));
-                }
-                _ => {}
-            }
+            selector::operator_values(&r.operator, r.values.as_deref().unwrap_or_default(), &path, errs);
             continue;
         }
         // A newer client may know more operators.
@@ -99,12 +87,15 @@ mod tests {
 
     #[test]
     fn an_unknown_operator_is_reported() {
-        let said = |operator: &str| {
+        let message = |operator: &str| {
             let selector = json!({"requirements": [{"key": "a", "operator": operator}]});
             ignored_selectors(&json!({"spec": {"resourceAttributes": {"labelSelector": selector}}}))
         };
-        assert_eq!(said("Exists"), None);
-        assert_eq!(said("Near").as_deref(), Some("spec.resourceAttributes.labelSelector ignored due to parse error"));
+        assert_eq!(message("Exists"), None);
+        assert_eq!(
+            message("Near").as_deref(),
+            Some("spec.resourceAttributes.labelSelector ignored due to parse error")
+        );
     }
 
     #[test]

@@ -4,13 +4,13 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
 use super::{Error, ErrorList, Path, non_negative};
 
-/// The number in `25%`.
+/// Parses a percentage such as `25%`.
 pub fn percent(value: &str) -> Option<i64> {
     let digits = value.strip_suffix('%')?;
     (!digits.is_empty() && digits.bytes().all(|b| b.is_ascii_digit())).then(|| digits.parse().ok()).flatten()
 }
 
-/// A number not below zero, or a percentage.
+/// Accepts a non-negative number or a percentage.
 pub fn count_or_percent(value: &IntOrString, path: &Path, errs: &mut ErrorList) {
     match value {
         IntOrString::Int(number) => non_negative(*number, path, errs),
@@ -23,7 +23,7 @@ pub fn count_or_percent(value: &IntOrString, path: &Path, errs: &mut ErrorList) 
     }
 }
 
-pub fn at_most_all(value: &IntOrString, path: &Path, errs: &mut ErrorList) {
+pub fn at_most_100_percent(value: &IntOrString, path: &Path, errs: &mut ErrorList) {
     if let IntOrString::String(text) = value
         && percent(text).is_some_and(|p| p > 100)
     {

@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use k8s_openapi::api::core::v1::{PodSchedulingGate, Taint, Toleration, TopologySpreadConstraint};
 
 use super::{
-    Error, ErrorList, Path, absent_or_one_of, each, items, maybe_one_of, names, selector, shown, supported, text,
+    Error, ErrorList, Path, absent_or_one_of, check_name, items, maybe_name, maybe_one_of, names, selector, shown,
+    supported, text,
 };
 
 const EFFECTS: [&str; 3] = ["NoSchedule", "PreferNoSchedule", "NoExecute"];
@@ -18,9 +19,7 @@ pub fn tolerations(list: &Option<Vec<Toleration>>, path: &Path, errs: &mut Error
 
 fn toleration(t: &Toleration, path: &Path, errs: &mut ErrorList) {
     let (key, operator, effect) = (text(&t.key), text(&t.operator), text(&t.effect));
-    if !key.is_empty() {
-        each(names::qualified_name(key), key, &path.child("key"), errs);
-    }
+    maybe_name(key, names::qualified_name, &path.child("key"), errs);
     if key.is_empty() && operator != "Exists" {
         let detail = "operator must be Exists when `key` is empty, which means \"match all values and all keys\"";
         errs.push(Error::invalid(&path.child("operator"), operator, detail));
@@ -30,7 +29,7 @@ fn toleration(t: &Toleration, path: &Path, errs: &mut ErrorList) {
         errs.push(Error::invalid(&path.child("effect"), effect, detail));
     }
     match operator {
-        "Equal" | "" => each(names::label_value(text(&t.value)), text(&t.value), &path.child("operator"), errs),
+        "Equal" | "" => check_name(text(&t.value), names::label_value, &path.child("operator"), errs),
         "Exists" if !text(&t.value).is_empty() => {
             let detail = "value must be empty when `operator` is 'Exists'";
             errs.push(Error::invalid(&path.child("operator"), text(&t.value), detail));
@@ -44,8 +43,8 @@ fn toleration(t: &Toleration, path: &Path, errs: &mut ErrorList) {
 pub fn taints(list: &Option<Vec<Taint>>, path: &Path, errs: &mut ErrorList) {
     let mut seen = BTreeSet::new();
     for (path, t) in items(list, path) {
-        each(names::qualified_name(&t.key), &t.key, &path.child("key"), errs);
-        each(names::label_value(text(&t.value)), text(&t.value), &path.child("value"), errs);
+        check_name(&t.key, names::qualified_name, &path.child("key"), errs);
+        check_name(text(&t.value), names::label_value, &path.child("value"), errs);
         super::one_of(&t.effect, &EFFECTS, &path.child("effect"), errs);
         if !seen.insert((t.key.as_str(), t.effect.as_str())) {
             errs.push(shown::duplicate(&path, t, "taints must be unique by key and effect pair"));
@@ -87,7 +86,7 @@ fn spread_constraint(c: &TopologySpreadConstraint, path: &Path, errs: &mut Error
     absent_or_one_of(&c.node_affinity_policy, &["Honor", "Ignore"], &path.child("nodeAffinityPolicy"), errs);
     absent_or_one_of(&c.node_taints_policy, &["Honor", "Ignore"], &path.child("nodeTaintsPolicy"), errs);
     super::affinity::label_keys(&c.match_label_keys, c.label_selector.is_some(), &path.child("matchLabelKeys"), errs);
-    super::affinity::selected_once(&c.match_label_keys, &c.label_selector, path, errs);
+    super::affinity::keys_not_in_selector(&c.match_label_keys, &c.label_selector, path, errs);
     if let Some(s) = &c.label_selector {
         selector::label_selector(s, &path.child("labelSelector"), errs);
     }
@@ -96,7 +95,7 @@ fn spread_constraint(c: &TopologySpreadConstraint, path: &Path, errs: &mut Error
 pub fn gates(list: &Option<Vec<PodSchedulingGate>>, path: &Path, errs: &mut ErrorList) {
     let mut seen = BTreeSet::new();
     for (path, gate) in items(list, path) {
-        each(names::qualified_name(&gate.name), &gate.name, &path, errs);
+        check_name(&gate.name, names::qualified_name, &path, errs);
         if !seen.insert(gate.name.as_str()) {
             errs.push(Error::duplicate(&path, gate.name.as_str()));
         }

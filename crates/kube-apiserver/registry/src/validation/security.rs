@@ -70,7 +70,7 @@ fn seccomp(profile: &Option<SeccompProfile>, path: &Path, errs: &mut ErrorList) 
     let at = path.child("localhostProfile");
     match (profile.type_.as_str(), &profile.localhost_profile) {
         ("Localhost", None) => errs.push(Error::required(&at, "must be set when seccomp type is Localhost")),
-        ("Localhost", Some(file)) => super::volume_mount::descending(file, &at, errs),
+        ("Localhost", Some(file)) => super::volume_mount::relative_path(file, &at, errs),
         (_, Some(_)) => errs.push(shown::invalid(&at, profile, "can only be set when seccomp type is Localhost")),
         (_, None) => {}
     }
@@ -142,13 +142,13 @@ fn sysctls(list: &Option<Vec<Sysctl>>, spec: &PodSpec, path: &Path, errs: &mut E
         if spec.host_network == Some(true) && dotted.starts_with("net.") {
             errs.push(Error::invalid(&at, name, "may not be specified when 'hostNetwork' is true"));
         }
-        if spec.host_ipc == Some(true) && is_of_ipc(&dotted) {
+        if spec.host_ipc == Some(true) && is_ipc_sysctl(&dotted) {
             errs.push(Error::invalid(&at, name, "may not be specified when 'hostIPC' is true"));
         }
     }
 }
 
-fn is_of_ipc(name: &str) -> bool {
+fn is_ipc_sysctl(name: &str) -> bool {
     const KERNEL: [&str; 10] =
         ["msg", "msgmax", "msgmnb", "msgmni", "sem", "shm", "shm_rmid_forced", "shmall", "shmmax", "shmmni"];
     name.starts_with("fs.mqueue.") || name.strip_prefix("kernel.").is_some_and(|rest| KERNEL.contains(&rest))

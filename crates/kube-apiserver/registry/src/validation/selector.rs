@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use k8s_openapi::api::core::v1::{NodeSelector, NodeSelectorRequirement, NodeSelectorTerm, TopologySelectorTerm};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, LabelSelectorRequirement};
 
-use super::{Error, ErrorList, Path, each, items, names, repeated};
+use super::{Error, ErrorList, Path, check_name, items, names, repeated};
 
 pub(crate) type Labels = BTreeMap<String, String>;
 
@@ -30,25 +30,31 @@ pub fn label_selector(selector: &LabelSelector, path: &Path, errs: &mut ErrorLis
 
 pub(super) fn expression(r: &LabelSelectorRequirement, path: &Path, errs: &mut ErrorList) {
     let values = r.values.as_deref().unwrap_or_default();
-    match r.operator.as_str() {
+    if !operator_values(&r.operator, values, path, errs) {
+        errs.push(Error::invalid(&path.child("operator"), r.operator.as_str(), "not a valid selector operator"));
+    }
+    check_name(&r.key, names::qualified_name, &path.child("key"), errs);
+    for (i, value) in values.iter().enumerate() {
+        check_name(value, names::label_value, &path.child("values").index(i), errs);
+    }
+}
+
+/// Checks that a requirement has values if and only if its operator takes some. Returns false for an unknown operator.
+pub(super) fn operator_values(operator: &str, values: &[String], path: &Path, errs: &mut ErrorList) -> bool {
+    match operator {
         "In" | "NotIn" if values.is_empty() => {
             errs.push(Error::required(&path.child("values"), "must be specified when `operator` is 'In' or 'NotIn'"));
         }
-        "In" | "NotIn" => {}
         "Exists" | "DoesNotExist" if !values.is_empty() => {
             let detail = "may not be specified when `operator` is 'Exists' or 'DoesNotExist'";
             errs.push(Error::forbidden(&path.child("values"), detail));
         }
-        "Exists" | "DoesNotExist" => {}
-        other => errs.push(Error::invalid(&path.child("operator"), other, "not a valid selector operator")),
+        _ => {}
     }
-    each(names::qualified_name(&r.key), &r.key, &path.child("key"), errs);
-    for (i, value) in values.iter().enumerate() {
-        each(names::label_value(value), value, &path.child("values").index(i), errs);
-    }
+    matches!(operator, "In" | "NotIn" | "Exists" | "DoesNotExist")
 }
 
-pub fn is_sound(selector: &LabelSelector) -> bool {
+pub fn is_valid(selector: &LabelSelector) -> bool {
     let mut errs = ErrorList::new();
     label_selector(selector, &Path::default(), &mut errs);
     errs.is_empty()
@@ -62,10 +68,10 @@ pub fn is_empty(selector: &LabelSelector) -> bool {
 
 pub fn matches(selector: &LabelSelector, labels: &Labels) -> bool {
     let equal = selector.match_labels.iter().flatten().all(|(key, value)| labels.get(key) == Some(value));
-    equal && selector.match_expressions.iter().flatten().all(|r| holds(r, labels.get(&r.key)))
+    equal && selector.match_expressions.iter().flatten().all(|r| matches_requirement(r, labels.get(&r.key)))
 }
 
-fn holds(r: &LabelSelectorRequirement, value: Option<&String>) -> bool {
+fn matches_requirement(r: &LabelSelectorRequirement, value: Option<&String>) -> bool {
     let listed = value.is_some_and(|v| r.values.iter().flatten().any(|w| w == v));
     match r.operator.as_str() {
         "In" => listed,
@@ -85,7 +91,7 @@ pub fn node_selector(selector: &NodeSelector, path: &Path, errs: &mut ErrorList)
         node_selector_term(term, &path.index(i), errs);
         for (path, r) in items(&term.match_expressions, &path.index(i).child("matchExpressions")) {
             for (path, value) in items(&r.values, &path.child("values")) {
-                each(names::label_value(value), value, &path, errs);
+                check_name(value, names::label_value, &path, errs);
             }
         }
     }
@@ -94,7 +100,7 @@ pub fn node_selector(selector: &NodeSelector, path: &Path, errs: &mut ErrorList)
 pub fn node_selector_term(term: &NodeSelectorTerm, path: &Path, errs: &mut ErrorList) {
     for (path, r) in items(&term.match_expressions, &path.child("matchExpressions")) {
         node_requirement(r, &path, errs);
-        each(names::qualified_name(&r.key), &r.key, &path.child("key"), errs);
+        check_name(&r.key, names::qualified_name, &path.child("key"), errs);
     }
     for (path, r) in items(&term.match_fields, &path.child("matchFields")) {
         node_field(r, &path, errs);
@@ -103,19 +109,13 @@ pub fn node_selector_term(term: &NodeSelectorTerm, path: &Path, errs: &mut Error
 
 fn node_requirement(r: &NodeSelectorRequirement, path: &Path, errs: &mut ErrorList) {
     let values = r.values.as_deref().unwrap_or_default();
-    let at = path.child("values");
-    match r.operator.as_str() {
-        "In" | "NotIn" if values.is_empty() => {
-            errs.push(Error::required(&at, "must be specified when `operator` is 'In' or 'NotIn'"));
+    if matches!(r.operator.as_str(), "Gt" | "Lt") {
+        if values.len() != 1 {
+            let detail = "must be specified single value when `operator` is 'Lt' or 'Gt'";
+            errs.push(Error::required(&path.child("values"), detail));
         }
-        "Exists" | "DoesNotExist" if !values.is_empty() => {
-            errs.push(Error::forbidden(&at, "may not be specified when `operator` is 'Exists' or 'DoesNotExist'"));
-        }
-        "Gt" | "Lt" if values.len() != 1 => {
-            errs.push(Error::required(&at, "must be specified single value when `operator` is 'Lt' or 'Gt'"));
-        }
-        "In" | "NotIn" | "Exists" | "DoesNotExist" | "Gt" | "Lt" => {}
-        other => errs.push(Error::invalid(&path.child("operator"), other, "not a valid selector operator")),
+    } else if !operator_values(&r.operator, values, path, errs) {
+        errs.push(Error::invalid(&path.child("operator"), r.operator.as_str(), "not a valid selector operator"));
     }
 }
 
@@ -133,7 +133,7 @@ fn node_field(r: &NodeSelectorRequirement, path: &Path, errs: &mut ErrorList) {
         return;
     }
     for (i, value) in values.iter().enumerate() {
-        each(names::dns_subdomain(value), value, &path.child("values").index(i), errs);
+        check_name(value, names::dns_subdomain, &path.child("values").index(i), errs);
     }
 }
 
@@ -146,7 +146,7 @@ pub fn topology_term(term: &TopologySelectorTerm, path: &Path, errs: &mut ErrorL
         if r.values.is_empty() {
             errs.push(Error::required(&path.child("values"), ""));
         }
-        each(names::qualified_name(&r.key), &r.key, &path.child("key"), errs);
+        check_name(&r.key, names::qualified_name, &path.child("key"), errs);
         if !seen.insert(r.key.as_str()) {
             errs.push(Error::duplicate(&path.child("key"), r.key.as_str()));
         }

@@ -1,4 +1,4 @@
-//! Values as errors show them. Upstream validates internal types, whose JSON has Go's names for all fields, set or not:
+//! Formats values for errors. Upstream validates internal types, whose JSON has Go's names for all fields, set or not:
 //! `{"ip": "10.0.0.1"}` is shown as `{"IP":"10.0.0.1"}`. The names and their order are in `data/shown.txt`.
 
 use std::collections::HashMap;
@@ -13,7 +13,7 @@ use serde_json::Value;
 use super::{Error, Path, diff, json};
 use crate::strategy::zero_values;
 
-/// Spelling out absent fields makes a value many times longer, so one beyond this is shown as it was sent.
+/// Adding the absent fields makes a value many times longer, so one beyond this is shown as it was sent.
 const MAX_BYTES: usize = 32 << 10;
 
 static NAMES: LazyLock<HashMap<&str, &str>> = LazyLock::new(|| {

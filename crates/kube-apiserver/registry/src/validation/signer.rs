@@ -2,11 +2,11 @@
 
 use x509_parser::pem::Pem;
 
-use super::{Error, ErrorList, Path, names};
+use super::{Error, ErrorList, Path, max_bytes, names};
 
 const MAX_DOMAIN: usize = 253;
 const MAX_NAME: usize = MAX_DOMAIN + 1 + 253 + 63 + 1;
-const SHAPE: &str = "must be a fully qualified domain and path of the form 'example.com/signer-name'";
+const FORMAT: &str = "must be a fully qualified domain and path of the form 'example.com/signer-name'";
 
 pub fn name(value: &str, path: &Path, errs: &mut ErrorList) {
     if value.is_empty() {
@@ -14,28 +14,24 @@ pub fn name(value: &str, path: &Path, errs: &mut ErrorList) {
         return;
     }
     let Some((domain, rest)) = value.split_once('/').filter(|(_, rest)| !rest.contains('/')) else {
-        errs.push(Error::invalid(path, value, SHAPE));
+        errs.push(Error::invalid(path, value, FORMAT));
         return;
     };
-    if domain.len() > MAX_DOMAIN {
-        errs.push(Error::too_long(path, MAX_DOMAIN));
-    }
+    max_bytes(domain.len(), MAX_DOMAIN, path, errs);
     labels(domain, names::dns_label, path, errs);
     if !domain.contains('.') {
         let detail = "should be a domain with at least two segments separated by dots";
         errs.push(Error::invalid(path, domain, detail));
     }
     labels(rest, names::dns_subdomain, path, errs);
-    if value.len() > MAX_NAME {
-        errs.push(Error::too_long(path, MAX_NAME));
-    }
+    max_bytes(value.len(), MAX_NAME, path, errs);
 }
 
 /// Reports the errors of the first invalid dot-separated label.
 fn labels(text: &str, rule: fn(&str) -> Vec<String>, path: &Path, errs: &mut ErrorList) {
-    let found = text.split('.').map(|label| (label, rule(label))).find(|(_, wrong)| !wrong.is_empty());
-    let Some((label, wrong)) = found else { return };
-    for why in wrong {
+    let found = text.split('.').map(|label| (label, rule(label))).find(|(_, messages)| !messages.is_empty());
+    let Some((label, messages)) = found else { return };
+    for why in messages {
         errs.push(Error::invalid(path, text, &format!("validating label {label:?}: {why}")));
     }
 }
@@ -56,7 +52,7 @@ pub fn request(pem: &[u8]) -> Result<(), String> {
     pki::request::check(&block.contents).map_err(|error| error.to_string())
 }
 
-/// One certificate or several.
+/// Validates one or more PEM certificates.
 pub fn certificates(pem: &[u8]) -> Result<(), String> {
     let mut found = false;
     for block in blocks(pem) {

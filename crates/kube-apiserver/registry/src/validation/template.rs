@@ -16,7 +16,7 @@ pub fn template(t: &PodTemplateSpec, path: &Path, errs: &mut ErrorList) {
     let spec = t.spec.as_ref().unwrap_or(&empty);
     pod_annotations::annotations(&metadata.annotations, spec, &path.child("annotations"), errs);
     pod_annotations::mirror(&metadata.annotations, spec, &path.child("annotations"), errs);
-    pod_spec::pod_spec(spec, &pod_spec::Options { is_pod: false }, &path.child("spec"), errs);
+    pod_spec::pod_spec(spec, false, &path.child("spec"), errs);
     pod_annotations::same_profiles(&metadata.annotations, spec, &path.child("spec"), errs);
     if spec.ephemeral_containers.as_ref().is_some_and(|e| !e.is_empty()) {
         let detail = "ephemeral containers not allowed in pod template";
@@ -25,7 +25,7 @@ pub fn template(t: &PodTemplateSpec, path: &Path, errs: &mut ErrorList) {
 }
 
 /// The template's labels must match the selector, or the controller would create pods forever.
-pub fn selected(t: &PodTemplateSpec, selector: &LabelSelector, path: &Path, errs: &mut ErrorList) {
+pub fn matches_selector(t: &PodTemplateSpec, selector: &LabelSelector, path: &Path, errs: &mut ErrorList) {
     let given = t.metadata.as_ref().and_then(|m| m.labels.as_ref());
     let labels = given.cloned().unwrap_or_default();
     if selector::is_empty(selector) || !selector::matches(selector, &labels) {
@@ -53,7 +53,7 @@ pub fn workload(s: &LabelSelector, t: &PodTemplateSpec, kind: &str, errs: &mut E
     let (path, before) = (spec().child("selector"), errs.len());
     selector::label_selector(s, &path, errs);
     let malformed = errs.len() > before;
-    match (given(s), kind) {
+    match (unless_omitted(s), kind) {
         (None, "daemonset") => {}
         (None, _) => errs.push(Error::required(&path, "")),
         _ if selector::is_empty(s) => {
@@ -64,16 +64,16 @@ pub fn workload(s: &LabelSelector, t: &PodTemplateSpec, kind: &str, errs: &mut E
         _ => {}
     }
     if !malformed {
-        selected(t, s, &spec().child("template"), errs);
+        matches_selector(t, s, &spec().child("template"), errs);
     }
 }
 
 pub fn same_selector(new: &LabelSelector, old: &LabelSelector, errs: &mut ErrorList) {
-    immutable(&given(new), &given(old), &spec().child("selector"), errs);
+    immutable(&unless_omitted(new), &unless_omitted(old), &spec().child("selector"), errs);
 }
 
 /// Returns `None` for an omitted selector. `strategy::zero_values` marks one that was sent as `{}` with an empty map of
 /// labels.
-fn given(s: &LabelSelector) -> Option<&LabelSelector> {
+fn unless_omitted(s: &LabelSelector) -> Option<&LabelSelector> {
     (*s != LabelSelector::default()).then_some(s)
 }

@@ -8,10 +8,10 @@ use k8s_openapi::api::core::v1::{
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
-use super::volume_mount::descending;
+use super::volume_mount::relative_path;
 use super::{
-    Error, ErrorList, Path, certificate, each, env, forbid_set, items, json, maybe_name, maybe_one_of, names, required,
-    required_name, resources, selector, text, volume_driver,
+    Error, ErrorList, Path, certificate, env, forbid_set, items, json, maybe_name, maybe_one_of, names, push_invalid,
+    required, required_name, resources, selector, text, volume_driver,
 };
 use crate::defaults::volume::sources;
 
@@ -26,7 +26,7 @@ pub fn volumes<'a>(
     path: &Path,
     errs: &mut ErrorList,
 ) -> BTreeSet<&'a str> {
-    let mut sound = BTreeSet::new();
+    let mut valid = BTreeSet::new();
     for (path, v) in items(list, path) {
         let (at, before) = (path.child("name"), errs.len());
         source(v, is_pod, &path, errs);
@@ -37,31 +37,33 @@ pub fn volumes<'a>(
                 iscsi.initiatorName is specified.";
             errs.push(Error::invalid(&at, v.name.as_str(), why));
         }
-        if sound.contains(v.name.as_str()) {
+        if valid.contains(v.name.as_str()) {
             errs.push(Error::duplicate(&at, v.name.as_str()));
         }
         if errs.len() == before {
-            sound.insert(v.name.as_str());
+            valid.insert(v.name.as_str());
         }
     }
-    sound
+    valid
 }
 
 /// Validates the PVC names of ephemeral volumes, which are made from the names of the pod and the volume.
-pub fn claims_made(pod: &str, list: &Option<Vec<Volume>>, path: &Path, errs: &mut ErrorList) {
+pub fn ephemeral_claim_names(pod: &str, list: &Option<Vec<Volume>>, path: &Path, errs: &mut ErrorList) {
     // A longer name is refused by itself, and would be repeated here for every volume.
     if pod.len() > api::names::SUBDOMAIN_MAX {
         return;
     }
-    let mut made = BTreeSet::new();
+    let mut ephemeral_claims = BTreeSet::new();
     for (i, v) in list.iter().flatten().enumerate().filter(|(_, v)| v.ephemeral.is_some() && !v.name.is_empty()) {
         let claim = format!("{pod}-{}", v.name);
-        let faults = names::dns_subdomain(&claim).into_iter().map(|why| format!("PVC name {claim:?}: {why}"));
-        each(faults.collect(), &v.name, &path.index(i).child("name"), errs);
-        made.insert(claim);
+        let problems = names::dns_subdomain(&claim).into_iter().map(|why| format!("PVC name {claim:?}: {why}"));
+        push_invalid(problems.collect(), &v.name, &path.index(i).child("name"), errs);
+        ephemeral_claims.insert(claim);
     }
     for (path, v) in items(list, path) {
-        if let Some(used) = v.persistent_volume_claim.as_ref().filter(|used| made.contains(&used.claim_name)) {
+        if let Some(used) =
+            v.persistent_volume_claim.as_ref().filter(|used| ephemeral_claims.contains(&used.claim_name))
+        {
             let detail = "must not reference a PVC that gets created for an ephemeral volume";
             errs.push(Error::invalid(&path.child("persistentVolumeClaim.claimName"), used.claim_name.as_str(), detail));
         }
@@ -70,7 +72,7 @@ pub fn claims_made(pod: &str, list: &Option<Vec<Volume>>, path: &Path, errs: &mu
 
 /// Rejects ServiceAccount token volumes in a pod without a ServiceAccount. Templates are exempt, because admission may
 /// still give their pods one.
-pub fn no_tokens(list: &Option<Vec<Volume>>, path: &Path, errs: &mut ErrorList) {
+pub fn forbid_token_volumes(list: &Option<Vec<Volume>>, path: &Path, errs: &mut ErrorList) {
     for (path, of) in items(list, path).filter_map(|(path, v)| Some((path, v.projected.as_ref()?))) {
         for (path, source) in items(&of.sources, &path.child("projected.sources")) {
             let set = [(source.service_account_token.is_some(), "serviceAccountToken")];
@@ -217,13 +219,13 @@ fn key_items(list: &Option<Vec<KeyToPath>>, path: &Path, errs: &mut ErrorList) {
     }
 }
 
-/// A file inside a volume: relative, descending, and not one of the names the atomic writer uses.
+/// Validates the path of a file in a volume. Names that start with `..` are reserved for the kubelet's atomic writer.
 fn local_path(target: &str, path: &Path, errs: &mut ErrorList) {
     if target.is_empty() {
         errs.push(Error::required(path, ""));
         return;
     }
-    descending(target, path, errs);
+    relative_path(target, path, errs);
     if target.starts_with("..") && !target.starts_with("../") {
         errs.push(Error::invalid(path, target, "must not start with '..'"));
     }
@@ -255,9 +257,9 @@ fn projected(p: &ProjectedVolumeSource, path: &Path, errs: &mut ErrorList) {
         projection(source, &at, errs);
         source.service_account_token.iter().for_each(|token| local_path(&token.path, &path.child("path"), errs));
         let name = source.secret.as_ref().map(|of| &of.name).or(source.config_map.as_ref().map(|of| &of.name));
-        let again: Vec<_> =
+        let duplicates: Vec<_> =
             paths(source).into_iter().filter(|target| !target.is_empty() && !taken.insert(*target)).collect();
-        if let Some(target) = again.first() {
+        if let Some(target) = duplicates.first() {
             errs.push(Error::invalid(path, name.map_or(*target, String::as_str), "conflicting duplicate paths"));
         }
     }

@@ -4,7 +4,7 @@ use k8s_openapi::api::core::v1::PersistentVolumeClaimSpec;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
 use super::{
-    Error, ErrorList, Path, absent_or_one_of, each, items, maybe_name, names, required, resources, selector, text,
+    Error, ErrorList, Path, absent_or_one_of, maybe_name, names, required, resources, selector, supported, text,
 };
 
 const ACCESS_MODES: [&str; 4] = ["ReadOnlyMany", "ReadWriteMany", "ReadWriteOnce", "ReadWriteOncePod"];
@@ -17,13 +17,9 @@ pub(crate) fn claim_spec(s: &PersistentVolumeClaimSpec, path: &Path, errs: &mut 
     let at = path.child("resources");
     match s.resources.as_ref().and_then(|r| r.requests.as_ref()).and_then(|r| r.get("storage")) {
         None => errs.push(Error::required(&at.key("storage"), "")),
-        Some(quantity) => {
-            positive(quantity, &at.key("storage"), errs);
-        }
+        Some(quantity) => positive(quantity, &at.key("storage"), errs),
     }
-    if let Some(class) = s.storage_class_name.as_deref().filter(|c| !c.is_empty()) {
-        each(names::dns_subdomain(class), class, &path.child("storageClassName"), errs);
-    }
+    maybe_name(text(&s.storage_class_name), names::dns_subdomain, &path.child("storageClassName"), errs);
     absent_or_one_of(&s.volume_mode, &["Block", "Filesystem"], &path.child("volumeMode"), errs);
     data_sources(s, path, errs);
     let class = text(&s.volume_attributes_class_name);
@@ -65,10 +61,8 @@ pub(crate) fn access_modes(modes: &Option<Vec<String>>, path: &Path, errs: &mut 
     if list.is_empty() {
         errs.push(Error::required(path, ""));
     }
-    for (_, mode) in items(modes, path) {
-        if !ACCESS_MODES.contains(&mode.as_str()) {
-            errs.push(Error::not_supported(path, mode.as_str(), &ACCESS_MODES));
-        }
+    for mode in list {
+        supported(mode, &ACCESS_MODES, path, errs);
     }
     if list.iter().any(|m| m != "ReadWriteOncePod") && list.iter().any(|m| m == "ReadWriteOncePod") {
         errs.push(Error::forbidden(path, "may not use ReadWriteOncePod with other access modes"));

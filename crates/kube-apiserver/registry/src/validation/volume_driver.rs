@@ -1,14 +1,14 @@
-//! Sources of volumes that a driver mounts. Pods and PersistentVolumes have types of their own for each, with the same
-//! fields, so they are looked at as JSON.
+//! Validates the volume sources that a driver mounts. Pods and PersistentVolumes have separate types with the same
+//! fields for them, so they are validated as JSON.
 
 use serde_json::Value;
 
-use super::{Error, ErrorList, Path, each, maybe_name, names, supported, volume_mount};
+use super::{Error, ErrorList, Path, max_bytes, maybe_name, names, push_invalid, supported, volume_mount};
 
 const MAX_DRIVER_BYTES: usize = 63;
-const PAIRS: &str = "must be a host:port pair or multiple pairs separated by commas";
+const HOST_PORT_PAIRS: &str = "must be a host:port pair or multiple pairs separated by commas";
 /// The required fields of each source.
-const NEEDED: &[(&str, &[&str])] = &[
+const REQUIRED_FIELDS: &[(&str, &[&str])] = &[
     ("awsElasticBlockStore", &["volumeID"]),
     ("azureDisk", &["diskName", "diskURI"]),
     ("azureFile", &["secretName", "shareName"]),
@@ -31,49 +31,49 @@ const NEEDED: &[(&str, &[&str])] = &[
     ("vsphereVolume", &["volumePath"]),
 ];
 
-/// `holder` is a pod's volume or the spec of a PersistentVolume.
-pub fn sources(holder: &Value, path: &Path, errs: &mut ErrorList) {
-    for (kind, source) in holder.as_object().into_iter().flatten() {
+/// `parent` is a pod's volume or the spec of a PersistentVolume.
+pub fn sources(parent: &Value, path: &Path, errs: &mut ErrorList) {
+    for (kind, source) in parent.as_object().into_iter().flatten() {
         let path = path.child(if kind == "gcePersistentDisk" { "persistentDisk" } else { kind });
-        let needed = NEEDED.iter().filter(|(of, _)| of == kind).flat_map(|(_, fields)| *fields);
-        for field in needed.filter(|field| !has(source, field)) {
-            errs.push(Error::required(&path.child(field), if *field == "registry" { PAIRS } else { "" }));
+        let required_fields = REQUIRED_FIELDS.iter().filter(|(of, _)| of == kind).flat_map(|(_, fields)| *fields);
+        for field in required_fields.filter(|field| !has(source, field)) {
+            errs.push(Error::required(&path.child(field), if *field == "registry" { HOST_PORT_PAIRS } else { "" }));
         }
-        for (field, least) in [("lun", 0), ("partition", 1)] {
+        for (field, min) in [("lun", 0), ("partition", 1)] {
             if let Some(number) = source[field].as_i64().filter(|number| !(0..=255).contains(number)) {
-                let detail = format!("must be between {least} and 255, inclusive");
+                let detail = format!("must be between {min} and 255, inclusive");
                 errs.push(Error::invalid(&path.child(field), number, &detail));
             }
         }
-        particular(kind, source, &path, errs);
+        driver_specific(kind, source, &path, errs);
     }
 }
 
-fn word<'a>(source: &'a Value, field: &str) -> &'a str {
+fn string_field<'a>(source: &'a Value, field: &str) -> &'a str {
     source[field].as_str().unwrap_or_default()
 }
 
 fn has(source: &Value, field: &str) -> bool {
-    !word(source, field).is_empty() || source[field].get(0).is_some()
+    !string_field(source, field).is_empty() || source[field].get(0).is_some()
 }
 
-fn particular(kind: &str, source: &Value, path: &Path, errs: &mut ErrorList) {
+fn driver_specific(kind: &str, source: &Value, path: &Path, errs: &mut ErrorList) {
     match kind {
         "azureDisk" => azure_disk(source, path, errs),
         "azureFile" if source["secretNamespace"] == "" => {
             errs.push(Error::required(&path.child("secretNamespace"), ""))
         }
         "cinder" => secret(source, "name", path, errs),
-        "csi" => driver_name(word(source, "driver"), &path.child("driver"), errs),
+        "csi" => driver_name(string_field(source, "driver"), &path.child("driver"), errs),
         "fc" => fibre_channel(source, path, errs),
         "flexVolume" => flex_options(source, &path.child("options"), errs),
         "flocker" => flocker(source, path, errs),
-        "gitRepo" => volume_mount::descending(word(source, "directory"), &path.child("directory"), errs),
+        "gitRepo" => volume_mount::relative_path(string_field(source, "directory"), &path.child("directory"), errs),
         "glusterfs" => labels(source, &["endpointsNamespace"], path, errs),
         "iscsi" => iscsi(source, path, errs),
-        "local" => volume_mount::no_backsteps(word(source, "path"), &path.child("path"), errs),
-        "nfs" if !word(source, "path").starts_with('/') => {
-            errs.push(Error::invalid(&path.child("path"), word(source, "path"), "must be an absolute path"));
+        "local" => volume_mount::no_backsteps(string_field(source, "path"), &path.child("path"), errs),
+        "nfs" if !string_field(source, "path").starts_with('/') => {
+            errs.push(Error::invalid(&path.child("path"), string_field(source, "path"), "must be an absolute path"));
         }
         "quobyte" => quobyte(source, path, errs),
         "storageos" => {
@@ -96,11 +96,11 @@ fn secret(source: &Value, field: &str, path: &Path, errs: &mut ErrorList) {
 }
 
 fn labels(source: &Value, fields: &[&str], path: &Path, errs: &mut ErrorList) {
-    fields.iter().for_each(|field| maybe_name(word(source, field), names::dns_label, &path.child(field), errs));
+    fields.iter().for_each(|field| maybe_name(string_field(source, field), names::dns_label, &path.child(field), errs));
 }
 
 fn flocker(source: &Value, path: &Path, errs: &mut ErrorList) {
-    let name = word(source, "datasetName");
+    let name = string_field(source, "datasetName");
     match (name.is_empty(), has(source, "datasetUUID")) {
         (true, false) => errs.push(Error::required(path, "one of datasetName and datasetUUID is required")),
         (false, true) => {
@@ -118,22 +118,20 @@ fn flocker(source: &Value, path: &Path, errs: &mut ErrorList) {
 }
 
 fn quobyte(source: &Value, path: &Path, errs: &mut ErrorList) {
-    let registry = word(source, "registry");
-    if word(source, "tenant").len() > 64 {
+    let registry = string_field(source, "registry");
+    if string_field(source, "tenant").len() > 64 {
         errs.push(Error::required(
             &path.child("tenant"),
             "must be a UUID and may not exceed a length of 64 characters",
         ));
     } else if !registry.is_empty() && !registry.split(',').all(|pair| pair.contains(':')) {
-        errs.push(Error::invalid(&path.child("registry"), registry, PAIRS));
+        errs.push(Error::invalid(&path.child("registry"), registry, HOST_PORT_PAIRS));
     }
 }
 
 pub(crate) fn driver_name(name: &str, path: &Path, errs: &mut ErrorList) {
-    if name.len() > MAX_DRIVER_BYTES {
-        errs.push(Error::too_long(path, MAX_DRIVER_BYTES));
-    }
-    each(names::dns_subdomain(&name.to_lowercase()), name, path, errs);
+    max_bytes(name.len(), MAX_DRIVER_BYTES, path, errs);
+    push_invalid(names::dns_subdomain(&name.to_lowercase()), name, path, errs);
 }
 
 /// These keys are reserved, because the kubelet uses them to pass the pod and its Secrets to the driver.
@@ -208,7 +206,7 @@ fn azure_disk(source: &Value, path: &Path, errs: &mut ErrorList) {
         }
     }
     let (start, form) = if source["kind"] == "Managed" { ("/subscriptions/", MANAGED) } else { ("https://", BLOB) };
-    if !word(source, "diskURI").starts_with(start) {
-        errs.push(Error::not_supported(&path.child("diskURI"), word(source, "diskURI"), &[form]));
+    if !string_field(source, "diskURI").starts_with(start) {
+        errs.push(Error::not_supported(&path.child("diskURI"), string_field(source, "diskURI"), &[form]));
     }
 }

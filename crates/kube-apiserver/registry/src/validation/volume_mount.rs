@@ -13,7 +13,7 @@ pub fn mounts(c: &Container, pod: &Pod<'_>, path: &Path, errs: &mut ErrorList) {
     let mut points = BTreeSet::new();
     let list = path.child("volumeMounts");
     for (path, mount) in items(&c.volume_mounts, &list) {
-        named(&mount.name, pod, &path, errs);
+        volume_name(&mount.name, pod, &path, errs);
         if devices.contains(mount.name.as_str()) {
             let detail = "must not already exist in volumeDevices";
             errs.push(Error::invalid(&path.child("name"), mount.name.as_str(), detail));
@@ -27,7 +27,7 @@ pub fn mounts(c: &Container, pod: &Pod<'_>, path: &Path, errs: &mut ErrorList) {
             let detail = "must not already exist as a path in volumeDevices";
             errs.push(Error::invalid(&path.child("mountPath"), mount.mount_path.as_str(), detail));
         }
-        // Upstream does not say which mount these are about.
+        // Upstream's paths for these errors have no index.
         sub_paths(mount, &path, &list, errs);
         propagation(mount, c, &list.child("mountPropagation"), errs);
         recursive_read_only(mount, &list.child("recursiveReadOnly"), errs);
@@ -38,7 +38,7 @@ pub fn mounts(c: &Container, pod: &Pod<'_>, path: &Path, errs: &mut ErrorList) {
     self::devices(c, pod, &points, &path.child("volumeDevices"), errs);
 }
 
-fn named(name: &str, pod: &Pod<'_>, path: &Path, errs: &mut ErrorList) {
+fn volume_name(name: &str, pod: &Pod<'_>, path: &Path, errs: &mut ErrorList) {
     required(name, &path.child("name"), errs);
     if !pod.volumes.contains(name) {
         errs.push(Error::not_found(&path.child("name"), name));
@@ -48,7 +48,7 @@ fn named(name: &str, pod: &Pod<'_>, path: &Path, errs: &mut ErrorList) {
 fn sub_paths(mount: &VolumeMount, path: &Path, list: &Path, errs: &mut ErrorList) {
     let (sub_path, expr) = (text(&mount.sub_path), text(&mount.sub_path_expr));
     if !sub_path.is_empty() {
-        descending(sub_path, &list.child("subPath"), errs);
+        relative_path(sub_path, &list.child("subPath"), errs);
     }
     if !expr.is_empty() {
         if !sub_path.is_empty() {
@@ -58,12 +58,12 @@ fn sub_paths(mount: &VolumeMount, path: &Path, list: &Path, errs: &mut ErrorList
                 "subPathExpr and subPath are mutually exclusive",
             ));
         }
-        descending(expr, &list.child("subPathExpr"), errs);
+        relative_path(expr, &list.child("subPathExpr"), errs);
     }
 }
 
 /// Requires a relative path without `..`.
-pub(crate) fn descending(target: &str, path: &Path, errs: &mut ErrorList) {
+pub(crate) fn relative_path(target: &str, path: &Path, errs: &mut ErrorList) {
     if target.starts_with('/') {
         errs.push(Error::invalid(path, target, "must be a relative path"));
     }
@@ -121,7 +121,7 @@ fn devices(c: &Container, pod: &Pod<'_>, points: &BTreeSet<&str>, path: &Path, e
         if device.device_path.split('/').any(|part| part == "..") {
             errs.push(Error::invalid(&at, device.device_path.as_str(), "can not contain backsteps ('..')"));
         }
-        named(name, pod, &path, errs);
+        volume_name(name, pod, &path, errs);
         let claimed = pod.claims.contains(name);
         if !name.is_empty() && pod.volumes.contains(name) && !claimed {
             let detail = "can only use volume source type of PersistentVolumeClaim or Ephemeral for block mode";

@@ -19,7 +19,7 @@ pub use volume::{claim, superseded};
 /// The most warnings about pairs of items, whose number can grow quadratically.
 const MAX_PAIR_WARNINGS: usize = 16;
 /// More warnings than a response can carry.
-const MAX_PORT_ADVICE: usize = 256;
+const MAX_PORT_WARNINGS: usize = 256;
 const OLD_ANNOTATIONS: [(&str, &str); 2] = [
     (
         "scheduler.alpha.kubernetes.io/critical-pod",
@@ -36,8 +36,8 @@ pub fn is_new(of: &ObjectMeta) -> bool {
 /// Warns about a name that is not a DNS label. `used_in` says where the name is used.
 pub fn host_name(of: &ObjectMeta, used_in: &str) -> Option<String> {
     const ADVICE: &str = "which can result in surprising behavior; a DNS label is recommended";
-    let faults = names::dns_label(of.name.as_ref().filter(|_| is_new(of))?).join(" ");
-    (!faults.is_empty()).then(|| format!("metadata.name: this is used in {used_in}, {ADVICE}: [{faults}]"))
+    let problems = names::dns_label(of.name.as_ref().filter(|_| is_new(of))?).join(" ");
+    (!problems.is_empty()).then(|| format!("metadata.name: this is used in {used_in}, {ADVICE}: [{problems}]"))
 }
 
 /// Returns the warnings for a workload that names its pods after itself.
@@ -62,7 +62,7 @@ pub fn range(given: &str, path: &Path) -> Option<String> {
 }
 
 /// Returns the warnings for the addresses in the status of a Service or an Ingress.
-pub fn balancer<'a>(addresses: impl Iterator<Item = &'a Option<String>>) -> Vec<String> {
+pub fn load_balancer_status<'a>(addresses: impl Iterator<Item = &'a Option<String>>) -> Vec<String> {
     let path = Path::new("status.loadBalancer.ingress");
     addresses.enumerate().filter_map(|(at, ip)| address(text(ip), &path.index(at))).collect()
 }
@@ -84,26 +84,26 @@ pub fn old_annotations(of: &ObjectMeta, spec: &PodSpec, is_pod: bool, path: &Pat
     const SECCOMP: &str = "non-functional in v1.27+; use the \"seccompProfile\" field instead";
     const APP_ARMOR: &str = "deprecated since v1.30; use the \"appArmorProfile\" field instead";
     let Some(annotations) = &of.annotations else { return };
-    let mut tell = |prefix: &str, name: &str, advice: &str| {
+    let mut warn_if_set = |prefix: &str, name: &str, advice: &str| {
         let key = [prefix, name].concat();
         found.extend(annotations.get(&key).map(|_| format!("{}: {advice}", path.child("annotations").key(&key))));
     };
-    OLD_ANNOTATIONS.iter().for_each(|(key, advice)| tell(key, "", advice));
+    OLD_ANNOTATIONS.iter().for_each(|(key, advice)| warn_if_set(key, "", advice));
     let of_pod = spec.security_context.as_ref();
     if of_pod.is_none_or(|of| of.seccomp_profile.is_none()) {
-        tell(pod_annotations::POD_SECCOMP, "", SECCOMP);
+        warn_if_set(pod_annotations::POD_SECCOMP, "", SECCOMP);
     }
-    let general = of_pod.and_then(|of| of.app_armor_profile.as_ref());
+    let pod_profile = of_pod.and_then(|of| of.app_armor_profile.as_ref());
     for c in spec.init_containers.iter().flatten().chain(&spec.containers) {
         let context = c.security_context.as_ref();
         if context.is_none_or(|of| of.seccomp_profile.is_none()) {
-            tell(pod_annotations::CONTAINER_SECCOMP, &c.name, SECCOMP);
+            warn_if_set(pod_annotations::CONTAINER_SECCOMP, &c.name, SECCOMP);
         }
         let own = context.and_then(|of| of.app_armor_profile.as_ref());
         // A copied annotation cannot be told from a field that the client set, so, unlike upstream, a pod can get the
         // warning although its container's field matches.
-        if own.or(general).is_none() || is_pod && own.is_some() && own != general {
-            tell(crate::defaults::pod_spec::APP_ARMOR, &c.name, APP_ARMOR);
+        if own.or(pod_profile).is_none() || is_pod && own.is_some() && own != pod_profile {
+            warn_if_set(crate::defaults::pod_spec::APP_ARMOR, &c.name, APP_ARMOR);
         }
     }
 }
@@ -190,13 +190,13 @@ fn ports(spec: &PodSpec, path: &Path, found: &mut Vec<String>) {
     let init = spec.init_containers.iter().flatten().enumerate().map(|one| ("initContainers", one));
     for (list, (i, c)) in init.chain(spec.containers.iter().enumerate().map(|one| ("containers", one))) {
         for (at, p) in items(&c.ports, &path.child(list).index(i).child("ports")) {
-            found.extend(lone_host_ip(p, &at));
+            found.extend(host_ip_without_port(p, &at));
             let earlier: &mut Vec<(Path, &ContainerPort)> =
                 by_number.entry((p.container_port, &p.protocol)).or_default();
-            let told = earlier
+            let conflicts = earlier
                 .iter()
-                .filter_map(|(other, q)| Some(format!("{at}: {} port definition with {other}", clash(p, q)?)));
-            found.extend(told.take(MAX_PORT_ADVICE.saturating_sub(found.len())));
+                .filter_map(|(other, q)| Some(format!("{at}: {} port definition with {other}", port_conflict(p, q)?)));
+            found.extend(conflicts.take(MAX_PORT_WARNINGS.saturating_sub(found.len())));
             earlier.extend((earlier.len() < MAX_PAIR_WARNINGS).then(|| (at.clone(), p)));
             let first = by_name.entry(&p.name).or_insert_with(|| at.clone());
             if p.name.is_some() && *first != at {
@@ -207,7 +207,7 @@ fn ports(spec: &PodSpec, path: &Path, found: &mut Vec<String>) {
     }
 }
 
-fn clash(one: &ContainerPort, other: &ContainerPort) -> Option<&'static str> {
+fn port_conflict(one: &ContainerPort, other: &ContainerPort) -> Option<&'static str> {
     let ([port, other_port], [ip, other_ip]) =
         ([one, other].map(|p| p.host_port.unwrap_or(0)), [one, other].map(|p| text(&p.host_ip)));
     if (port, ip) == (other_port, other_ip) {
@@ -219,7 +219,7 @@ fn clash(one: &ContainerPort, other: &ContainerPort) -> Option<&'static str> {
     }
 }
 
-fn lone_host_ip(p: &ContainerPort, path: &Path) -> Option<String> {
+fn host_ip_without_port(p: &ContainerPort, path: &Path) -> Option<String> {
     let ip = p.host_ip.as_ref().filter(|_| p.host_port.unwrap_or(0) == 0)?;
     let (name, number, protocol) = (text(&p.name), p.container_port, text(&p.protocol));
     let port = format!("{{Name:{name} HostPort:0 ContainerPort:{number} Protocol:{protocol} HostIP:{ip}}}");

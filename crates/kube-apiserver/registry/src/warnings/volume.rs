@@ -58,8 +58,8 @@ pub(super) fn pod_spec(spec: &PodSpec, path: &Path, found: &mut Vec<String>) {
 /// The paths of one projected source, with its type and its name, if it has one.
 type Source<'a> = (Vec<&'a str>, &'static str, Option<&'a str>);
 
-fn keys<'a>(items: &'a Option<Vec<KeyToPath>>, sort: &'static str, name: &'a str) -> Source<'a> {
-    (items.iter().flatten().map(|item| item.path.as_str()).collect(), sort, Some(name))
+fn keys<'a>(items: &'a Option<Vec<KeyToPath>>, type_: &'static str, name: &'a str) -> Source<'a> {
+    (items.iter().flatten().map(|item| item.path.as_str()).collect(), type_, Some(name))
 }
 
 fn projected(source: &VolumeProjection) -> Option<Source<'_>> {
@@ -85,11 +85,11 @@ fn pod_certificate(source: &VolumeProjection) -> impl Iterator<Item = Source<'_>
             (text(&of.credential_bundle_path), "PodCertificate credential bundle"),
         ]
     });
-    files.filter(|(path, _)| !path.is_empty()).map(|(path, sort)| (vec![path], sort, None))
+    files.filter(|(path, _)| !path.is_empty()).map(|(path, type_)| (vec![path], type_, None))
 }
 
-fn shown((_, sort, name): &Source<'_>) -> String {
-    name.map_or_else(|| format!("({sort})"), |name| format!("({sort} {:?})", api::field::shortened(name)))
+fn describe((_, type_, name): &Source<'_>) -> String {
+    name.map_or_else(|| format!("({type_})"), |name| format!("({type_} {:?})", api::field::shortened(name)))
 }
 
 fn files(volume: &Volume, found: &mut Vec<String>) {
@@ -102,14 +102,14 @@ fn files(volume: &Volume, found: &mut Vec<String>) {
             found.push(format!(
                 "volume {:?} {}: overlapping paths: {later:?} with {earlier:?}",
                 volume.name,
-                shown(&source)
+                describe(&source)
             ));
         }
     }
     let sources = || volume.projected.iter().flat_map(|of| of.sources.iter().flatten());
     let all = sources().flat_map(|source| projected(source).into_iter().chain(pod_certificate(source)));
     for pair in overlaps(&all.collect::<Vec<_>>()) {
-        let [later, earlier] = pair.map(|(path, source)| format!("{path:?} {}", shown(source)));
+        let [later, earlier] = pair.map(|(path, source)| format!("{path:?} {}", describe(source)));
         found.push(format!("volume {:?} (Projected): overlapping paths: {later} with {earlier}", volume.name));
     }
     if sources().any(|source| *source == Default::default()) {

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde_json::json;
 
 use crate::samples::{Sample, name, samples};
-use crate::support::context;
+use crate::support::{Rules, context};
 
 #[test]
 fn every_kind_has_a_sample_here() {
@@ -22,7 +22,8 @@ fn a_plain_object_is_accepted_defaults_once_and_may_be_written_again_unchanged()
     let of_rows = |(group, kind, object): Sample| rows(group, kind).into_iter().map(move |row| (row, object.clone()));
     for (row, mut object) in samples().into_iter().flat_map(of_rows) {
         let (group, kind) = (row.group, row.kind);
-        let rules = registry::strategy_for(group, row.version, kind).expect("the table finds its own rows");
+        let rules =
+            Rules::find(features::Features::DEFAULT, group, row.version, kind).expect("the table finds its own rows");
         let ctx = context();
         object["metadata"] = json!({"name": name(kind), "namespace": "default", "uid": "u-1"});
 
@@ -47,6 +48,6 @@ fn a_plain_object_is_accepted_defaults_once_and_may_be_written_again_unchanged()
 
 #[test]
 fn an_unknown_kind_has_no_rules() {
-    assert!(registry::strategy_for("apps", "v1beta1", "Deployment").is_none());
-    assert!(registry::strategy_for("example.com", "v1", "Deployment").is_none());
+    assert!(Rules::find(features::Features::DEFAULT, "apps", "v1beta1", "Deployment").is_none());
+    assert!(Rules::find(features::Features::DEFAULT, "example.com", "v1", "Deployment").is_none());
 }

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use crate::samples::request;
-use crate::support::{approval_context, check, check_status, check_update, context, prepared, refused, with};
+use crate::support::{Rules, approval_context, check, check_status, check_update, context, prepared, refused, with};
 
 const KIND: &str = "CertificateSigningRequest";
 
@@ -50,7 +50,7 @@ fn a_request_that_was_changed() {
         engine.encode(&block.contents)
     );
     let changed = with(asked, "/spec/request", json!(engine.encode(pem)));
-    let errors = registry::strategy_for("certificates.k8s.io", "v1", KIND).expect("a row");
+    let errors = Rules::find(features::Features::DEFAULT, "certificates.k8s.io", "v1", KIND).expect("a row");
     let errors = errors.validate_create(&prepared(KIND, changed), &context()).expect("decodes").to_string();
     assert!(errors.starts_with("spec.request: Invalid value"), "{errors}");
 }
@@ -66,7 +66,7 @@ fn only_those_who_approve_decide() {
     let approval = approval_context();
     refused(KIND, asked.clone(), with_status("Approved"), &approval, "");
     let both = json!([{"type": "Approved", "status": "True"}, {"type": "Denied", "status": "False"}]);
-    let rules = registry::strategy_for("certificates.k8s.io", "v1", KIND).expect("a row");
+    let rules = Rules::find(features::Features::DEFAULT, "certificates.k8s.io", "v1", KIND).expect("a row");
     let mut new = with(asked.clone(), "/status/conditions", both);
     let old = prepared(KIND, asked.clone());
     rules.prepare_update(&mut new, &old, &approval).expect("decodes");
@@ -83,7 +83,7 @@ fn a_certificate_is_given_once() {
     let engine = base64::engine::general_purpose::STANDARD;
     let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
     let certificate = rcgen::CertificateParams::default().self_signed(&key).expect("signed").pem();
-    let rules = registry::strategy_for("certificates.k8s.io", "v1", KIND).expect("a row");
+    let rules = Rules::find(features::Features::DEFAULT, "certificates.k8s.io", "v1", KIND).expect("a row");
     let status = registry::Context { status: true, ..context() };
     let old = prepared(KIND, request());
     let given = with(old.clone(), "/status/certificate", json!(engine.encode(&certificate)));

@@ -1,10 +1,10 @@
 //! A `Draft` gives the same results as separate strategy calls, which convert the whole object at every step.
 
-use registry::{Changed, Context, Draft, Erased};
+use registry::{Changed, Context, Draft};
 use serde_json::{Error, Value, json};
 
 use crate::samples::{name, samples};
-use crate::support::{context, rules};
+use crate::support::{Rules, context, rules};
 
 /// Returns copies of a value in which one field is removed, emptied or negative.
 fn variants(value: &Value) -> Vec<Value> {
@@ -32,10 +32,10 @@ fn variants(value: &Value) -> Vec<Value> {
 }
 
 /// Runs one write both ways, with the server's edits of the metadata, and returns the prepared object.
-fn compare(strategy: &dyn Erased, sent: &Value, old: Option<&Value>, ctx: &Context) -> Result<Value, Error> {
+fn compare(strategy: Rules, sent: &Value, old: Option<&Value>, ctx: &Context) -> Result<Value, Error> {
     let mut expected = sent.clone();
     strategy.default(&mut expected)?;
-    let mut draft = Draft::defaulted(strategy, sent.clone()).expect("the same object decodes");
+    let mut draft = Draft::defaulted(strategy.0, sent.clone()).expect("the same object decodes");
     for object in [&mut expected, draft.edit(Changed::Metadata)] {
         object["metadata"]["uid"] = "u-1".into();
     }
@@ -44,16 +44,16 @@ fn compare(strategy: &dyn Erased, sent: &Value, old: Option<&Value>, ctx: &Conte
         None => strategy.prepare_create(&mut expected, ctx)?,
     }
     match old {
-        Some(old) => draft.prepare_update(strategy, old, ctx),
-        None => draft.prepare_create(strategy, ctx),
+        Some(old) => draft.prepare_update(strategy.0, old, ctx),
+        None => draft.prepare_create(strategy.0, ctx),
     }
     .expect("the same object decodes");
     assert_eq!(*draft, expected, "{sent}");
-    assert_eq!(draft.check(strategy, old, ctx).ok(), strategy.check(&expected, old, ctx).ok(), "{sent}");
+    assert_eq!(draft.check(strategy.0, old, ctx).ok(), strategy.check(&expected, old, ctx).ok(), "{sent}");
     Ok(expected)
 }
 
-fn compare_variants(strategy: &dyn Erased, sample: &Value) {
+fn compare_variants(strategy: Rules, sample: &Value) {
     let stored = compare(strategy, sample, None, &context()).expect("the sample decodes");
     for sent in variants(sample).iter().chain([sample, &stored]) {
         if compare(strategy, sent, None, &context()).is_ok() {
@@ -103,7 +103,7 @@ fn validation_sees_an_edit_whatever_was_declared() {
             "preemptionPolicy": "Never", "imagePullSecrets": [{"name": "a"}]}});
     let role = json!({"metadata": {"name": "a"}, "rules": [{"apiGroups": [""], "resources": ["a"], "verbs": ["get"]}]});
     for (strategy, sent) in [(rules("Pod"), pod), (rules("Role"), role)] {
-        let draft = || Draft::defaulted(strategy, sent.clone()).expect("it decodes");
+        let draft = || Draft::defaulted(strategy.0, sent.clone()).expect("it decodes");
         let mut rejected = 0;
         for edited in variants(&draft()) {
             let Ok(expected) = strategy.check(&edited, None, &context()) else { continue };
@@ -112,7 +112,7 @@ fn validation_sees_an_edit_whatever_was_declared() {
                 let mut draft = draft();
                 draft.edit(declared).clone_from(&edited);
                 assert_eq!(
-                    draft.check(strategy, None, &context()).expect("it decodes"),
+                    draft.check(strategy.0, None, &context()).expect("it decodes"),
                     expected,
                     "{declared:?} {edited}"
                 );
@@ -131,13 +131,13 @@ fn creates_and_updates_decode_once_and_encode_once() -> Result<(), Error> {
         // Filling in zero values would take another conversion.
         strategy.default(&mut sample)?;
         for old in [None, Some(&sample)] {
-            let mut draft = Draft::defaulted(strategy, sample.clone())?;
+            let mut draft = Draft::defaulted(strategy.0, sample.clone())?;
             draft.edit(Changed::Metadata)["metadata"]["uid"] = "u-1".into();
             match old {
-                Some(old) => draft.prepare_update(strategy, old, ctx)?,
-                None => draft.prepare_create(strategy, ctx)?,
+                Some(old) => draft.prepare_update(strategy.0, old, ctx)?,
+                None => draft.prepare_create(strategy.0, ctx)?,
             }
-            draft.check(strategy, old, ctx)?;
+            draft.check(strategy.0, old, ctx)?;
             assert_eq!((draft.conversions().decoded, draft.conversions().encoded), (1, 1), "{kind}");
         }
     }

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::support::{check, context, with};
+use crate::support::{Rules, check, context, with};
 
 fn event() -> Value {
     json!({"metadata": {"name": "e", "namespace": "default"}, "involvedObject": {"kind": "Pod", "namespace": "default"},
@@ -34,7 +34,7 @@ fn an_event_with_a_time_names_its_recorder() {
 
 #[test]
 fn the_new_group_is_strict() {
-    let rules = registry::strategy_for("events.k8s.io", "v1", "Event").expect("a row");
+    let rules = Rules::find(features::Features::DEFAULT, "events.k8s.io", "v1", "Event").expect("a row");
     let object = json!({"metadata": {"namespace": "default"}, "regarding": {"namespace": "default"},
         "reportingController": "kubelet", "reportingInstance": "n", "action": "a", "reason": "r", "type": "Normal"});
     let errors = rules.validate_create(&object, &context()).expect("decodes");

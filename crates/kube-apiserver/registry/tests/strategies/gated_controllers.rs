@@ -1,26 +1,28 @@
 //! The rules that the gates of storage migration, device taint rules, autoscaling and volume limits turn on.
 
 use features::{Features, Version};
-use registry::{Context, Erased};
+use registry::Context;
 use serde_json::{Value, json};
+
+use crate::support::Rules;
 
 const V1_37: Features = Features::of(Version::V1_37);
 const THEN: &str = "1970-01-01T00:00:00Z";
 const NOW: &str = "2026-01-01T00:00:00Z";
 
-fn rules(features: Features, kind: &str) -> &'static dyn Erased {
+fn rules(features: Features, kind: &str) -> Rules {
     let (group, version) = match kind {
         "StorageVersionMigration" => ("storagemigration.k8s.io", "v1"),
         "DeviceTaintRule" => ("resource.k8s.io", "v1"),
         "CSIDriver" => ("storage.k8s.io", "v1"),
         _ => ("autoscaling", "v2"),
     };
-    registry::strategy_with(features, group, version, kind).expect("a built-in kind")
+    Rules::find(features, group, version, kind).expect("a built-in kind")
 }
 
 /// Returns the object as it would be stored, and its errors.
-fn write(rules: &dyn Erased, mut new: Value, old: Option<&Value>, status: bool) -> (Value, Vec<String>) {
-    let ctx = Context { now: NOW.parse().expect("a time"), namespace: String::new(), seed: 0, status, approval: false };
+fn write(rules: Rules, mut new: Value, old: Option<&Value>, status: bool) -> (Value, Vec<String>) {
+    let ctx = Context { now: NOW.parse().expect("a time"), namespace: String::new(), status, approval: false };
     rules.default(&mut new).expect("the right shape");
     let errors = match old {
         Some(old) => rules.prepare_update(&mut new, old, &ctx).and_then(|()| rules.validate_update(&new, old, &ctx)),
@@ -95,7 +97,7 @@ fn an_autoscaler_scales_to_zero_on_external_metrics_with_the_gate() {
     assert_errors(write(new, of(0, &json!([])), None, false), &["at least one Object or External"]);
     assert_errors(write(old, of(0, &metrics), None, false), &["greater than or equal to 1"]);
     assert_errors(write(old, of(0, &metrics), Some(&of(0, &metrics)), false), &[]);
-    assert_eq!([old.has_generation(), new.has_generation()], [false, true]);
+    assert_eq!([old.flags().has_generation, new.flags().has_generation], [false, true]);
 }
 
 #[test]
@@ -105,4 +107,16 @@ fn a_csi_driver_allows_scheduling_by_default() {
         driver["spec"]["preventPodSchedulingIfMissing"].take()
     };
     assert_eq!([Features::DEFAULT, V1_37].map(default), [Value::Null, false.into()]);
+}
+
+#[test]
+fn a_csi_driver_update_repeats_the_token_warning_only_if_it_changes_the_token_requests() {
+    assert!(V1_37.is_on(features::Gate::VolumeLimitScaling));
+    for features in [Features::DEFAULT, V1_37] {
+        let rules = rules(features, "CSIDriver");
+        let driver =
+            |audience| write(rules, json!({"spec": {"tokenRequests": [{"audience": audience}]}}), None, false).0;
+        let warnings = |new| rules.check(&new, Some(&driver("a")), &crate::support::context()).expect("a driver").1;
+        assert_eq!([warnings(driver("a")).len(), warnings(driver("b")).len()], [0, 1]);
+    }
 }

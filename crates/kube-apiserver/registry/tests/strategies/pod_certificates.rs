@@ -7,17 +7,17 @@ use jiff::SignedDuration;
 use pki::pod_key::KeyType;
 use pki::{Authority, Leaf};
 use rcgen::{CertificateParams, KeyPair, PublicKeyData as _, SigningKey as _};
-use registry::{Context, Erased};
+use registry::Context;
 use serde_json::{Value, json};
 
-use crate::support::{context, with};
+use crate::support::{Rules, context, with};
 
 const BUNDLE: &str = "ClusterTrustBundle";
 const REQUEST: &str = "PodCertificateRequest";
 
-fn rules(kind: &str) -> &'static dyn Erased {
+fn rules(kind: &str) -> Rules {
     let group = if kind == "Pod" { "" } else { "certificates.k8s.io" };
-    registry::kinds::strategy_with(Features::of(Version::V1_37), group, "v1", kind).expect("a built-in kind")
+    Rules::find(Features::of(Version::V1_37), group, "v1", kind).expect("a built-in kind")
 }
 
 /// Asserts that a write fails with an error that contains `expected`, or succeeds if that is empty.

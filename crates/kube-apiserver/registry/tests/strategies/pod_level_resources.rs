@@ -2,12 +2,13 @@
 
 use features::{Features, Version};
 use registry::Context;
-use registry::{strategy_for, strategy_with};
 use serde_json::{Value, json};
+
+use crate::support::Rules;
 
 /// Creates a pod with one container, to which admission adds a second. Returns its pod-level resources.
 fn created(whole: Value, first: Value, injected: Value) -> Value {
-    let rules = strategy_with(Features::of(Version::V1_37), "", "v1", "Pod").expect("built in");
+    let rules = Rules::find(Features::of(Version::V1_37), "", "v1", "Pod").expect("built in");
     let container = |name, resources| json!({"name": name, "image": "i", "resources": resources});
     let spec = json!({"resources": whole, "containers": [container("a", first)]});
     let mut pod = json!({"metadata": {"name": "p"}, "spec": spec});
@@ -15,12 +16,14 @@ fn created(whole: Value, first: Value, injected: Value) -> Value {
     pod["spec"]["containers"].as_array_mut().expect("a list").push(container("b", injected));
     rules.default(&mut pod).expect("a pod");
     let now = jiff::Timestamp::UNIX_EPOCH;
-    let ctx = Context { now, namespace: "n".to_owned(), seed: 0, status: false, approval: false };
-    let (errors, _) = rules.prepare_and_check_create(&mut pod, &ctx).expect("a pod");
+    let ctx = Context { now, namespace: "n".to_owned(), status: false, approval: false };
+    let decoded = &mut registry::Decoded::default();
+    rules.0.prepare_create(&mut pod, &ctx, decoded).expect("a pod");
+    let (errors, _) = rules.0.check(&pod, None, &ctx, decoded).expect("a pod");
     assert!(errors.is_empty(), "{errors}");
 
     let mut at_1_36 = pod.clone();
-    strategy_for("", "v1", "Pod").expect("built in").default(&mut at_1_36).expect("a pod");
+    Rules::find(Features::DEFAULT, "", "v1", "Pod").expect("built in").default(&mut at_1_36).expect("a pod");
     assert_eq!(at_1_36["spec"], pod["spec"]);
     pod["spec"]["resources"].take()
 }

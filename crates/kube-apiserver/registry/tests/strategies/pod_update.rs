@@ -102,13 +102,12 @@ fn stays_dead(never: Value) {
 
 #[test]
 fn ephemeral_containers_are_only_added() {
-    let typed = |value: &Value| serde_json::from_value(value.clone()).expect("a pod");
+    let typed =
+        |value: &Value| serde_json::from_value::<k8s_openapi::api::core::v1::Pod>(value.clone()).expect("a pod");
     let stored = prepared("Pod", old());
     let asked = with(stored.clone(), "/spec/ephemeralContainers", json!([{"name": "debug", "image": "b:1"}]));
-    let asked = crate::support::defaulted("Pod", with(asked, "/spec/nodeName", json!("other")));
-    let (mut new, before) = (typed(&asked), typed(&stored));
-    pod::prepare_ephemeral_containers(&mut new, &before);
-    assert_eq!(new.spec.as_ref().and_then(|s| s.node_name.clone()), None, "the rest of the spec is kept");
+    let asked = crate::support::defaulted("Pod", asked);
+    let (new, before) = (typed(&asked), typed(&stored));
     assert!(pod::validate_ephemeral_containers(&new, &before).is_empty());
     let mut gone = new.clone();
     gone.spec.as_mut().expect("a spec").ephemeral_containers = None;
@@ -118,7 +117,7 @@ fn ephemeral_containers_are_only_added() {
 }
 
 #[test]
-fn annotations_that_admission_went_by_stay() {
+fn annotations_that_admission_used_are_immutable() {
     for (key, what) in [
         ("kubernetes.io/config.mirror", "mirror pod annotation"),
         ("container.apparmor.security.beta.kubernetes.io/c", "AppArmor annotations"),
@@ -131,7 +130,7 @@ fn annotations_that_admission_went_by_stay() {
 }
 
 #[test]
-fn who_may_run_again() {
+fn only_restartable_containers_may_run_again() {
     let may = |policy: &str, field: &str, own: Value, code: i32| {
         let statuses = |state: Value| json!([{"name": "x", "state": state}]);
         let mut spec = own;

@@ -2,15 +2,16 @@
 
 use features::{Features, Version};
 use registry::Context;
-use registry::strategy_with;
 use serde_json::json;
+
+use crate::support::Rules;
 
 const MOUNT_OPTION: &str = "MountOption";
 
 #[test]
 fn mount_option_needs_the_gate_unless_the_object_has_it_already() {
     let errors = |version, policy: &str, old: Option<&str>| {
-        let rules = strategy_with(Features::of(version), "", "v1", "PodTemplate").expect("a kind");
+        let rules = Rules::find(Features::of(version), "", "v1", "PodTemplate").expect("a kind");
         let object = |policy: &str| {
             let containers = json!([{"name": "c", "image": "i"}]);
             let spec = json!({"containers": containers, "securityContext": {"seLinuxChangePolicy": policy}});
@@ -20,7 +21,7 @@ fn mount_option_needs_the_gate_unless_the_object_has_it_already() {
             object
         };
         let (now, namespace) = (jiff::Timestamp::UNIX_EPOCH, "default".to_owned());
-        let ctx = Context { now, namespace, seed: 0, status: false, approval: false };
+        let ctx = Context { now, namespace, status: false, approval: false };
         let (errors, _) = rules.check(&object(policy), old.map(object).as_ref(), &ctx).expect("a template");
         String::from_iter(errors.iter().map(ToString::to_string))
     };

@@ -1,13 +1,52 @@
 //! Helpers that run a strategy and check its result.
 
-use registry::{Context, Erased};
-use serde_json::{Map, Value};
+use api::ErrorList;
+use features::Features;
+use registry::{Checked, Context, Decoded, Erased};
+use serde_json::{Error, Map, Value};
+
+/// Runs each step of a strategy on its own, without the typed objects of an earlier step.
+#[derive(Clone, Copy)]
+pub struct Rules(pub &'static dyn Erased);
+
+impl std::ops::Deref for Rules {
+    type Target = dyn Erased;
+
+    fn deref(&self) -> &Self::Target {
+        self.0
+    }
+}
+
+impl Rules {
+    pub fn find(features: Features, group: &str, version: &str, kind: &str) -> Option<Self> {
+        registry::strategy_for(features, group, version, kind).map(Self)
+    }
+
+    pub fn prepare_create(self, object: &mut Value, ctx: &Context) -> Result<(), Error> {
+        self.0.prepare_create(object, ctx, &mut Decoded::default())
+    }
+
+    pub fn prepare_update(self, new: &mut Value, old: &Value, ctx: &Context) -> Result<(), Error> {
+        self.0.prepare_update(new, old, ctx, &mut Decoded::default())
+    }
+
+    pub fn check(self, new: &Value, old: Option<&Value>, ctx: &Context) -> Result<Checked, Error> {
+        self.0.check(new, old, ctx, &mut Decoded::default())
+    }
+
+    pub fn validate_create(self, object: &Value, ctx: &Context) -> Result<ErrorList, Error> {
+        Ok(self.check(object, None, ctx)?.0)
+    }
+
+    pub fn validate_update(self, new: &Value, old: &Value, ctx: &Context) -> Result<ErrorList, Error> {
+        Ok(self.check(new, Some(old), ctx)?.0)
+    }
+}
 
 pub fn context() -> Context {
     Context {
         now: "2026-01-02T03:04:05Z".parse().expect("a time"),
         namespace: "default".to_owned(),
-        seed: 1,
         status: false,
         approval: false,
     }
@@ -22,12 +61,12 @@ pub fn approval_context() -> Context {
 }
 
 /// Returns the strategy of a kind, preferring the core group if several have that name.
-pub fn rules(kind: &str) -> &'static dyn Erased {
+pub fn rules(kind: &str) -> Rules {
     rules_of(registry::TABLE.iter().find(|row| row.kind == kind).expect("the kind has a row"))
 }
 
-pub fn rules_of(row: &registry::Row) -> &'static dyn Erased {
-    registry::strategy_for(row.group, row.version, row.kind).expect("the table finds its own rows")
+pub fn rules_of(row: &registry::Row) -> Rules {
+    Rules::find(Features::DEFAULT, row.group, row.version, row.kind).expect("the table finds its own rows")
 }
 
 /// The object with one field, named by its JSON pointer, set; `null` takes it away.

@@ -9,7 +9,7 @@ use api::{ApiError, meta, names};
 use features::{Features, Version};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::StatusCause;
-use registry::{Context, Erased};
+use registry::{Context, Decoded, Erased};
 use schema::{Node, Schemas};
 use serde_json::{Value, json};
 
@@ -49,7 +49,8 @@ static KIND_INDEXES: LazyLock<BTreeMap<&str, usize>> =
 static KINDS: LazyLock<Vec<Kind>> = LazyLock::new(|| {
     let kind = |row: &Arc<Resource>| Kind {
         row: row.clone(),
-        strategy: registry::strategy_for(&row.group, &row.version, &row.kind).expect("a built-in kind"),
+        strategy: registry::strategy_for(features::Features::DEFAULT, &row.group, &row.version, &row.kind)
+            .expect("a built-in kind"),
         node: Schemas::builtin().kind(&row.group, &row.version, &row.kind).expect("a built-in kind"),
     };
     TABLE.rows().iter().map(kind).collect()
@@ -129,16 +130,16 @@ impl Api {
         let uid = uuid::Uuid::from_u64_pair(self.rng.next_u64(), self.rng.next_u64());
         metadata.insert("uid".to_owned(), uid.to_string().into());
         metadata.insert("creationTimestamp".to_owned(), meta::format_time(clock::now()).into());
-        if kind.strategy.has_generation() {
+        if kind.strategy.flags().has_generation {
             metadata.insert("generation".to_owned(), 1.into());
         }
         if let Some((_, finalizer)) = PROTECTED.iter().find(|(name, _)| *name == kind.row.kind) {
             metadata.insert("finalizers".to_owned(), json!([finalizer]));
         }
         let ctx = context(&object, false);
-        kind.strategy.prepare_create(&mut object, &ctx).map_err(bad_request)?;
+        kind.strategy.prepare_create(&mut object, &ctx, &mut Decoded::default()).map_err(bad_request)?;
         kind.row.set_type(&mut object);
-        let errors = kind.strategy.validate_create(&object, &ctx).map_err(bad_request)?;
+        let (errors, _) = kind.strategy.check(&object, None, &ctx, &mut Decoded::default()).map_err(bad_request)?;
         refuse(kind, &object, &errors)?;
         Ok(self.store.put(at, object))
     }
@@ -169,15 +170,16 @@ impl Api {
         let ctx = context(&old, sub == "status");
         kind.strategy.default(&mut new).map_err(bad_request)?;
         if matches!(sub, "" | "status") {
-            kind.strategy.prepare_update(&mut new, &old, &ctx).map_err(bad_request)?;
+            kind.strategy.prepare_update(&mut new, &old, &ctx, &mut Decoded::default()).map_err(bad_request)?;
         }
         keep_metadata(&mut new, &old);
         kind.row.set_type(&mut new);
-        if sub.is_empty() && kind.strategy.has_generation() && new["spec"] != old["spec"] {
+        if sub.is_empty() && kind.strategy.flags().has_generation && new["spec"] != old["spec"] {
             meta::metadata_mut(&mut new).insert("generation".to_owned(), (meta::generation(&old) + 1).into());
         }
         if matches!(sub, "" | "status") {
-            let errors = kind.strategy.validate_update(&new, &old, &ctx).map_err(bad_request)?;
+            let (errors, _) =
+                kind.strategy.check(&new, Some(&old), &ctx, &mut Decoded::default()).map_err(bad_request)?;
             refuse(kind, &new, &errors)?;
         }
         if meta::is_deleting(&old) && is_done(kind, &new) {
@@ -193,7 +195,7 @@ impl Api {
                 json_patch::merge(&mut new, patch);
                 Ok(new)
             }
-            Patch::Strategic(patch) => Ok(schema::strategic_merge(old, patch, kind(at).node)?),
+            Patch::Strategic(patch) => Ok(schema::strategic_merge(old, patch, kind(at).node, false)?.0),
         })
     }
 
@@ -245,7 +247,7 @@ fn bad_request(error: serde_json::Error) -> ApiError {
 
 fn context(object: &Value, status: bool) -> Context {
     let namespace = meta::namespace(object).to_owned();
-    Context { now: clock::now(), namespace, seed: 0, status, approval: false }
+    Context { now: clock::now(), namespace, status, approval: false }
 }
 
 fn refuse(kind: &Kind, object: &Value, errors: &api::ErrorList) -> Result<(), ApiError> {
@@ -312,7 +314,7 @@ fn propagate(kind: &Kind, object: &mut Value, policy: Option<&str>) {
         Some("Foreground") => Some(FOREGROUND),
         Some("Orphan") => Some(ORPHAN),
         Some(_) => None,
-        None if !decided && kind.strategy.orphans_by_default() => Some(ORPHAN),
+        None if !decided && kind.strategy.flags().orphans_by_default => Some(ORPHAN),
         None => return,
     };
     let kept = meta::finalizers(object).into_iter().filter(|name| ![ORPHAN, FOREGROUND].contains(name));

@@ -102,12 +102,12 @@ fn from_storage(mut scaler: Value) -> Value {
     let (metrics, behavior) = (take(&mut scaler, "spec", "metrics"), take(&mut scaler, "spec", "behavior"));
     let (current, conditions) =
         (take(&mut scaler, "status", "currentMetrics"), take(&mut scaler, "status", "conditions"));
-    let (processor, others): (Vec<_>, Vec<_>) = items(&metrics).partition(|m| cpu_utilization(m, "target").is_some());
-    if let Some(share) = processor.first().and_then(|m| cpu_utilization(m, "target")) {
-        scaler["spec"][TARGET] = share.clone();
+    let (cpu, others): (Vec<_>, Vec<_>) = items(&metrics).partition(|m| cpu_utilization(m, "target").is_some());
+    if let Some(percent) = cpu.first().and_then(|m| cpu_utilization(m, "target")) {
+        scaler["spec"][TARGET] = percent.clone();
     }
-    if let Some(share) = items(&current).find_map(|m| cpu_utilization(m, "current")) {
-        scaler["status"][CURRENT] = share.clone();
+    if let Some(percent) = items(&current).find_map(|m| cpu_utilization(m, "current")) {
+        scaler["status"][CURRENT] = percent.clone();
     }
     for count in ["currentReplicas", "desiredReplicas"] {
         let status = &mut scaler["status"];
@@ -115,8 +115,8 @@ fn from_storage(mut scaler: Value) -> Value {
             status[count] = 0.into();
         }
     }
-    let others: Vec<Value> = others.into_iter().map(|m| first_version(m, SPEC_FIELDS)).collect();
-    let current: Vec<Value> = items(&current).map(|m| first_version(m, STATUS_FIELDS)).collect();
+    let others: Vec<Value> = others.into_iter().map(|m| metric_to_v1(m, SPEC_FIELDS)).collect();
+    let current: Vec<Value> = items(&current).map(|m| metric_to_v1(m, STATUS_FIELDS)).collect();
     let conditions: Vec<Value> = items(&conditions).cloned().collect();
     for (name, list) in [(METRICS, others), (CURRENT_METRICS, current), (CONDITIONS, conditions)] {
         if !list.is_empty() {
@@ -131,23 +131,24 @@ fn from_storage(mut scaler: Value) -> Value {
 
 pub(crate) fn to_storage(mut scaler: Value) -> Value {
     scaler["apiVersion"] = "autoscaling/v2".into();
-    let noted = |scaler: &mut Value, name: &str| -> Value {
+    let take_annotation = |scaler: &mut Value, name: &str| -> Value {
         let text = meta::metadata_mut(scaler).get_mut("annotations").and_then(|all| all.as_object_mut()?.remove(name));
         text.and_then(|text| serde_json::from_str(text.as_str()?).ok()).unwrap_or_default()
     };
     let [metrics, current, conditions, behavior] =
-        [METRICS, CURRENT_METRICS, CONDITIONS, BEHAVIOR].map(|name| noted(&mut scaler, name));
-    let mut wanted: Vec<Value> = items(&metrics).map(|m| second_version(m, SPEC_FIELDS)).collect();
-    if let Some(share) = take(&mut scaler, "spec", TARGET).as_i64() {
+        [METRICS, CURRENT_METRICS, CONDITIONS, BEHAVIOR].map(|name| take_annotation(&mut scaler, name));
+    let mut wanted: Vec<Value> = items(&metrics).map(|m| metric_to_v2(m, SPEC_FIELDS)).collect();
+    if let Some(percent) = take(&mut scaler, "spec", TARGET).as_i64() {
         wanted.push(json!({"type": "Resource", "resource": {"name": "cpu", "target": {
-            "type": "Utilization", "averageUtilization": share}}}));
+            "type": "Utilization", "averageUtilization": percent}}}));
     }
     if !wanted.is_empty() {
         scaler["spec"]["metrics"] = wanted.into();
     }
-    let mut found: Vec<Value> = items(&current).map(|m| second_version(m, STATUS_FIELDS)).collect();
-    if let Some(share) = take(&mut scaler, "status", CURRENT).as_i64().filter(|_| found.is_empty()) {
-        found.push(json!({"type": "Resource", "resource": {"name": "cpu", "current": {"averageUtilization": share}}}));
+    let mut found: Vec<Value> = items(&current).map(|m| metric_to_v2(m, STATUS_FIELDS)).collect();
+    if let Some(percent) = take(&mut scaler, "status", CURRENT).as_i64().filter(|_| found.is_empty()) {
+        found
+            .push(json!({"type": "Resource", "resource": {"name": "cpu", "current": {"averageUtilization": percent}}}));
     }
     if !found.is_empty() {
         scaler["status"]["currentMetrics"] = found.into();
@@ -156,14 +157,14 @@ pub(crate) fn to_storage(mut scaler: Value) -> Value {
         scaler["status"]["conditions"] = conditions;
     }
     if behavior.is_object() {
-        scaler["spec"]["behavior"] = renamed(&behavior, small);
+        scaler["spec"]["behavior"] = renamed(&behavior, lower_first);
     }
     scaler
 }
 
-fn take(scaler: &mut Value, half: &str, field: &str) -> Value {
-    let half = scaler.get_mut(half).and_then(Value::as_object_mut);
-    half.and_then(|half| half.remove(field)).unwrap_or_default()
+fn take(scaler: &mut Value, part: &str, field: &str) -> Value {
+    let part = scaler.get_mut(part).and_then(Value::as_object_mut);
+    part.and_then(|part| part.remove(field)).unwrap_or_default()
 }
 
 fn items(list: &Value) -> impl Iterator<Item = &Value> {
@@ -173,7 +174,7 @@ fn items(list: &Value) -> impl Iterator<Item = &Value> {
 /// Returns the CPU utilization of a metric, in percent of the request.
 fn cpu_utilization<'a>(metric: &'a Value, of: &str) -> Option<&'a Value> {
     let resource = metric.get("resource").filter(|_| metric["type"] == "Resource")?;
-    resource.get(of)?.get("averageUtilization").filter(|share| resource["name"] == "cpu" && share.is_number())
+    resource.get(of)?.get("averageUtilization").filter(|percent| resource["name"] == "cpu" && percent.is_number())
 }
 
 fn annotate(scaler: &mut Value, name: &str, value: &Value) {
@@ -182,7 +183,7 @@ fn annotate(scaler: &mut Value, name: &str, value: &Value) {
     annotations[name] = value.to_string().into();
 }
 
-fn first_version(metric: &Value, sources: &[(&str, Fields)]) -> Value {
+fn metric_to_v1(metric: &Value, sources: &[(&str, Fields)]) -> Value {
     let mut out = json!({"type": metric["type"]});
     for (source, fields) in sources {
         let Some(from) = metric.get(source) else { continue };
@@ -192,7 +193,7 @@ fn first_version(metric: &Value, sources: &[(&str, Fields)]) -> Value {
     out
 }
 
-fn second_version(metric: &Value, sources: &[(&str, Fields)]) -> Value {
+fn metric_to_v2(metric: &Value, sources: &[(&str, Fields)]) -> Value {
     let mut out = json!({"type": metric["type"]});
     for (source, fields) in sources {
         let Some(from) = metric.get(source) else { continue };
@@ -222,7 +223,11 @@ fn go_names(behavior: &Value) -> Value {
     ];
     let rules = |rules: Option<&Value>| -> Value {
         let Some(rules) = rules else { return Value::Null };
-        RULES.iter().map(|(go, name)| ((*go).to_owned(), renamed(&rules[name], capital))).collect::<Map<_, _>>().into()
+        RULES
+            .iter()
+            .map(|(go, name)| ((*go).to_owned(), renamed(&rules[name], upper_first)))
+            .collect::<Map<_, _>>()
+            .into()
     };
     json!({"ScaleUp": rules(behavior.get("scaleUp")), "ScaleDown": rules(behavior.get("scaleDown"))})
 }
@@ -232,18 +237,18 @@ fn renamed(value: &Value, name: fn(&str) -> String) -> Value {
     match value {
         Value::Array(items) => items.iter().map(|item| renamed(item, name)).collect::<Vec<_>>().into(),
         Value::Object(fields) => {
-            let held = fields.iter().filter(|(_, value)| !value.is_null());
-            held.map(|(field, value)| (name(field), renamed(value, name))).collect::<Map<_, _>>().into()
+            let present = fields.iter().filter(|(_, value)| !value.is_null());
+            present.map(|(field, value)| (name(field), renamed(value, name))).collect::<Map<_, _>>().into()
         }
         plain => plain.clone(),
     }
 }
 
-fn capital(field: &str) -> String {
+fn upper_first(field: &str) -> String {
     field.chars().take(1).flat_map(char::to_uppercase).chain(field.chars().skip(1)).collect()
 }
 
-fn small(field: &str) -> String {
+fn lower_first(field: &str) -> String {
     field.chars().take(1).flat_map(char::to_lowercase).chain(field.chars().skip(1)).collect()
 }
 
@@ -293,18 +298,18 @@ mod tests {
     #[test]
     fn as_upstream_writes_it() {
         let first = from_storage(full());
-        let noted = |name: &str| -> Value {
+        let take_annotation = |name: &str| -> Value {
             serde_json::from_str(first["metadata"]["annotations"][name].as_str().expect("noted")).expect("JSON")
         };
         let rules = json!({"ScaleUp": null, "ScaleDown": {"StabilizationWindowSeconds": 5, "SelectPolicy": "Max",
             "Policies": [{"Type": "Pods", "Value": 4, "PeriodSeconds": 15}], "Tolerance": null}});
-        assert_eq!(noted(BEHAVIOR), rules);
+        assert_eq!(take_annotation(BEHAVIOR), rules);
         let pods = json!({"type": "Pods", "pods": {"metricName": "queue", "targetAverageValue": "5",
             "selector": {"matchLabels": {"a": "b"}}}});
-        assert_eq!(noted(METRICS)[0], pods);
+        assert_eq!(take_annotation(METRICS)[0], pods);
         let used = json!([{"type": "Resource", "resource": {"name": "cpu", "currentAverageUtilization": 40,
             "currentAverageValue": "200m"}}]);
-        assert_eq!(noted(CURRENT_METRICS), used);
+        assert_eq!(take_annotation(CURRENT_METRICS), used);
         assert_eq!(first["metadata"]["annotations"]["own"], "kept");
     }
 

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::{NONE, UNKNOWN, UNSET, age, age_column, column, either, list, number, printer, text};
+use super::{NONE, UNKNOWN, UNSET, age, age_column, column, int_or_string, list, number, printer, text};
 use crate::conversion::autoscaling::to_storage;
 use crate::meta;
 use crate::table::{Cells, Column, Printer};
@@ -41,7 +41,7 @@ pub fn horizontal_pod_autoscaler() -> Printer {
             meta::name(scaler).into(),
             format!("{}/{}", target("kind"), target("name")).into(),
             metrics(scaler).into(),
-            either(scaler, "/spec/minReplicas", UNSET).into(),
+            int_or_string(scaler, "/spec/minReplicas", UNSET).into(),
             number(scaler, "/spec/maxReplicas").into(),
             number(scaler, "/status/currentReplicas").into(),
             age(scaler),
@@ -50,10 +50,10 @@ pub fn horizontal_pod_autoscaler() -> Printer {
 }
 
 /// Returns the printer for `autoscaling/v1`, which has the same columns as v2.
-pub fn first_version() -> Printer {
-    let second = horizontal_pod_autoscaler();
+pub fn horizontal_pod_autoscaler_v1() -> Printer {
+    let v2 = horizontal_pod_autoscaler();
     let cells = Cells::Builtin(|scaler| horizontal_pod_autoscaler().cells.of(&to_storage(scaler.clone())));
-    Printer { cells, ..second }
+    Printer { cells, ..v2 }
 }
 
 fn metrics(scaler: &Value) -> String {
@@ -87,9 +87,9 @@ fn metric(wanted: &Value, current: Option<&Value>) -> String {
         return UNKNOWN.to_owned();
     };
     let unit = if field == "averageUtilization" { "%" } else { "" };
-    let have = current.map_or(UNKNOWN.to_owned(), |c| either(c, &format!("/{part}/current/{field}"), UNKNOWN));
+    let have = current.map_or(UNKNOWN.to_owned(), |c| int_or_string(c, &format!("/{part}/current/{field}"), UNKNOWN));
     let have = if have == UNKNOWN { have } else { format!("{have}{unit}") };
-    let want = either(wanted, &format!("/{part}/target/{field}"), UNKNOWN);
+    let want = int_or_string(wanted, &format!("/{part}/target/{field}"), UNKNOWN);
     let name = if named { format!("{}: ", text(wanted, &format!("/{part}/name"))) } else { String::new() };
     let average = if field == "averageValue" && matches!(part, "object" | "external") { " (avg)" } else { "" };
     format!("{name}{have}/{want}{unit}{average}")

@@ -3,22 +3,20 @@
 use serde_json::Value;
 
 use super::{
-    Cell, NONE, UNSET, age, age_column, column, condition_is_true, container_columns, containers, label_selector, list,
-    number, printer, selector_column, since, text, text_or,
+    Cell, NONE, UNSET, age, age_column, column, condition_is_true, containers, label_selector, list, number, printer,
+    since, text, text_or, with_selector,
 };
 use crate::table::Printer;
 use crate::{duration, meta};
 
 pub fn job() -> Printer {
-    let mut columns = vec![
+    let columns = vec![
         column("Status", "string", "Status of the job."),
         column("Completions", "string", "The number of succeeded pods out of the desired completions."),
         column("Duration", "string", "Time required to complete the job."),
         age_column(),
     ];
-    columns.extend(container_columns());
-    columns.push(selector_column());
-    printer(columns, |job| {
+    printer(with_selector(columns), |job| {
         let mut cells =
             vec![meta::name(job).into(), job_status(job).into(), completions(job).into(), job_duration(job), age(job)];
         cells.extend(containers(job, "/spec/template/spec"));
@@ -56,7 +54,7 @@ fn job_duration(job: &Value) -> Cell {
 }
 
 pub fn cron_job() -> Printer {
-    let mut columns = vec![
+    let columns = vec![
         column("Schedule", "string", "The schedule in Cron format, see https://en.wikipedia.org/wiki/Cron."),
         column("Timezone", "string", "The time zone name for the given schedule."),
         column("Suspend", "boolean", "Whether subsequent executions are suspended."),
@@ -64,9 +62,7 @@ pub fn cron_job() -> Printer {
         column("Last Schedule", "string", "When the job was last successfully scheduled."),
         age_column(),
     ];
-    columns.extend(container_columns());
-    columns.push(selector_column());
-    printer(columns, |cron| {
+    printer(with_selector(columns), |cron| {
         let last = text(cron, "/status/lastScheduleTime");
         let suspend = match cron.pointer("/spec/suspend").and_then(Value::as_bool) {
             Some(true) => "True",

@@ -16,14 +16,14 @@ pub fn certificate_signing_request() -> Printer {
         column("Condition", "string", "The approval and issuance status of the request."),
     ];
     printer(columns, |request| {
-        let asked = request.pointer("/spec/expirationSeconds").and_then(Value::as_i64);
-        let asked = asked.map_or_else(|| NONE.to_owned(), |s| duration::human(SignedDuration::from_secs(s)));
+        let requested = request.pointer("/spec/expirationSeconds").and_then(Value::as_i64);
+        let requested = requested.map_or_else(|| NONE.to_owned(), |s| duration::human(SignedDuration::from_secs(s)));
         vec![
             meta::name(request).into(),
             age(request),
             text_or(request, "/spec/signerName", NONE).into(),
             text(request, "/spec/username").into(),
-            asked.into(),
+            requested.into(),
             condition(request).into(),
         ]
     })

@@ -1,4 +1,4 @@
-//! Namespaces, and what configures the pods in them.
+//! Namespaces, ComponentStatuses, ConfigMaps, Secrets and ResourceQuotas.
 
 use std::collections::BTreeMap;
 
@@ -48,10 +48,6 @@ pub fn secret() -> Printer {
     printer(columns, |object| {
         vec![meta::name(object).into(), text(object, "/type").into(), size(object, "/data").into(), age(object)]
     })
-}
-
-pub fn service_account() -> Printer {
-    printer(vec![age_column()], |object| vec![meta::name(object).into(), age(object)])
 }
 
 pub fn resource_quota() -> Printer {

@@ -24,7 +24,7 @@ pub fn printer_of(columns: &[CustomResourceColumnDefinition]) -> Printer {
         description: c
             .description
             .clone()
-            .filter(|words| !words.is_empty())
+            .filter(|text| !text.is_empty())
             .unwrap_or_else(|| format!("Custom resource definition column (in JSONPath format): {}", c.json_path))
             .into(),
         priority: c.priority.unwrap_or(0),
@@ -51,8 +51,8 @@ fn typed(value: &Value, kind: &str) -> Option<Cell> {
         ("integer", Value::Number(number)) => {
             // Like Go, this truncates fractions.
             #[expect(clippy::cast_possible_truncation, reason = "saturates, and nobody shows such numbers")]
-            let cut = || number.as_f64().map(|n| n.trunc() as i64);
-            number.as_i64().or_else(cut).map(Cell::from)
+            let truncated = || number.as_f64().map(|n| n.trunc() as i64);
+            number.as_i64().or_else(truncated).map(Cell::from)
         }
         ("number", Value::Number(_)) | ("boolean", Value::Bool(_)) => Some(value.clone().into()),
         ("string", Value::Null) => None,

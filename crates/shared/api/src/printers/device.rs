@@ -6,10 +6,6 @@ use super::{age, age_column, column, list, printer, text};
 use crate::meta;
 use crate::table::Printer;
 
-pub fn named() -> Printer {
-    printer(vec![age_column()], |object| vec![meta::name(object).into(), age(object)])
-}
-
 pub fn resource_claim() -> Printer {
     let columns = vec![
         column("State", "string", "A summary of the current state (allocated, pending, reserved, etc.)."),

@@ -22,7 +22,7 @@ pub fn event() -> Printer {
     Printer { columns, cells: Cells::Builtin(cells) }
 }
 
-/// The same for an event of `events.k8s.io`.
+/// Like [`event`], for the `events.k8s.io` group.
 pub fn events_event() -> Printer {
     let cells = Cells::Builtin(|served| cells(&conversion::events::to_storage(served.clone())));
     Printer { cells, ..event() }

@@ -59,11 +59,10 @@ fn external_ip(service: &Value) -> String {
     match text(service, "/spec/type") {
         "ClusterIP" | "NodePort" if own.is_empty() => NONE.to_owned(),
         "ClusterIP" | "NodePort" => own,
-        "LoadBalancer" => match (load_balancer_addresses(service), own.as_str()) {
-            (load_balancer_addresses, "") if load_balancer_addresses.is_empty() => "<pending>".to_owned(),
-            (load_balancer_addresses, "") => load_balancer_addresses,
-            (load_balancer_addresses, own) if load_balancer_addresses.is_empty() => own.to_owned(),
-            (load_balancer_addresses, own) => format!("{load_balancer_addresses},{own}"),
+        "LoadBalancer" => match (load_balancer_addresses(service).as_str(), own.as_str()) {
+            ("", "") => "<pending>".to_owned(),
+            (only, "") | ("", only) => only.to_owned(),
+            (addresses, own) => format!("{addresses},{own}"),
         },
         "ExternalName" => text(service, "/spec/externalName").to_owned(),
         _ => UNKNOWN.to_owned(),
@@ -169,7 +168,7 @@ pub fn ingress() -> Printer {
     })
 }
 
-/// The first three. Once there is a rule after them, all other rules are counted, also those without a host.
+/// Lists the first three hosts. If a rule follows them, it appends the number of other rules, with or without a host.
 fn hosts(rules: &[Value]) -> String {
     const SHOWN: usize = 3;
     let mut rest = rules.iter();

@@ -1,4 +1,4 @@
-//! Nodes, and what describes how they run pods.
+//! Nodes, Leases and RuntimeClasses.
 
 use std::collections::BTreeSet;
 

@@ -172,7 +172,7 @@ fn readiness_gates(pod: &Value) -> String {
         return NONE.to_owned();
     }
     let conditions = list(pod, "/status/conditions").iter().rev();
-    let said: HashMap<_, _> = conditions.map(|of| (text(of, "/type"), text(of, "/status"))).collect();
-    let met = gates.iter().filter(|gate| said.get(text(gate, "/conditionType")) == Some(&"True")).count();
+    let statuses: HashMap<_, _> = conditions.map(|of| (text(of, "/type"), text(of, "/status"))).collect();
+    let met = gates.iter().filter(|gate| statuses.get(text(gate, "/conditionType")) == Some(&"True")).count();
     format!("{met}/{}", gates.len())
 }

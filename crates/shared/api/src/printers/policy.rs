@@ -1,6 +1,6 @@
 //! Disruption budgets, priorities and groups of pods.
 
-use super::{age, age_column, boolean, column, condition, either, number, printer, text, text_or};
+use super::{age, age_column, boolean, column, condition, int_or_string, number, printer, text, text_or};
 use crate::meta;
 use crate::table::Printer;
 
@@ -14,8 +14,8 @@ pub fn pod_disruption_budget() -> Printer {
     printer(columns, |budget| {
         vec![
             meta::name(budget).into(),
-            either(budget, "/spec/minAvailable", "N/A").into(),
-            either(budget, "/spec/maxUnavailable", "N/A").into(),
+            int_or_string(budget, "/spec/minAvailable", "N/A").into(),
+            int_or_string(budget, "/spec/maxUnavailable", "N/A").into(),
             number(budget, "/status/disruptionsAllowed").into(),
             age(budget),
         ]
@@ -48,7 +48,7 @@ pub fn pod_group() -> Printer {
         age_column(),
     ];
     printer(columns, |group| {
-        let status = condition(group, "PodGroupScheduled").map(|said| text(said, "/status"));
+        let status = condition(group, "PodGroupScheduled").map(|scheduled| text(scheduled, "/status"));
         vec![
             meta::name(group).into(),
             if group.pointer("/spec/schedulingPolicy/gang").is_some() { "Gang" } else { "Basic" }.into(),
@@ -57,8 +57,4 @@ pub fn pod_group() -> Printer {
             age(group),
         ]
     })
-}
-
-pub fn workload() -> Printer {
-    printer(vec![age_column()], |workload| vec![meta::name(workload).into(), age(workload)])
 }

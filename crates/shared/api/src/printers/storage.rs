@@ -2,14 +2,10 @@
 
 use serde_json::Value;
 
-use super::{UNSET, age, age_column, boolean, column, list, printer, text, text_or, wide};
+use super::{NONE, UNSET, age, age_column, boolean, column, list, printer, text, text_or, wide};
 use crate::meta;
 use crate::table::{Column, Printer};
-use crate::volumes::OLD_CLASS;
-
-const DEFAULT_CLASS: &str = "storageclass.kubernetes.io/is-default-class";
-const NONE: &str = "<none>";
-const BETA_DEFAULT_CLASS: &str = "storageclass.beta.kubernetes.io/is-default-class";
+use crate::volumes::{DEFAULT_MARKS, OLD_CLASS};
 
 fn class(object: &Value) -> &str {
     meta::annotation(object, OLD_CLASS).unwrap_or_else(|| text(object, "/spec/storageClassName"))
@@ -82,7 +78,7 @@ fn phase(object: &Value) -> &str {
     if meta::is_deleting(object) { "Terminating" } else { text(object, "/status/phase") }
 }
 
-/// `RWO,ROX`, each once, in the order in which people list them.
+/// Abbreviates access modes as in `RWO,ROX`, in a fixed order and without duplicates.
 fn access_modes(modes: &[Value]) -> String {
     const KNOWN: [(&str, &str); 4] =
         [("ReadWriteOnce", "RWO"), ("ReadOnlyMany", "ROX"), ("ReadWriteMany", "RWX"), ("ReadWriteOncePod", "RWOP")];
@@ -91,7 +87,7 @@ fn access_modes(modes: &[Value]) -> String {
 }
 
 fn is_marked_default(class: &Value) -> bool {
-    [DEFAULT_CLASS, BETA_DEFAULT_CLASS].iter().any(|annotation| meta::annotation(class, annotation) == Some("true"))
+    DEFAULT_MARKS.iter().any(|annotation| meta::annotation(class, annotation) == Some("true"))
 }
 
 /// Returns the StorageClass that new PVCs get: the newest that is marked as default, then the first by name.

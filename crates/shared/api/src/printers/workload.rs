@@ -3,24 +3,13 @@
 use serde_json::Value;
 
 use super::{
-    Cell, NONE, age, age_column, column, container_columns, containers, label_selector, labels, list, number, printer,
-    selector_column, text,
+    Cell, NONE, age, age_column, column, containers, label_selector, labels, number, printer, text, with_selector,
+    with_template,
 };
 use crate::meta;
 use crate::table::{Column, Printer};
 
 const POD_SPEC: &str = "/spec/template/spec";
-
-fn with_template(mut columns: Vec<Column>) -> Vec<Column> {
-    columns.extend(container_columns());
-    columns
-}
-
-fn with_selector(columns: Vec<Column>) -> Vec<Column> {
-    let mut columns = with_template(columns);
-    columns.push(selector_column());
-    columns
-}
 
 pub fn deployment() -> Printer {
     let columns = vec![
@@ -143,13 +132,7 @@ pub fn pod_template() -> Printer {
         column("Pod Labels", "string", "The labels for the pod template."),
     ];
     printer(columns, |object| {
-        let containers = list(object, "/template/spec/containers");
-        let join = |field: &str| containers.iter().map(|c| text(c, field)).collect::<Vec<_>>().join(",");
-        vec![
-            meta::name(object).into(),
-            join("/name").into(),
-            join("/image").into(),
-            labels(object, "/template/metadata/labels").into(),
-        ]
+        let [names, images] = containers(object, "/template/spec");
+        vec![meta::name(object).into(), names, images, labels(object, "/template/metadata/labels").into()]
     })
 }

@@ -44,6 +44,6 @@ pub(super) fn rows() -> Vec<Resource> {
             .in_all()
             .subs(&[Sub::Status])
             .stored_as(conversion::autoscaling::AUTOSCALERS)
-            .printed(autoscaling::first_version()),
+            .printed(autoscaling::horizontal_pod_autoscaler_v1()),
     ]
 }

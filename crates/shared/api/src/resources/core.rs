@@ -34,7 +34,7 @@ pub(super) fn rows() -> Vec<Resource> {
         namespaced(V1, "ServiceAccount", "serviceaccounts")
             .short(&["sa"])
             .subs(&[Sub::Token])
-            .printed(config::service_account()),
+            .printed(crate::printers::name_and_age()),
         namespaced(V1, "Event", "events")
             .named(NameRule::PathSegment)
             .short(&["ev"])

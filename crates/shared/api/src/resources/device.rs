@@ -8,9 +8,10 @@ const RESOURCE: (&str, &str) = ("resource.k8s.io", "v1");
 
 pub(super) fn rows() -> Vec<Resource> {
     vec![
-        cluster(RESOURCE, "DeviceClass", "deviceclasses").printed(device::named()),
+        cluster(RESOURCE, "DeviceClass", "deviceclasses").printed(crate::printers::name_and_age()),
         namespaced(RESOURCE, "ResourceClaim", "resourceclaims").subs(&[Sub::Status]).printed(device::resource_claim()),
-        namespaced(RESOURCE, "ResourceClaimTemplate", "resourceclaimtemplates").printed(device::named()),
+        namespaced(RESOURCE, "ResourceClaimTemplate", "resourceclaimtemplates")
+            .printed(crate::printers::name_and_age()),
         cluster(RESOURCE, "ResourceSlice", "resourceslices")
             .fields(&[
                 ("spec.nodeName", |slice| text(slice, "/spec/nodeName")),

@@ -28,6 +28,6 @@ pub(super) fn rows() -> Vec<Resource> {
 pub(super) fn workloads() -> Vec<Resource> {
     vec![
         namespaced(WORKLOADS, "PodGroup", "podgroups").subs(&[Sub::Status]).printed(policy::pod_group()),
-        namespaced(WORKLOADS, "Workload", "workloads").printed(policy::workload()),
+        namespaced(WORKLOADS, "Workload", "workloads").printed(crate::printers::name_and_age()),
     ]
 }

@@ -20,10 +20,10 @@ pub enum FieldError {
     Unknown(String),
     /// The field is unsupported, with upstream's message for Jobs.
     #[error("field label {0:?} not supported for Job")]
-    OfJob(String),
+    UnsupportedForJob(String),
     /// The field is unsupported, with upstream's message for ResourceSlices.
     #[error("field label not supported for resource.k8s.io/v1, Kind=ResourceSlice: {0}")]
-    OfSlice(String),
+    UnsupportedForSlice(String),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,10 +40,6 @@ pub struct FieldSelector {
 }
 
 impl FieldSelector {
-    pub fn everything() -> Self {
-        Self::default()
-    }
-
     /// The grammar of `fieldSelector=`; `\\`, `\,` and `\=` escape in values.
     pub fn parse(text: &str) -> Result<Self, FieldError> {
         let mut terms = Vec::new();
@@ -52,7 +48,7 @@ impl FieldSelector {
                 continue;
             }
             let unknown = || FieldError::Term { selector: text.to_owned(), term: part.to_owned() };
-            let (field, negated, value) = cut(part).ok_or_else(unknown)?;
+            let (field, negated, value) = split_term(part).ok_or_else(unknown)?;
             terms.push(Term { field: field.to_owned(), value: unescape(value)?, negated });
         }
         Ok(Self { terms })
@@ -66,35 +62,25 @@ impl FieldSelector {
         self.terms.is_empty()
     }
 
-    /// `get` answers `None` for a field that the kind does not have.
+    /// `get` returns `None` for a field that the kind does not have.
     pub fn matches(&self, get: impl Fn(&str) -> Option<String>) -> bool {
         self.terms.iter().all(|term| (get(&term.field).unwrap_or_default() == term.value) != term.negated)
     }
 
-    /// Refuses fields for which `known` says no.
-    pub fn check(&self, known: impl Fn(&str) -> bool) -> Result<(), FieldError> {
-        match self.terms.iter().find(|term| !known(&term.field)) {
-            Some(term) => Err(FieldError::Unsupported(term.field.clone())),
-            None => Ok(()),
-        }
-    }
-
-    /// Refuses fields by which the kind cannot be selected.
+    /// Rejects fields by which the kind cannot be selected.
     pub fn check_for(&self, resource: &Resource) -> Result<(), FieldError> {
-        self.check(|field| selects_by(resource, field)).map_err(|error| match error {
-            FieldError::Unsupported(field) if resource.selectable.is_empty() && resource.custom.is_none() => {
-                FieldError::Unknown(field)
-            }
-            FieldError::Unsupported(field) if resource.custom.is_none() => match &*resource.kind {
-                "Job" => FieldError::OfJob(field),
-                "ResourceSlice" => FieldError::OfSlice(field),
-                _ => FieldError::Unsupported(field),
-            },
-            error => error,
+        let Some(term) = self.terms.iter().find(|term| !selects_by(resource, &term.field)) else { return Ok(()) };
+        let field = term.field.clone();
+        Err(match &*resource.kind {
+            _ if resource.custom.is_some() => FieldError::Unsupported(field),
+            _ if resource.selectable.is_empty() => FieldError::Unknown(field),
+            "Job" => FieldError::UnsupportedForJob(field),
+            "ResourceSlice" => FieldError::UnsupportedForSlice(field),
+            _ => FieldError::Unsupported(field),
         })
     }
 
-    /// The one value that the field must have, if the selector pins it.
+    /// Returns the value that the selector requires the field to equal, if any.
     pub fn exact(&self, field: &str) -> Option<&str> {
         self.terms.iter().find(|term| term.field == field && !term.negated).map(|term| term.value.as_str())
     }
@@ -142,7 +128,7 @@ fn split(text: &str) -> Vec<&str> {
 }
 
 /// Splits a term at its first operator. Returns the field, whether the term is negated, and the value.
-fn cut(term: &str) -> Option<(&str, bool, &str)> {
+fn split_term(term: &str) -> Option<(&str, bool, &str)> {
     let (at, _) = term.char_indices().find(|&(i, c)| c == '=' || term[i..].starts_with("!="))?;
     let rest = &term[at..];
     let (negated, value) = if let Some(value) = rest.strip_prefix("!=") {

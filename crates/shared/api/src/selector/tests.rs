@@ -98,7 +98,9 @@ fn field_selectors() {
     let escaped = FieldSelector::parse(r"a=b\,c\=d").expect("valid");
     assert_eq!(escaped.exact("a"), Some("b,c=d"));
     assert_eq!(escaped.to_string(), r"a=b\,c\=d");
-    let error = escaped.check(|field| field == "metadata.name").expect_err("a is not known");
+    let error = escaped
+        .check_for(crate::table::Table::builtin().by_kind("", "v1", "Pod").expect("built in"))
+        .expect_err("a is not known");
     assert_eq!(error.to_string(), "field label not supported: a");
 }
 

@@ -8,7 +8,7 @@ use serde_json::Value;
 use crate::duration;
 
 /// Delimits each timestamp in a [`Line`]. It cannot occur unescaped in JSON.
-const GAP: char = '\0';
+const TIME_DELIMITER: char = '\0';
 
 #[derive(Clone, Debug)]
 pub enum Cell {
@@ -36,8 +36,10 @@ impl Line {
             let comma = if at == 0 { "" } else { "," };
             match cell {
                 Cell::Fixed(value) => write!(text, "{comma}{value}"),
-                Cell::Age(then) => write!(text, "{comma}\"{GAP}{then}{GAP}\""),
-                Cell::Times(count, last) => write!(text, "{comma}\"{count} ({GAP}{last}{GAP} ago)\""),
+                Cell::Age(then) => write!(text, "{comma}\"{TIME_DELIMITER}{then}{TIME_DELIMITER}\""),
+                Cell::Times(count, last) => {
+                    write!(text, "{comma}\"{count} ({TIME_DELIMITER}{last}{TIME_DELIMITER} ago)\"")
+                }
             }
             .expect("a String takes any text");
         }
@@ -52,10 +54,14 @@ impl Line {
 
     /// Appends the JSON array, with ages as of `now`.
     pub fn write(&self, now: Timestamp, out: &mut String) {
-        let mut pieces = self.0.split(GAP);
+        let mut pieces = self.0.split(TIME_DELIMITER);
         while let Some(text) = pieces.next() {
             out.push_str(text);
-            out.extend(pieces.next().map(|then| duration::since(then.parse().expect("a gap holds a time"), now)));
+            out.extend(
+                pieces
+                    .next()
+                    .map(|then| duration::since(then.parse().expect("a timestamp is between the delimiters"), now)),
+            );
         }
     }
 

@@ -7,17 +7,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Map, Value};
 
 use super::path::Element;
-use super::typed::{Form, Type};
+use super::typed::{Structure, Type};
 use crate::node::Node;
 
 const MANAGED_FIELDS: &str = "managedFields";
 
 /// Like [`merge`], but avoids copying `managedFields`.
-pub(super) fn merge_unowned(live: &Value, config: &Value, node: &Node) -> Value {
-    let root = Type::of(node).form([Some(live), Some(config)]);
-    let metadata = root.member_or_any("metadata").form([live.get("metadata"), config.get("metadata")]);
+pub(super) fn merge_without_managed_fields(live: &Value, config: &Value, node: &Node) -> Value {
+    let root = Type::of(node).structure([Some(live), Some(config)]);
+    let metadata = root.member_or_any("metadata").structure([live.get("metadata"), config.get("metadata")]);
     let parts = [live, config, &live["metadata"], &config["metadata"]].map(Value::as_object);
-    let (Form::Fields(_), Form::Fields(_), [Some(old), Some(new), Some(old_metadata), Some(new_metadata)]) =
+    let (Structure::Fields(_), Structure::Fields(_), [Some(old), Some(new), Some(old_metadata), Some(new_metadata)]) =
         (&root, &metadata, parts)
     else {
         return merge(live, config, node);
@@ -33,19 +33,23 @@ pub(super) fn merge(live: &Value, config: &Value, node: &Node) -> Value {
 
 fn merged(live: Option<&Value>, config: Option<&Value>, of: Type<'_>) -> Option<Value> {
     let (Some(old), Some(new)) = (live, config) else { return config.or(live).cloned() };
-    let form = of.form([live, config]);
-    match (&form, old, new) {
-        (Form::Keyed(..) | Form::Set, Value::Array(old), Value::Array(new)) if !old.is_empty() || !new.is_empty() => {
-            Some(Value::Array(lists(old, new, &form)))
-        }
-        (Form::Fields(_) | Form::Map(_), Value::Object(old), Value::Object(new))
+    let structure = of.structure([live, config]);
+    match (&structure, old, new) {
+        (Structure::Keyed(..) | Structure::Set, Value::Array(old), Value::Array(new))
             if !old.is_empty() || !new.is_empty() =>
         {
-            Some(Value::Object(maps(old, new, &form, None)))
+            Some(Value::Array(lists(old, new, &structure)))
+        }
+        (Structure::Fields(_) | Structure::Map(_), Value::Object(old), Value::Object(new))
+            if !old.is_empty() || !new.is_empty() =>
+        {
+            Some(Value::Object(maps(old, new, &structure, None)))
         }
         // A null does not remove the members of a granular list or map.
-        (Form::Keyed(..) | Form::Set, Value::Array(items), Value::Null) if !items.is_empty() => Some(old.clone()),
-        (Form::Fields(_) | Form::Map(_), Value::Object(members), Value::Null) if !members.is_empty() => {
+        (Structure::Keyed(..) | Structure::Set, Value::Array(items), Value::Null) if !items.is_empty() => {
+            Some(old.clone())
+        }
+        (Structure::Fields(_) | Structure::Map(_), Value::Object(members), Value::Null) if !members.is_empty() => {
             Some(old.clone())
         }
         _ => Some(new.clone()),
@@ -55,23 +59,23 @@ fn merged(live: Option<&Value>, config: Option<&Value>, of: Type<'_>) -> Option<
 fn maps(
     old: &Map<String, Value>,
     new: &Map<String, Value>,
-    form: &Form<'_>,
+    structure: &Structure<'_>,
     except: Option<&str>,
 ) -> Map<String, Value> {
     let names = old
         .keys()
         .chain(new.keys().filter(|name| !old.contains_key(*name)))
         .filter(|name| Some(name.as_str()) != except);
-    let members =
-        names.filter_map(|name| Some((name.clone(), merged(old.get(name), new.get(name), form.member_or_any(name))?)));
+    let members = names
+        .filter_map(|name| Some((name.clone(), merged(old.get(name), new.get(name), structure.member_or_any(name))?)));
     members.collect()
 }
 
 /// Merges two lists. The configuration's items keep its order. Items that only the live object has keep their position
 /// relative to the shared items.
-fn lists(old: &[Value], new: &[Value], form: &Form<'_>) -> Vec<Value> {
-    let old: Vec<(Option<Element>, &Value)> = old.iter().map(|item| (form.item(item).ok(), item)).collect();
-    let new: Vec<(Element, &Value)> = new.iter().filter_map(|item| Some((form.item(item).ok()?, item))).collect();
+fn lists(old: &[Value], new: &[Value], structure: &Structure<'_>) -> Vec<Value> {
+    let old: Vec<(Option<Element>, &Value)> = old.iter().map(|item| (structure.item(item).ok(), item)).collect();
+    let new: Vec<(Element, &Value)> = new.iter().filter_map(|item| Some((structure.item(item).ok()?, item))).collect();
     let mut before: BTreeMap<&Element, Vec<&Value>> = BTreeMap::new();
     for (element, item) in old.iter().filter_map(|(element, item)| Some((element.as_ref()?, item))) {
         before.entry(element).or_default().push(item);
@@ -97,8 +101,8 @@ fn lists(old: &[Value], new: &[Value], form: &Form<'_>) -> Vec<Value> {
         }
         let Some((element, item)) = rest.next() else { break };
         // If the live list has the key twice, the applied item replaces both instead of being merged.
-        let twin = before.get(element).filter(|items| items.len() == 1).map(|items| items[0]);
-        out.extend(merged(twin, Some(item), form.items()));
+        let live_item = before.get(element).filter(|items| items.len() == 1).map(|items| items[0]);
+        out.extend(merged(live_item, Some(item), structure.items()));
         done.insert(element);
         next_shared.next_if(|next| *next == element);
     }

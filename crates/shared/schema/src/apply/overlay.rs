@@ -4,7 +4,7 @@ use serde_json::Value;
 
 use super::merge;
 use super::path::{Element, show};
-use super::typed::{Form, Type, Walk};
+use super::typed::{Structure, Type, Walk};
 use crate::node::Node;
 
 /// Fails if the configuration does not match the schema, or sets an atomic list or map, whose other content would be
@@ -13,33 +13,33 @@ pub fn overlay(live: &Value, config: &Value, node: &Node) -> Result<Value, Strin
     if let Some(type_error) = Walk::over(config, node).errors.first() {
         return Err(type_error.to_string());
     }
-    let mut whole = Vec::new();
-    atomics(config, Type::of(node), &mut Vec::new(), &mut whole);
-    if !whole.is_empty() {
+    let mut atomic_paths = Vec::new();
+    atomics(config, Type::of(node), &mut Vec::new(), &mut atomic_paths);
+    if !atomic_paths.is_empty() {
         return Err(format!(
             "invalid ApplyConfiguration: may not mutate atomic arrays, maps or structs: {}",
-            whole.join(", ")
+            atomic_paths.join(", ")
         ));
     }
     Ok(merge::merge(live, config, node))
 }
 
 fn atomics(value: &Value, of: Type<'_>, path: &mut Vec<Element>, found: &mut Vec<String>) {
-    let form = of.form([Some(value), None]);
-    match (value, &form) {
-        (Value::Object(_) | Value::Array(_), Form::Leaf) => found.push(show(path)),
+    let structure = of.structure([Some(value), None]);
+    match (value, &structure) {
+        (Value::Object(_) | Value::Array(_), Structure::Leaf) => found.push(show(path)),
         (Value::Object(members), _) => {
             for (name, member) in members {
                 path.push(Element::field(name));
-                atomics(member, form.member_or_any(name), path, found);
+                atomics(member, structure.member_or_any(name), path, found);
                 path.pop();
             }
         }
         (Value::Array(items), _) => {
             for item in items {
-                let Ok(element) = form.item(item) else { continue };
+                let Ok(element) = structure.item(item) else { continue };
                 path.push(element);
-                atomics(item, form.items(), path, found);
+                atomics(item, structure.items(), path, found);
                 path.pop();
             }
         }

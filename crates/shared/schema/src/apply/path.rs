@@ -44,8 +44,8 @@ impl Element {
 
     /// Returns `None` if the element is malformed or of an unknown type.
     pub fn decode(encoded: &str) -> Option<Self> {
-        let (sort, rest) = encoded.split_at_checked(FIELD.len())?;
-        match sort {
+        let (prefix, rest) = encoded.split_at_checked(FIELD.len())?;
+        match prefix {
             FIELD => Some(Self::canonical(encoded)),
             "k:" if is_plain_key(rest) => Some(Self::canonical(encoded)),
             "k:" => {

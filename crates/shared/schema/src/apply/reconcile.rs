@@ -74,9 +74,16 @@ impl From<Comparison> for Changes {
 }
 
 impl Request<'_> {
-    /// Returns, for each entry, the changes in that entry's API version. `here` holds those in the request's version.
+    /// Returns, for each entry, the changes in that entry's API version.
+    /// `in_request_version` holds those in the request's version.
     /// The results are shared, because a client may send thousands of entries.
-    fn changes(&self, managed: &Managed, old: &Value, new: &Value, here: &Rc<Changes>) -> Vec<Rc<Changes>> {
+    fn changes(
+        &self,
+        managed: &Managed,
+        old: &Value,
+        new: &Value,
+        in_request_version: &Rc<Changes>,
+    ) -> Vec<Rc<Changes>> {
         let in_version = |version: &str| {
             let (old, node) = (self.convert)(version, old)?;
             let (new, _) = (self.convert)(version, new)?;
@@ -87,13 +94,13 @@ impl Request<'_> {
             known.entry(&entry.api_version).or_insert_with(|| in_version(&entry.api_version));
         }
         let found = managed.0.iter().map(|entry| known.get(entry.api_version.as_str()).and_then(Option::as_ref));
-        found.map(|changes| Rc::clone(changes.unwrap_or(here))).collect()
+        found.map(|changes| Rc::clone(changes.unwrap_or(in_request_version))).collect()
     }
 
     /// Returns an object and its schema in an API version. Both are unchanged if conversion is not possible.
-    fn seen<'v>(&self, api_version: &str, object: &'v Value) -> (Cow<'v, Value>, Cow<'_, Node>) {
-        let is_here = api_version == self.api_version && object["apiVersion"] == api_version;
-        match (!is_here).then(|| (self.convert)(api_version, object)).flatten() {
+    fn in_api_version<'v>(&self, api_version: &str, object: &'v Value) -> (Cow<'v, Value>, Cow<'_, Node>) {
+        let is_request_version = api_version == self.api_version && object["apiVersion"] == api_version;
+        match (!is_request_version).then(|| (self.convert)(api_version, object)).flatten() {
             Some((object, node)) => (Cow::Owned(object), Cow::Owned(node)),
             None => (Cow::Borrowed(object), Cow::Borrowed(self.node)),
         }
@@ -118,10 +125,10 @@ impl Request<'_> {
 /// Returns the ownership after a write other than an apply has changed `old` to `new`.
 pub fn update(old: &Value, new: &Value, mut managed: Managed, request: Request<'_>) -> Managed {
     managed.reconcile_atomic(request);
-    let here = Rc::new(Changes::from(request.compare(old, new)));
-    managed.remove_changed(&request.changes(&managed, old, new, &here));
+    let in_request_version = Rc::new(Changes::from(request.compare(old, new)));
+    managed.remove_changed(&request.changes(&managed, old, new, &in_request_version));
     managed.drop_empty();
-    let changed = Rc::unwrap_or_clone(here).changed;
+    let changed = Rc::unwrap_or_clone(in_request_version).changed;
     let mut own = request.entry(Operation::Update, changed.difference(&NEVER_OWNED));
     if !own.fields.is_empty() {
         // Entries for the `scale` subresource have no timestamp.
@@ -173,7 +180,7 @@ pub fn apply(
     let last = managed.0.iter().position(|entry| entry.is_same_manager(&own)).map(|at| managed.0.remove(at));
     managed.0.retain(|entry| !entry.is_same_manager(&own));
 
-    let merged = merge::merge_unowned(live, config, request.node);
+    let merged = merge::merge_without_managed_fields(live, config, request.node);
     let object = match &last {
         // A custom resource keeps an applied `{}` or `null` that replaces the removed fields.
         Some(last) if request.node.definition().is_none() && last.fields != own.fields => {
@@ -192,7 +199,7 @@ pub fn apply(
         &Rc::new(Changes::from(compared)),
     );
     if !force {
-        refuse_conflicts(&managed, &changes)?;
+        reject_conflicts(&managed, &changes)?;
     }
     managed.remove_changed(&changes);
     own.fields.remove(&NEVER_OWNED);
@@ -227,15 +234,15 @@ impl Managed {
             return;
         }
         for entry in self.0.iter_mut().filter(|entry| entry.api_version == request.api_version) {
-            let mut whole = FieldSet::default();
-            Type::of(request.node).find_atomic(entry.fields.root(), &mut Vec::new(), &mut whole);
-            entry.fields.remove_below(&whole);
-            entry.fields.add(&whole);
+            let mut atomic = FieldSet::default();
+            Type::of(request.node).find_atomic(entry.fields.root(), &mut Vec::new(), &mut atomic);
+            entry.fields.remove_below(&atomic);
+            entry.fields.add(&atomic);
         }
     }
 }
 
-fn refuse_conflicts(managed: &Managed, changes: &[Rc<Changes>]) -> Result<(), ApplyError> {
+fn reject_conflicts(managed: &Managed, changes: &[Rc<Changes>]) -> Result<(), ApplyError> {
     let of_entry = |(entry, changes): (&Entry, &Rc<Changes>)| {
         let manager = api::field::shortened(&entry.to_string()).to_owned();
         let paths = entry.fields.intersection(&changes.changed).paths();
@@ -269,22 +276,23 @@ fn prune_omitted(merged: Value, last: &Entry, now: &Entry, others: &Managed, req
         owned.entry(version).and_modify(|all| all.add(&fields)).or_insert(fields);
     }
 
-    let (whole, node) = request.seen(&last.api_version, &merged);
+    let (full, node) = request.in_api_version(&last.api_version, &merged);
     let applied = prune::with_named_fields(&last.fields, &node);
-    let mut left = prune::remove(&whole, &applied, &node);
+    let mut left = prune::remove(&full, &applied, &node);
     // Restore the fields that are still owned, using each owner's API version.
     for (version, owned) in owned {
-        let ((whole, node), (bare, _)) = (request.seen(version, &merged), request.seen(version, &left));
-        let stays = fields_of(&bare, &node).union(&prune::with_named_fields(&owned, &node));
-        left = prune::remove(&whole, &fields_of(&whole, &node).difference(&stays), &node);
+        let ((full, node), (pruned, _)) =
+            (request.in_api_version(version, &merged), request.in_api_version(version, &left));
+        let retained = fields_of(&pruned, &node).union(&prune::with_named_fields(&owned, &node));
+        left = prune::remove(&full, &fields_of(&full, &node).difference(&retained), &node);
     }
     // Remove only fields that were applied. Fields below them that no manager applied stay.
-    let left = fields_of(&request.seen(&last.api_version, &left).0, &node);
-    let goes = fields_of(&whole, &node).difference(&left).intersection(&applied);
-    if goes.is_empty() {
+    let left = fields_of(&request.in_api_version(&last.api_version, &left).0, &node);
+    let removed = fields_of(&full, &node).difference(&left).intersection(&applied);
+    if removed.is_empty() {
         return merged;
     }
-    request.seen(request.api_version, &prune::remove(&whole, &goes, &node)).0.into_owned()
+    request.in_api_version(request.api_version, &prune::remove(&full, &removed, &node)).0.into_owned()
 }
 
 impl ApplyError {
@@ -292,15 +300,15 @@ impl ApplyError {
     pub fn into_api_error(self, object: &str) -> ApiError {
         match self {
             Self::TypeErrors(errors) => {
-                let words = match &errors[..] {
+                let message = match &errors[..] {
                     [one] => one.to_string(),
-                    many => many.iter().fold("errors:".to_owned(), |mut words, type_error| {
-                        let _ = write!(words, "\n  {type_error}");
-                        words
+                    many => many.iter().fold("errors:".to_owned(), |mut message, type_error| {
+                        let _ = write!(message, "\n  {type_error}");
+                        message
                     }),
                 };
                 // Upstream returns 500 here, although this is a client error.
-                ApiError::bad_request(format!("failed to create typed patch object ({object}): {words}"))
+                ApiError::bad_request(format!("failed to create typed patch object ({object}): {message}"))
             }
             Self::Conflicts(conflicts) => conflict(&conflicts[..conflicts.len().min(MAX_CONFLICTS)]),
         }
@@ -313,19 +321,19 @@ fn conflict(conflicts: &[Conflict]) -> ApiError {
         message: Some(format!("conflict with {}", conflict.manager)),
         field: Some(show(&conflict.path)),
     };
-    let words = match conflicts {
+    let message = match conflicts {
         [one] => format!("Apply failed with 1 conflict: conflict with {}: {}", one.manager, show(&one.path)),
         many => {
-            let mut words = format!("Apply failed with {} conflicts: ", many.len());
+            let mut message = format!("Apply failed with {} conflicts: ", many.len());
             for (at, conflict) in many.iter().enumerate() {
-                let (first, again) = (at == 0, at > 0 && many[at - 1].manager == conflict.manager);
-                if !again {
-                    let _ = write!(words, "{}conflicts with {}:", if first { "" } else { "\n" }, conflict.manager);
+                let (first, is_same_manager) = (at == 0, at > 0 && many[at - 1].manager == conflict.manager);
+                if !is_same_manager {
+                    let _ = write!(message, "{}conflicts with {}:", if first { "" } else { "\n" }, conflict.manager);
                 }
-                let _ = write!(words, "\n- {}", show(&conflict.path));
+                let _ = write!(message, "\n- {}", show(&conflict.path));
             }
-            words
+            message
         }
     };
-    ApiError::new(409, "Conflict", words).with_causes(conflicts.iter().map(cause).collect())
+    ApiError::new(409, "Conflict", message).with_causes(conflicts.iter().map(cause).collect())
 }

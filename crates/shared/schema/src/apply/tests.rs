@@ -128,9 +128,9 @@ fn sets_are_added_and_taken_away() {
 fn what_a_configuration_says() {
     let specified = |spec: Value| {
         let walk = Walk::over(&json!({"spec": {"template": {"spec": spec}}}), deployments().node());
-        let words: Vec<String> = walk.errors.iter().map(ToString::to_string).collect();
+        let messages: Vec<String> = walk.errors.iter().map(ToString::to_string).collect();
         let fields = walk.set.encode();
-        (fields.pointer("/f:spec/f:template/f:spec").cloned().unwrap_or_default(), words)
+        (fields.pointer("/f:spec/f:template/f:spec").cloned().unwrap_or_default(), messages)
     };
     let check = |spec: Value, expected: Value| assert_eq!(specified(spec), (expected, Vec::new()));
     check(

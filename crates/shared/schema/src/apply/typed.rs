@@ -22,7 +22,7 @@ pub(super) struct Type<'a> {
 }
 
 /// The structure of a value for ownership.
-pub(super) enum Form<'a> {
+pub(super) enum Structure<'a> {
     /// An atomic value.
     Leaf,
     Keyed(&'a [Arc<str>], Type<'a>),
@@ -53,21 +53,21 @@ impl<'a> Type<'a> {
 
     /// Returns the form of the type. Without a schema it is deduced from the values: maps are granular, and lists
     /// atomic.
-    pub fn form(self, values: [Option<&Value>; 2]) -> Form<'a> {
+    pub fn structure(self, values: [Option<&Value>; 2]) -> Structure<'a> {
         let specified = || values.iter().flatten().filter(|v| !v.is_null());
         let is_map = || specified().all(|v| v.is_object()) && specified().next().is_some();
-        let whole = self.merge.and_then(|m| m.map_atomic);
+        let is_atomic = self.merge.and_then(|m| m.map_atomic);
         let is_raw = || self.node.and_then(Node::definition).is_some_and(|of| of.short_name() == "RawExtension");
         match self.node.map(|node| &node.resolve().shape) {
-            Some(Shape::Any) if is_raw() || whole == Some(true) => Form::Leaf,
-            Some(Shape::Scalar(_)) => Form::Leaf,
+            Some(Shape::Any) if is_raw() || is_atomic == Some(true) => Structure::Leaf,
+            Some(Shape::Scalar(_)) => Structure::Leaf,
             Some(Shape::List(items)) => self.list(items),
-            Some(Shape::Map(_) | Shape::Object(_)) if whole == Some(true) => Form::Leaf,
-            Some(Shape::Map(values)) => Form::Map(self.element(values)),
-            Some(Shape::Object(object)) if object.atomic && whole.is_none() => Form::Leaf,
-            Some(Shape::Object(object)) => Form::Fields(object),
-            Some(Shape::Any | Shape::Ref(_)) | None if is_map() => Form::Map(Type::ANY),
-            Some(Shape::Any | Shape::Ref(_)) | None => Form::Leaf,
+            Some(Shape::Map(_) | Shape::Object(_)) if is_atomic == Some(true) => Structure::Leaf,
+            Some(Shape::Map(values)) => Structure::Map(self.element(values)),
+            Some(Shape::Object(object)) if object.atomic && is_atomic.is_none() => Structure::Leaf,
+            Some(Shape::Object(object)) => Structure::Fields(object),
+            Some(Shape::Any | Shape::Ref(_)) | None if is_map() => Structure::Map(Type::ANY),
+            Some(Shape::Any | Shape::Ref(_)) | None => Structure::Leaf,
         }
     }
 
@@ -77,13 +77,13 @@ impl<'a> Type<'a> {
         if owned.ends() || !is_declared {
             return;
         }
-        let form = self.form([None, None]);
-        if matches!(form, Form::Leaf) {
+        let structure = self.structure([None, None]);
+        if matches!(structure, Structure::Leaf) {
             return found.insert(path);
         }
         for (step, below) in owned.steps().filter(|(_, below)| !below.ends()) {
             let step = Element::canonical(step);
-            let of = step.field_name().map_or_else(|| form.items(), |name| form.member_or_any(name));
+            let of = step.field_name().map_or_else(|| structure.items(), |name| structure.member_or_any(name));
             path.push(step);
             of.find_atomic(below, path, found);
             path.pop();
@@ -94,31 +94,33 @@ impl<'a> Type<'a> {
         Self { node: Some(node), merge: self.merge.and_then(|merge| merge.elements.as_deref()) }
     }
 
-    fn list(self, items: &'a Node) -> Form<'a> {
+    fn list(self, items: &'a Node) -> Structure<'a> {
         match self.merge {
-            Some(Merge { list: Some(ListType::Map), list_keys, .. }) => Form::Keyed(list_keys, self.element(items)),
-            Some(Merge { list: Some(ListType::Set), .. }) => Form::Set,
-            _ => Form::Leaf,
+            Some(Merge { list: Some(ListType::Map), list_keys, .. }) => {
+                Structure::Keyed(list_keys, self.element(items))
+            }
+            Some(Merge { list: Some(ListType::Set), .. }) => Structure::Set,
+            _ => Structure::Leaf,
         }
     }
 }
 
-impl<'a> Form<'a> {
+impl<'a> Structure<'a> {
     /// Returns the type of a member, or `None` if the schema does not declare it.
     pub fn member(&self, name: &str) -> Option<Type<'a>> {
         match self {
-            Form::Fields(object) => match object.field(name) {
+            Structure::Fields(object) => match object.field(name) {
                 Some(field) => Some(Type { node: Some(&field.node), merge: field.merge.as_deref() }),
                 None => object.open.then_some(Type::ANY),
             },
-            Form::Map(values) => Some(*values),
+            Structure::Map(values) => Some(*values),
             _ => None,
         }
     }
 
     /// Returns whether the member is always present, even if empty.
     pub fn always_has(&self, name: &str) -> bool {
-        matches!(self, Form::Fields(object) if object.field(name).is_some_and(|field| field.always))
+        matches!(self, Structure::Fields(object) if object.field(name).is_some_and(|field| field.always))
     }
 
     pub fn member_or_any(&self, name: &str) -> Type<'a> {
@@ -127,7 +129,7 @@ impl<'a> Form<'a> {
 
     pub fn items(&self) -> Type<'a> {
         match self {
-            Form::Keyed(_, items) => *items,
+            Structure::Keyed(_, items) => *items,
             _ => Type::ANY,
         }
     }
@@ -135,7 +137,7 @@ impl<'a> Form<'a> {
     /// Returns the path element that identifies a list item.
     pub fn item(&self, item: &Value) -> Result<Element, String> {
         match self {
-            Form::Keyed(keys, of) => keyed(keys, *of, item),
+            Structure::Keyed(keys, of) => keyed(keys, *of, item),
             _ => of_set(item),
         }
     }
@@ -189,59 +191,63 @@ impl Walk {
     }
 
     fn visit(&mut self, value: &Value, of: Type<'_>) -> Branch {
-        let (form, mut branch) = (of.form([Some(value), None]), Branch::default());
-        match (&form, value) {
-            (Form::Keyed(..) | Form::Set, Value::Array(items)) => branch.below = self.items(items, &form),
-            (Form::Fields(_) | Form::Map(_), Value::Object(members)) => {
+        let (structure, mut branch) = (of.structure([Some(value), None]), Branch::default());
+        match (&structure, value) {
+            (Structure::Keyed(..) | Structure::Set, Value::Array(items)) => {
+                branch.below = self.items(items, &structure)
+            }
+            (Structure::Fields(_) | Structure::Map(_), Value::Object(members)) => {
                 for (name, member) in members {
                     self.path.push(Element::field(name));
-                    let found = self.member(name, member, &form);
+                    let found = self.member(name, member, &structure);
                     branch.below.put(self.path.pop().expect("pushed above"), found);
                 }
             }
-            (Form::Leaf, _) => {
+            (Structure::Leaf, _) => {
                 branch.member = true;
                 if let Some(node) = of.node {
                     self.check_atomic(value, node);
                 }
             }
             (_, Value::Null) => {}
-            (Form::Keyed(..) | Form::Set, _) => self.refuse(format!("expected list, got {}", sort(value))),
-            _ => self.refuse(format!("expected map, got {}", sort(value))),
+            (Structure::Keyed(..) | Structure::Set, _) => {
+                self.reject(format!("expected list, got {}", describe(value)))
+            }
+            _ => self.reject(format!("expected map, got {}", describe(value))),
         }
         branch
     }
 
-    fn member(&mut self, name: &str, member: &Value, form: &Form<'_>) -> Branch {
+    fn member(&mut self, name: &str, member: &Value, structure: &Structure<'_>) -> Branch {
         let mut branch = Branch::default();
-        match form.member(name) {
+        match structure.member(name) {
             Some(of) => branch = self.visit(member, of),
-            None => self.refuse(UNDECLARED.to_owned()),
+            None => self.reject(UNDECLARED.to_owned()),
         }
         let empty = member.is_null() || member.as_object().is_some_and(serde_json::Map::is_empty);
-        let is_field = || matches!(form, Form::Fields(object) if object.field(name).is_some());
+        let is_field = || matches!(structure, Structure::Fields(object) if object.field(name).is_some());
         Branch { member: branch.member || empty || !is_field(), ..branch }
     }
 
-    fn items(&mut self, items: &[Value], form: &Form<'_>) -> FieldSet {
+    fn items(&mut self, items: &[Value], structure: &Structure<'_>) -> FieldSet {
         let (mut counts, mut set) = (BTreeMap::<&Element, usize>::new(), FieldSet::default());
-        let elements = Vec::from_iter(items.iter().map(|item| form.item(item).ok()));
+        let elements = Vec::from_iter(items.iter().map(|item| structure.item(item).ok()));
         for (at, element) in elements.iter().enumerate() {
             if let Some(element) = element {
                 *counts.entry(element).or_default() += 1;
-            } else if let Err(why) = form.item(&items[at]) {
-                self.refuse(format!("element {at}: {why}"));
+            } else if let Err(why) = structure.item(&items[at]) {
+                self.reject(format!("element {at}: {why}"));
             }
         }
         for (item, element) in items.iter().zip(&elements) {
             let Some(element) = element else { continue };
             let single = counts.get(element) == Some(&1);
             if !single && counts.insert(element, 0) != Some(0) {
-                self.refuse(format!("duplicate entries for key {element}"));
+                self.reject(format!("duplicate entries for key {element}"));
             }
             self.path.push(element.clone());
             // Items with a duplicate key are owned only as a whole.
-            let below = if single { self.visit(item, form.items()).below } else { FieldSet::default() };
+            let below = if single { self.visit(item, structure.items()).below } else { FieldSet::default() };
             set.put(self.path.pop().expect("pushed above"), Branch { member: true, below });
         }
         set
@@ -253,7 +259,7 @@ impl Walk {
             self.path.push(step);
             match of {
                 Some(of) => self.check_atomic(part, of),
-                None => self.refuse(UNDECLARED.to_owned()),
+                None => self.reject(UNDECLARED.to_owned()),
             }
             self.path.pop();
         };
@@ -273,14 +279,14 @@ impl Walk {
         }
     }
 
-    fn refuse(&mut self, why: String) {
+    fn reject(&mut self, why: String) {
         if self.errors.len() < MAX_ERRORS {
             self.errors.push(TypeError { path: self.path.clone(), why });
         }
     }
 }
 
-fn sort(value: &Value) -> String {
+fn describe(value: &Value) -> String {
     match value {
         Value::Null => "null".to_owned(),
         Value::Array(_) => "list".to_owned(),

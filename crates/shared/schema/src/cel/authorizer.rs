@@ -10,7 +10,7 @@ use kube_cel::cel::extractors::This;
 use kube_cel::cel::objects::Opaque;
 use kube_cel::cel::{Context, ExecutionError, ResolveResult, Value};
 
-use super::values::fault;
+use super::values::eval_error;
 
 /// An authorization check: a verb on a path or a resource.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -25,23 +25,19 @@ pub struct Check {
     pub namespace: String,
     pub name: String,
     pub field_selector: String,
+    pub label_selector: String,
 }
 
+/// The result of `check()`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Decision {
     pub allowed: bool,
     pub reason: String,
+    /// Set if an authorizer failed.
+    pub error: Option<String>,
 }
 
-/// Decides a check with its label selector. Also returns the error if an authorizer failed.
-pub type Authorize = Arc<dyn Fn(&Check, &str) -> (Decision, Option<String>) + Send + Sync>;
-
-/// The result of `check()`.
-#[derive(Debug, PartialEq, Eq)]
-struct Answer {
-    decision: Decision,
-    error: Option<String>,
-}
+pub type Authorize = Arc<dyn Fn(&Check) -> Decision + Send + Sync>;
 
 /// The state of a check that is being built, which determines the methods that can follow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,18 +53,17 @@ pub(super) struct CheckBuilder {
     pub decide: Authorize,
     pub stage: Stage,
     pub check: Check,
-    pub label_selector: String,
 }
 
 impl fmt::Debug for CheckBuilder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Question").field("check", &self.check).finish_non_exhaustive()
+        f.debug_struct("CheckBuilder").field("check", &self.check).finish_non_exhaustive()
     }
 }
 
 impl PartialEq for CheckBuilder {
     fn eq(&self, other: &Self) -> bool {
-        (self.stage, &self.check, &self.label_selector) == (other.stage, &other.check, &other.label_selector)
+        (self.stage, &self.check) == (other.stage, &other.check)
     }
 }
 
@@ -91,29 +86,23 @@ impl Opaque for Decision {
     }
 }
 
-impl Opaque for Answer {
-    fn runtime_type_name(&self) -> &str {
-        self.decision.runtime_type_name()
-    }
-}
-
 /// Registers a builder method that takes one string and is valid only in the stage `from`.
-fn step(context: &mut Context<'_>, name: &'static str, from: Stage, to: Stage, set: fn(&mut CheckBuilder, String)) {
+fn step(context: &mut Context<'_>, name: &'static str, from: Stage, to: Stage, set: fn(&mut Check, String)) {
     context.add_function(name, move |This(this): This<Value>, text: Arc<String>| -> ResolveResult {
         let mut builder = builder(&this).filter(|q| q.stage == from).ok_or(ExecutionError::NoSuchOverload)?.clone();
         if matches!(name, "path" | "resource") && text.trim().is_empty() {
-            return Err(fault(format!("{name} must not be empty")));
+            return Err(eval_error(format!("{name} must not be empty")));
         }
         builder.stage = to;
-        set(&mut builder, text.to_string());
+        set(&mut builder.check, text.to_string());
         Ok(Value::Opaque(Arc::new(builder)))
     });
 }
 
 fn check_account(namespace: &str, name: &str) -> Result<(), ExecutionError> {
     match (api::names::dns_1123_subdomain(name).is_empty(), api::names::dns_1123_label(namespace).is_empty()) {
-        (false, _) => Err(fault("Invalid service account name")),
-        (_, false) => Err(fault("Invalid service account namespace")),
+        (false, _) => Err(eval_error("Invalid service account name")),
+        (_, false) => Err(eval_error("Invalid service account namespace")),
         _ => Ok(()),
     }
 }
@@ -125,7 +114,7 @@ fn builder(value: &Value) -> Option<&CheckBuilder> {
     }
 }
 
-fn answer(value: &Value) -> Result<&Answer, ExecutionError> {
+fn decision(value: &Value) -> Result<&Decision, ExecutionError> {
     match value {
         Value::Opaque(opaque) => opaque.downcast_ref().ok_or(ExecutionError::NoSuchOverload),
         _ => Err(ExecutionError::NoSuchOverload),
@@ -134,14 +123,14 @@ fn answer(value: &Value) -> Result<&Answer, ExecutionError> {
 
 pub(super) fn register(context: &mut Context<'_>) {
     use Stage::{Group, Path, Principal, Resource};
-    step(context, "path", Principal, Path, |builder, text| builder.check.path = text);
-    step(context, "group", Principal, Group, |builder, text| builder.check.group = text);
-    step(context, "resource", Group, Resource, |builder, text| builder.check.resource = text);
-    step(context, "subresource", Resource, Resource, |builder, text| builder.check.subresource = text);
-    step(context, "namespace", Resource, Resource, |builder, text| builder.check.namespace = text);
-    step(context, "name", Resource, Resource, |builder, text| builder.check.name = text);
-    step(context, "fieldSelector", Resource, Resource, |builder, text| builder.check.field_selector = text);
-    step(context, "labelSelector", Resource, Resource, |builder, text| builder.label_selector = text);
+    step(context, "path", Principal, Path, |check, text| check.path = text);
+    step(context, "group", Principal, Group, |check, text| check.group = text);
+    step(context, "resource", Group, Resource, |check, text| check.resource = text);
+    step(context, "subresource", Resource, Resource, |check, text| check.subresource = text);
+    step(context, "namespace", Resource, Resource, |check, text| check.namespace = text);
+    step(context, "name", Resource, Resource, |check, text| check.name = text);
+    step(context, "fieldSelector", Resource, Resource, |check, text| check.field_selector = text);
+    step(context, "labelSelector", Resource, Resource, |check, text| check.label_selector = text);
     context.add_function(
         "serviceAccount",
         |This(this): This<Value>, namespace: Arc<String>, name: Arc<String>| -> ResolveResult {
@@ -152,25 +141,24 @@ pub(super) fn register(context: &mut Context<'_>) {
         },
     );
     context.add_function("check", |This(this): This<Value>, verb: Arc<String>| -> ResolveResult {
-        let asked = builder(&this).filter(|q| matches!(q.stage, Path | Resource));
-        let CheckBuilder { decide, check, label_selector, .. } = asked.ok_or(ExecutionError::NoSuchOverload)?;
-        let (decision, error) = decide(&Check { verb: verb.to_string(), ..check.clone() }, label_selector);
-        Ok(Value::Opaque(Arc::new(Answer { decision, error })))
+        let complete = builder(&this).filter(|q| matches!(q.stage, Path | Resource));
+        let CheckBuilder { decide, check, .. } = complete.ok_or(ExecutionError::NoSuchOverload)?;
+        Ok(Value::Opaque(Arc::new(decide(&Check { verb: verb.to_string(), ..check.clone() }))))
     });
     register_decisions(context);
 }
 
 fn register_decisions(context: &mut Context<'_>) {
     context.add_function("allowed", |This(this): This<Value>| -> ResolveResult {
-        answer(&this).map(|answer| Value::Bool(answer.decision.allowed))
+        decision(&this).map(|decision| Value::Bool(decision.allowed))
     });
     context.add_function("reason", |This(this): This<Value>| -> ResolveResult {
-        answer(&this).map(|answer| Value::String(Arc::new(answer.decision.reason.clone())))
+        decision(&this).map(|decision| Value::String(Arc::new(decision.reason.clone())))
     });
     context.add_function("errored", |This(this): This<Value>| -> ResolveResult {
-        answer(&this).map(|answer| Value::Bool(answer.error.is_some()))
+        decision(&this).map(|decision| Value::Bool(decision.error.is_some()))
     });
     context.add_function("error", |This(this): This<Value>| -> ResolveResult {
-        answer(&this).map(|answer| Value::String(Arc::new(answer.error.clone().unwrap_or_default())))
+        decision(&this).map(|decision| Value::String(Arc::new(decision.error.clone().unwrap_or_default())))
     });
 }

@@ -3,22 +3,14 @@
 
 use std::collections::BTreeSet;
 
-use api::k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
-    JSONSchemaProps, JSONSchemaPropsOrArray, JSONSchemaPropsOrBool,
-};
+use api::k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::JSONSchemaProps;
+
+use crate::json_schema;
 
 /// The largest request.
 const MAX_BYTES: u64 = 3 << 20;
 
-/// Returns the schema of a list's items or a map's values.
-pub(crate) fn items(schema: &JSONSchemaProps) -> Option<&JSONSchemaProps> {
-    match (&schema.items, &schema.additional_properties) {
-        (Some(JSONSchemaPropsOrArray::Schema(of)), _) | (_, Some(JSONSchemaPropsOrBool::Schema(of))) => Some(of),
-        _ => None,
-    }
-}
-
-/// How many items or members the schema allows.
+/// Returns `maxItems` or `maxProperties`.
 pub(crate) fn declared(schema: &JSONSchemaProps) -> Option<u64> {
     let bound = if schema.items.is_some() { schema.max_items } else { schema.max_properties };
     bound.map(|bound| u64::try_from(bound).unwrap_or(0))
@@ -26,30 +18,30 @@ pub(crate) fn declared(schema: &JSONSchemaProps) -> Option<u64> {
 
 /// Returns the maximum number of items, members or bytes.
 pub(crate) fn size(schema: &JSONSchemaProps) -> u64 {
-    let within = MAX_BYTES - 2;
+    let request_limit = MAX_BYTES - 2;
     let length = schema.max_length.map(|length| u64::try_from(length).unwrap_or(0));
     let longest = schema.enum_.iter().flatten().filter_map(|value| Some(value.0.as_str()?.len() as u64)).max();
-    match (schema.type_.as_deref(), schema.format.as_deref(), items(schema)) {
-        (Some("array"), _, Some(of)) => declared(schema).unwrap_or_else(|| within / (least_bytes(of) + 1)),
-        (Some("object"), _, Some(of)) => declared(schema).unwrap_or_else(|| within / (least_bytes(of) + 6)),
+    match (schema.type_.as_deref(), schema.format.as_deref(), json_schema::element(schema)) {
+        (Some("array"), _, Some(of)) => declared(schema).unwrap_or_else(|| request_limit / (min_bytes(of) + 1)),
+        (Some("object"), _, Some(of)) => declared(schema).unwrap_or_else(|| request_limit / (min_bytes(of) + 6)),
         (_, Some("date" | "date-time" | "duration"), _) => 0,
-        (Some("string"), Some("byte"), _) => length.unwrap_or(within),
+        (Some("string"), Some("byte"), _) => length.unwrap_or(request_limit),
         // A character can take four bytes.
-        (Some("string"), ..) => length.map(|length| length.saturating_mul(4)).or(longest).unwrap_or(within),
+        (Some("string"), ..) => length.map(|length| length.saturating_mul(4)).or(longest).unwrap_or(request_limit),
         _ => 0,
     }
 }
 
-/// How many such values fit in a request.
-pub(crate) fn most(schema: &JSONSchemaProps) -> u64 {
-    MAX_BYTES / (least_bytes(schema) + 1)
+/// Returns how many values of this schema fit in a request.
+pub(crate) fn max_occurrences(schema: &JSONSchemaProps) -> u64 {
+    MAX_BYTES / (min_bytes(schema) + 1)
 }
 
-fn least_bytes(schema: &JSONSchemaProps) -> u64 {
+fn min_bytes(schema: &JSONSchemaProps) -> u64 {
     let field = |name: &String| match schema.properties.as_ref().and_then(|fields| fields.get(name)) {
         Some(of) if of.default.is_some() => 0,
         // An embedded resource has fields that its schema need not name.
-        of => name.len() as u64 + 4 + of.map_or(2, least_bytes),
+        of => name.len() as u64 + 4 + of.map_or(2, min_bytes),
     };
     let required: BTreeSet<&String> = schema.required.iter().flatten().collect();
     match (schema.type_.as_deref(), schema.format.as_deref()) {

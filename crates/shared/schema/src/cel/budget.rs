@@ -6,7 +6,7 @@
 
 use kube_cel::cel::{ExecutionError, Value};
 
-use super::values::{as_optional, fault};
+use super::values::{as_optional, eval_error};
 
 /// The cost limit of one expression.
 const COST_LIMIT: usize = 1_000_000;
@@ -19,7 +19,7 @@ const LIMIT: usize = 4_000_000 * STEP;
 /// The work limit for all evaluations with the same variables: those of one policy, or the rules of one object.
 const TOTAL_LIMIT: usize = 10 * LIMIT;
 /// Counted as spent in advance, this leaves evaluations 20,000 steps.
-pub(super) const QUICK_PRESPENT: usize = TOTAL_LIMIT - 20_000 * STEP;
+pub(super) const QUICK_ALREADY_SPENT: usize = TOTAL_LIMIT - 20_000 * STEP;
 /// The work for one expression node, or one item of a list or map.
 pub(super) const STEP: usize = 32;
 pub(super) const BYTE: usize = 4;
@@ -40,13 +40,10 @@ pub(super) struct Budget {
 }
 
 impl Budget {
-    pub fn after(spent_before: usize) -> Self {
-        Self { limit: LIMIT.min(TOTAL_LIMIT.saturating_sub(spent_before)), spent: 0, cost_limit: COST_LIMIT, cost: 0 }
-    }
-
-    /// Lowers the cost limit to what earlier evaluations have left of the budget.
-    pub fn after_cost(self, cost_before: usize) -> Self {
-        Self { cost_limit: COST_LIMIT.min(COST_BUDGET.saturating_sub(cost_before)), ..self }
+    /// Returns the budget that earlier evaluations have left.
+    pub fn after(spent_before: usize, cost_before: usize) -> Self {
+        let limit = LIMIT.min(TOTAL_LIMIT.saturating_sub(spent_before));
+        Self { limit, spent: 0, cost_limit: COST_LIMIT.min(COST_BUDGET.saturating_sub(cost_before)), cost: 0 }
     }
 
     pub fn cost(&self) -> usize {
@@ -74,26 +71,26 @@ impl Budget {
     #[cold]
     fn exceeded(&self) -> ExecutionError {
         let is_shared = if self.cost > self.cost_limit { self.cost_limit < COST_LIMIT } else { self.limit < LIMIT };
-        fault(if is_shared { EXHAUSTED } else { EXCEEDED })
+        eval_error(if is_shared { EXHAUSTED } else { EXCEEDED })
     }
 
     /// Adds work for every level of a value, because one that was doubled repeatedly looks small at the top level.
-    pub fn weigh(&mut self, value: &Value) -> BudgetResult {
-        self.weigh_at(value, 0)
+    pub fn spend_by_size(&mut self, value: &Value) -> BudgetResult {
+        self.spend_by_size_at(value, 0)
     }
 
-    fn weigh_at(&mut self, value: &Value, depth: usize) -> BudgetResult {
+    fn spend_by_size_at(&mut self, value: &Value, depth: usize) -> BudgetResult {
         self.spend(1, if depth > MAX_NESTING { usize::MAX } else { STEP })?;
         match value {
             Value::String(text) => self.spend(text.len(), BYTE),
             Value::Bytes(bytes) => self.spend(bytes.len(), BYTE),
-            Value::List(items) => items.iter().try_for_each(|item| self.weigh_at(item, depth + 1)),
+            Value::List(items) => items.iter().try_for_each(|item| self.spend_by_size_at(item, depth + 1)),
             Value::Map(members) => members.map.iter().try_for_each(|(key, member)| {
-                self.weigh_at(&key.into(), depth + 1)?;
-                self.weigh_at(member, depth + 1)
+                self.spend_by_size_at(&key.into(), depth + 1)?;
+                self.spend_by_size_at(member, depth + 1)
             }),
             Value::Opaque(_) => match as_optional(value) {
-                Some(optional) => optional.value().map_or(Ok(()), |inner| self.weigh_at(inner, depth + 1)),
+                Some(optional) => optional.value().map_or(Ok(()), |inner| self.spend_by_size_at(inner, depth + 1)),
                 // URLs and versions expose the length of their strings only through `Debug`.
                 None => self.spend(format!("{value:?}").len(), 1),
             },

@@ -10,14 +10,14 @@ use super::budget::{BYTE, Budget, BudgetResult, STEP};
 use super::macros::LISTED;
 use super::operators::bytes;
 use super::standard::{self, KEYS};
-use super::values::{fault, optional, present};
+use super::values::{eval_error, optional, present};
 use super::{conversions, lists, macros, printing, quantity};
 use crate::re2::Pattern;
 
 /// The functions implemented here that the library does not declare.
 pub(super) const OWN: [&str; 2] = ["dyn", "type"];
 /// The work for a list item that needs its own allocation.
-const PIECE: usize = 3 * STEP;
+const ALLOCATED_ITEM: usize = 3 * STEP;
 
 /// Calls a function. For a method, the first operand is the receiver.
 pub(super) fn call(name: &str, is_method: bool, operands: &[Value], budget: &mut Budget) -> ResolveResult {
@@ -32,20 +32,22 @@ pub(super) fn call(name: &str, is_method: bool, operands: &[Value], budget: &mut
         ("first", [Value::List(items)]) => Ok(optional(items.first().cloned())),
         ("last", [Value::List(items)]) => Ok(optional(items.last().cloned())),
         ("hasValue", [value]) => Ok(Value::Bool(present(value)?.is_some())),
-        ("value", [value]) => present(value)?.ok_or_else(|| fault("optional.none() dereference")),
+        ("value", [value]) => present(value)?.ok_or_else(|| eval_error("optional.none() dereference")),
         ("join", [Value::List(items)]) => join(items, "", budget),
-        ("join", [Value::List(items), Value::String(between)]) => join(items, between, budget),
+        ("join", [Value::List(items), Value::String(separator)]) => join(items, separator, budget),
         ("startsWith" | "endsWith", [Value::String(text), Value::String(part)]) => {
             budget.spend(part.len(), 1)?;
             Ok(Value::Bool(if name == "endsWith" { text.ends_with(&**part) } else { text.starts_with(&**part) }))
         }
         ("matches" | "find" | "findAll", [Value::String(text), Value::String(pattern), rest @ ..]) => {
-            search(name, text, pattern, at_most(rest)?, budget)
+            search(name, text, pattern, optional_limit(rest)?, budget)
         }
         ("replace", [Value::String(text), Value::String(from), Value::String(to), rest @ ..]) => {
-            replace(text, from, to, at_most(rest)?, budget)
+            replace(text, from, to, optional_limit(rest)?, budget)
         }
-        ("split", [Value::String(text), Value::String(at), rest @ ..]) => split(text, at, at_most(rest)?, budget),
+        ("split", [Value::String(text), Value::String(at), rest @ ..]) => {
+            split(text, at, optional_limit(rest)?, budget)
+        }
         ("format", [Value::String(text), Value::List(with)]) => printing::format(text, with, budget).map(Value::from),
         ("format" | "join" | "matches" | "find" | "findAll" | "replace" | "split", _) => Err(NoSuchOverload),
         ("contains", [Value::List(_) | Value::Map(_), _]) => Err(NoSuchOverload),
@@ -70,14 +72,14 @@ pub(super) fn keys(value: &Value, budget: &mut Budget) -> Result<Vec<Value>, Exe
 
 fn library(name: &str, is_method: bool, operands: &[Value], budget: &mut Budget) -> ResolveResult {
     let before = budget.spent();
-    operands.iter().try_for_each(|operand| budget.weigh(operand))?;
+    operands.iter().try_for_each(|operand| budget.spend_by_size(operand))?;
     surcharge(name, operands, budget.spent() - before, budget)?;
     let own = quantity::call(name, operands).or_else(|| sum(name, operands));
     let own = own.or_else(|| conversions::call(name, operands)).or_else(|| out_of_range(name, operands));
     let own = own.or_else(|| lists::call(name, operands).map(Ok)).or_else(|| macros::call(name, operands));
     let own = own.or_else(|| contains(name, is_method, operands));
     let result = own.unwrap_or_else(|| standard::call_in(super::functions(), name, is_method, operands))?;
-    budget.weigh(&result).map(|()| result)
+    budget.spend_by_size(&result).map(|()| result)
 }
 
 /// Avoids the library's costly dispatch for a common call.
@@ -105,14 +107,14 @@ fn out_of_range(name: &str, operands: &[Value]) -> Option<ResolveResult> {
     match usize::try_from(*from) {
         _ if part.is_empty() => None,
         Ok(from) => (from >= text.chars().count()).then_some(Ok(Value::Int(-1))),
-        Err(_) => Some(Err(fault(format!("index out of range: {from}")))),
+        Err(_) => Some(Err(eval_error(format!("index out of range: {from}")))),
     }
 }
 
 /// Charges extra for functions whose work is not proportional to the `weight` of their operands.
 fn surcharge(name: &str, operands: &[Value], weight: usize, budget: &mut Budget) -> BudgetResult {
     match (name, operands) {
-        ("lists.range", [Value::Int(count), ..]) => budget.spend(usize::try_from(*count).unwrap_or(0), PIECE),
+        ("lists.range", [Value::Int(count), ..]) => budget.spend(usize::try_from(*count).unwrap_or(0), ALLOCATED_ITEM),
         ("distinct", [Value::List(items), ..]) => budget.spend(items.len(), weight / 8),
         ("sets.contains" | "sets.equivalent" | "sets.intersects", [Value::List(a), Value::List(b), ..]) => {
             budget.spend(a.len().min(b.len()), weight / 8)
@@ -123,50 +125,50 @@ fn surcharge(name: &str, operands: &[Value], weight: usize, budget: &mut Budget)
 }
 
 /// Reads the optional count argument. A negative count means no limit.
-fn at_most(rest: &[Value]) -> Result<usize, ExecutionError> {
+fn optional_limit(rest: &[Value]) -> Result<usize, ExecutionError> {
     match rest {
         [] => Ok(usize::MAX),
-        [Value::Int(most)] => Ok(usize::try_from(*most).unwrap_or(usize::MAX)),
+        [Value::Int(limit)] => Ok(usize::try_from(*limit).unwrap_or(usize::MAX)),
         _ => Err(NoSuchOverload),
     }
 }
 
-fn search(name: &str, text: &str, pattern: &str, most: usize, budget: &mut Budget) -> ResolveResult {
+fn search(name: &str, text: &str, pattern: &str, limit: usize, budget: &mut Budget) -> ResolveResult {
     budget.spend(text.len() + 1, pattern.len() + 1)?;
-    let (pattern, compiled_bytes) = Pattern::remembered(pattern);
+    let (pattern, compiled_bytes) = Pattern::for_rule(pattern);
     budget.spend(compiled_bytes / 4, 1)?;
-    let pattern = pattern.map_err(fault)?;
+    let pattern = pattern.map_err(eval_error)?;
     match name {
         "matches" => Ok(Value::Bool(pattern.is_match(text))),
         "find" => Ok(pattern.find_all(text, |found| found.next()).unwrap_or_default().into()),
-        _ => pattern.find_all(text, |found| pieces(found.take(most), budget)),
+        _ => pattern.find_all(text, |found| pieces(found.take(limit), budget)),
     }
 }
 
-fn replace(text: &str, from: &str, to: &str, most: usize, budget: &mut Budget) -> ResolveResult {
+fn replace(text: &str, from: &str, to: &str, limit: usize, budget: &mut Budget) -> ResolveResult {
     budget.spend(text.len() + from.len(), BYTE)?;
-    budget.spend(text.matches(from).take(most).count(), to.len() * BYTE)?;
-    Ok(text.replacen(from, to, most).into())
+    budget.spend(text.matches(from).take(limit).count(), to.len() * BYTE)?;
+    Ok(text.replacen(from, to, limit).into())
 }
 
-fn split(text: &str, at: &str, most: usize, budget: &mut Budget) -> ResolveResult {
+fn split(text: &str, at: &str, limit: usize, budget: &mut Budget) -> ResolveResult {
     budget.spend(text.len() + at.len(), BYTE)?;
-    if at.is_empty() && most > 0 {
+    if at.is_empty() && limit > 0 {
         // An empty separator splits into characters. Rust also yields an empty string at each end.
-        return pieces(text.splitn(most.saturating_add(1), at).filter(|piece| !piece.is_empty()), budget);
+        return pieces(text.splitn(limit.saturating_add(1), at).filter(|piece| !piece.is_empty()), budget);
     }
-    pieces(text.splitn(most, at), budget)
+    pieces(text.splitn(limit, at), budget)
 }
 
 fn pieces<'t>(pieces: impl Iterator<Item = &'t str>, budget: &mut Budget) -> ResolveResult {
-    let paid = pieces.map(|piece| budget.spend(1, PIECE).map(|()| Value::from(piece)));
-    Ok(Value::List(Arc::new(paid.collect::<Result<_, _>>()?)))
+    let charged = pieces.map(|piece| budget.spend(1, ALLOCATED_ITEM).map(|()| Value::from(piece)));
+    Ok(Value::List(Arc::new(charged.collect::<Result<_, _>>()?)))
 }
 
-fn join(items: &[Value], between: &str, budget: &mut Budget) -> ResolveResult {
-    let paid = items.iter().map(|item| match item {
-        Value::String(text) => budget.spend(1 + text.len() + between.len(), BYTE).map(|()| text.as_str()),
+fn join(items: &[Value], separator: &str, budget: &mut Budget) -> ResolveResult {
+    let charged = items.iter().map(|item| match item {
+        Value::String(text) => budget.spend(1 + text.len() + separator.len(), BYTE).map(|()| text.as_str()),
         _ => Err(NoSuchOverload),
     });
-    Ok(paid.collect::<Result<Vec<_>, _>>()?.join(between).into())
+    Ok(charged.collect::<Result<Vec<_>, _>>()?.join(separator).into())
 }

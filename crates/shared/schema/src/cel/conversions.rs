@@ -6,19 +6,19 @@ use std::net::IpAddr;
 use kube_cel::cel::{ExecutionError, ResolveResult, Value};
 
 use super::standard::{TIMESTAMP, call_builtin};
-use super::values::fault;
+use super::values::eval_error;
 
 /// Returns `None` if the library's result is correct.
 pub(super) fn call(name: &str, operands: &[Value]) -> Option<ResolveResult> {
     Some(match (name, operands) {
         ("int", [Value::Duration(length)]) => {
-            length.num_nanoseconds().map(Value::Int).ok_or_else(|| fault("integer overflow"))
+            length.num_nanoseconds().map(Value::Int).ok_or_else(|| eval_error("integer overflow"))
         }
-        ("int", [Value::Float(number)]) if exceeds(*number, 63) => Err(fault("integer overflow")),
-        ("uint", [Value::Float(number)]) if exceeds(*number, 64) => Err(fault("unsigned integer overflow")),
+        ("int", [Value::Float(number)]) if exceeds(*number, 63) => Err(eval_error("integer overflow")),
+        ("uint", [Value::Float(number)]) if exceeds(*number, 64) => Err(eval_error("unsigned integer overflow")),
         ("bytes", [bytes @ Value::Bytes(_)]) => Ok(bytes.clone()),
         ("string", [Value::Bytes(bytes)]) if std::str::from_utf8(bytes).is_err() => {
-            Err(fault("invalid UTF-8 in bytes, cannot convert to string"))
+            Err(eval_error("invalid UTF-8 in bytes, cannot convert to string"))
         }
         ("int", [Value::String(text)]) => text.parse().map(Value::Int).map_err(|_| unconvertible(name)),
         ("uint", [Value::String(text)]) => text.parse().map(Value::UInt).map_err(|_| unconvertible(name)),
@@ -31,7 +31,7 @@ pub(super) fn call(name: &str, operands: &[Value]) -> Option<ResolveResult> {
         }
         ("isCIDR", [Value::String(text)]) if !is_plain_cidr(text) => Ok(Value::Bool(false)),
         ("cidr", [Value::String(text)]) | ("containsCIDR", [_, Value::String(text)]) if !is_plain_cidr(text) => {
-            Err(fault("network address parse error during conversion from string"))
+            Err(eval_error("network address parse error during conversion from string"))
         }
         ("semver", _) => version(operands)?,
         ("isSemver", _) => Ok(Value::Bool(version(operands)?.is_ok())),
@@ -40,7 +40,7 @@ pub(super) fn call(name: &str, operands: &[Value]) -> Option<ResolveResult> {
 }
 
 pub(super) fn unconvertible(to: &str) -> ExecutionError {
-    fault(format!("type conversion error from 'string' to '{to}'"))
+    eval_error(format!("type conversion error from 'string' to '{to}'"))
 }
 
 fn exceeds(number: f64, bits: i32) -> bool {

@@ -77,7 +77,7 @@ pub fn compile(text: &str) -> Result<Expression, CompileError> {
 }
 
 fn attribute(of: &DeviceAttribute) -> Cel {
-    let version = |text: &str| calls::call("semver", false, &[text.into()], &mut Budget::after(0)).ok();
+    let version = |text: &str| calls::call("semver", false, &[text.into()], &mut Budget::after(0, 0)).ok();
     let plain = || of.bool.map(Cel::Bool).or(of.int.map(Cel::Int)).or(of.string.as_deref().map(Cel::from));
     of.version.as_deref().and_then(version).or_else(plain).unwrap_or(Cel::Null)
 }

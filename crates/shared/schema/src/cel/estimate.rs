@@ -19,7 +19,7 @@ pub(crate) const LIMIT: u64 = 10_000_000;
 /// The cost of matching a string once against the longest pattern that a named format can have.
 const FORMAT_COST: u64 = 32;
 
-/// What is known of a value.
+/// The type of a value, as far as it affects costs.
 #[derive(Clone, Copy)]
 enum Type<'a> {
     Of(&'a JSONSchemaProps),
@@ -58,7 +58,7 @@ struct Walk<'a> {
 }
 
 impl<'a> Walk<'a> {
-    fn refuse(&mut self, why: String) -> Type<'a> {
+    fn reject(&mut self, why: String) -> Type<'a> {
         self.error.get_or_insert(why);
         Type::Unknown
     }
@@ -76,8 +76,8 @@ impl<'a> Walk<'a> {
                 (Type::List(list.elements.len() as u64), cost)
             }
             Expr::Literal(LiteralValue::String(text)) => (Type::Text(text.inner().chars().count() as u64), 0),
-            Expr::Struct(made) => {
-                (self.refuse(format!("undeclared reference to '{}' (in container '')", made.type_name)), 1)
+            Expr::Struct(built) => {
+                (self.reject(format!("undeclared reference to '{}' (in container '')", built.type_name)), 1)
             }
             Expr::Map(_) => (Type::Unknown, own(30)),
             Expr::Literal(_) | Expr::Unspecified => (Type::Unknown, 0),
@@ -102,12 +102,12 @@ impl<'a> Walk<'a> {
         let whole = matches!(&operand.expr, Expr::Ident(name) if matches!(name.as_str(), "self" | "oldSelf"));
         match of {
             Type::Metadata if matches!(field, "name" | "generateName") => Type::Unknown,
-            Type::Metadata => self.refuse(format!("undefined field '{field}'")),
+            Type::Metadata => self.reject(format!("undefined field '{field}'")),
             Type::Of(schema) => {
                 let resource = (whole && self.root) || schema.x_kubernetes_embedded_resource == Some(true);
                 match member(schema, field, resource) {
                     Some(found) => found,
-                    None => self.refuse(format!("undefined field '{field}'")),
+                    None => self.reject(format!("undefined field '{field}'")),
                 }
             }
             Type::Text(_) | Type::List(_) | Type::Unknown => Type::Unknown,
@@ -132,7 +132,7 @@ impl<'a> Walk<'a> {
         }
         // Upstream has a cost estimate only for the method form.
         let name = if name == "matches" && call.target.is_none() { "" } else { name };
-        (made(name, &of), costs.into_iter().fold(price(name, &of, step), u64::saturating_add))
+        (result_type(name, &of), costs.into_iter().fold(call_cost(name, &of, step), u64::saturating_add))
     }
 
     fn comprehension(&mut self, comprehension: &ComprehensionExpr) -> (Type<'a>, u64) {
@@ -147,11 +147,11 @@ impl<'a> Walk<'a> {
         let result = self.visit(&comprehension.result).1;
         self.names = outer;
         let all = size(range).saturating_mul(step);
-        let made = match (first, &comprehension.result.expr) {
+        let built = match (first, &comprehension.result.expr) {
             (Type::List(_), Expr::Ident(name)) if *name == comprehension.accu_var => Type::List(size(range)),
             _ => Type::Unknown,
         };
-        (made, [first_cost, all, result].into_iter().fold(cost, u64::saturating_add))
+        (built, [first_cost, all, result].into_iter().fold(cost, u64::saturating_add))
     }
 }
 
@@ -187,18 +187,18 @@ fn declares_meta(resource: &JSONSchemaProps) -> bool {
 
 /// Returns the full name of a namespaced function such as `sets.contains`, whose prefix is not an operand.
 fn qualified(call: &CallExpr) -> Option<String> {
-    let Expr::Ident(family) = &call.target.as_ref()?.expr else { return None };
-    Some(format!("{family}.{}", call.func_name)).filter(|name| is_declared(name))
+    let Expr::Ident(namespace) = &call.target.as_ref()?.expr else { return None };
+    Some(format!("{namespace}.{}", call.func_name)).filter(|name| is_declared(name))
 }
 
 /// Returns the cost of a call, without its operands.
-fn price(name: &str, of: &[Type<'_>], step: u64) -> u64 {
+fn call_cost(name: &str, of: &[Type<'_>], step: u64) -> u64 {
     match (name, of) {
         ("_&&_" | "_||_", _) => 0,
         ("_<_" | "_<=_" | "_>_" | "_>=_" | "_+_", &[a, _]) if is_a(a, "integer") || is_a(a, "number") => step,
         ("_==_" | "_!=_" | "_<_" | "_<=_" | "_>_" | "_>=_", &[a, b]) => read(a).min(read(b)),
         ("_+_", &[a, b]) if is_a(a, "array") || is_a(b, "array") => step,
-        ("_+_" | "join", _) => read(made(name, of)),
+        ("_+_" | "join", _) => read(result_type(name, of)),
         ("@in", &[_, map]) if is_a(map, "object") => step,
         ("@in", &[_, list]) => size(list),
         ("indexOf" | "lastIndexOf", &[text, ..]) if is_a(text, "string") => read(text),
@@ -236,7 +236,7 @@ fn scan_cost(name: &str, of: &[Type<'_>]) -> Option<u64> {
     })
 }
 
-fn made<'a>(name: &str, of: &[Type<'a>]) -> Type<'a> {
+fn result_type<'a>(name: &str, of: &[Type<'a>]) -> Type<'a> {
     match (name, of) {
         ("_[_]", &[list, _]) => items(list),
         ("_+_", &[a, b]) if is_a(a, "array") || is_a(b, "array") => Type::List(size(a).saturating_add(size(b))),
@@ -274,7 +274,7 @@ fn is_bytes(of: Type<'_>) -> bool {
 
 fn items(of: Type<'_>) -> Type<'_> {
     let Type::Of(schema) = of else { return Type::Unknown };
-    bounds::items(schema).map_or(Type::Unknown, Type::Of)
+    crate::json_schema::element(schema).map_or(Type::Unknown, Type::Of)
 }
 
 fn size(of: Type<'_>) -> u64 {

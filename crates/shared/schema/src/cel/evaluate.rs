@@ -24,7 +24,7 @@ use super::{Expression, VARIABLES, Variables, calls, cost, standard};
 pub(super) fn evaluate(of: &Expression, visible: Visible, with: &Variables, budget: &mut Budget) -> ResolveResult {
     let outcome = Walk { of, visible, with, budget, bound: Vec::new(), is_root_free: false }.value(&of.tree);
     // The result is charged by size, because the caller may store or serialize it.
-    budget.weigh(outcome.as_ref().unwrap_or(&Value::Null))?;
+    budget.spend_by_size(outcome.as_ref().unwrap_or(&Value::Null))?;
     outcome
 }
 
@@ -144,12 +144,12 @@ impl<'a> Walk<'a> {
     /// Charges for a list or map literal. `[object]` shares the object, and costs only its own allocation.
     fn charge_collection(&mut self, value: Value, steps: usize) -> ResolveResult {
         if self.of.may_nest_deeply {
-            self.budget.weigh(&value)?;
+            self.budget.spend_by_size(&value)?;
         }
         self.budget.spend(steps, STEP).map(|()| value)
     }
 
-    fn truth(&mut self, node: &'a IdedExpr) -> Result<bool, ExecutionError> {
+    fn boolean(&mut self, node: &'a IdedExpr) -> Result<bool, ExecutionError> {
         match self.value(node)? {
             Value::Bool(truth) => Ok(truth),
             _ => Err(NoSuchOverload),
@@ -175,11 +175,13 @@ impl<'a> Walk<'a> {
     /// Evaluates a call. Operators that short-circuit are handled here.
     fn call(&mut self, call: &'a CallExpr) -> ResolveResult {
         match (call.func_name.as_str(), call.target.as_deref(), &call.args[..]) {
-            (LOGICAL_AND, _, [a, b]) => self.decided_by(false, a, b).map(Value::Bool),
-            (LOGICAL_OR, _, [a, b]) => self.decided_by(true, a, b).map(Value::Bool),
-            (NOT_STRICTLY_FALSE, _, [a]) => self.budget.charge(1).map(|()| Value::Bool(self.truth(a).unwrap_or(true))),
+            (LOGICAL_AND, _, [a, b]) => self.short_circuit(false, a, b).map(Value::Bool),
+            (LOGICAL_OR, _, [a, b]) => self.short_circuit(true, a, b).map(Value::Bool),
+            (NOT_STRICTLY_FALSE, _, [a]) => {
+                self.budget.charge(1).map(|()| Value::Bool(self.boolean(a).unwrap_or(true)))
+            }
             (CONDITIONAL, _, [condition, a, b]) => {
-                let chosen = if self.truth(condition)? { a } else { b };
+                let chosen = if self.boolean(condition)? { a } else { b };
                 self.embedded(chosen)
             }
             (name @ ("or" | "orValue"), Some(optional), [other]) => {
@@ -191,13 +193,13 @@ impl<'a> Walk<'a> {
             }
             (ADD, _, [a, b]) => match (&a.expr, &b.expr) {
                 (Expr::Ident(name), Expr::List(more)) if name == RESULT => self.collect(more, is_generated(b)),
-                _ => self.strict(call),
+                _ => self.eager_call(call),
             },
-            _ => self.strict(call),
+            _ => self.eager_call(call),
         }
     }
 
-    fn strict(&mut self, call: &'a CallExpr) -> ResolveResult {
+    fn eager_call(&mut self, call: &'a CallExpr) -> ResolveResult {
         let mut operands = Vec::with_capacity(call.args.len() + 1);
         let mut cost_before_last = 0;
         for operand in call.target.as_deref().into_iter().chain(&call.args) {
@@ -209,7 +211,7 @@ impl<'a> Walk<'a> {
 
     fn apply(&mut self, call: &CallExpr, operands: &[Value], is_last_constant: bool) -> ResolveResult {
         let (name, is_method) = (call.func_name.as_str(), call.target.is_some());
-        let outcome = if operators::is_one(name) {
+        let outcome = if operators::is_operator(name) {
             Operators { with: self.with, budget: self.budget }.apply(name, operands)
         } else {
             calls::call(name, is_method, operands, self.budget)
@@ -221,12 +223,12 @@ impl<'a> Walk<'a> {
         outcome
     }
 
-    fn decided_by(&mut self, decisive: bool, a: &'a IdedExpr, b: &'a IdedExpr) -> Result<bool, ExecutionError> {
-        let first = self.truth(a);
+    fn short_circuit(&mut self, decisive: bool, a: &'a IdedExpr, b: &'a IdedExpr) -> Result<bool, ExecutionError> {
+        let first = self.boolean(a);
         if first == Ok(decisive) {
             return first;
         }
-        let second = self.truth(b);
+        let second = self.boolean(b);
         if second == Ok(decisive) { second } else { first.and(second) }
     }
 
@@ -247,7 +249,7 @@ impl<'a> Walk<'a> {
         let (first, at) = (self.value(&of.accu_init), self.bound.len());
         self.bound.push((&of.accu_var, first));
         for item in items.iter() {
-            if self.truth(&of.loop_cond) != Ok(true) {
+            if self.boolean(&of.loop_cond) != Ok(true) {
                 break;
             }
             self.bound.push((&of.iter_var, Ok(item.clone())));

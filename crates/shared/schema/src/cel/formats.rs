@@ -16,9 +16,9 @@ const FORMATS: &[(&str, Validator)] = &[
     ("dns1123Label", names::dns_1123_label),
     ("dns1123Subdomain", names::dns_1123_subdomain),
     ("dns1035Label", names::dns_1035_label),
-    ("dns1123LabelPrefix", |text| names::dns_1123_label(&completed(text))),
-    ("dns1123SubdomainPrefix", |text| names::dns_1123_subdomain(&completed(text))),
-    ("dns1035LabelPrefix", |text| names::dns_1035_label(&completed(text))),
+    ("dns1123LabelPrefix", |text| names::dns_1123_label(&with_suffix(text))),
+    ("dns1123SubdomainPrefix", |text| names::dns_1123_subdomain(&with_suffix(text))),
+    ("dns1035LabelPrefix", |text| names::dns_1035_label(&with_suffix(text))),
     ("qualifiedName", names::qualified_name),
     ("labelValue", names::label_value),
     ("uri", |text| unless(fits("uri", text), &format!("parse {text:?}: invalid URI for request"))),
@@ -49,17 +49,17 @@ pub(super) fn register(context: &mut Context<'_>) {
     context.add_function("validate", |This(this): This<Value>, text: Arc<String>| -> ResolveResult {
         let Value::Opaque(format) = &this else { return Err(ExecutionError::NoSuchOverload) };
         let Format(at) = format.downcast_ref().ok_or(ExecutionError::NoSuchOverload)?;
-        let complaints = FORMATS[*at].1(&text);
-        Ok(optional((!complaints.is_empty()).then(|| complaints.into())))
+        let messages = FORMATS[*at].1(&text);
+        Ok(optional((!messages.is_empty()).then(|| messages.into())))
     });
 }
 
 /// Completes a prefix that ends in a dash. Like upstream, this also masks the character before the dash.
-fn completed(prefix: &str) -> String {
-    let stem = prefix.strip_suffix('-').and_then(|rest| rest.strip_suffix(|sign: char| sign.is_ascii()));
+fn with_suffix(prefix: &str) -> String {
+    let stem = prefix.strip_suffix('-').and_then(|rest| rest.strip_suffix(|c: char| c.is_ascii()));
     stem.map_or_else(|| prefix.to_owned(), |stem| format!("{stem}a"))
 }
 
-fn unless(fits: bool, complaint: &str) -> Vec<String> {
-    if fits { Vec::new() } else { vec![complaint.to_owned()] }
+fn unless(fits: bool, message: &str) -> Vec<String> {
+    if fits { Vec::new() } else { vec![message.to_owned()] }
 }

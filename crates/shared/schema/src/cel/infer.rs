@@ -38,7 +38,7 @@ impl<'n, 'v> Walk<'n, 'v> {
     }
 
     /// Records an error, and returns a type that causes no follow-up errors.
-    fn refuse(&mut self, why: String) -> Type<'n> {
+    fn reject(&mut self, why: String) -> Type<'n> {
         self.errors.push(why);
         Type::Unknown
     }
@@ -88,7 +88,7 @@ impl<'n, 'v> Walk<'n, 'v> {
             found if !optional => found,
             Type::Of(OPTIONAL, parts) => parts[0].clone(),
             Type::Dyn | Type::Unknown => Type::Unknown,
-            other => self.refuse(format!("expected type 'optional_type({other})' but found '{other}'")),
+            other => self.reject(format!("expected type 'optional_type({other})' but found '{other}'")),
         }
     }
 
@@ -106,7 +106,7 @@ impl<'n, 'v> Walk<'n, 'v> {
     /// Returns the type that all items of a list or map literal must share.
     fn common(&mut self, items: Vec<Type<'n>>) -> Type<'n> {
         match items.iter().find(|item| !self.formats && !item.may_equal(&items[0])) {
-            Some(other) => self.refuse(format!("expected type '{}' but found '{other}'", items[0])),
+            Some(other) => self.reject(format!("expected type '{}' but found '{other}'", items[0])),
             None => items.into_iter().reduce(|a, b| a.or(&b)).unwrap_or(Type::Unknown),
         }
     }
@@ -115,7 +115,7 @@ impl<'n, 'v> Walk<'n, 'v> {
         let field = select.field.as_str();
         let found = match &select.operand.expr {
             Expr::Ident(name) if name == VARIABLES && !self.names.contains_key(name) => {
-                self.variables.get(field).cloned().unwrap_or_else(|| self.refuse(format!("undefined field '{field}'")))
+                self.variables.get(field).cloned().unwrap_or_else(|| self.reject(format!("undefined field '{field}'")))
             }
             _ => {
                 let of = self.visit(&select.operand);
@@ -127,69 +127,69 @@ impl<'n, 'v> Walk<'n, 'v> {
 
     fn field(&mut self, of: &Type<'n>, name: &str) -> Type<'n> {
         match of {
-            _ if name.starts_with('`') => self.refuse("unsupported syntax: '`'".to_owned()),
+            _ if name.starts_with('`') => self.reject("unsupported syntax: '`'".to_owned()),
             Type::Object(fields) => {
-                fields.get(name).unwrap_or_else(|| self.refuse(format!("undefined field '{name}'")))
+                fields.get(name).unwrap_or_else(|| self.reject(format!("undefined field '{name}'")))
             }
             Type::Of(MAP, parts) => parts[1].clone(),
             Type::Of(OPTIONAL, parts) => Type::optional(self.field(&parts[0], name)),
             Type::Dyn | Type::Unknown => of.clone(),
-            other => self.refuse(format!("type '{other}' does not support field selection")),
+            other => self.reject(format!("type '{other}' does not support field selection")),
         }
     }
 
     fn call(&mut self, call: &CallExpr) -> Type<'n> {
         let name = call.func_name.as_str();
-        let family = self.family(call);
-        if let Some(family) = family.filter(|family| !self.offers(family, name)) {
-            return self.refuse(undeclared(family));
+        let namespace = self.namespace(call);
+        if let Some(namespace) = namespace.filter(|namespace| !self.offers(namespace, name)) {
+            return self.reject(undeclared(namespace));
         }
         if let Ok(Some(expanded)) = macros::expand(call) {
-            self.errors.extend(macros::misnamed(call));
+            self.errors.extend(macros::variable_name_error(call));
             let found = self.visit(&expanded);
             // `optFlatMap` returns the type of its argument, which may not be known to be optional.
             return if name == "optFlatMap" && !found.is_known() { Type::Unknown } else { found };
         }
         if let Some(why) = literals::bad_argument(call) {
-            return self.refuse(why);
+            return self.reject(why);
         }
-        match (family, call.target.as_deref(), &call.args[..]) {
+        match (namespace, call.target.as_deref(), &call.args[..]) {
             (None, Some(template), [with]) if name == "format" => self.format(template, with),
             (None, target, args) => {
                 let of: Vec<_> = target.into_iter().chain(args).map(|operand| self.visit(operand)).collect();
                 self.operator(name, args, &of).unwrap_or_else(|| self.resolve(name, target.is_some(), &of))
             }
-            (Some(family), _, args) => {
+            (Some(namespace), _, args) => {
                 let of: Vec<_> = args.iter().map(|operand| self.visit(operand)).collect();
-                self.resolve(&format!("{family}.{name}"), false, &of)
+                self.resolve(&format!("{namespace}.{name}"), false, &of)
             }
         }
     }
 
     /// Returns the namespace of a call such as `sets.contains(a, b)`, which is not a variable.
-    fn family<'c>(&self, call: &'c CallExpr) -> Option<&'c str> {
+    fn namespace<'c>(&self, call: &'c CallExpr) -> Option<&'c str> {
         let Expr::Ident(name) = &call.target.as_ref()?.expr else { return None };
-        let is_family = (name == "cel" && call.func_name == "bind")
+        let is_namespace = (name == "cel" && call.func_name == "bind")
             || (!standard::is_type(name) && exists(Some(name), &call.func_name));
-        is_family.then_some(name)
+        is_namespace.then_some(name)
     }
 
-    fn offers(&self, family: &str, name: &str) -> bool {
-        match family {
+    fn offers(&self, namespace: &str, name: &str) -> bool {
+        match namespace {
             "cel" => self.scope.is_none_or(|scope| scope.device),
             "jsonpatch" => self.scope.is_none_or(|scope| !scope.device && !scope.rule),
-            _ => overloads::is_declared(&format!("{family}.{name}")),
+            _ => overloads::is_declared(&format!("{namespace}.{name}")),
         }
     }
 
     fn resolve(&mut self, name: &str, is_method: bool, of: &[Type<'n>]) -> Type<'n> {
         if !overloads::is_declared(name) {
-            return self.refuse(undeclared(name));
+            return self.reject(undeclared(name));
         }
         overloads::resolve(name, is_method, of).unwrap_or_else(|| {
             let called =
                 if is_method { format!("{}.({})", of[0], listed(&of[1..])) } else { format!("({})", listed(of)) };
-            self.refuse(format!("found no matching overload for '{name}' applied to '{called}'"))
+            self.reject(format!("found no matching overload for '{name}' applied to '{called}'"))
         })
     }
 
@@ -201,7 +201,7 @@ impl<'n, 'v> Walk<'n, 'v> {
             ("_+_", [Type::Of(LIST, _), added]) if is_collected(0) => added.clone(),
             ("_?_:_", [only, more, _]) if is_collected(2) && only.fits(&BOOL) => more.clone(),
             ("_&&_" | "_||_", _) => match of.iter().find(|operand| !operand.fits(&BOOL)) {
-                Some(other) => self.refuse(format!("expected type 'bool' but found '{other}'")),
+                Some(other) => self.reject(format!("expected type 'bool' but found '{other}'")),
                 None => BOOL,
             },
             (OPT_SELECT, [of @ Type::Of(OPTIONAL, _), _]) => self.field(of, literals::text(&operands[1])?),
@@ -235,7 +235,7 @@ impl<'n, 'v> Walk<'n, 'v> {
             Type::Dyn | Type::Unknown => range,
             other => {
                 let must = "must be list, map, or dynamic";
-                self.refuse(format!("expression of type '{other}' cannot be range of a comprehension ({must})"))
+                self.reject(format!("expression of type '{other}' cannot be range of a comprehension ({must})"))
             }
         };
         self.names.insert(of.iter_var.clone(), item);

@@ -6,7 +6,7 @@ use std::collections::HashMap;
 use kube_cel::cel::objects::Opaque;
 use kube_cel::cel::{ExecutionError, ResolveResult, Value};
 
-use super::values::fault;
+use super::values::eval_error;
 use super::{Expression, MAX_MESSAGE, Variables};
 
 /// Limits the recursion of variables that refer to each other. Beyond it, the earlier variables are evaluated in order.
@@ -60,7 +60,7 @@ impl Lazy {
             outcome.map_err(|error| {
                 // The message is truncated, because every variable that refers to this one repeats it.
                 let cause: String = error.cause.chars().take(MAX_MESSAGE).collect();
-                fault(format!("composited variable {name:?} fails to evaluate: {cause}"))
+                eval_error(format!("composited variable {name:?} fails to evaluate: {cause}"))
             })
         })
     }

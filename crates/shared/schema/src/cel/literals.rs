@@ -43,7 +43,7 @@ pub(super) fn bad_argument(call: &CallExpr) -> Option<String> {
 
 fn failed_conversion(name: &str, given: &IdedExpr) -> Option<String> {
     let Expr::Literal(_) = &given.expr else { return None };
-    let convert = |value| calls::call(name, false, &[value], &mut Budget::after(0));
+    let convert = |value| calls::call(name, false, &[value], &mut Budget::after(0, 0));
     std::panic::catch_unwind(|| Value::resolve(given, functions()).and_then(convert).err().as_ref().map(error_message))
         .unwrap_or_else(|_| Some("type conversion error".to_owned()))
 }
@@ -52,8 +52,8 @@ fn failed_conversion(name: &str, given: &IdedExpr) -> Option<String> {
 pub(super) fn check_template(mut template: &str, arguments: &[Type<'_>]) -> Result<(), String> {
     let mut used = 0;
     while let Some((_, after)) = template.split_once('%') {
-        let (_, verb, behind) = printing::clause(after).ok_or("unexpected end of string")?;
-        template = behind;
+        let (_, verb, rest_after) = printing::clause(after).ok_or("unexpected end of string")?;
+        template = rest_after;
         if verb != '%' {
             check_clause(verb, arguments.get(used).ok_or_else(|| format!("index {used} out of range"))?)?;
             used += 1;

@@ -32,35 +32,39 @@ pub(super) const SORTED: &str = "@sorted";
 pub(crate) fn expand(call: &CallExpr) -> Result<Option<IdedExpr>, String> {
     let Some(target) = call.target.as_deref() else { return Ok(None) };
     let name = call.func_name.as_str();
-    let within = match (name, &call.args[..]) {
-        ("bind", args) if matches!(&target.expr, Expr::Ident(family) if family == "cel") => {
-            let [name, value, within] = args else {
+    let body = match (name, &call.args[..]) {
+        ("bind", args) if matches!(&target.expr, Expr::Ident(namespace) if namespace == "cel") => {
+            let [name, value, body] = args else {
                 return Err("cel.bind() requires a name, a value and an expression".to_owned());
             };
             let name = variable(name).map_err(|_| "cel.bind() variable names must be simple identifiers")?;
-            return Ok(Some(bind(name, value.clone(), within.clone())));
+            return Ok(Some(bind(name, value.clone(), body.clone())));
         }
-        ("all" | "exists" | "existsOne" | "exists_one", [key, value, holds]) => {
-            quantified(name, holds.clone()).over_pairs(key, value)?
+        ("all" | "exists" | "existsOne" | "exists_one", [key, value, predicate]) => {
+            quantified(name, predicate.clone()).over_pairs(key, value)?
         }
-        ("transformList" | "transformMap" | "transformMapEntry", [key, value, only @ .., made]) if only.len() < 2 => {
-            let item = if name == "transformMap" { entry(key.clone(), made.clone()) } else { made.clone() };
+        ("transformList" | "transformMap" | "transformMapEntry", [key, value, filter @ .., transform])
+            if filter.len() < 2 =>
+        {
+            let item = if name == "transformMap" { entry(key.clone(), transform.clone()) } else { transform.clone() };
             let end = if name == "transformList" { ident(RESULT) } else { function(MERGED, [ident(RESULT)]) };
-            collected(only.first().cloned(), item, end).over_pairs(key, value)?
+            collected(filter.first().cloned(), item, end).over_pairs(key, value)?
         }
         ("sortBy", [item, key]) => {
             let end = function(SORTED, [ident(TARGET), ident(RESULT)]);
             collected(None, key.clone(), end).over(variable(item)?, ident(TARGET), RESULT)
         }
-        ("optMap", [value, made]) => return if_present(target, value, list([made.clone()])).map(Some),
-        ("optFlatMap", [value, made]) => return if_present(target, value, function(LISTED, [made.clone()])).map(Some),
+        ("optMap", [value, transform]) => return if_present(target, value, list([transform.clone()])).map(Some),
+        ("optFlatMap", [value, transform]) => {
+            return if_present(target, value, function(LISTED, [transform.clone()])).map(Some);
+        }
         _ => return Ok(None),
     };
-    Ok(Some(bind(TARGET, target.clone(), within)))
+    Ok(Some(bind(TARGET, target.clone(), body)))
 }
 
 /// Returns the error if a two-variable macro has invalid variable names.
-pub(super) fn misnamed(call: &CallExpr) -> Option<String> {
+pub(super) fn variable_name_error(call: &CallExpr) -> Option<String> {
     let [key, value, _, ..] = &call.args[..] else { return None };
     match (variable(key).ok()?, variable(value).ok()?) {
         _ if call.func_name == "bind" => None,
@@ -113,41 +117,41 @@ impl Loop {
     }
 }
 
-fn bind(name: &str, value: IdedExpr, within: IdedExpr) -> IdedExpr {
-    Loop { first: value, condition: truth(false), step: ident(name), end: within }.over("@unused", list([]), name)
+fn bind(name: &str, value: IdedExpr, body: IdedExpr) -> IdedExpr {
+    Loop { first: value, condition: boolean(false), step: ident(name), end: body }.over("@unused", list([]), name)
 }
 
-fn quantified(name: &str, holds: IdedExpr) -> Loop {
+fn quantified(name: &str, predicate: IdedExpr) -> Loop {
     let result = || ident(RESULT);
     let (first, undecided, joined) = match name {
-        "all" => (truth(true), result(), LOGICAL_AND),
-        "exists" => (truth(false), function(LOGICAL_NOT, [result()]), LOGICAL_OR),
+        "all" => (boolean(true), result(), LOGICAL_AND),
+        "exists" => (boolean(false), function(LOGICAL_NOT, [result()]), LOGICAL_OR),
         _ => {
-            let step = function(CONDITIONAL, [holds, function(ADD, [result(), number(1)]), result()]);
+            let step = function(CONDITIONAL, [predicate, function(ADD, [result(), number(1)]), result()]);
             return Loop {
                 first: number(0),
-                condition: truth(true),
+                condition: boolean(true),
                 step,
                 end: function(EQUALS, [result(), number(1)]),
             };
         }
     };
     let condition = function(NOT_STRICTLY_FALSE, [undecided]);
-    Loop { first, condition, step: function(joined, [result(), holds]), end: result() }
+    Loop { first, condition, step: function(joined, [result(), predicate]), end: result() }
 }
 
-fn collected(only: Option<IdedExpr>, item: IdedExpr, end: IdedExpr) -> Loop {
+fn collected(filter: Option<IdedExpr>, item: IdedExpr, end: IdedExpr) -> Loop {
     let more = function(ADD, [ident(RESULT), list([item])]);
-    let step = match only {
-        Some(only) => function(CONDITIONAL, [only, more, ident(RESULT)]),
+    let step = match filter {
+        Some(filter) => function(CONDITIONAL, [filter, more, ident(RESULT)]),
         None => more,
     };
-    Loop { first: list([]), condition: truth(true), step, end }
+    Loop { first: list([]), condition: boolean(true), step, end }
 }
 
 /// Returns a comprehension that maps a list of at most one item to another such list.
-fn if_present(optional: &IdedExpr, value: &IdedExpr, made: IdedExpr) -> Result<IdedExpr, String> {
-    let once = Loop { first: list([]), condition: truth(true), step: made, end: ident(RESULT) };
+fn if_present(optional: &IdedExpr, value: &IdedExpr, transform: IdedExpr) -> Result<IdedExpr, String> {
+    let once = Loop { first: list([]), condition: boolean(true), step: transform, end: ident(RESULT) };
     Ok(function(OPT_INDEX, [once.over(variable(value)?, function(LISTED, [optional.clone()]), RESULT), number(0)]))
 }
 
@@ -200,7 +204,7 @@ fn number(value: i64) -> IdedExpr {
     of(Expr::Literal(LiteralValue::Int(value.into())))
 }
 
-fn truth(value: bool) -> IdedExpr {
+fn boolean(value: bool) -> IdedExpr {
     of(Expr::Literal(LiteralValue::Boolean(value.into())))
 }
 

@@ -29,7 +29,7 @@ pub enum ResultType {
 }
 
 impl ResultType {
-    fn takes(self, found: &Type<'_>) -> bool {
+    fn accepts(self, found: &Type<'_>) -> bool {
         match self {
             ResultType::Bool => found.may_equal(&BOOL),
             ResultType::String => found.may_equal(&STRING),
@@ -59,7 +59,7 @@ pub enum CheckError {
     #[error(transparent)]
     Compile(#[from] CompileError),
     #[error("must evaluate to {} but got {found}", wanted.name())]
-    Answer { wanted: ResultType, found: String },
+    WrongType { wanted: ResultType, found: String },
 }
 
 impl<'n> Models<'n> {
@@ -85,15 +85,15 @@ impl<'n> Models<'n> {
 
     /// Type-checks an expression before it is stored. Stored expressions are compiled without type checks.
     pub fn admit(&self, text: &str, scope: Scope, wanted: ResultType) -> Result<(), CheckError> {
-        let refusal = |error: &str| CompileError(source::located(error, text));
-        Expression::compile(text, scope).map_err(|error| refusal(&error.0))?;
+        let compile_error = |error: &str| CompileError(source::located(error, text));
+        Expression::compile(text, scope).map_err(|error| compile_error(&error.0))?;
         let (found, errors) = self.infer(text, Some(scope));
         match (errors.first(), found) {
-            (Some(error), _) => Err(refusal(&format!("ERROR: {error}")).into()),
+            (Some(error), _) => Err(compile_error(&format!("ERROR: {error}")).into()),
             (None, Type::Dyn) if scope.device => Ok(()),
-            (None, found) if wanted.takes(&found) => Ok(()),
-            (None, Type::Null) => Err(CheckError::Answer { wanted, found: "null_type".to_owned() }),
-            (None, found) => Err(CheckError::Answer { wanted, found: found.to_string() }),
+            (None, found) if wanted.accepts(&found) => Ok(()),
+            (None, Type::Null) => Err(CheckError::WrongType { wanted, found: "null_type".to_owned() }),
+            (None, found) => Err(CheckError::WrongType { wanted, found: found.to_string() }),
         }
     }
 
@@ -107,7 +107,7 @@ impl<'n> Models<'n> {
     /// Returns the type errors of an expression.
     pub fn check(&self, text: &str, wanted: ResultType) -> Vec<String> {
         let (found, mut errors) = self.infer(text, None);
-        if errors.is_empty() && !wanted.takes(&found) {
+        if errors.is_empty() && !wanted.accepts(&found) {
             errors.push(format!("must evaluate to {}", wanted.name()));
         }
         errors

@@ -14,15 +14,15 @@ use kube_cel::cel::{ResolveResult, Value};
 
 use super::budget::{BYTE, Budget, STEP};
 use super::lazy::Visible;
-use super::values::{as_optional, fault, optional};
+use super::values::{as_optional, eval_error, optional};
 use super::{Variables, unescaped};
 
-type Found = Result<Option<Value>, ExecutionError>;
+type LookupResult = Result<Option<Value>, ExecutionError>;
 /// Values with their positions in a list, by digest.
 type Index = HashMap<u64, Vec<(Value, usize)>>;
-type Answer = Result<bool, ExecutionError>;
+type BoolResult = Result<bool, ExecutionError>;
 
-pub(super) fn is_one(name: &str) -> bool {
+pub(super) fn is_operator(name: &str) -> bool {
     name.starts_with(['_', '!', '-']) || name == op::IN
 }
 
@@ -39,7 +39,7 @@ impl Operators<'_> {
             (op::LOGICAL_NOT, [Value::Bool(a)]) => Ok(Value::Bool(!a)),
             (op::NEGATE, [Value::Float(a)]) => Ok(Value::Float(-a)),
             (op::NEGATE, [a]) => Value::Int(0) - a.clone(),
-            (op::IN, [a, Value::List(items)]) => self.is_among(a, items.iter()).map(Value::Bool),
+            (op::IN, [a, Value::List(items)]) => self.is_in(a, items.iter()).map(Value::Bool),
             (op::ADD, [Value::List(a), Value::List(b)]) => {
                 self.budget.spend(a.len() + b.len(), STEP)?;
                 match self.with.shapes.keys_of(a) {
@@ -54,11 +54,11 @@ impl Operators<'_> {
         }
     }
 
-    fn is_among<'v>(&mut self, wanted: &Value, items: impl Iterator<Item = &'v Value>) -> Answer {
+    fn is_in<'v>(&mut self, wanted: &Value, items: impl Iterator<Item = &'v Value>) -> BoolResult {
         Ok(!all(items, |item| Ok(!self.equal(wanted, item)?))?)
     }
 
-    fn equal(&mut self, a: &Value, b: &Value) -> Answer {
+    fn equal(&mut self, a: &Value, b: &Value) -> BoolResult {
         self.budget.spend(1, STEP / 4 + bytes(a).min(bytes(b)))?;
         match (a, b) {
             (Value::List(a), Value::List(b)) if a.len() != b.len() => Ok(false),
@@ -77,8 +77,8 @@ impl Operators<'_> {
     }
 
     /// The items of `a` stay on the left of `==`, as only that side may be unordered.
-    fn has_all(&mut self, a: &[Value], b: &[Value]) -> Answer {
-        b.iter().chain(a).try_for_each(|item| self.budget.weigh(item))?;
+    fn has_all(&mut self, a: &[Value], b: &[Value]) -> BoolResult {
+        b.iter().chain(a).try_for_each(|item| self.budget.spend_by_size(item))?;
         let mut index = Index::new();
         a.iter().enumerate().for_each(|(at, item)| index.entry(digest(item)).or_default().push((item.clone(), at)));
         all(b.iter(), |item| Ok(self.position(&index, item)?.is_some()))
@@ -91,7 +91,7 @@ impl Operators<'_> {
         for item in a.iter().chain(b) {
             let key = |name: &String| self.find(item, KeyRef::String(name)).ok().flatten().unwrap_or(Value::Null);
             let identity = if keys.is_empty() { item.clone() } else { keys.iter().map(key).collect::<Vec<_>>().into() };
-            self.budget.weigh(&identity)?;
+            self.budget.spend_by_size(&identity)?;
             if let Some(at) = self.position(&index, &identity)? {
                 items[at] = item.clone();
             } else {
@@ -133,7 +133,7 @@ impl Operators<'_> {
     }
 
     /// Looks up a key or index. Null and other scalars contain nothing.
-    fn find(&self, of: &Value, key: KeyRef<'_>) -> Found {
+    fn find(&self, of: &Value, key: KeyRef<'_>) -> LookupResult {
         let item = |items: &[Value], at: Option<usize>| Ok(at.and_then(|at| items.get(at)).cloned());
         match (of, key) {
             (Value::Map(fields), KeyRef::String(name)) if name.contains("__") && self.with.shapes.is_object(fields) => {
@@ -151,7 +151,7 @@ impl Operators<'_> {
     }
 }
 
-fn all<T>(items: impl Iterator<Item = T>, holds: impl FnMut(T) -> Answer) -> Answer {
+fn all<T>(items: impl Iterator<Item = T>, holds: impl FnMut(T) -> BoolResult) -> BoolResult {
     items.map(holds).find(|answer| *answer != Ok(true)).unwrap_or(Ok(true))
 }
 
@@ -224,9 +224,9 @@ fn key(value: &Value) -> Result<KeyRef<'_>, ExecutionError> {
 
 fn missing(of: &Value, key: &Value) -> ExecutionError {
     match (of, key) {
-        (Value::List(_), Value::Int(at)) => fault(format!("index out of bounds: {at}")),
+        (Value::List(_), Value::Int(at)) => eval_error(format!("index out of bounds: {at}")),
         (_, Value::Int(key)) => ExecutionError::no_such_key(&key.to_string()),
         (_, Value::String(key)) => ExecutionError::NoSuchKey(key.clone()),
-        _ => fault("no such key"),
+        _ => eval_error("no such key"),
     }
 }

@@ -14,8 +14,8 @@ type Bound<'n> = [Option<Type<'n>>; 2];
 struct Overload {
     is_method: bool,
     /// The argument types, starting with the receiver.
-    takes: Vec<Type<'static>>,
-    gives: Type<'static>,
+    parameters: Vec<Type<'static>>,
+    result: Type<'static>,
 }
 
 /// The lines of the table, with `X` expanded for each type after `for`.
@@ -41,8 +41,9 @@ pub(crate) fn is_declared(name: &str) -> bool {
 
 /// Returns the result type of a call, or `None` if no overload accepts the operands.
 pub(super) fn resolve<'n>(name: &str, is_method: bool, operands: &[Type<'n>]) -> Option<Type<'n>> {
-    let alike = OVERLOADS.get(name)?.iter().filter(|of| of.is_method == is_method && of.takes.len() == operands.len());
-    let mut results = alike.filter_map(|overload| overload.apply(operands));
+    let candidates =
+        OVERLOADS.get(name)?.iter().filter(|of| of.is_method == is_method && of.parameters.len() == operands.len());
+    let mut results = candidates.filter_map(|overload| overload.apply(operands));
     let first = results.next()?;
     if results.all(|other| first.is_known() && other.is_known() && other.may_equal(&first)) {
         return Some(first);
@@ -52,24 +53,24 @@ pub(super) fn resolve<'n>(name: &str, is_method: bool, operands: &[Type<'n>]) ->
 
 impl Overload {
     fn parse(signature: &'static str) -> Self {
-        let (takes, gives) = signature.split_once(") -> ").expect("a signature has a result");
-        let (receiver, arguments) = takes.split_once(".(").unwrap_or(("", &takes[1..]));
-        let takes = [parse_types(receiver), parse_types(arguments)].concat();
-        Self { is_method: !receiver.is_empty(), takes, gives: parse_type(gives) }
+        let (parameters, result) = signature.split_once(") -> ").expect("a signature has a result");
+        let (receiver, arguments) = parameters.split_once(".(").unwrap_or(("", &parameters[1..]));
+        let parameters = [parse_types(receiver), parse_types(arguments)].concat();
+        Self { is_method: !receiver.is_empty(), parameters, result: parse_type(result) }
     }
 
     fn apply<'n>(&self, operands: &[Type<'n>]) -> Option<Type<'n>> {
         let mut bound = Bound::default();
-        let fits = self.takes.iter().zip(operands).all(|(wanted, given)| bind(wanted, given, &mut bound));
-        fits.then(|| filled(&self.gives, &bound))
+        let fits = self.parameters.iter().zip(operands).all(|(wanted, given)| bind(wanted, given, &mut bound));
+        fits.then(|| substitute(&self.result, &bound))
     }
 }
 
 fn parse_types(list: &'static str) -> Vec<Type<'static>> {
     let mut depth = 0;
-    let separates = |sign: char| {
-        depth += i32::from(sign == '(') - i32::from(sign == ')');
-        sign == ',' && depth == 0
+    let separates = |c: char| {
+        depth += i32::from(c == '(') - i32::from(c == ')');
+        c == ',' && depth == 0
     };
     list.split_terminator(separates).map(str::trim).map(parse_type).collect()
 }
@@ -100,10 +101,10 @@ fn bind<'n>(wanted: &Type<'n>, given: &Type<'n>, bound: &mut Bound<'n>) -> bool 
     }
 }
 
-fn filled<'n>(result: &Type<'n>, bound: &Bound<'n>) -> Type<'n> {
+fn substitute<'n>(result: &Type<'n>, bound: &Bound<'n>) -> Type<'n> {
     match (parameter(result), result) {
         (Some(at), _) => bound[at].clone().unwrap_or(Type::Unknown),
-        (None, Type::Of(name, parts)) => Type::Of(name, parts.iter().map(|part| filled(part, bound)).collect()),
+        (None, Type::Of(name, parts)) => Type::Of(name, parts.iter().map(|part| substitute(part, bound)).collect()),
         (None, _) => result.clone(),
     }
 }

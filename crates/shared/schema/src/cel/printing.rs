@@ -4,7 +4,7 @@ use kube_cel::cel::{ExecutionError, Value};
 
 use super::budget::{BYTE, Budget};
 use super::standard::{self, type_of};
-use super::values::fault;
+use super::values::eval_error;
 
 type Text = Result<String, ExecutionError>;
 
@@ -13,14 +13,15 @@ pub(super) fn format(template: &str, arguments: &[Value], budget: &mut Budget) -
     let (mut out, mut rest, mut at) = (String::new(), template, 0);
     while let Some((before, after)) = rest.split_once('%') {
         out.push_str(before);
-        let (precision, verb, behind) = clause(after).ok_or_else(|| fault("could not parse formatting clause"))?;
-        rest = behind;
+        let (precision, verb, rest_after) =
+            clause(after).ok_or_else(|| eval_error("could not parse formatting clause"))?;
+        rest = rest_after;
         if verb == '%' {
             out.push('%');
             continue;
         }
-        let argument = arguments.get(at).ok_or_else(|| fault(format!("index {at} out of range")))?;
-        budget.weigh(argument)?;
+        let argument = arguments.get(at).ok_or_else(|| eval_error(format!("index {at} out of range")))?;
+        budget.spend_by_size(argument)?;
         let text = by_verb(verb, precision.into(), argument, budget)?;
         budget.spend(text.len(), BYTE)?;
         out.push_str(&text);
@@ -32,7 +33,7 @@ pub(super) fn format(template: &str, arguments: &[Value], budget: &mut Budget) -
 /// Parses a clause. Returns its precision, its verb and the remaining text.
 pub(super) fn clause(text: &str) -> Option<(u16, char, &str)> {
     let (precision, rest) = match text.strip_prefix('.') {
-        Some(text) => text.split_at(text.find(|sign: char| !sign.is_ascii_digit())?),
+        Some(text) => text.split_at(text.find(|c: char| !c.is_ascii_digit())?),
         None => ("6", text),
     };
     let mut rest = rest.chars();
@@ -56,14 +57,14 @@ fn by_verb(verb: char, precision: usize, value: &Value, budget: &mut Budget) -> 
         ('f' | 'e', Value::String(text)) if matches!(text.as_str(), "NaN" | "Infinity" | "-Infinity") => {
             text.replace("Infinity", "∞")
         }
-        ('f', Value::Float(number)) => grouped(format!("{number:.precision$}")),
+        ('f', Value::Float(number)) => with_thousands_separators(format!("{number:.precision$}")),
         ('e', Value::Float(number)) => scientific(*number),
-        _ => return Err(unfit(verb, value)),
+        _ => return Err(wrong_verb(verb, value)),
     })
 }
 
-fn unfit(verb: char, value: &Value) -> ExecutionError {
-    fault(format!("error during formatting: %{verb} cannot be used on {}", type_of(value)))
+fn wrong_verb(verb: char, value: &Value) -> ExecutionError {
+    eval_error(format!("error during formatting: %{verb} cannot be used on {}", type_of(value)))
 }
 
 fn digits(verb: char, number: u64) -> String {
@@ -76,7 +77,7 @@ fn digits(verb: char, number: u64) -> String {
 }
 
 /// `-1,234.50`
-fn grouped(mut number: String) -> String {
+fn with_thousands_separators(mut number: String) -> String {
     let (first, point) = (usize::from(number.starts_with('-')), number.find('.').unwrap_or(number.len()));
     (first + 1..=point).rev().step_by(3).skip(1).for_each(|at| number.insert(at, ','));
     number
@@ -90,8 +91,8 @@ fn split_exponent(text: &str) -> (&str, i32) {
 fn scientific(number: f64) -> String {
     let text = format!("{number:.6e}");
     let (mantissa, exponent) = split_exponent(&text);
-    let raised = |digit: u8| "⁰¹²³⁴⁵⁶⁷⁸⁹".chars().nth(usize::from(digit - b'0'));
-    let power: String = format!("{:02}", exponent.abs()).bytes().filter_map(raised).collect();
+    let superscript = |digit: u8| "⁰¹²³⁴⁵⁶⁷⁸⁹".chars().nth(usize::from(digit - b'0'));
+    let power: String = format!("{:02}", exponent.abs()).bytes().filter_map(superscript).collect();
     format!("{mantissa}×10{}{power}", if exponent < 0 { "⁻" } else { "" })
 }
 
@@ -108,11 +109,11 @@ fn scalar(value: &Value) -> Text {
     match value {
         Value::Null => Ok("null".to_owned()),
         Value::Opaque(of) => {
-            of.downcast_ref::<standard::Type>().map(|of| of.0.clone()).ok_or_else(|| unfit('s', value))
+            of.downcast_ref::<standard::Type>().map(|of| of.0.clone()).ok_or_else(|| wrong_verb('s', value))
         }
         _ => match standard::to_string(value.clone())? {
             Value::String(text) => Ok(text.to_string()),
-            _ => Err(unfit('s', value)),
+            _ => Err(wrong_verb('s', value)),
         },
     }
 }

@@ -7,7 +7,7 @@ use api::quantity::{Format, Quantity};
 use kube_cel::cel::objects::Opaque;
 use kube_cel::cel::{ResolveResult, Value};
 
-use super::values::fault;
+use super::values::eval_error;
 
 #[derive(Debug, PartialEq, Eq)]
 struct Amount(Quantity);
@@ -21,7 +21,7 @@ impl Opaque for Amount {
 /// Returns `None` if the call is not a quantity function.
 pub(super) fn call(name: &str, operands: &[Value]) -> Option<ResolveResult> {
     match (name, operands) {
-        ("quantity", [Value::String(text)]) => Some(text.parse().map(value).map_err(fault)),
+        ("quantity", [Value::String(text)]) => Some(text.parse().map(value).map_err(eval_error)),
         ("isQuantity", [Value::String(text)]) => Some(Ok(text.parse::<Quantity>().is_ok().into())),
         ("add" | "sub", [a, Value::Int(b)]) => {
             binary(name, of(a)?, Quantity::from_value(*b, Format::DecimalSi)).map(Ok)
@@ -37,7 +37,7 @@ fn unary(name: &str, a: Quantity) -> Option<ResolveResult> {
     Some(match name {
         "isInteger" => Ok(is_integer.into()),
         "asInteger" if is_integer => Ok(a.value().into()),
-        "asInteger" => Err(fault("cannot convert value to integer")),
+        "asInteger" => Err(eval_error("cannot convert value to integer")),
         "asApproximateFloat" => Ok(a.as_f64().into()),
         "sign" => Ok(Value::Int(a.cmp(&Quantity::default()) as i64)),
         _ => return None,

@@ -22,8 +22,8 @@ impl Chain {
         self.conditionals + self.others + self.members
     }
 
-    fn operator(&mut self, sign: char) {
-        match sign {
+    fn operator(&mut self, c: char) {
+        match c {
             ',' => *self = Chain { deepest: self.deepest, ..Chain::default() },
             // The parser makes a balanced tree of these.
             '&' | '|' => (self.others, self.members) = (0, 0),
@@ -52,10 +52,10 @@ fn is_deep(text: &str) -> bool {
     let mut around: Vec<Chain> = Vec::new();
     let (mut chain, mut outside) = (Chain::default(), 0);
     let (mut rest, mut before) = (text.chars(), ' ');
-    while let Some(sign) = rest.next() {
-        match sign {
-            '"' | '\'' => rest = skip_string(rest.as_str(), sign, matches!(before, 'r' | 'R')).chars(),
-            '/' if rest.as_str().starts_with('/') => _ = rest.find(|sign| *sign == '\n'),
+    while let Some(c) = rest.next() {
+        match c {
+            '"' | '\'' => rest = skip_string(rest.as_str(), c, matches!(before, 'r' | 'R')).chars(),
+            '/' if rest.as_str().starts_with('/') => _ = rest.find(|c| *c == '\n'),
             '(' | '[' | '{' => {
                 outside += chain.depth() + 1;
                 around.push(std::mem::take(&mut chain));
@@ -73,10 +73,10 @@ fn is_deep(text: &str) -> bool {
                 chain.others += 1
             }
             // `==` is a single operator.
-            '=' if sign == before => {}
-            _ => chain.operator(sign),
+            '=' if c == before => {}
+            _ => chain.operator(c),
         }
-        before = sign;
+        before = c;
         chain.deepest = chain.deepest.max(chain.depth() + chain.below);
         if outside + chain.deepest > MAX_DEPTH {
             return true;
@@ -89,17 +89,17 @@ fn is_deep(text: &str) -> bool {
 pub(super) fn skip_string(rest: &str, quote: char, raw: bool) -> &str {
     let three = quote.to_string().repeat(3);
     let (within, end) = rest.strip_prefix(&three[1..]).map_or((rest, &three[2..]), |within| (within, &three));
-    let mut signs = within.chars();
-    while !signs.as_str().starts_with(end) {
-        match signs.next() {
-            Some('\\') if !raw => _ = signs.next(),
+    let mut chars = within.chars();
+    while !chars.as_str().starts_with(end) {
+        match chars.next() {
+            Some('\\') if !raw => _ = chars.next(),
             // The string is unterminated, and the parser continues on the next line.
-            Some('\n' | '\r') if end.len() == 1 => return signs.as_str(),
+            Some('\n' | '\r') if end.len() == 1 => return chars.as_str(),
             None => return "",
             Some(_) => {}
         }
     }
-    &signs.as_str()[end.len()..]
+    &chars.as_str()[end.len()..]
 }
 
 #[cfg(test)]

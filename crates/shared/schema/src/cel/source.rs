@@ -14,7 +14,7 @@ const MAX_ERRORS: usize = 10;
 
 pub(crate) fn parse(written: &str) -> Result<IdedExpr, String> {
     size::check(written).map_err(|error| format!("ERROR: {error}"))?;
-    let text = plain(written);
+    let text = normalize(written);
     let parse = move || {
         Parser::default().enable_optional_syntax(true).parse(&text).map_err(|mut found| {
             found.errors.truncate(MAX_ERRORS);
@@ -31,19 +31,20 @@ pub(crate) fn parse(written: &str) -> Result<IdedExpr, String> {
 /// only if the name occurs once.
 pub(super) fn located(error: &str, text: &str) -> String {
     let marked = || {
-        let said = error.strip_prefix("ERROR: ")?;
-        let name = said.strip_prefix("undeclared reference to '").or_else(|| said.strip_prefix("undefined field '"))?;
+        let message = error.strip_prefix("ERROR: ")?;
+        let name =
+            message.strip_prefix("undeclared reference to '").or_else(|| message.strip_prefix("undefined field '"))?;
         let at = position(name.split('\'').next()?, text)?;
         let (row, before) = text[..at].split('\n').enumerate().last()?;
         let (line, column) = (text.lines().nth(row)?, before.chars().count());
-        Some(format!("ERROR: <input>:{}:{}: {said}\n | {line}\n | {}^", row + 1, column + 1, ".".repeat(column)))
+        Some(format!("ERROR: <input>:{}:{}: {message}\n | {line}\n | {}^", row + 1, column + 1, ".".repeat(column)))
     };
     marked().unwrap_or_else(|| error.to_owned())
 }
 
 /// Returns the position of a name. As upstream, that is the parenthesis for a call, and the dot for a field.
 fn position(name: &str, text: &str) -> Option<usize> {
-    let in_word = |sign: char| sign.is_alphanumeric() || sign == '_';
+    let in_word = |c: char| c.is_alphanumeric() || c == '_';
     let around = text.match_indices(name).map(|(at, _)| (&text[..at], &text[at + name.len()..]));
     let mut words = around.filter(|(before, after)| !before.ends_with(in_word) && !after.starts_with(in_word));
     let (before, after) = words.next().filter(|_| words.next().is_none())?;
@@ -53,34 +54,34 @@ fn position(name: &str, text: &str) -> Option<usize> {
 /// Skips white space and comments.
 fn skip_blank(mut text: &str) -> &str {
     while let Some(comment) = text.trim_start().strip_prefix("//") {
-        text = comment.trim_start_matches(|sign| sign != '\n');
+        text = comment.trim_start_matches(|c| c != '\n');
     }
     text.trim_start()
 }
 
-fn plain(text: &str) -> String {
+fn normalize(text: &str) -> String {
     let (mut out, mut rest) = (String::with_capacity(text.len()), text);
-    let mut behind_operand = false;
-    while let Some(sign) = rest.chars().next() {
-        let after = &rest[sign.len_utf8()..];
+    let mut follows_operand = false;
+    while let Some(c) = rest.chars().next() {
+        let after = &rest[c.len_utf8()..];
         if rest.starts_with("//") {
-            rest = rest.trim_start_matches(|sign| sign != '\n');
+            rest = rest.trim_start_matches(|c| c != '\n');
             continue;
         }
-        rest = match sign {
-            '"' | '\'' => literal(rest, sign, &mut out),
+        rest = match c {
+            '"' | '\'' => literal(rest, c, &mut out),
             '0' if after.starts_with('x') && out.trim_end().ends_with('-') => as_decimal(rest, &mut out),
-            '!' | '-' if !behind_operand && skip_blank(after).starts_with(sign) => {
+            '!' | '-' if !follows_operand && skip_blank(after).starts_with(c) => {
                 out.push_str("  ");
                 &skip_blank(after)[1..]
             }
             _ => {
-                out.push(sign);
+                out.push(c);
                 after
             }
         };
-        if !sign.is_whitespace() {
-            behind_operand = sign.is_alphanumeric() || "_)]}'\"".contains(sign);
+        if !c.is_whitespace() {
+            follows_operand = c.is_alphanumeric() || "_)]}'\"".contains(c);
         }
     }
     out
@@ -88,7 +89,7 @@ fn plain(text: &str) -> String {
 
 /// The parser cannot read `-0x10`. Returns what follows the number.
 fn as_decimal<'t>(text: &'t str, out: &mut String) -> &'t str {
-    let rest = text[2..].trim_start_matches(|sign: char| sign.is_ascii_hexdigit());
+    let rest = text[2..].trim_start_matches(|c: char| c.is_ascii_hexdigit());
     let written = &text[..text.len() - rest.len()];
     out.push_str(&u64::from_str_radix(&written[2..], 16).map_or_else(|_| written.to_owned(), |n| n.to_string()));
     rest
@@ -110,26 +111,26 @@ fn literal<'t>(text: &'t str, quote: char, out: &mut String) -> &'t str {
         out.push(' ');
     }
     out.push(quote);
-    let mut signs = within.chars().peekable();
-    while let Some(sign) = signs.next() {
-        let by_number = match sign {
-            '\\' if !raw => signs.next_if(|next| escaped(*next).is_some()).and_then(escaped),
-            '\\' | '"' | '\'' | '\n' | '\r' => Some(sign),
+    let mut chars = within.chars().peekable();
+    while let Some(c) = chars.next() {
+        let by_number = match c {
+            '\\' if !raw => chars.next_if(|next| escaped(*next).is_some()).and_then(escaped),
+            '\\' | '"' | '\'' | '\n' | '\r' => Some(c),
             _ => None,
         };
         match by_number {
-            Some(sign) => out.push_str(&format!("\\x{:02x}", u32::from(sign))),
-            None if sign == '\\' && signs.next_if_eq(&'X').is_some() => out.push_str("\\x"),
-            None => out.push(sign),
+            Some(c) => out.push_str(&format!("\\x{:02x}", u32::from(c))),
+            None if c == '\\' && chars.next_if_eq(&'X').is_some() => out.push_str("\\x"),
+            None => out.push(c),
         }
     }
     out.push(quote);
     rest
 }
 
-fn escaped(sign: char) -> Option<char> {
-    match sign {
-        '\\' | '"' | '\'' => Some(sign),
+fn escaped(c: char) -> Option<char> {
+    match c {
+        '\\' | '"' | '\'' => Some(c),
         'n' => Some('\n'),
         'r' => Some('\r'),
         't' => Some('\t'),
@@ -137,7 +138,7 @@ fn escaped(sign: char) -> Option<char> {
         'b' => Some('\x08'),
         'f' => Some('\x0c'),
         'v' => Some('\x0b'),
-        '?' | '`' => Some(sign),
+        '?' | '`' => Some(c),
         _ => None,
     }
 }

@@ -11,13 +11,13 @@ use crate::cel::duration;
 use crate::cel::url::Url;
 
 pub(crate) fn fits(format: &str, text: &str) -> bool {
-    verdict(format, text).unwrap_or(true)
+    check_known_format(format, text).unwrap_or(true)
 }
 
 /// Returns whether a format is known for a type. Only strings and numbers have checked formats.
 pub(crate) fn is_known(of_type: &str, format: &str) -> bool {
     match of_type {
-        "" | "string" => verdict(format, "").is_some(),
+        "" | "string" => check_known_format(format, "").is_some(),
         "integer" => matches!(format, "int32" | "int64"),
         "number" => matches!(format, "float" | "double"),
         _ => true,
@@ -25,7 +25,7 @@ pub(crate) fn is_known(of_type: &str, format: &str) -> bool {
 }
 
 /// `None` for a format that is not known. Dashes in its name do not count.
-fn verdict(format: &str, text: &str) -> Option<bool> {
+fn check_known_format(format: &str, text: &str) -> Option<bool> {
     Some(match format.replace('-', "").as_str() {
         "password" => true,
         "datetime" => is_date_time(text),
@@ -48,7 +48,7 @@ fn verdict(format: &str, text: &str) -> Option<bool> {
 
 /// Verifies the check digit of an ISBN or a credit card number.
 fn has_valid_check_digit(format: &str, text: &str) -> bool {
-    let digits = text.chars().rev().filter_map(|sign| if sign == 'X' { Some(10) } else { sign.to_digit(10) });
+    let digits = text.chars().rev().filter_map(|c| if c == 'X' { Some(10) } else { c.to_digit(10) });
     let sum =
         |weighed: fn(u32, u32) -> u32| (0..).zip(digits.clone()).map(|(at, digit)| weighed(at, digit)).sum::<u32>();
     let remainder = match format {
@@ -80,9 +80,9 @@ fn is_ipv4(text: &str) -> bool {
 
 /// Accepts Ethernet, EUI-64 and InfiniBand addresses.
 fn is_mac(text: &str) -> bool {
-    [(':', 2), ('-', 2), ('.', 4)].into_iter().any(|(between, digits): (char, usize)| {
-        let is_group = |group: &str| group.len() == digits && group.bytes().all(|sign| sign.is_ascii_hexdigit());
-        text.split(between).all(is_group) && matches!(text.split(between).count() * digits / 2, 6 | 8 | 20)
+    [(':', 2), ('-', 2), ('.', 4)].into_iter().any(|(separator, digits): (char, usize)| {
+        let is_group = |group: &str| group.len() == digits && group.bytes().all(|c| c.is_ascii_hexdigit());
+        text.split(separator).all(is_group) && matches!(text.split(separator).count() * digits / 2, 6 | 8 | 20)
     })
 }
 
@@ -98,7 +98,7 @@ fn is_hostname(text: &str) -> bool {
     let is_label = |label: &str| {
         (1..=63).contains(&label.len())
             && label.trim_matches('-') == label
-            && label.chars().all(|sign| sign.is_alphanumeric() || sign == '-')
+            && label.chars().all(|c| c.is_alphanumeric() || c == '-')
     };
     let is_top = |(_, last): (&str, &str)| last.chars().count() > 1 && last.chars().all(char::is_alphabetic);
     text.len() <= 255 && text.split('.').all(is_label) && text.rsplit_once('.').is_none_or(is_top)

@@ -300,9 +300,10 @@ fn authorization_checks() {
     let decide = |check: &Check| Decision {
         allowed: check.verb == "create" && check.resource == "pods" && check.namespace == "a",
         reason: format!("{:?} {}/{}", check.service_account, check.group, check.resource),
+        error: None,
     };
     let written = Check { resource: "pods".to_owned(), namespace: "a".to_owned(), ..Check::default() };
-    variables.authorize(Arc::new(move |check: &Check, _: &str| (decide(check), None)), written);
+    variables.authorize(Arc::new(decide), written);
     let check = |text: &str, expected: bool| {
         assert_eq!(Expression::compile(text, ALL).expect(text).holds(&variables), Ok(expected), "{text}");
     };

@@ -36,11 +36,11 @@ impl Walk {
         node.expr = match std::mem::take(&mut node.expr) {
             Expr::Unspecified => return Err("the expression is empty".to_owned()),
             Expr::Literal(literal) => Expr::Literal(literal),
-            Expr::Ident(name) if self.knows(&name) => Expr::Ident(name),
+            Expr::Ident(name) if self.is_declared(&name) => Expr::Ident(name),
             Expr::Ident(name) => return Err(undeclared(&name)),
             Expr::Select(select) => self.select(select)?,
             Expr::Call(call) => self.call(call)?,
-            Expr::Struct(made) => self.made(made)?,
+            Expr::Struct(literal_struct) => self.constructor(literal_struct)?,
             Expr::Comprehension(mut comprehension) => {
                 self.comprehension(&mut comprehension)?;
                 Expr::Comprehension(comprehension)
@@ -63,7 +63,7 @@ impl Walk {
         Ok(())
     }
 
-    fn knows(&self, name: &str) -> bool {
+    fn is_declared(&self, name: &str) -> bool {
         match name {
             _ if self.bound.iter().any(|bound| bound == name) => true,
             _ if self.scope.only == Some(name) => true,
@@ -108,17 +108,20 @@ impl Walk {
             _ => None,
         };
         // In `ips.all(ip, ip.isCanonical(ip))`, the function namespace takes precedence over the variable.
-        let is_family =
-            |name: &String| !self.knows(name) || (!standard::is_type(name) && exists(Some(name), &call.func_name));
-        let family = call.target.as_deref().and_then(named).filter(is_family);
-        match (&family, &mut call.target) {
+        let is_namespace = |name: &String| {
+            !self.is_declared(name) || (!standard::is_type(name) && exists(Some(name), &call.func_name))
+        };
+        let namespace = call.target.as_deref().and_then(named).filter(is_namespace);
+        match (&namespace, &mut call.target) {
             // `sets.contains(a, b)`
-            (Some(family), _) if !exists(Some(family.as_str()), &call.func_name) => return Err(undeclared(family)),
-            (Some(family), _) => (call.func_name, call.target) = (format!("{family}.{}", call.func_name), None),
+            (Some(namespace), _) if !exists(Some(namespace.as_str()), &call.func_name) => {
+                return Err(undeclared(namespace));
+            }
+            (Some(namespace), _) => (call.func_name, call.target) = (format!("{namespace}.{}", call.func_name), None),
             (None, Some(target)) => self.node(target)?,
             (None, None) => {}
         }
-        if family.is_none() && !is_operator(&call.func_name) && !exists(None, &call.func_name) {
+        if namespace.is_none() && !is_operator(&call.func_name) && !exists(None, &call.func_name) {
             return Err(undeclared(&call.func_name));
         }
         call.args.iter_mut().try_for_each(|arg| self.node(arg))?;
@@ -140,17 +143,17 @@ impl Walk {
         Ok(())
     }
 
-    fn made(&mut self, made: StructExpr) -> Result<Expr, String> {
-        let of = made.type_name.as_str();
+    fn constructor(&mut self, literal_struct: StructExpr) -> Result<Expr, String> {
+        let of = literal_struct.type_name.as_str();
         let known = of == PATCH || of == OBJECT || of.strip_prefix(OBJECT).is_some_and(|rest| rest.starts_with('.'));
         if !self.scope.makes_objects || !known {
             return Err(undeclared(of));
         }
-        let mut entries = Vec::with_capacity(made.entries.len());
-        for entry in made.entries {
+        let mut entries = Vec::with_capacity(literal_struct.entries.len());
+        for entry in literal_struct.entries {
             let EntryExpr::StructField(mut field) = entry.expr else { continue };
             if of != PATCH {
-                fits(&field.value, &format!("{of}.{}", field.field))?;
+                check_type_name(&field.value, &format!("{of}.{}", field.field))?;
             } else if !["op", "path", "from", "value"].contains(&field.field.as_str()) {
                 return Err(format!("undefined field '{}'", field.field));
             }
@@ -164,14 +167,14 @@ impl Walk {
 }
 
 /// Checks that the type name of a nested object constructor matches its field path.
-fn fits(value: &IdedExpr, wanted: &str) -> Result<(), String> {
+fn check_type_name(value: &IdedExpr, wanted: &str) -> Result<(), String> {
     match &value.expr {
-        Expr::Struct(made) if made.type_name != wanted => Err(format!(
+        Expr::Struct(literal_struct) if literal_struct.type_name != wanted => Err(format!(
             "type mismatch: unexpected type name {:?}, expected {wanted:?}, which matches field name path from root \
              Object type",
-            made.type_name
+            literal_struct.type_name
         )),
-        Expr::List(list) => list.elements.iter().try_for_each(|element| fits(element, wanted)),
+        Expr::List(list) => list.elements.iter().try_for_each(|element| check_type_name(element, wanted)),
         _ => Ok(()),
     }
 }
@@ -198,9 +201,10 @@ fn is_operator(name: &str) -> bool {
 }
 
 /// Returns whether a function exists. The library cannot list its functions, so this calls it and inspects the error.
-pub(super) fn exists(family: Option<&str>, name: &str) -> bool {
-    let target = family.map(|family| Box::new(IdedExpr { id: 0, expr: Expr::Ident(family.to_owned()) }));
+pub(super) fn exists(namespace: Option<&str>, name: &str) -> bool {
+    let target = namespace.map(|namespace| Box::new(IdedExpr { id: 0, expr: Expr::Ident(namespace.to_owned()) }));
     let call = CallExpr { func_name: name.to_owned(), target, args: Vec::new() };
-    let answer = Value::resolve(&IdedExpr { id: 0, expr: Expr::Call(call) }, functions());
-    (family.is_none() && calls::OWN.contains(&name)) || !matches!(answer, Err(ExecutionError::UndeclaredReference(_)))
+    let result = Value::resolve(&IdedExpr { id: 0, expr: Expr::Call(call) }, functions());
+    (namespace.is_none() && calls::OWN.contains(&name))
+        || !matches!(result, Err(ExecutionError::UndeclaredReference(_)))
 }

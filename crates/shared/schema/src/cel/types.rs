@@ -210,10 +210,8 @@ impl<'n> Type<'n> {
 
 /// Rules cannot see a value whose schema names no type, nor a list or a map of such values.
 pub(crate) fn is_typed(schema: &JSONSchemaProps) -> bool {
-    match (&schema.items, &schema.additional_properties) {
-        (Some(JSONSchemaPropsOrArray::Schema(of)), _) | (_, Some(JSONSchemaPropsOrBool::Schema(of))) => is_typed(of),
-        _ => schema.type_.is_some() || schema.x_kubernetes_int_or_string == Some(true),
-    }
+    crate::json_schema::element(schema)
+        .map_or(schema.type_.is_some() || schema.x_kubernetes_int_or_string == Some(true), is_typed)
 }
 
 pub(super) fn listed(types: &[Type<'_>]) -> String {

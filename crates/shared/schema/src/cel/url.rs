@@ -8,7 +8,7 @@ use kube_cel::cel::extractors::This;
 use kube_cel::cel::objects::Opaque;
 use kube_cel::cel::{Context, ExecutionError, ResolveResult, Value};
 
-use super::values::fault;
+use super::values::eval_error;
 
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Url {
@@ -37,7 +37,7 @@ impl Url {
             None => ("", if rest.starts_with('/') { rest } else { "" }),
         };
         let host = authority.rsplit('@').next()?;
-        let fits = !text.contains(|sign: char| sign.is_ascii_control())
+        let fits = !text.contains(|c: char| c.is_ascii_control())
             && !authority.contains([' ', '\\', '^', '`', '{', '|', '}'])
             && is_host(host)
             && authority[..authority.len() - host.len()].is_ascii()
@@ -68,7 +68,7 @@ pub(super) fn register(context: &mut Context<'_>) {
     context.add_function("isURL", |text: Arc<String>| Url::parse(&text).is_some());
     context.add_function("url", |text: Arc<String>| -> ResolveResult {
         let why = || format!("URL parse error during conversion from string: parse {text:?}: invalid URI for request");
-        Ok(Value::Opaque(Arc::new(Url::parse(&text).ok_or_else(|| fault(why()))?)))
+        Ok(Value::Opaque(Arc::new(Url::parse(&text).ok_or_else(|| eval_error(why()))?)))
     });
     part(context, "getScheme", |url| url.scheme.as_str().into());
     part(context, "getHost", |url| url.host.as_str().into());
@@ -86,8 +86,8 @@ fn part(context: &mut Context<'_>, name: &str, of: fn(&Url) -> Value) {
 
 fn scheme(text: &str) -> Option<(&str, &str)> {
     text.split_once(':').filter(|(scheme, _)| {
-        scheme.starts_with(|sign: char| sign.is_ascii_alphabetic())
-            && scheme.chars().all(|sign| sign.is_ascii_alphanumeric() || "+-.".contains(sign))
+        scheme.starts_with(|c: char| c.is_ascii_alphabetic())
+            && scheme.chars().all(|c| c.is_ascii_alphanumeric() || "+-.".contains(c))
     })
 }
 

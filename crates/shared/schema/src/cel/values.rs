@@ -62,6 +62,6 @@ pub fn present(optional: &Value) -> Result<Option<Value>, ExecutionError> {
 }
 
 /// Returns an error with exactly this message.
-pub fn fault(words: impl ToString) -> ExecutionError {
+pub fn eval_error(words: impl ToString) -> ExecutionError {
     ExecutionError::function_error("", words)
 }

@@ -14,65 +14,70 @@ use crate::cel::string_formats;
 pub(super) fn check(value: &Value, old: Option<&Value>, subschema: &Subschema, path: &str) -> ErrorList {
     let mut errors = ErrorList::new();
     if !ratcheting::is_unchanged(value, old, subschema) {
-        at(value, old, subschema, path, &mut errors);
+        check_value(value, old, subschema, path, &mut errors);
     }
     errors
 }
 
 /// Checks a value on its own. Messages name fields relative to it, and the errors' paths begin with `parent`.
 pub(super) fn check_below(value: &Value, old: Option<&Value>, subschema: &Subschema, parent: &Path) -> ErrorList {
-    let placed = |mut error: Error| {
-        error.path = if error.path.as_str().is_empty() { parent.clone() } else { parent.child(error.path.as_str()) };
-        error
-    };
-    let mut errors: ErrorList = check(value, old, subschema, "").iter().cloned().map(placed).collect();
+    let mut errors = under(parent, &check(value, old, subschema, ""));
     if subschema.embedded && value.is_object() && Some(value) != old {
         errors.extend(embedded::check(value, parent));
     }
     errors
 }
 
-fn at(value: &Value, old: Option<&Value>, subschema: &Subschema, path: &str, errors: &mut ErrorList) {
+/// Returns the errors with `parent` prepended to their paths.
+pub(super) fn under(parent: &Path, errors: &ErrorList) -> ErrorList {
+    let prefixed = |mut error: Error| {
+        error.path = if error.path.as_str().is_empty() { parent.clone() } else { parent.child(error.path.as_str()) };
+        error
+    };
+    errors.iter().cloned().map(prefixed).collect()
+}
+
+fn check_value(value: &Value, old: Option<&Value>, subschema: &Subschema, path: &str, errors: &mut ErrorList) {
     if value.is_null() {
         if !subschema.types.is_empty() && !subschema.nullable {
-            errors.push(mistyped(path, &subschema.types.join(","), "null"));
+            errors.push(wrong_type(path, &subschema.types.join(","), "null"));
         } else {
             // Unlike upstream, a null that `enum` lists is accepted.
-            among_allowed(value, &subschema.checks, path, errors);
+            check_enum(value, &subschema.checks, path, errors);
         }
         return;
     }
     let checks = &subschema.checks;
-    if !subschema.types.is_empty() && !subschema.types.iter().any(|wanted| is_of(value, wanted)) {
-        errors.push(mistyped(path, &subschema.types.join(","), type_name(value)));
+    if !subschema.types.is_empty() && !subschema.types.iter().any(|wanted| has_type(value, wanted)) {
+        errors.push(wrong_type(path, &subschema.types.join(","), type_name(value)));
     }
     junctors(value, checks, path, errors);
     match value {
         Value::String(text) => string(text, checks, path, errors),
         Value::Number(number) => {
             let number = number.as_f64().unwrap_or_default();
-            width(number, subschema, path, errors);
+            check_format_range(number, subschema, path, errors);
             limits(value, number, checks, path, errors);
         }
         Value::Array(items) => list(items, old, subschema, path, errors),
         Value::Object(members) => {
             // The root object's metadata is validated elsewhere, like that of any kind.
             if subschema.embedded && !path.is_empty() {
-                errors.extend(embedded::check(value, &field(path)));
+                errors.extend(embedded::check(value, &Path::new(path)));
             }
             object(members, old, subschema, path, errors);
         }
         Value::Null | Value::Bool(_) => {}
     }
-    among_allowed(value, checks, path, errors);
+    check_enum(value, checks, path, errors);
 }
 
-fn among_allowed(value: &Value, checks: &Checks, path: &str, errors: &mut ErrorList) {
+fn check_enum(value: &Value, checks: &Checks, path: &str, errors: &mut ErrorList) {
     if !checks.allowed.is_empty() && !checks.allowed.contains(value) {
         let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
         let allowed: Vec<String> = checks.allowed.iter().map(text).collect();
         let allowed: Vec<&str> = allowed.iter().map(String::as_str).collect();
-        errors.push(Error::not_supported(&field(path), value.clone(), &allowed));
+        errors.push(Error::not_supported(&Path::new(path), value.clone(), &allowed));
     }
 }
 
@@ -96,14 +101,14 @@ fn object(
 ) {
     sizes(members.len(), &subschema.checks.properties, "properties", path, errors);
     for name in subschema.checks.required.iter().filter(|name| !members.contains_key(*name)) {
-        errors.push(Error::required(&field(&join(path, name)), ""));
+        errors.push(Error::required(&Path::new(&join(path, name)), ""));
     }
     for (name, member) in members {
         if let Some(of) = subschema.member(name) {
             errors.extend(check(member, old.and_then(|old| old.get(name)), of, &join(path, name)));
         } else if matches!(subschema.others, AdditionalProperties::Forbidden) {
             let why = format!("{} in body is a forbidden property", join(path, name));
-            errors.push(Error::invalid(&field(path), name.as_str(), &why));
+            errors.push(Error::invalid(&Path::new(path), name.as_str(), &why));
         }
     }
 }
@@ -113,21 +118,17 @@ pub(super) fn join(path: &str, step: &str) -> String {
     if path.is_empty() { step.to_owned() } else { [path, ".", step].concat() }
 }
 
-fn field(path: &str) -> Path {
-    if path.is_empty() { Path::default() } else { Path::new(path) }
-}
-
-fn mistyped(path: &str, wanted: &str, found: &str) -> Error {
-    Error::type_invalid(&field(path), found, &format!("{path} in body must be of type {wanted}: {found:?}"))
+fn wrong_type(path: &str, wanted: &str, found: &str) -> Error {
+    Error::type_invalid(&Path::new(path), found, &format!("{path} in body must be of type {wanted}: {found:?}"))
 }
 
 fn invalid(path: &str, value: &Value, why: &str) -> Error {
-    Error::invalid(&field(path), value.clone(), &format!("{path} in body {why}"))
+    Error::invalid(&Path::new(path), value.clone(), &format!("{path} in body {why}"))
 }
 
 /// Returns whether a value has an OpenAPI type. A whole float counts as an integer within the range where floats are
 /// exact.
-fn is_of(value: &Value, wanted: &str) -> bool {
+fn has_type(value: &Value, wanted: &str) -> bool {
     let found = type_name(value);
     let whole = || value.as_f64().is_some_and(|number| number.fract() == 0.0 && number.abs() < 2_f64.powi(53));
     found == wanted
@@ -151,28 +152,28 @@ fn string(text: &str, checks: &Checks, path: &str, errors: &mut ErrorList) {
     let length = i64::try_from(text.chars().count()).unwrap_or(i64::MAX);
     let value = Value::from(text);
     if let Some(max) = checks.length.max.filter(|max| length > *max) {
-        errors.push(Error::too_long(&field(path), usize::try_from(max).unwrap_or(0)));
+        errors.push(Error::too_long(&Path::new(path), usize::try_from(max).unwrap_or(0)));
     } else if let Some(min) = checks.length.min.filter(|min| length < *min) {
         errors.push(invalid(path, &value, &format!("should be at least {min} chars long")));
     } else if let Some(pattern) = checks.pattern.as_ref().filter(|pattern| !pattern.is_match(text)) {
         errors.push(invalid(path, &value, &format!("should match '{pattern}'")));
     }
     if !string_formats::fits(&checks.format, text) {
-        errors.push(mistyped(path, &checks.format, text));
+        errors.push(wrong_type(path, &checks.format, text));
     }
 }
 
 /// Checks the range of a number's format. A typed client could not decode a larger number, or any list that contains
 /// the object.
-fn width(number: f64, subschema: &Subschema, path: &str, errors: &mut ErrorList) {
-    let ([sort], format) = (&subschema.types[..], subschema.checks.format.as_str()) else { return };
-    let fits = match (sort.as_str(), format) {
+fn check_format_range(number: f64, subschema: &Subschema, path: &str, errors: &mut ErrorList) {
+    let ([type_], format) = (&subschema.types[..], subschema.checks.format.as_str()) else { return };
+    let fits = match (type_.as_str(), format) {
         ("integer", "int32") => (f64::from(i32::MIN)..=f64::from(i32::MAX)).contains(&number),
         ("number", "float") => (number as f32).is_finite(),
         _ => true,
     };
     if !fits {
-        let why = format!("Checked value must be of type {sort} with format {format} in {path}");
+        let why = format!("Checked value must be of type {type_} with format {format} in {path}");
         errors.push(Error::invalid(&Path::default(), "", &why));
     }
 }
@@ -183,7 +184,7 @@ fn limits(value: &Value, number: f64, checks: &Checks, path: &str, errors: &mut 
     }
     if let Some(factor) = checks.multiple_of.filter(|factor| *factor <= 0.0) {
         let why = format!("factor MultipleOf declared for {path} must be positive: {factor}");
-        errors.push(Error::invalid_shown(&field(path), &factor.to_string(), &why));
+        errors.push(Error::invalid_shown(&Path::new(path), &factor.to_string(), &why));
     }
     let or_equal = |exclusive: bool| if exclusive { "" } else { " or equal to" };
     // Distinct large integers can be equal as floats.
@@ -214,7 +215,7 @@ fn is_multiple(value: &Value, factor: f64) -> bool {
 fn sizes(size: usize, range: &Range<i64>, unit: &str, path: &str, errors: &mut ErrorList) {
     let count = i64::try_from(size).unwrap_or(i64::MAX);
     if let Some(max) = range.max.filter(|max| count > *max) {
-        errors.push(Error::too_many(&field(path), size, usize::try_from(max).unwrap_or(0)));
+        errors.push(Error::too_many(&Path::new(path), size, usize::try_from(max).unwrap_or(0)));
     }
     if let Some(min) = range.min.filter(|min| count < *min) {
         errors.push(invalid(path, &count.into(), &format!("should have at least {min} {unit}")));
@@ -223,39 +224,39 @@ fn sizes(size: usize, range: &Range<i64>, unit: &str, path: &str, errors: &mut E
 
 /// Checks `allOf`, `anyOf`, `oneOf` and `not`. On failure, it also reports the errors of the closest alternative.
 fn junctors(value: &Value, checks: &Checks, path: &str, errors: &mut ErrorList) {
-    let tried = |subschemas: &[Subschema]| {
+    let results = |subschemas: &[Subschema]| {
         subschemas.iter().map(|subschema| check(value, None, subschema, path)).collect::<Vec<_>>()
     };
-    let refuse = |why: String| Error::invalid(&Path::default(), "", &format!("{path:?} {why}"));
-    let all = tried(&checks.all_of);
+    let reject = |why: String| Error::invalid(&Path::default(), "", &format!("{path:?} {why}"));
+    let all = results(&checks.all_of);
     let failed = all.iter().filter(|found| !found.is_empty()).count();
     if failed > 0 {
         let none = if failed == all.len() { ". None validated" } else { "" };
-        errors.push(refuse(format!("must validate all the schemas (allOf){none}")));
+        errors.push(reject(format!("must validate all the schemas (allOf){none}")));
         all.into_iter().for_each(|found| errors.extend(found));
     }
-    let any = tried(&checks.any_of);
+    let any = results(&checks.any_of);
     if !any.is_empty() && !any.iter().any(ErrorList::is_empty) {
-        errors.push(refuse("must validate at least one schema (anyOf)".to_owned()));
+        errors.push(reject("must validate at least one schema (anyOf)".to_owned()));
         errors.extend(closest(value, &checks.any_of, any));
     }
-    let one = tried(&checks.one_of);
+    let one = results(&checks.one_of);
     let valid = one.iter().filter(|found| found.is_empty()).count();
     if !one.is_empty() && valid != 1 {
         let found = if valid == 0 { "none valid".to_owned() } else { format!("{valid} valid alternatives") };
-        errors.push(refuse(format!("must validate one and only one schema (oneOf). Found {found}")));
+        errors.push(reject(format!("must validate one and only one schema (oneOf). Found {found}")));
         if valid == 0 {
             errors.extend(closest(value, &checks.one_of, one));
         }
     }
     if checks.not.as_ref().is_some_and(|not| check(value, None, not, path).is_empty()) {
-        errors.push(refuse("must not validate the schema (not)".to_owned()));
+        errors.push(reject("must not validate the schema (not)".to_owned()));
     }
 }
 
 /// The errors of the first alternative that describes most of the value.
-fn closest(value: &Value, alternatives: &[Subschema], tried: Vec<ErrorList>) -> ErrorList {
-    let best = alternatives.iter().zip(tried).rev().max_by_key(|(subschema, _)| described(value, subschema));
+fn closest(value: &Value, alternatives: &[Subschema], results: Vec<ErrorList>) -> ErrorList {
+    let best = alternatives.iter().zip(results).rev().max_by_key(|(subschema, _)| described(value, subschema));
     best.map(|(_, errors)| errors).unwrap_or_default()
 }
 

@@ -160,12 +160,8 @@ pub(super) struct Limit {
 }
 
 impl Subschema {
-    pub fn root(schema: &JSONSchemaProps) -> Result<Self, BadSchema> {
-        Self::root_with(schema, &mut Shared::default())
-    }
-
-    /// Like [`Self::root`]. It compiles only the patterns that `shared` lacks, and adds them.
-    pub fn root_with(schema: &JSONSchemaProps, shared: &mut Shared) -> Result<Self, BadSchema> {
+    /// Compiles the schema of a whole resource. It compiles only the patterns that `shared` lacks, and adds them.
+    pub fn root(schema: &JSONSchemaProps, shared: &mut Shared) -> Result<Self, BadSchema> {
         Ok(Self { embedded: true, ..Self::new(schema, "", &mut Compiler { shared, repeats: SchemaCache::default() })? })
     }
 

@@ -1,6 +1,6 @@
 //! Applies defaults, and prunes nulls in fields that are not nullable.
 
-use serde_json::{Map, Value};
+use serde_json::Value;
 
 use super::compiled::Subschema;
 use super::metadata;
@@ -26,8 +26,8 @@ impl DefaultValue {
         Self { value: value.clone(), bytes: value.to_string().len().max(VALUE_BYTES * count(value)) }
     }
 
-    fn copy(&self, name: &str, room: &mut usize) -> Result<Value, TooManyDefaults> {
-        *room = room.checked_sub(name.len() + self.bytes).ok_or(TooManyDefaults)?;
+    fn copy(&self, name: &str, bytes_left: &mut usize) -> Result<Value, TooManyDefaults> {
+        *bytes_left = bytes_left.checked_sub(name.len() + self.bytes).ok_or(TooManyDefaults)?;
         Ok(self.value.clone())
     }
 }
@@ -41,18 +41,18 @@ fn count(value: &Value) -> usize {
 }
 
 pub(super) fn fill(object: &mut Value, root: &Subschema) -> Result<(), TooManyDefaults> {
-    let mut room = MAX_FILLED_BYTES;
-    fill_below(object, root, &mut room)
+    let mut bytes_left = MAX_FILLED_BYTES;
+    fill_below(object, root, &mut bytes_left)
 }
 
-fn fill_within(value: &mut Value, subschema: &Subschema, room: &mut usize) -> Result<(), TooManyDefaults> {
+fn fill_within(value: &mut Value, subschema: &Subschema, bytes_left: &mut usize) -> Result<(), TooManyDefaults> {
     if let Some(default) = subschema.default.as_ref().filter(|_| value.is_null() && !subschema.nullable) {
-        *value = default.copy("", room)?;
+        *value = default.copy("", bytes_left)?;
     }
-    fill_below(value, subschema, room)?;
+    fill_below(value, subschema, bytes_left)?;
     // Defaults may have unknown metadata fields, which are pruned when they are used.
     if subschema.embedded
-        && *room < MAX_FILLED_BYTES
+        && *bytes_left < MAX_FILLED_BYTES
         && let Some(metadata) = value.get_mut("metadata")
     {
         metadata::drop_malformed(metadata);
@@ -60,18 +60,18 @@ fn fill_within(value: &mut Value, subschema: &Subschema, room: &mut usize) -> Re
     Ok(())
 }
 
-fn fill_below(value: &mut Value, subschema: &Subschema, room: &mut usize) -> Result<(), TooManyDefaults> {
+fn fill_below(value: &mut Value, subschema: &Subschema, bytes_left: &mut usize) -> Result<(), TooManyDefaults> {
     match (value, &subschema.items) {
         (Value::Object(members), _) => {
             for (name, of) in subschema.properties.iter() {
                 if let Some(default) = of.default.as_ref().filter(|_| !members.contains_key(name)) {
-                    members.insert(name.clone(), default.copy(name, room)?);
+                    members.insert(name.clone(), default.copy(name, bytes_left)?);
                 }
             }
             let mut known = members.iter_mut().filter_map(|(name, member)| Some((member, subschema.member(name)?)));
-            known.try_for_each(|(member, of)| fill_within(member, of, room))
+            known.try_for_each(|(member, of)| fill_within(member, of, bytes_left))
         }
-        (Value::Array(items), Some(of)) => items.iter_mut().try_for_each(|item| fill_within(item, of, room)),
+        (Value::Array(items), Some(of)) => items.iter_mut().try_for_each(|item| fill_within(item, of, bytes_left)),
         _ => Ok(()),
     }
 }
@@ -87,28 +87,17 @@ pub(super) fn drop_untyped_nulls(value: &mut Value, subschema: &Subschema) {
 }
 
 fn drop_nulls_at(value: &mut Value, subschema: &Subschema, chosen: fn(&Subschema) -> bool) {
-    let below = |value: &mut Value, of: &Subschema| drop_nulls_at(value, of, chosen);
-    match value {
-        Value::Object(members) => {
+    match (value, &subschema.items) {
+        (Value::Object(members), _) => {
             let stays = |of: &Subschema| of.nullable || of.default.is_some() || !chosen(of);
             members.retain(|name, member| !member.is_null() || subschema.member(name).is_none_or(stays));
-            each_member(members, subschema, below);
+            for (name, member) in members {
+                if let Some(of) = subschema.member(name) {
+                    drop_nulls_at(member, of, chosen);
+                }
+            }
         }
-        Value::Array(items) => each_item(items, subschema, below),
+        (Value::Array(items), Some(of)) => items.iter_mut().for_each(|item| drop_nulls_at(item, of, chosen)),
         _ => {}
-    }
-}
-
-fn each_member(members: &mut Map<String, Value>, subschema: &Subschema, act: impl Fn(&mut Value, &Subschema)) {
-    for (name, member) in members {
-        if let Some(of) = subschema.member(name) {
-            act(member, of);
-        }
-    }
-}
-
-fn each_item(items: &mut [Value], subschema: &Subschema, act: impl Fn(&mut Value, &Subschema)) {
-    if let Some(of) = &subschema.items {
-        items.iter_mut().for_each(|item| act(item, of));
     }
 }

@@ -27,7 +27,7 @@ pub(super) fn decode(metadata: &mut Value, path: &str) -> Result<Vec<String>, Er
 
 pub(super) fn check(resource: &Value, path: &Path) -> ErrorList {
     let mut errors: ErrorList =
-        ["apiVersion", "kind"].into_iter().filter_map(|name| claim(resource, name, path)).collect();
+        ["apiVersion", "kind"].into_iter().filter_map(|name| type_field_error(resource, name, path)).collect();
     if let Ok(mut metadata) = ObjectMeta::deserialize(&resource["metadata"]) {
         metadata.name = metadata.name.filter(|name| !name.is_empty()).or_else(|| Some("unnamed".to_owned()));
         let scope = if api::meta::namespace(resource).is_empty() { Scope::Cluster } else { Scope::Namespaced };
@@ -41,7 +41,7 @@ pub(super) fn check(resource: &Value, path: &Path) -> ErrorList {
     errors
 }
 
-fn claim(resource: &Value, name: &str, path: &Path) -> Option<Error> {
+fn type_field_error(resource: &Value, name: &str, path: &Path) -> Option<Error> {
     let path = path.child(name);
     let Some(value) = resource.get(name) else { return Some(Error::required(&path, "")) };
     let why = match value.as_str() {

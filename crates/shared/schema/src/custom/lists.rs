@@ -49,13 +49,10 @@ fn repeated(items: &[Value], subschema: &Subschema, path: &Path) -> ErrorList {
     for (at, item) in items.iter().enumerate() {
         let found = identity(item, &subschema.list);
         // Each duplicate is reported once, at its first repetition.
-        match seen.get_mut(&found.to_string()) {
-            Some(true) => {}
-            Some(told) => {
-                *told = true;
-                errors.push(Error::duplicate(&path.index(at), found));
-            }
-            None => drop(seen.insert(found.to_string(), false)),
+        let count = seen.entry(found.to_string()).or_insert(0_usize);
+        *count += 1;
+        if *count == 2 {
+            errors.push(Error::duplicate(&path.index(at), found));
         }
     }
     errors

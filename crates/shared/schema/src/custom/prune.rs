@@ -27,9 +27,9 @@ pub(super) fn prune(object: &mut Value, root: &Subschema) -> Pruned {
     pruned
 }
 
-/// Without a schema, all fields are unknown. `spared` is set for an item of a list that preserves unknown fields.
-fn walk(value: &mut Value, subschema: Option<&Subschema>, spared: bool, path: &str, pruned: &mut Pruned) {
-    let preserves = spared || subschema.is_some_and(|subschema| subschema.preserves);
+/// Without a schema, all fields are unknown. `inherits_preserve` is set for an item of a list that preserves unknown fields.
+fn walk(value: &mut Value, subschema: Option<&Subschema>, inherits_preserve: bool, path: &str, pruned: &mut Pruned) {
+    let preserves = inherits_preserve || subschema.is_some_and(|subschema| subschema.preserves);
     match value {
         Value::Object(members) => members.retain(|name, member| {
             let is_scalar = !member.is_object() && !member.is_array();
@@ -100,7 +100,7 @@ mod tests {
     fn unknown_fields_of_embedded_metadata_are_listed_last() {
         let embedded = json!({"type": "object", "x-kubernetes-embedded-resource": true});
         let schema = serde_json::from_value(json!({"type": "object", "properties": {"a": embedded}}));
-        let root = Subschema::root(&schema.expect("a schema")).expect("a valid schema");
+        let root = Subschema::root(&schema.expect("a schema"), &mut Default::default()).expect("a valid schema");
         let pruned = prune(&mut json!({"a": {"metadata": {"x": 1}}, "b": 1}), &root);
         assert_eq!(pruned.unknown, [r#"unknown field "b""#, r#"unknown field "a.metadata.x""#]);
     }

@@ -49,10 +49,6 @@ pub(super) struct RuleErrors {
     pub ratcheted: ErrorList,
 }
 
-pub(super) fn check(value: &Value, old: Option<&Value>, subschema: &Subschema) -> RuleErrors {
-    check_with(Effort::Full, value, old, subschema)
-}
-
 /// How much time a validation may take.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum Effort {
@@ -62,7 +58,7 @@ pub(super) enum Effort {
     Quick,
 }
 
-pub(super) fn check_with(effort: Effort, value: &Value, old: Option<&Value>, subschema: &Subschema) -> RuleErrors {
+pub(super) fn check(effort: Effort, value: &Value, old: Option<&Value>, subschema: &Subschema) -> RuleErrors {
     let names = if effort == Effort::Quick { Variables::quick() } else { Variables::default() };
     let mut walk = Walk { effort, names, ..Walk::default() };
     walk.visit(Subject { value, old, subschema, path: &Path::default(), unchanged: false }, None);
@@ -101,7 +97,7 @@ impl Walk {
                 self.names.shapes = Shapes::default();
                 typed::value(value, Some(subschema), &mut self.names.shapes)
             });
-            self.judge(Subject { unchanged, ..subject }, now.clone());
+            self.evaluate_rules(Subject { unchanged, ..subject }, now.clone());
         }
         for (name, value) in value.as_object().into_iter().flatten() {
             if let Some(of) =
@@ -129,7 +125,7 @@ impl Walk {
         }
     }
 
-    fn judge(&mut self, subject: Subject<'_>, now: Cel) {
+    fn evaluate_rules(&mut self, subject: Subject<'_>, now: Cel) {
         if self.effort == Effort::Quick && subject.subschema.rules.iter().any(|rule| rule.parsed.get().is_none()) {
             self.errors.push(Error::invalid(subject.path, type_name(subject.subschema), EXHAUSTED));
             self.out_of_budget = true;
@@ -143,12 +139,16 @@ impl Walk {
         for rule in &subject.subschema.rules {
             match rule.holds(old.clone(), &mut self.names) {
                 Ok(false) if rule.parsed().transition || !subject.unchanged => {
-                    self.errors.push(rule.broken(subject, &self.names))
+                    self.errors.push(rule.violation(subject, &self.names))
                 }
-                Ok(false) => self.ratcheted.push(rule.broken(subject, &self.names)),
+                Ok(false) => self.ratcheted.push(rule.violation(subject, &self.names)),
                 Ok(true) => {}
                 Err(cause) => {
-                    self.errors.push(Error::invalid(subject.path, type_name(subject.subschema), &rule.failed(&cause)));
+                    self.errors.push(Error::invalid(
+                        subject.path,
+                        type_name(subject.subschema),
+                        &rule.evaluation_failure(&cause),
+                    ));
                     self.out_of_budget = cause == EXCEEDED || cause == EXHAUSTED;
                 }
             }
@@ -200,12 +200,12 @@ impl Rule {
         self.parsed().rule.as_ref()?.holds(names).map_err(|error| error.cause().to_owned())
     }
 
-    fn said(&self) -> Option<&str> {
+    fn static_message(&self) -> Option<&str> {
         self.given.message.as_deref().map(str::trim).filter(|message| !message.is_empty())
     }
 
-    fn failed(&self, cause: &str) -> String {
-        let rule = self.said().unwrap_or(self.given.rule.trim());
+    fn evaluation_failure(&self, cause: &str) -> String {
+        let rule = self.static_message().unwrap_or(self.given.rule.trim());
         let why = match cause {
             EXHAUSTED => return cause.to_owned(),
             EXCEEDED => "no further validation rules will be run due to call cost exceeds limit",
@@ -224,9 +224,9 @@ impl Rule {
         Some(path)
     }
 
-    fn broken(&self, subject: Subject<'_>, names: &Variables) -> Error {
-        let made = self.parsed().message.as_ref().and_then(|message| message.message(names));
-        let message = made.or(self.said().map(str::to_owned));
+    fn violation(&self, subject: Subject<'_>, names: &Variables) -> Error {
+        let computed = self.parsed().message.as_ref().and_then(|message| message.message(names));
+        let message = computed.or(self.static_message().map(str::to_owned));
         let message = message.unwrap_or_else(|| format!("failed rule: {}", self.given.rule.trim()));
         let path = self.field_path(subject).unwrap_or_else(|| subject.path.clone());
         let is_compound = matches!(type_name(subject.subschema), "object" | "array");

@@ -15,10 +15,10 @@ use api::k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
 };
 
 use super::compiled::Subschema;
-use crate::cel::{bounds, string_formats};
+use crate::cel::string_formats;
 use crate::re2::Pattern;
 use costs::Costs;
-use rules::Within;
+use rules::Enclosing;
 
 const TYPES: &[&str] = &["array", "boolean", "integer", "number", "object", "string"];
 const ITEMS_LIST: &str = "items must be a schema object and not an array";
@@ -26,35 +26,30 @@ const META: &[&str] = &["metadata", "kind", "apiVersion"];
 
 /// Returns all errors in the schema of one version.
 pub fn validate(root: &JSONSchemaProps, path: &Path) -> ErrorList {
-    let mut found = ErrorList::new();
+    let mut errs = ErrorList::new();
     if root.nullable == Some(true) {
-        found.push(Error::forbidden(&path.child("nullable"), "nullable cannot be true at the root"));
+        errs.push(Error::forbidden(&path.child("nullable"), "nullable cannot be true at the root"));
     }
-    let mut walk = Walk::new(&mut found, path);
-    walk.subschema(root, path, Level::Root, Within::NOTHING, None);
-    walk.costs.check_total(path, walk.found);
-    if found.is_empty() {
-        match Subschema::root(root) {
-            Ok(subschema) => defaults::check(&subschema, root, path, &[], &mut found),
-            Err(error) => found.push(Error::invalid(path, "", &error.to_string())),
+    let mut walk = Walk::new(&mut errs, path);
+    walk.subschema(root, path, Level::Root, Enclosing::NONE, None);
+    walk.costs.check_total(path, walk.errs);
+    if errs.is_empty() {
+        match Subschema::root(root, &mut Default::default()) {
+            Ok(subschema) => defaults::check(&subschema, root, path, &[], &mut errs),
+            Err(error) => errs.push(Error::invalid(path, "", &error.to_string())),
         }
     }
-    found
+    errs
 }
 
 /// Returns the reasons why a stored schema is not structural. Only CRDs created as v1beta1 can have any.
 ///
 /// Unlike [`validate`], this ignores rules, defaults and list types.
 pub fn violations(root: &JSONSchemaProps, path: &Path) -> ErrorList {
-    let mut found = ErrorList::new();
-    Walk { only_structure: true, ..Walk::new(&mut found, path) }.subschema(
-        root,
-        path,
-        Level::Root,
-        Within::NOTHING,
-        None,
-    );
-    found
+    let mut errs = ErrorList::new();
+    let mut walk = Walk { only_structure: true, ..Walk::new(&mut errs, path) };
+    walk.subschema(root, path, Level::Root, Enclosing::NONE, None);
+    errs
 }
 
 /// Returns whether a schema uses defaults or `x-kubernetes-` extensions, which work only in a structural schema.
@@ -64,7 +59,7 @@ pub fn needs_structure(schema: &JSONSchemaProps) -> bool {
         schema.x_kubernetes_int_or_string,
         schema.x_kubernetes_preserve_unknown_fields,
     ];
-    let mut members = schema.properties.iter().flat_map(|all| all.values()).chain(bounds::items(schema));
+    let mut members = schema.properties.iter().flat_map(|all| all.values()).chain(crate::json_schema::element(schema));
     flags.contains(&Some(true))
         || schema.default.is_some()
         || schema.x_kubernetes_list_type.is_some()
@@ -78,7 +73,7 @@ pub fn needs_structure(schema: &JSONSchemaProps) -> bool {
 pub fn unknown_formats(schema: &JSONSchemaProps) -> Vec<&str> {
     let of_type = schema.type_.as_deref().unwrap_or_default();
     let own = schema.format.as_deref().filter(|format| !string_formats::is_known(of_type, format));
-    let members = schema.properties.iter().flat_map(|all| all.values()).chain(bounds::items(schema));
+    let members = schema.properties.iter().flat_map(|all| all.values()).chain(crate::json_schema::element(schema));
     let nested = [&schema.all_of, &schema.any_of, &schema.one_of].into_iter().flatten().flatten();
     own.into_iter().chain(members.chain(nested).chain(schema.not.as_deref()).flat_map(unknown_formats)).collect()
 }
@@ -91,7 +86,7 @@ enum Level {
 }
 
 struct Walk<'a> {
-    found: &'a mut ErrorList,
+    errs: &'a mut ErrorList,
     costs: Costs,
     root: &'a Path,
     /// The compiled size of each pattern, in bytes.
@@ -101,8 +96,8 @@ struct Walk<'a> {
 }
 
 impl<'a> Walk<'a> {
-    fn new(found: &'a mut ErrorList, root: &'a Path) -> Self {
-        Self { found, costs: Costs::default(), root, patterns: BTreeMap::new(), only_structure: false }
+    fn new(errs: &'a mut ErrorList, root: &'a Path) -> Self {
+        Self { errs, costs: Costs::default(), root, patterns: BTreeMap::new(), only_structure: false }
     }
 
     /// Validates one subschema. `no_defaults` is the reason why defaults are forbidden here, if they are.
@@ -111,7 +106,7 @@ impl<'a> Walk<'a> {
         schema: &JSONSchemaProps,
         path: &Path,
         level: Level,
-        within: Within<'_>,
+        enclosing: Enclosing<'_>,
         no_defaults: Option<&str>,
     ) {
         if self.only_structure {
@@ -121,24 +116,24 @@ impl<'a> Walk<'a> {
         }
         self.typed(schema, path, level);
         self.extensions(schema, path);
-        nested::check(schema, path, level == Level::Root, self.found);
+        nested::check(schema, path, level == Level::Root, self.errs);
         if !self.only_structure {
-            lists::check(schema, path, self.found);
-            rules::check(schema, path, level == Level::Root, within, &mut self.costs, self.found);
+            lists::check(schema, path, self.errs);
+            rules::check(schema, path, level == Level::Root, enclosing, &mut self.costs, self.errs);
         }
         match &schema.items {
             Some(JSONSchemaPropsOrArray::Schema(items)) => {
-                self.subschema(items, &path.child("items"), Level::Item, within.and(schema, path), no_defaults);
+                self.subschema(items, &path.child("items"), Level::Item, enclosing.and(schema, path), no_defaults);
             }
             Some(JSONSchemaPropsOrArray::Schemas(_)) => {
-                self.found.push(Error::forbidden(&path.child("items"), ITEMS_LIST))
+                self.errs.push(Error::forbidden(&path.child("items"), ITEMS_LIST))
             }
             None if schema.type_.as_deref() == Some("array") => {
-                self.found.push(Error::required(&path.child("items"), "must be specified"));
+                self.errs.push(Error::required(&path.child("items"), "must be specified"));
             }
             None => {}
         }
-        self.members(schema, path, level, within, no_defaults);
+        self.members(schema, path, level, enclosing, no_defaults);
     }
 
     fn members(
@@ -146,7 +141,7 @@ impl<'a> Walk<'a> {
         schema: &JSONSchemaProps,
         path: &Path,
         level: Level,
-        within: Within<'_>,
+        enclosing: Enclosing<'_>,
         no_defaults: Option<&str>,
     ) {
         let resource = level == Level::Root || schema.x_kubernetes_embedded_resource == Some(true);
@@ -157,20 +152,20 @@ impl<'a> Walk<'a> {
             if resource && META.contains(&name.as_str()) {
                 self.meta(name, member, &at, level);
             }
-            self.subschema(member, &at, Level::Field, within, no_defaults.or(of_root));
+            self.subschema(member, &at, Level::Field, enclosing, no_defaults.or(of_root));
         }
         let others = path.child("additionalProperties");
         let Some(additional) = &schema.additional_properties else { return };
         if level == Level::Root {
-            self.found.push(Error::forbidden(&others, "must not be used at the root"));
+            self.errs.push(Error::forbidden(&others, "must not be used at the root"));
         }
         if schema.x_kubernetes_embedded_resource == Some(true) {
             let why = "must not be used if x-kubernetes-embedded-resource is set";
-            self.found.push(Error::forbidden(&others, why));
+            self.errs.push(Error::forbidden(&others, why));
         }
         self.fields_or_map(schema, path);
         if let JSONSchemaPropsOrBool::Schema(values) = additional {
-            self.subschema(values, &others, Level::Field, within.and(schema, path), no_defaults);
+            self.subschema(values, &others, Level::Field, enclosing.and(schema, path), no_defaults);
         }
     }
 
@@ -178,7 +173,7 @@ impl<'a> Walk<'a> {
         let has_fields = schema.properties.as_ref().is_some_and(|properties| !properties.is_empty());
         if has_fields && !matches!(schema.additional_properties, None | Some(JSONSchemaPropsOrBool::Bool(true))) {
             let why = "additionalProperties and properties are mutual exclusive";
-            self.found.push(Error::forbidden(&path.child("additionalProperties"), why));
+            self.errs.push(Error::forbidden(&path.child("additionalProperties"), why));
         }
     }
 
@@ -188,27 +183,27 @@ impl<'a> Walk<'a> {
         let kind = schema.type_.clone().unwrap_or_default();
         if name != "metadata" {
             if kind != "string" {
-                self.found.push(Error::invalid(&path.child("type"), kind, "must be string"));
+                self.errs.push(Error::invalid(&path.child("type"), kind, "must be string"));
             }
             return;
         }
         if kind != "object" {
-            self.found.push(Error::invalid(&path.child("type"), kind, "must be object"));
+            self.errs.push(Error::invalid(&path.child("type"), kind, "must be object"));
         }
         if schema.x_kubernetes_embedded_resource == Some(true) {
             let at = path.child("x-kubernetes-embedded-resource");
-            self.found.push(Error::forbidden(&at, "must not be used inside of resource meta"));
+            self.errs.push(Error::forbidden(&at, "must not be used inside of resource meta"));
         }
         let names = |name: &String| matches!(name.as_str(), "name" | "generateName");
-        let narrow = schema.properties.iter().flatten().all(|(name, _)| names(name));
+        let has_only_names = schema.properties.iter().flatten().all(|(name, _)| names(name));
         let bare =
             JSONSchemaProps { type_: schema.type_.clone(), properties: schema.properties.clone(), ..<_>::default() };
         let description = schema.description.clone().filter(|text| !text.is_empty());
-        let said = JSONSchemaProps { description, ..schema.clone() };
-        if level == Level::Root && !(narrow && said == bare) {
+        let declared = JSONSchemaProps { description, ..schema.clone() };
+        if level == Level::Root && !(has_only_names && declared == bare) {
             let why =
                 "must not specify anything other than name and generateName, but metadata is implicitly specified";
-            self.found.push(Error::forbidden(path, why));
+            self.errs.push(Error::forbidden(path, why));
         }
     }
 
@@ -223,17 +218,17 @@ impl<'a> Walk<'a> {
             ("$ref", schema.ref_path.is_some()),
         ];
         for (name, _) in unsupported.iter().filter(|(_, used)| *used) {
-            self.found.push(Error::forbidden(&path.child(name), &format!("{name} is not supported")));
+            self.errs.push(Error::forbidden(&path.child(name), &format!("{name} is not supported")));
         }
         if schema.schema.is_some() {
-            self.found.push(Error::invalid(self.root, "", "OpenAPIV3Schema 'schema' is not supported"));
+            self.errs.push(Error::invalid(self.root, "", "OpenAPIV3Schema 'schema' is not supported"));
         }
         if schema.unique_items == Some(true) {
             let why = "uniqueItems cannot be set to true since the runtime complexity becomes quadratic";
-            self.found.push(Error::forbidden(&path.child("uniqueItems"), why));
+            self.errs.push(Error::forbidden(&path.child("uniqueItems"), why));
         }
         if let Some(why) = no_defaults.filter(|_| schema.default.is_some()) {
-            self.found.push(Error::forbidden(&path.child("default"), &format!("must not be set {why}")));
+            self.errs.push(Error::forbidden(&path.child("default"), &format!("must not be set {why}")));
         }
         schema.pattern.iter().for_each(|pattern| self.pattern(pattern, &path.child("pattern")));
         nested::alternatives(schema, path).into_iter().for_each(|(of, at)| self.allowed_throughout(of, &at));
@@ -248,7 +243,7 @@ impl<'a> Walk<'a> {
         match &schema.items {
             Some(JSONSchemaPropsOrArray::Schema(items)) => self.allowed_throughout(items, &path.child("items")),
             Some(JSONSchemaPropsOrArray::Schemas(_)) => {
-                self.found.push(Error::forbidden(&path.child("items"), ITEMS_LIST))
+                self.errs.push(Error::forbidden(&path.child("items"), ITEMS_LIST))
             }
             None => {}
         }
@@ -265,13 +260,13 @@ impl<'a> Walk<'a> {
         const MAX_BYTES: usize = 128 << 20;
         if !self.patterns.contains_key(pattern) && self.patterns.values().sum::<usize>() > MAX_BYTES {
             let why = "the patterns of this schema take more than 128 MiB when compiled";
-            return self.found.push(Error::forbidden(path, why));
+            return self.errs.push(Error::forbidden(path, why));
         }
         match Pattern::check_dialect(pattern).and_then(|()| Pattern::new(pattern)) {
             Ok(compiled) => drop(self.patterns.insert(pattern.to_owned(), compiled.size_bytes())),
             Err(error) => {
                 let why = format!("must be a valid regular expression, but isn't: {error}");
-                self.found.push(Error::invalid(path, pattern, &why));
+                self.errs.push(Error::invalid(path, pattern, &why));
             }
         }
     }
@@ -282,25 +277,25 @@ impl<'a> Walk<'a> {
         let is = |flag: Option<bool>| flag == Some(true);
         if kind == "null" {
             let why = "type cannot be set to null, use nullable as an alternative";
-            self.found.push(Error::forbidden(&at, why));
+            self.errs.push(Error::forbidden(&at, why));
         }
         if !kind.is_empty() && !TYPES.contains(&kind) {
-            self.found.push(Error::not_supported(&at, kind, TYPES));
+            self.errs.push(Error::not_supported(&at, kind, TYPES));
         }
         let free = is(schema.x_kubernetes_int_or_string) || is(schema.x_kubernetes_preserve_unknown_fields);
         if is(schema.x_kubernetes_embedded_resource) && kind != "object" {
             let why = "must be object if x-kubernetes-embedded-resource is true";
-            self.found.push(if kind.is_empty() { Error::required(&at, why) } else { Error::invalid(&at, kind, why) });
+            self.errs.push(if kind.is_empty() { Error::required(&at, why) } else { Error::invalid(&at, kind, why) });
         } else if kind.is_empty() && !free {
             let why = match level {
                 Level::Root => "must not be empty at the root",
                 Level::Item => "must not be empty for specified array items",
                 Level::Field => "must not be empty for specified object fields",
             };
-            self.found.push(Error::required(&at, why));
+            self.errs.push(Error::required(&at, why));
         }
         if level == Level::Root && !kind.is_empty() && kind != "object" {
-            self.found.push(Error::invalid(&at, kind, "must be object at the root"));
+            self.errs.push(Error::invalid(&at, kind, "must be object at the root"));
         }
     }
 
@@ -308,15 +303,15 @@ impl<'a> Walk<'a> {
         let is = |flag: Option<bool>| flag == Some(true);
         let preserve = path.child("x-kubernetes-preserve-unknown-fields");
         if schema.x_kubernetes_preserve_unknown_fields == Some(false) {
-            self.found.push(Error::invalid(&preserve, false, "must be true or undefined"));
+            self.errs.push(Error::invalid(&preserve, false, "must be true or undefined"));
         }
         if is(schema.x_kubernetes_int_or_string) {
             let why = "must be false if x-kubernetes-int-or-string is true";
             if is(schema.x_kubernetes_preserve_unknown_fields) {
-                self.found.push(Error::invalid(&preserve, true, why));
+                self.errs.push(Error::invalid(&preserve, true, why));
             }
             if is(schema.x_kubernetes_embedded_resource) {
-                self.found.push(Error::invalid(&path.child("x-kubernetes-embedded-resource"), true, why));
+                self.errs.push(Error::invalid(&path.child("x-kubernetes-embedded-resource"), true, why));
             }
         }
         let bare = !is(schema.x_kubernetes_preserve_unknown_fields)
@@ -324,7 +319,7 @@ impl<'a> Walk<'a> {
         if is(schema.x_kubernetes_embedded_resource) && bare {
             let why = "must not be empty if x-kubernetes-embedded-resource is true without \
                        x-kubernetes-preserve-unknown-fields";
-            self.found.push(Error::required(&path.child("properties"), why));
+            self.errs.push(Error::required(&path.child("properties"), why));
         }
     }
 }

@@ -291,7 +291,7 @@ fn a_long_property_name_is_cut_in_the_paths_below_it() {
     let name = "n".repeat(100_000);
     let mut root = json!({"type": "object"});
     root["properties"][&name] = json!({"type": "object", "properties": {"a": {"type": "string", "pattern": "("}}});
-    let error = Subschema::root(&schema(root)).expect_err("the pattern is invalid");
+    let error = Subschema::root(&schema(root), &mut Default::default()).expect_err("the pattern is invalid");
     assert_eq!(error.path, format!("{}.a", api::field::shortened(&name)));
 }
 

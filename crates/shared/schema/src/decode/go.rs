@@ -55,7 +55,8 @@ impl Header {
     }
 }
 
-fn kind_of(value: &serde_json::Value) -> &'static str {
+/// Returns the name of a value's type in Go's error messages.
+pub(crate) fn kind_of(value: &serde_json::Value) -> &'static str {
     match value {
         serde_json::Value::Null => "null",
         serde_json::Value::Bool(_) => "bool",
@@ -132,9 +133,9 @@ pub(super) fn base64_error(text: &str) -> Option<usize> {
 /// Parses an RFC 3339 time, or returns Go's error message.
 pub(super) fn parse_time(text: &str, micro: bool) -> Result<Timestamp, String> {
     let layout = if micro { "2006-01-02T15:04:05.000000Z07:00" } else { "2006-01-02T15:04:05Z07:00" };
-    let complain = |rest: String| format!("parsing time {text:?} as {layout:?}: {rest}");
+    let error = |rest: String| format!("parsing time {text:?} as {layout:?}: {rest}");
     if let Err((rest, element)) = match_layout(text, micro) {
-        return Err(complain(format!("cannot parse {rest:?} as {element:?}")));
+        return Err(error(format!("cannot parse {rest:?} as {element:?}")));
     }
     // Go rejects leap seconds.
     text.parse::<Timestamp>().ok().filter(|_| text.get(17..19) != Some("60")).ok_or_else(|| {

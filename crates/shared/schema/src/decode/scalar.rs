@@ -9,8 +9,8 @@ use serde_json::{Number, Value};
 use super::go;
 use crate::node::Scalar;
 
-/// A JSON value as it was found.
-pub(super) enum Found<'a> {
+/// A JSON value in the place of a scalar.
+pub(super) enum JsonScalar<'a> {
     Bool(bool),
     Number(Number),
     String(&'a str),
@@ -18,7 +18,7 @@ pub(super) enum Found<'a> {
     Composite(&'a str),
 }
 
-impl Found<'_> {
+impl JsonScalar<'_> {
     /// Returns the name of the JSON type in Go's error messages.
     pub fn go_name(&self) -> &str {
         match self {
@@ -38,29 +38,29 @@ impl Found<'_> {
     }
 }
 
-pub(super) enum Refusal {
+pub(super) enum ScalarError {
     /// The JSON type does not fit the field. The caller adds the field to the message.
     Mismatch(String),
     /// The complete message of a type with a custom decoder.
     Text(String),
 }
 
-pub(super) fn read(wanted: Scalar, found: &Found<'_>) -> Result<Value, Refusal> {
-    let mismatch = || Err(Refusal::Mismatch(found.with_number()));
+pub(super) fn read(wanted: Scalar, found: &JsonScalar<'_>) -> Result<Value, ScalarError> {
+    let mismatch = || Err(ScalarError::Mismatch(found.with_number()));
     match (wanted, found) {
-        (Scalar::String, Found::String(text)) => Ok((*text).into()),
-        (Scalar::String | Scalar::Bytes | Scalar::Boolean, Found::Number(_)) => {
-            Err(Refusal::Mismatch("number".to_owned()))
+        (Scalar::String, JsonScalar::String(text)) => Ok((*text).into()),
+        (Scalar::String | Scalar::Bytes | Scalar::Boolean, JsonScalar::Number(_)) => {
+            Err(ScalarError::Mismatch("number".to_owned()))
         }
-        (Scalar::Boolean, Found::Bool(value)) => Ok((*value).into()),
+        (Scalar::Boolean, JsonScalar::Bool(value)) => Ok((*value).into()),
         // `-0` is parsed as a float, so, unlike upstream, it is not an integer.
-        (Scalar::Int32, Found::Number(number)) => match number.as_i64().map(i32::try_from) {
+        (Scalar::Int32, JsonScalar::Number(number)) => match number.as_i64().map(i32::try_from) {
             Some(Ok(value)) => Ok(value.into()),
             _ => mismatch(),
         },
-        (Scalar::Int64, Found::Number(number)) => number.as_i64().map_or_else(mismatch, |value| Ok(value.into())),
-        (Scalar::Double, Found::Number(number)) => Ok(number.clone().into()),
-        (Scalar::Bytes, Found::String(text)) => bytes(text),
+        (Scalar::Int64, JsonScalar::Number(number)) => number.as_i64().map_or_else(mismatch, |value| Ok(value.into())),
+        (Scalar::Double, JsonScalar::Number(number)) => Ok(number.clone().into()),
+        (Scalar::Bytes, JsonScalar::String(text)) => bytes(text),
         (Scalar::Quantity, found) => quantity(found),
         (Scalar::IntOrString, found) => int_or_string(found),
         (Scalar::Time | Scalar::MicroTime, found) => time(wanted, found),
@@ -85,7 +85,7 @@ const LENIENT: GeneralPurpose =
     GeneralPurpose::new(&base64::alphabet::STANDARD, GeneralPurposeConfig::new().with_decode_allow_trailing_bits(true));
 
 /// Secrets can be large, and are nearly always canonical already. Then only their last group needs decoding.
-fn bytes(text: &str) -> Result<Value, Refusal> {
+fn bytes(text: &str) -> Result<Value, ScalarError> {
     let length = text.len().saturating_sub(1) / 4 * 4;
     // Without early exits, the compiler checks many bytes at once.
     let is_digit = |byte: &u8| byte.is_ascii_alphanumeric() | (*byte == b'+') | (*byte == b'/');
@@ -94,7 +94,7 @@ fn bytes(text: &str) -> Result<Value, Refusal> {
     {
         return Ok([&text[..length], &last].concat().into());
     }
-    canonical_base64(text).map(Value::from).map_err(Refusal::Text)
+    canonical_base64(text).map(Value::from).map_err(ScalarError::Text)
 }
 
 /// Returns the text as Go writes it back: without line breaks, and without bits beyond the last byte.
@@ -106,41 +106,43 @@ fn canonical_base64(text: &str) -> Result<String, String> {
     Ok(STANDARD.encode(bytes))
 }
 
-fn quantity(found: &Found<'_>) -> Result<Value, Refusal> {
+fn quantity(found: &JsonScalar<'_>) -> Result<Value, ScalarError> {
     let text = match found {
-        Found::String(text) => text.trim().to_owned(),
-        Found::Number(number) => number.to_string(),
-        Found::Bool(_) | Found::Composite(_) => String::new(),
+        JsonScalar::String(text) => text.trim().to_owned(),
+        JsonScalar::Number(number) => number.to_string(),
+        JsonScalar::Bool(_) | JsonScalar::Composite(_) => String::new(),
     };
     match text.parse::<Quantity>() {
         Ok(quantity) => Ok(quantity.to_string().into()),
-        Err(error) => Err(Refusal::Text(error.to_string())),
+        Err(error) => Err(ScalarError::Text(error.to_string())),
     }
 }
 
-fn int_or_string(found: &Found<'_>) -> Result<Value, Refusal> {
+fn int_or_string(found: &JsonScalar<'_>) -> Result<Value, ScalarError> {
     match found {
-        Found::String(text) => Ok((*text).into()),
-        Found::Number(number) if number.as_i64().is_some_and(|n| i32::try_from(n).is_ok()) => Ok(number.clone().into()),
+        JsonScalar::String(text) => Ok((*text).into()),
+        JsonScalar::Number(number) if number.as_i64().is_some_and(|n| i32::try_from(n).is_ok()) => {
+            Ok(number.clone().into())
+        }
         other => {
             let found = other.with_number();
-            Err(Refusal::Text(format!("json: cannot unmarshal {found} into Go value of type int32")))
+            Err(ScalarError::Text(format!("json: cannot unmarshal {found} into Go value of type int32")))
         }
     }
 }
 
-fn time(wanted: Scalar, found: &Found<'_>) -> Result<Value, Refusal> {
-    let Found::String(text) = found else {
+fn time(wanted: Scalar, found: &JsonScalar<'_>) -> Result<Value, ScalarError> {
+    let JsonScalar::String(text) = found else {
         let found = found.go_name();
-        return Err(Refusal::Text(format!("json: cannot unmarshal {found} into Go value of type string")));
+        return Err(ScalarError::Text(format!("json: cannot unmarshal {found} into Go value of type string")));
     };
     match go::parse_time(text, wanted == Scalar::MicroTime) {
         Ok(time) if time.as_second() < meta::FIRST_SECOND => {
-            Err(Refusal::Text("timestamp must not be before the year 0".to_owned()))
+            Err(ScalarError::Text("timestamp must not be before the year 0".to_owned()))
         }
         Ok(time) if wanted == Scalar::MicroTime => Ok(meta::format_micro_time(time).into()),
         Ok(time) => Ok(meta::format_time(time).into()),
-        Err(text) => Err(Refusal::Text(text)),
+        Err(text) => Err(ScalarError::Text(text)),
     }
 }
 
@@ -154,7 +156,7 @@ mod tests {
         for (length, number) in (0..=6).flat_map(|length| (0..5_usize.pow(length)).map(move |n| (length, n))) {
             let tail = String::from_iter((0..length).map(|place| ALPHABET[number / 5_usize.pow(place) % 5]));
             for text in [format!("QUJD{tail}"), format!("{tail}QQ=="), tail] {
-                let found = bytes(&text).map_err(|(Refusal::Text(why) | Refusal::Mismatch(why))| why);
+                let found = bytes(&text).map_err(|(ScalarError::Text(why) | ScalarError::Mismatch(why))| why);
                 assert_eq!(found, canonical_base64(&text).map(Value::from), "{text:?}");
             }
         }

@@ -2,7 +2,7 @@
 
 type Checked = Result<(), String>;
 
-/// `None`: the text is well formed.
+/// Returns the first syntax error, or `None` if the text is valid JSON.
 pub fn error(text: &[u8]) -> Option<String> {
     let mut scanner = Scanner { text, at: 0 };
     scanner.document().err()
@@ -15,9 +15,9 @@ struct Scanner<'a> {
 
 impl Scanner<'_> {
     fn document(&mut self) -> Checked {
-        self.blanks();
+        self.skip_whitespace();
         self.value()?;
-        self.blanks();
+        self.skip_whitespace();
         if self.at < self.text.len() { Err(self.invalid("after top-level value")) } else { Ok(()) }
     }
 
@@ -25,7 +25,7 @@ impl Scanner<'_> {
         self.text.get(self.at).copied()
     }
 
-    fn blanks(&mut self) {
+    fn skip_whitespace(&mut self) {
         while matches!(self.peek(), Some(b' ' | b'\t' | b'\r' | b'\n')) {
             self.at += 1;
         }
@@ -65,7 +65,7 @@ impl Scanner<'_> {
                         return Err("exceeded max depth".to_owned());
                     }
                     self.at += 1;
-                    self.blanks();
+                    self.skip_whitespace();
                     if self.peek() != Some(close) {
                         self.begin(close)?;
                         continue;
@@ -93,23 +93,23 @@ impl Scanner<'_> {
             return Err(self.invalid("looking for beginning of object key string"));
         }
         self.string()?;
-        self.blanks();
+        self.skip_whitespace();
         if self.peek() != Some(b':') {
             return Err(self.invalid("after object key"));
         }
         self.at += 1;
-        self.blanks();
+        self.skip_whitespace();
         Ok(())
     }
 
     /// Consumes the closing brackets after a value, and returns whether another value follows.
     fn has_next(&mut self, open: &mut Vec<u8>) -> Result<bool, String> {
         while let Some(&close) = open.last() {
-            self.blanks();
+            self.skip_whitespace();
             match self.peek() {
                 Some(b',') => {
                     self.at += 1;
-                    self.blanks();
+                    self.skip_whitespace();
                     return self.begin(close).map(|()| true);
                 }
                 Some(byte) if byte == close => {

@@ -5,7 +5,7 @@ use std::fmt::{self, Write as _};
 use serde::de::{DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_json::{Map, Number, Value};
 
-use super::scalar::{Found, Refusal};
+use super::scalar::{JsonScalar, ScalarError};
 use super::{go, scalar};
 use crate::node::{Field, Node, Object, Shape};
 
@@ -43,7 +43,7 @@ pub(super) struct State<'n> {
     path: String,
     /// The names of the fields only, and the struct that holds the last.
     fields: Vec<&'n str>,
-    holder: Option<&'n Node>,
+    parent: Option<&'n Node>,
     /// The fields read so far, of all objects that are still open.
     seen: Vec<&'n Field>,
 }
@@ -53,7 +53,7 @@ impl State<'_> {
         report(&mut self.strict, what, &self.path, name);
     }
 
-    fn refuse(&mut self, error: String) {
+    fn reject(&mut self, error: String) {
         self.type_error.get_or_insert(error);
     }
 
@@ -63,10 +63,10 @@ impl State<'_> {
             format!("json: cannot unmarshal {found} into Go value of type {wanted}")
         } else {
             let path = self.fields.join(".");
-            let holder = self.holder.and_then(Node::definition).map_or("", |definition| definition.short_name());
-            format!("json: cannot unmarshal {found} into Go struct field {holder}.{path} of type {wanted}")
+            let parent = self.parent.and_then(Node::definition).map_or("", |definition| definition.short_name());
+            format!("json: cannot unmarshal {found} into Go struct field {parent}.{path} of type {wanted}")
         };
-        self.refuse(error);
+        self.reject(error);
     }
 }
 
@@ -92,20 +92,20 @@ impl<'de> DeserializeSeed<'de> for Seed<'_, '_> {
 }
 
 impl<'n> Seed<'_, 'n> {
-    fn scalar(self, found: &Found<'_>) -> Option<Value> {
+    fn scalar(self, found: &JsonScalar<'_>) -> Option<Value> {
         let Shape::Scalar(wanted) = self.node.resolve().shape else {
             self.state.mismatch(found.go_name(), self.node);
             return None;
         };
         match scalar::read(wanted, found) {
             Ok(value) => return Some(value),
-            Err(Refusal::Mismatch(found)) => self.state.mismatch(&found, self.node),
-            Err(Refusal::Text(text)) => self.state.refuse(text),
+            Err(ScalarError::Mismatch(found)) => self.state.mismatch(&found, self.node),
+            Err(ScalarError::Text(text)) => self.state.reject(text),
         }
         None
     }
 
-    /// Reads a child that stands under `name`.
+    /// Decodes the value of the member `name`.
     fn child<'de, A: MapAccess<'de>>(
         &mut self,
         map: &mut A,
@@ -140,11 +140,11 @@ impl<'n> Seed<'_, 'n> {
             } else {
                 self.state.seen.push(field);
             }
-            let outer = self.state.holder.replace(self.node);
+            let outer = self.state.parent.replace(self.node);
             self.state.fields.push(&field.name);
             let value = self.child(&mut map, &key, &field.node)?;
             self.state.fields.pop();
-            self.state.holder = outer;
+            self.state.parent = outer;
             match value.filter(|value| !field.omits(value)) {
                 Some(value) => out.insert(key, value),
                 None => out.remove(&key),
@@ -190,30 +190,30 @@ impl<'de> Visitor<'de> for Seed<'_, '_> {
     }
 
     fn visit_bool<E>(self, v: bool) -> Result<Option<Value>, E> {
-        Ok(self.scalar(&Found::Bool(v)))
+        Ok(self.scalar(&JsonScalar::Bool(v)))
     }
 
     fn visit_i64<E>(self, v: i64) -> Result<Option<Value>, E> {
-        Ok(self.scalar(&Found::Number(v.into())))
+        Ok(self.scalar(&JsonScalar::Number(v.into())))
     }
 
     fn visit_u64<E>(self, v: u64) -> Result<Option<Value>, E> {
-        Ok(self.scalar(&Found::Number(v.into())))
+        Ok(self.scalar(&JsonScalar::Number(v.into())))
     }
 
     fn visit_f64<E>(self, v: f64) -> Result<Option<Value>, E> {
         // JSON numbers are always finite.
-        Ok(Number::from_f64(v).and_then(|number| self.scalar(&Found::Number(number))))
+        Ok(Number::from_f64(v).and_then(|number| self.scalar(&JsonScalar::Number(number))))
     }
 
     fn visit_str<E>(self, v: &str) -> Result<Option<Value>, E> {
-        Ok(self.scalar(&Found::String(v)))
+        Ok(self.scalar(&JsonScalar::String(v)))
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> Result<Option<Value>, A::Error> {
         let Seed { state, node } = self;
         let Shape::List(element) = &node.resolve().shape else {
-            refuse_composite(state, node, "array");
+            reject_composite(state, node, "array");
             while seq.next_element::<IgnoredAny>()?.is_some() {}
             return Ok(None);
         };
@@ -236,7 +236,7 @@ impl<'de> Visitor<'de> for Seed<'_, '_> {
             Shape::Object(object) => self.object(object, map).map(Some),
             Shape::Map(element) => self.map(element, map).map(Some),
             _ => {
-                refuse_composite(self.state, node, "object");
+                reject_composite(self.state, node, "object");
                 while map.next_entry::<IgnoredAny, IgnoredAny>()?.is_some() {}
                 Ok(None)
             }
@@ -245,10 +245,10 @@ impl<'de> Visitor<'de> for Seed<'_, '_> {
 }
 
 /// Rejects a list or object. Types with a custom decoder in Go have their own message.
-fn refuse_composite(state: &mut State<'_>, node: &Node, found: &str) {
+fn reject_composite(state: &mut State<'_>, node: &Node, found: &str) {
     let Shape::Scalar(wanted) = node.resolve().shape else { return state.mismatch(found, node) };
-    match scalar::read(wanted, &Found::Composite(found)) {
-        Err(Refusal::Text(text)) => state.refuse(text),
+    match scalar::read(wanted, &JsonScalar::Composite(found)) {
+        Err(ScalarError::Text(text)) => state.reject(text),
         _ => state.mismatch(found, node),
     }
 }

@@ -82,24 +82,24 @@ fn merge_items(
     element: Option<&Node>,
     key: &str,
 ) -> Result<Vec<Value>, MergeError> {
-    let (mut merged, mut places) = (original.to_vec(), ItemIndex::of(original, Some(key)));
+    let (mut merged, mut index) = (original.to_vec(), ItemIndex::of(original, Some(key)));
     let size = |item: &Value| item.to_string().len();
-    let room = LazyCell::new(|| MAX_PASSES * original.iter().chain(patch).map(size).sum::<usize>());
-    let (mut met, mut again) = (BTreeSet::new(), 0);
+    let max_work = LazyCell::new(|| MAX_PASSES * original.iter().chain(patch).map(size).sum::<usize>());
+    let (mut visited, mut repeated_work) = (BTreeSet::new(), 0);
     for item in patch {
         let Value::Object(new) = item else { return Err(MergeError::Mixed) };
         new.get(key).ok_or_else(|| no_key(new, key))?;
-        if let Some(at) = places.find(item) {
-            if !met.insert(at) {
-                again += size(&merged[at]);
-                if again > *room {
+        if let Some(at) = index.find(item) {
+            if !visited.insert(at) {
+                repeated_work += size(&merged[at]);
+                if repeated_work > *max_work {
                     return Err(MergeError::Repeats);
                 }
             }
             let before = merged[at].as_object_mut().map(std::mem::take).unwrap_or_default();
             merged[at] = Value::Object(merge_map(before, new.clone(), element)?);
         } else if let Some(item) = plain(item.clone()) {
-            places.add(&item, merged.len());
+            index.add(&item, merged.len());
             merged.push(item);
         }
     }

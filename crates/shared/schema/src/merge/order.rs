@@ -99,9 +99,9 @@ pub(super) struct ItemIndex<'k> {
 
 impl<'k> ItemIndex<'k> {
     pub fn of(list: &[Value], key: Option<&'k str>) -> Self {
-        let mut places = Self { key, by_identity: HashMap::with_capacity(list.len()) };
-        list.iter().enumerate().for_each(|(at, item)| places.add(item, at));
-        places
+        let mut index = Self { key, by_identity: HashMap::with_capacity(list.len()) };
+        list.iter().enumerate().for_each(|(at, item)| index.add(item, at));
+        index
     }
 
     /// Records a position. For duplicates, the first is kept.

@@ -7,7 +7,8 @@ mod duplicates;
 
 fn merged(kind: (&str, &str, &str), original: Value, patch: Value) -> Result<Value, MergeError> {
     let schemas = Schemas::builtin();
-    strategic_merge(&original, &patch, schemas.kind(kind.0, kind.1, kind.2).expect("a known kind"))
+    strategic_merge(&original, &patch, schemas.kind(kind.0, kind.1, kind.2).expect("a known kind"), false)
+        .map(|(merged, _)| merged)
 }
 
 const POD: (&str, &str, &str) = ("", "v1", "Pod");

@@ -27,11 +27,11 @@ pub(super) fn name(row: &Resource, kind: &str) -> String {
 
 /// Returns the definitions of the kind and of its list.
 pub(super) fn definitions(dialect: Dialect, row: &Resource) -> [(String, Value); 2] {
-    definitions_by(dialect, row, row.custom.as_ref().and_then(|custom| custom.schema.clone()))
+    definitions_for_schema(dialect, row, row.custom.as_ref().and_then(|custom| custom.schema.clone()))
 }
 
 /// Like [`definitions`], with `schema` in place of the row's.
-pub(super) fn definitions_by(dialect: Dialect, row: &Resource, schema: Option<Value>) -> [(String, Value); 2] {
+pub(super) fn definitions_for_schema(dialect: Dialect, row: &Resource, schema: Option<Value>) -> [(String, Value); 2] {
     let own = name(row, &row.kind);
     let mut body = kind(dialect, schema);
     body.insert("x-kubernetes-group-version-kind".to_owned(), json!([gvk(&row.group, &row.version, &row.kind)]));
@@ -61,7 +61,7 @@ fn kind(dialect: Dialect, schema: Option<Value>) -> Map<String, Value> {
         Some(Value::Object(schema)) if dialect == Dialect::V3 || !is(&schema, PRESERVES) => schema,
         _ => return Map::from_iter([("type".to_owned(), "object".into())]),
     };
-    place(dialect, &mut body);
+    rewrite(dialect, &mut body);
     add_meta(dialect, &mut body);
     body
 }
@@ -84,9 +84,9 @@ fn add_meta(dialect: Dialect, schema: &mut Map<String, Value>) {
 }
 
 /// Rewrites a subschema and its descendants.
-fn place(dialect: Dialect, body: &mut Map<String, Value>) {
+fn rewrite(dialect: Dialect, body: &mut Map<String, Value>) {
     if dialect == Dialect::V2 {
-        loosen(body);
+        strip_for_v2(body);
     } else if is(body, "x-kubernetes-int-or-string") && !body.contains_key("allOf") {
         // For code generators that do not know the extension.
         body.entry("anyOf").or_insert_with(|| json!([{"type": "integer"}, {"type": "string"}]));
@@ -95,10 +95,10 @@ fn place(dialect: Dialect, body: &mut Map<String, Value>) {
         match (name.as_str(), value) {
             ("properties", Value::Object(properties)) => {
                 for property in properties.values_mut().filter_map(Value::as_object_mut) {
-                    place(dialect, property);
+                    rewrite(dialect, property);
                 }
             }
-            ("items" | "additionalProperties", Value::Object(of)) => place(dialect, of),
+            ("items" | "additionalProperties", Value::Object(of)) => rewrite(dialect, of),
             _ => {}
         }
     }
@@ -114,7 +114,7 @@ fn place(dialect: Dialect, body: &mut Map<String, Value>) {
 }
 
 /// Removes what v2 cannot express, and what would make v2 clients reject valid objects.
-fn loosen(body: &mut Map<String, Value>) {
+fn strip_for_v2(body: &mut Map<String, Value>) {
     JUNCTORS.iter().chain(&["default"]).for_each(|name| drop(body.remove(*name)));
     // One list without items makes kubectl refuse the whole document.
     let is_scalar = body.get("type").is_some_and(|of| of != "object" && of != "array");
@@ -145,7 +145,7 @@ mod tests {
         }});
         let expected = json!({"type": "object", "required": ["b"],
             "properties": {"a": {}, "b": {PRESERVES: true}, "c": {"type": "string"}}});
-        place(Dialect::V2, schema.as_object_mut().expect("an object"));
+        rewrite(Dialect::V2, schema.as_object_mut().expect("an object"));
         assert_eq!(schema, expected);
     }
 }

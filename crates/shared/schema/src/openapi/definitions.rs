@@ -98,7 +98,7 @@ pub(super) fn name(schemas: &Schemas, row: &Resource, group: &str, version: &str
     schemas.kind(group, version, kind).and_then(Node::definition).map(|d| d.name.to_string())
 }
 
-/// The same for a row's list: `io.k8s.api.apps.v1.DeploymentList`.
+/// Like [`name`], for a row's list: `io.k8s.api.apps.v1.DeploymentList`.
 pub(super) fn list_name(schemas: &Schemas, row: &Resource) -> Option<String> {
     if row.custom.is_some() {
         return Some(custom::name(row, &row.list_kind()));
@@ -179,7 +179,7 @@ fn list_definition(dialect: Dialect, schemas: &Schemas, row: &Resource) -> Optio
     Some((name, list))
 }
 
-/// A reference with siblings needs `allOf` in OpenAPI v3; v2 readers know a bare one.
+/// A reference with siblings needs `allOf` in OpenAPI v3; v2 clients accept a plain `$ref`.
 pub(super) fn reference(dialect: Dialect, name: &str) -> Map<String, Value> {
     let target = json!({"$ref": dialect.reference(name)});
     match (dialect, target) {

@@ -32,16 +32,16 @@ pub(super) fn version_path(dialect: Dialect) -> Value {
     path_item(dialect, "version", "getCodeVersion", BUILD)
 }
 
-fn path_item(dialect: Dialect, tag: &str, id: &str, answer: &str) -> Value {
-    let responses = responses(dialect, Some(answer), "get", &[super::paths::JSON]);
+fn path_item(dialect: Dialect, tag: &str, id: &str, response_type: &str) -> Value {
+    let responses = responses(dialect, Some(response_type), "get", &[super::paths::JSON]);
     json!({"get": {"tags": [tag], "operationId": id, "responses": responses}})
 }
 
 pub(super) fn paths(dialect: Dialect, rows: &[&Arc<Resource>]) -> Map<String, Value> {
     let mut paths = Map::new();
-    let mut add = |path: &str, tag: &str, id: &str, answer: &str| {
-        if definitions(dialect).contains(&answer) {
-            paths.insert(format!("/{path}/"), path_item(dialect, tag, id, answer));
+    let mut add = |path: &str, tag: &str, id: &str, response_type: &str| {
+        if definitions(dialect).contains(&response_type) {
+            paths.insert(format!("/{path}/"), path_item(dialect, tag, id, response_type));
         }
     };
     add("api", "core", "getCoreAPIVersions", VERSIONS);

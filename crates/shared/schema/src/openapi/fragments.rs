@@ -16,7 +16,6 @@ const SECTIONS: [&str; 2] = ["paths", "definitions"];
 
 /// An encoding of the OpenAPI v2 document.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum V2Encoding {
     /// `application/json`
     Json,
@@ -42,7 +41,6 @@ struct Entry {
 
 /// The OpenAPI v2 document. It shares its memory with the fragments.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct V2Pieces {
     /// The document is their concatenation.
     pub pieces: Arc<[Bytes]>,

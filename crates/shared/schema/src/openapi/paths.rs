@@ -38,7 +38,7 @@ const PROXY_METHODS: &[&str] = &["delete", "get", "head", "options", "patch", "p
 pub(super) fn render(dialect: Dialect, schemas: &Schemas, rows: &[&Arc<Resource>]) -> Value {
     let mut paths = discovery::paths(dialect, rows);
     for row in rows {
-        let at = Place { dialect, schemas, row };
+        let at = Renderer { dialect, schemas, row };
         let root = if row.group.is_empty() { "/api/v1".to_owned() } else { format!("/apis/{}", row.api_version()) };
         let (collection, scope) = match row.namespaced() {
             true => (format!("{root}/namespaces/{{namespace}}/{}", row.plural), vec![in_path("namespace")]),
@@ -49,7 +49,7 @@ pub(super) fn render(dialect: Dialect, schemas: &Schemas, rows: &[&Arc<Resource>
         }
         let named = [scope.clone(), vec![in_path("name")]].concat();
         if row.verbs == Verbs::Stored && row.custom.is_none() {
-            paths.extend(at.watched(&root, &collection, &scope, &named));
+            paths.extend(at.watch_paths(&root, &collection, &scope, &named));
         }
         paths.insert(collection.clone(), at.collection(&scope));
         if row.verbs != Verbs::Create {
@@ -59,7 +59,7 @@ pub(super) fn render(dialect: Dialect, schemas: &Schemas, rows: &[&Arc<Resource>
             paths.insert(format!("{collection}/{{name}}/{}", sub.name()), at.subresource(sub, &named));
         }
         if row.has(Sub::Proxy) {
-            let operations = at.connects(Sub::Proxy, "ProxyWithPath", PROXY_METHODS, &[]);
+            let operations = at.connect_operations(Sub::Proxy, "ProxyWithPath", PROXY_METHODS, &[]);
             let below = at.with_parameters(operations, &[named, vec![in_path("path")]].concat());
             paths.insert(format!("{collection}/{{name}}/proxy/{{path}}"), below);
         }
@@ -72,7 +72,7 @@ fn in_path(name: &'static str) -> (&'static str, &'static str) {
     ("path", name)
 }
 
-struct Place<'a> {
+struct Renderer<'a> {
     dialect: Dialect,
     schemas: &'a Schemas,
     row: &'a Resource,
@@ -80,7 +80,7 @@ struct Place<'a> {
 
 type Parameters = Vec<(&'static str, &'static str)>;
 
-impl Place<'_> {
+impl Renderer<'_> {
     fn collection(&self, scope: &Parameters) -> Value {
         let mut operations = Map::new();
         if self.row.verbs != Verbs::Create {
@@ -97,7 +97,13 @@ impl Place<'_> {
     }
 
     /// Returns the deprecated `/watch/` paths, which upstream also documents.
-    fn watched(&self, root: &str, collection: &str, scope: &Parameters, named: &Parameters) -> Vec<(String, Value)> {
+    fn watch_paths(
+        &self,
+        root: &str,
+        collection: &str,
+        scope: &Parameters,
+        named: &Parameters,
+    ) -> Vec<(String, Value)> {
         let below = |path: &str| format!("{root}/watch{}", path.strip_prefix(root).unwrap_or(path));
         let watch = |action: &str, suffix: &str, parameters: &Parameters| {
             let mut target = self.own();
@@ -132,7 +138,7 @@ impl Place<'_> {
     }
 
     fn subresource(&self, sub: Sub, named: &Parameters) -> Value {
-        let (target, suffix) = (self.spoken(sub), capitalized(sub.name()));
+        let (target, suffix) = (self.subresource_target(sub), capitalized(sub.name()));
         let plain = |verb: &&str| {
             let (method, operation) = match *verb {
                 "get" => {
@@ -145,22 +151,23 @@ impl Place<'_> {
             (method.to_owned(), operation)
         };
         let operations = match sub {
-            Sub::Exec => self.connects(sub, &suffix, STREAM_METHODS, EXEC),
-            Sub::Attach => self.connects(sub, &suffix, STREAM_METHODS, &EXEC[1..]),
-            Sub::PortForward => self.connects(sub, &suffix, STREAM_METHODS, &["ports"]),
-            Sub::Proxy => self.connects(sub, &suffix, PROXY_METHODS, &["path"]),
+            Sub::Exec => self.connect_operations(sub, &suffix, STREAM_METHODS, EXEC),
+            Sub::Attach => self.connect_operations(sub, &suffix, STREAM_METHODS, &EXEC[1..]),
+            Sub::PortForward => self.connect_operations(sub, &suffix, STREAM_METHODS, &["ports"]),
+            Sub::Proxy => self.connect_operations(sub, &suffix, PROXY_METHODS, &["path"]),
             _ => sub.verbs().iter().map(plain).collect(),
         };
         self.with_parameters(operations, named)
     }
 
-    fn connects(&self, sub: Sub, suffix: &str, methods: &[&str], query: &[&str]) -> Map<String, Value> {
-        let operation =
-            |method| self.operation("connect", &format!("connect {method}"), &self.spoken(sub), suffix, query);
+    fn connect_operations(&self, sub: Sub, suffix: &str, methods: &[&str], query: &[&str]) -> Map<String, Value> {
+        let operation = |method| {
+            self.operation("connect", &format!("connect {method}"), &self.subresource_target(sub), suffix, query)
+        };
         methods.iter().map(|method| ((*method).to_owned(), operation(method))).collect()
     }
 
-    fn spoken(&self, sub: Sub) -> Target {
+    fn subresource_target(&self, sub: Sub) -> Target {
         let (group, version, kind) = sub.kind(self.row);
         let target = Target::new(self.schemas, self.row, &group, &version, &kind);
         if sub == Sub::Log { Target { definition: None, ..target } } else { target }
@@ -237,7 +244,7 @@ impl Place<'_> {
         operation
     }
 
-    /// The media types of the answer.
+    /// Returns the media types of the response.
     fn produces(&self, action: &str, target: &Target) -> Vec<&'static str> {
         if action == "connect" {
             return vec!["*/*"];
@@ -276,7 +283,7 @@ impl Place<'_> {
         }
     }
 
-    fn parameter(&self, place: &str, name: &str) -> Value {
+    fn parameter(&self, location: &str, name: &str) -> Value {
         let kind = match name {
             "limit" | "timeoutSeconds" | "gracePeriodSeconds" | "limitBytes" | "sinceSeconds" | "tailLines"
             | "ports" => "integer",
@@ -294,17 +301,17 @@ impl Place<'_> {
             | "tty" => "boolean",
             _ => "string",
         };
-        let mut parameter = json!({"name": name, "in": place, "uniqueItems": true});
+        let mut parameter = json!({"name": name, "in": location, "uniqueItems": true});
         match self.dialect {
             Dialect::V2 => parameter["type"] = kind.into(),
             Dialect::V3 => {
-                parameter = json!({"name": name, "in": place, "schema": {"type": kind, "uniqueItems": true}});
+                parameter = json!({"name": name, "in": location, "schema": {"type": kind, "uniqueItems": true}});
             }
         }
         if let Some(description) = parameters::description(name) {
             parameter["description"] = description.into();
         }
-        if place == "path" {
+        if location == "path" {
             parameter["required"] = true.into();
         }
         parameter
@@ -312,7 +319,8 @@ impl Place<'_> {
 
     fn with_parameters(&self, mut operations: Map<String, Value>, parameters: &Parameters) -> Value {
         if !parameters.is_empty() {
-            let parameters: Vec<Value> = parameters.iter().map(|(place, name)| self.parameter(place, name)).collect();
+            let parameters: Vec<Value> =
+                parameters.iter().map(|(location, name)| self.parameter(location, name)).collect();
             operations.insert("parameters".to_owned(), parameters.into());
         }
         Value::Object(operations)
@@ -341,14 +349,16 @@ pub(super) fn responses(dialect: Dialect, definition: Option<&str>, action: &str
     };
     let mut responses = json!({"401": {"description": "Unauthorized"}});
     for (code, description) in successes {
-        let answer = &mut responses[code];
-        *answer = json!({"description": description});
+        let response_type = &mut responses[code];
+        *response_type = json!({"description": description});
         // A response without a definition is a stream.
         let schema =
             definition.map_or_else(|| json!({"type": "string"}), |name| json!({"$ref": dialect.reference(name)}));
         match dialect {
-            Dialect::V2 => answer["schema"] = schema,
-            Dialect::V3 => answer["content"] = types.iter().map(|name| (*name, json!({"schema": schema}))).collect(),
+            Dialect::V2 => response_type["schema"] = schema,
+            Dialect::V3 => {
+                response_type["content"] = types.iter().map(|name| (*name, json!({"schema": schema}))).collect()
+            }
         }
     }
     responses

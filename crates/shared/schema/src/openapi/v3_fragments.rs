@@ -13,7 +13,7 @@ use crate::builtin::Schemas;
 
 /// Returns the definitions and the paths of one version of a custom resource.
 pub fn v3_fragment(schemas: &Schemas, row: &Arc<Resource>, schema: Option<Value>) -> [Vec<u8>; 2] {
-    let definitions = Map::from_iter(custom::definitions_by(Dialect::V3, row, schema));
+    let definitions = Map::from_iter(custom::definitions_for_schema(Dialect::V3, row, schema));
     let [mut definitions, mut paths] = [definitions.into(), paths::render(Dialect::V3, schemas, &[row])].map(unclosed);
     definitions[0] = b',';
     paths.remove(0);

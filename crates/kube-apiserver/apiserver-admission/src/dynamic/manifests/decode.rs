@@ -152,8 +152,8 @@ fn validated(kind: &Kind, given: &Value) -> anyhow::Result<Value> {
     check_restrictions(&object)?;
     let (row, now) = (&kind.row, jiff::Timestamp::now());
     let mut errors = api::objectmeta::validate_create(&metadata, row.scope, row.name_rule, &api::Path::new("metadata"));
-    let context = registry::Context { now, namespace: String::new(), seed: 0, status: false, approval: false };
-    errors.extend(kind.strategy.validate_create(&object, &context)?);
+    let context = registry::Context { now, namespace: String::new(), status: false, approval: false };
+    errors.extend(kind.strategy.check(&object, None, &context, &mut registry::Decoded::default())?.0);
     ensure!(errors.is_empty(), "{errors}");
     Ok(object)
 }

@@ -170,8 +170,8 @@ impl AdmissionChain for CheckedChain<'_> {
         }
         write::drop_gated(false, kind, &mut expected, old);
         match old {
-            Some(old) => kind.strategy.prepare_update(&mut expected, old, &ctx),
-            None => kind.strategy.prepare_create(&mut expected, &ctx),
+            Some(old) => kind.strategy.prepare_update(&mut expected, old, &ctx, &mut registry::Decoded::default()),
+            None => kind.strategy.prepare_create(&mut expected, &ctx, &mut registry::Decoded::default()),
         }
         .expect("it fits its type");
         assert_eq!(**new, expected);

@@ -5,13 +5,13 @@ use std::net::IpAddr;
 
 use k8s_openapi::api::core::v1::{Service, ServicePort, ServiceSpec};
 
-use super::families::{named, of as family_of};
+use super::families::{ip_families, of as family_of};
 use super::{
     OLD_HINTS, TOPOLOGY_MODE, externally_accessible, ips, is_headless, needs_cluster_ip, needs_health_check_port,
 };
 use crate::validation::{
-    Error, ErrorList, Path, absent_or_one_of, each, forbid_set, items, json as shown, load_balancer, names, one_of,
-    port, port_or_name, selector, spec, supported, text,
+    Error, ErrorList, Path, absent_or_one_of, check_name, forbid_set, items, json as to_json, load_balancer, names,
+    one_of, port, port_or_name, push_invalid, required_name, selector, spec, supported, text,
 };
 
 const TYPES: [&str; 4] = ["ClusterIP", "ExternalName", "LoadBalancer", "NodePort"];
@@ -27,18 +27,16 @@ pub(super) fn validate(object: &Service, errs: &mut ErrorList) {
     affinity(s, &at, errs);
     one_of(text(&s.type_), &TYPES, &at.child("type"), errs);
     for (path, ip) in items(&s.external_ips, &at.child("externalIPs")) {
-        let messages = names::ip(ip);
-        let fine = messages.is_empty();
-        each(messages, ip, &path, errs);
-        if fine {
-            crate::kinds::endpoints::routable(ip, &path, errs);
+        match names::ip(ip) {
+            messages if messages.is_empty() => crate::kinds::endpoints::routable(ip, &path, errs),
+            messages => push_invalid(messages, ip, &path, errs),
         }
     }
     traffic(s, &at, errs);
     if needs_cluster_ip(s) {
         cluster_ips(s, &at, errs);
     }
-    load_balancer::asked(s, errs);
+    load_balancer::spec_fields(s, errs);
     if let Some(all) = &object.metadata.annotations {
         load_balancer::annotated_ranges(all, s, errs);
         if let Some(mode) = all.get(TOPOLOGY_MODE).filter(|mode| all.get(OLD_HINTS).is_some_and(|old| old != *mode)) {
@@ -68,11 +66,7 @@ fn by_type(s: &ServiceSpec, at: &Path, errs: &mut ErrorList) {
             forbid_set(&set, "may not be set for ExternalName services", at, errs);
             let name = text(&s.external_name);
             let bare = name.strip_suffix('.').unwrap_or(name);
-            if bare.is_empty() {
-                errs.push(Error::required(&at.child("externalName"), ""));
-            } else {
-                each(names::dns_subdomain(bare), bare, &at.child("externalName"), errs);
-            }
+            required_name(bare, names::dns_subdomain, &at.child("externalName"), errs);
         }
         _ => {}
     }
@@ -89,11 +83,11 @@ fn ports(s: &ServiceSpec, path: &Path, errs: &mut ErrorList) {
             port_or_name(target, &path.child("targetPort"), errs);
         }
         if let Some(protocol) = p.app_protocol.as_deref() {
-            each(names::qualified_name(protocol), protocol, &path.child("appProtocol"), errs);
+            check_name(protocol, names::qualified_name, &path.child("appProtocol"), errs);
         }
         if !taken.insert((text(&p.protocol), p.port)) {
             // The message prints upstream's internal type, with its field names.
-            let (protocol, port) = (shown(&p.protocol), p.port);
+            let (protocol, port) = (to_json(&p.protocol), p.port);
             let key = format!(
                 r#"{{"Name":"","Protocol":{protocol},"AppProtocol":null,"Port":{port},"TargetPort":0,"NodePort":0}}"#
             );
@@ -110,7 +104,7 @@ fn port_name<'a>(name: &'a str, needed: bool, seen: &mut BTreeSet<&'a str>, path
         }
         return;
     }
-    each(names::dns_label(name), name, path, errs);
+    check_name(name, names::dns_label, path, errs);
     if !seen.insert(name) {
         errs.push(Error::duplicate(path, name));
     }
@@ -181,10 +175,10 @@ fn traffic(s: &ServiceSpec, at: &Path, errs: &mut ErrorList) {
 
 pub(super) fn cluster_ips(s: &ServiceSpec, at: &Path, errs: &mut ErrorList) {
     let (path, list) = (at.child("clusterIPs"), ips(s));
-    let refused = |why: &str| Error::invalid(&path, shown(&s.cluster_ips), why);
+    let invalid = |why: &str| Error::invalid(&path, to_json(&s.cluster_ips), why);
     match (text(&s.cluster_ip), list.first()) {
-        ("", Some(_)) => errs.push(refused("must be empty when `clusterIP` is not specified")),
-        (ip, Some(first)) if ip != first => errs.push(refused("first value must match `clusterIP`")),
+        ("", Some(_)) => errs.push(invalid("must be empty when `clusterIP` is not specified")),
+        (ip, Some(first)) if ip != first => errs.push(invalid("first value must match `clusterIP`")),
         _ => {}
     }
     families(s, at, errs);
@@ -193,24 +187,24 @@ pub(super) fn cluster_ips(s: &ServiceSpec, at: &Path, errs: &mut ErrorList) {
         if i > 0 || value != "None" {
             let messages = names::ip(value);
             addresses.extend(value.parse::<IpAddr>().ok().filter(|_| messages.is_empty()));
-            each(messages, value, &path.index(i), errs);
+            push_invalid(messages, value, &path.index(i), errs);
         } else if list.len() > 1 {
-            errs.push(refused("'None' must be the first and only value"));
+            errs.push(invalid("'None' must be the first and only value"));
         }
     }
     if list.len() > 2 {
-        errs.push(refused("may only hold up to 2 values"));
+        errs.push(invalid("may only hold up to 2 values"));
     }
     if addresses.len() == list.len() {
         if list.len() > 1 && addresses.iter().all(|address| address.is_ipv4() == addresses[0].is_ipv4()) {
-            errs.push(refused("may specify no more than one IP for each IP family"));
+            errs.push(invalid("may specify no more than one IP for each IP family"));
         }
-        of_their_families(s, &addresses, &path, errs);
+        addresses_match_families(s, &addresses, &path, errs);
     }
 }
 
-fn of_their_families(s: &ServiceSpec, addresses: &[IpAddr], path: &Path, errs: &mut ErrorList) {
-    for (i, (address, family)) in addresses.iter().zip(named(s)).enumerate() {
+fn addresses_match_families(s: &ServiceSpec, addresses: &[IpAddr], path: &Path, errs: &mut ErrorList) {
+    for (i, (address, family)) in addresses.iter().zip(ip_families(s)).enumerate() {
         if FAMILIES.contains(&family.as_str()) && family_of(*address) != family {
             let why = format!("expected an {family} value as indicated by `ipFamilies[{i}]`");
             errs.push(Error::invalid(&path.index(i), ips(s)[i].as_str(), &why));
@@ -231,21 +225,21 @@ fn families(s: &ServiceSpec, at: &Path, errs: &mut ErrorList) {
 }
 
 /// The primary ClusterIP is immutable, except when the type changes. A secondary one may be added or removed.
-pub(super) fn kept_ips(new: &ServiceSpec, old: &ServiceSpec, errs: &mut ErrorList) {
-    const KEPT: &str = "may not change once set";
+pub(super) fn immutable_ips(new: &ServiceSpec, old: &ServiceSpec, errs: &mut ErrorList) {
+    const SET_ONCE: &str = "may not change once set";
     if !needs_cluster_ip(new) || !needs_cluster_ip(old) {
         return;
     }
-    let refused =
-        |at: usize, why: &str| Error::invalid(&spec().child("clusterIPs").index(at), shown(&new.cluster_ips), why);
+    let invalid =
+        |at: usize, why: &str| Error::invalid(&spec().child("clusterIPs").index(at), to_json(&new.cluster_ips), why);
     if ips(new).is_empty() && !ips(old).is_empty() {
-        errs.push(refused(0, "primary clusterIP can not be unset"));
+        errs.push(invalid(0, "primary clusterIP can not be unset"));
     }
     for (at, _) in ips(new).iter().zip(ips(old)).enumerate().filter(|(_, (now, was))| now != was) {
-        errs.push(refused(at, KEPT));
+        errs.push(invalid(at, SET_ONCE));
     }
-    let (now, was) = (named(new), named(old));
+    let (now, was) = (ip_families(new), ip_families(old));
     if !is_headless(new) && !is_headless(old) && now.iter().zip(was).any(|(now, was)| now != was) {
-        errs.push(Error::invalid(&spec().child("ipFamilies").index(0), shown(&new.ip_families), KEPT));
+        errs.push(Error::invalid(&spec().child("ipFamilies").index(0), to_json(&new.ip_families), SET_ONCE));
     }
 }

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use k8s_openapi::api::core::v1::ServiceSpec;
 
 use super::{check, ips, is_headless, needs_cluster_ip};
-use crate::validation::{Error, ErrorList, Path, json as shown, spec, text};
+use crate::validation::{Error, ErrorList, Path, json as to_json, spec, text};
 
 const IPV4: &str = "IPv4";
 const IPV6: &str = "IPv6";
@@ -23,21 +23,21 @@ pub fn of(address: IpAddr) -> &'static str {
 /// family. `served` are the cluster's families, the primary one first.
 pub fn settle(new: &mut ServiceSpec, old: Option<&ServiceSpec>, served: &[&str]) -> Result<(), ErrorList> {
     // Adding or removing a family in the cluster does not change existing Services.
-    if !needs_cluster_ip(new) || old.is_some_and(|old| asks_the_same(new, old)) {
+    if !needs_cluster_ip(new) || old.is_some_and(|old| is_unchanged(new, old)) {
         return Ok(());
     }
-    let default = if is_free(new) { REQUIRE } else { SINGLE };
+    let default = if is_headless_without_selector(new) { REQUIRE } else { SINGLE };
     new.ip_family_policy.get_or_insert_with(|| default.to_owned());
-    unless_faulty(|errs| check::cluster_ips(new, &spec(), errs))?;
-    unless_faulty(|errs| {
+    collect_errors(|errs| check::cluster_ips(new, &spec(), errs))?;
+    collect_errors(|errs| {
         old.iter().for_each(|old| release(new, old, errs));
-        fit_policy(new, errs);
-        follow_addresses(new, served, errs);
+        check_policy(new, errs);
+        derive_from_cluster_ips(new, served, errs);
     })?;
-    if !is_free(new) {
-        unless_faulty(|errs| are_served(new, served, errs))?;
+    if !is_headless_without_selector(new) {
+        collect_errors(|errs| check_served(new, served, errs))?;
     }
-    let wants_both = !is_single(new) && (served.len() > 1 || is_free(new));
+    let wants_both = !is_single(new) && (served.len() > 1 || is_headless_without_selector(new));
     let families = new.ip_families.get_or_insert_default();
     if families.is_empty() {
         families.extend(served.first().map(|first| (*first).to_owned()));
@@ -48,13 +48,13 @@ pub fn settle(new: &mut ServiceSpec, old: Option<&ServiceSpec>, served: &[&str])
     Ok(())
 }
 
-fn unless_faulty(check: impl FnOnce(&mut ErrorList)) -> Result<(), ErrorList> {
+fn collect_errors(check: impl FnOnce(&mut ErrorList)) -> Result<(), ErrorList> {
     let mut errs = ErrorList::new();
     check(&mut errs);
     if errs.is_empty() { Ok(()) } else { Err(errs) }
 }
 
-pub(super) fn named(s: &ServiceSpec) -> &[String] {
+pub(super) fn ip_families(s: &ServiceSpec) -> &[String] {
     s.ip_families.as_deref().unwrap_or_default()
 }
 
@@ -64,62 +64,63 @@ fn is_single(s: &ServiceSpec) -> bool {
 
 /// Returns whether the Service is headless and has no selector. Its endpoints are then managed manually, and may be of
 /// any family.
-fn is_free(s: &ServiceSpec) -> bool {
+fn is_headless_without_selector(s: &ServiceSpec) -> bool {
     is_headless(s) && s.selector.as_ref().is_none_or(|selector| selector.is_empty())
 }
 
-fn asks_the_same(new: &ServiceSpec, old: &ServiceSpec) -> bool {
-    !named(old).is_empty()
-        && (&new.cluster_ip, ips(new), named(new)) == (&old.cluster_ip, ips(old), named(old))
+fn is_unchanged(new: &ServiceSpec, old: &ServiceSpec) -> bool {
+    !ip_families(old).is_empty()
+        && (&new.cluster_ip, ips(new), ip_families(new)) == (&old.cluster_ip, ips(old), ip_families(old))
         && new.ip_family_policy == old.ip_family_policy
-        && (is_free(new) == is_free(old) || text(&new.ip_family_policy) == PREFER)
+        && (is_headless_without_selector(new) == is_headless_without_selector(old)
+            || text(&new.ip_family_policy) == PREFER)
 }
 
-fn refuse_policy(s: &ServiceSpec, why: &str, errs: &mut ErrorList) {
+fn reject_policy(s: &ServiceSpec, why: &str, errs: &mut ErrorList) {
     errs.push(Error::invalid(&Path::new("spec.ipFamilyPolicy"), text(&s.ip_family_policy), why));
 }
 
 /// The secondary family is removed when the policy changes to SingleStack, and cannot be removed otherwise.
 fn release(new: &mut ServiceSpec, old: &ServiceSpec, errs: &mut ErrorList) {
     if is_single(new) {
-        for (now, was) in [(&mut new.cluster_ips, ips(old)), (&mut new.ip_families, named(old))] {
+        for (now, was) in [(&mut new.cluster_ips, ips(old)), (&mut new.ip_families, ip_families(old))] {
             now.iter_mut().filter(|now| **now == was).for_each(|now| now.truncate(1));
         }
         return;
     }
-    for (now, was, what) in [(ips(new), ips(old), "cluster IP"), (named(new), named(old), "IP family")] {
+    for (now, was, what) in [(ips(new), ips(old), "cluster IP"), (ip_families(new), ip_families(old), "IP family")] {
         if (1..was.len()).contains(&now.len()) {
-            refuse_policy(new, &format!("must be '{SINGLE}' to release the secondary {what}"), errs);
+            reject_policy(new, &format!("must be '{SINGLE}' to release the secondary {what}"), errs);
         }
     }
 }
 
-fn fit_policy(s: &ServiceSpec, errs: &mut ErrorList) {
-    for (list, what) in [(ips(s), "cluster IPs"), (named(s), "IP families")] {
+fn check_policy(s: &ServiceSpec, errs: &mut ErrorList) {
+    for (list, what) in [(ips(s), "cluster IPs"), (ip_families(s), "IP families")] {
         if is_single(s) && list.len() > 1 {
-            refuse_policy(s, &format!("must be '{REQUIRE}' or '{PREFER}' when multiple {what} are specified"), errs);
+            reject_policy(s, &format!("must be '{REQUIRE}' or '{PREFER}' when multiple {what} are specified"), errs);
         }
     }
 }
 
 /// Derives the families from the given ClusterIPs.
-fn follow_addresses(s: &mut ServiceSpec, served: &[&str], errs: &mut ErrorList) {
+fn derive_from_cluster_ips(s: &mut ServiceSpec, served: &[&str], errs: &mut ErrorList) {
     let families: Vec<&str> = ips(s).iter().map_while(|ip| ip.parse().ok()).map(of).collect();
-    for (at, family) in families.into_iter().enumerate().skip(named(s).len()) {
+    for (at, family) in families.into_iter().enumerate().skip(ip_families(s).len()) {
         if served.contains(&family) {
             s.ip_families.get_or_insert_default().push(family.to_owned());
         } else {
             let why = format!("{family} is not configured on this cluster");
-            errs.push(Error::invalid(&Path::new("spec.clusterIPs").index(at), shown(&s.cluster_ips), &why));
+            errs.push(Error::invalid(&Path::new("spec.clusterIPs").index(at), to_json(&s.cluster_ips), &why));
         }
     }
 }
 
-fn are_served(s: &ServiceSpec, served: &[&str], errs: &mut ErrorList) {
+fn check_served(s: &ServiceSpec, served: &[&str], errs: &mut ErrorList) {
     if text(&s.ip_family_policy) == REQUIRE && served.len() < 2 {
-        refuse_policy(s, "this cluster is not configured for dual-stack services", errs);
+        reject_policy(s, "this cluster is not configured for dual-stack services", errs);
     }
-    for (at, family) in named(s).iter().enumerate().filter(|(_, family)| !served.contains(&family.as_str())) {
+    for (at, family) in ip_families(s).iter().enumerate().filter(|(_, family)| !served.contains(&family.as_str())) {
         let path = Path::new("spec.ipFamilies").index(at);
         errs.push(Error::invalid(&path, family.as_str(), "not configured on this cluster"));
     }

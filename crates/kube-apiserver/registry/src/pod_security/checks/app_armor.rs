@@ -3,10 +3,8 @@
 use std::collections::BTreeSet;
 
 use super::Finding;
+use crate::defaults::pod_spec::APP_ARMOR;
 use crate::pod_security::subject::{Subject, containers, plural, quoted};
-
-/// The annotation that preceded the field.
-const ANNOTATION: &str = "container.apparmor.security.beta.kubernetes.io/";
 
 fn is_forbidden(profile: &str) -> bool {
     !matches!(profile, "RuntimeDefault" | "Localhost")
@@ -20,7 +18,7 @@ pub fn check(pod: &Subject<'_>) -> Option<Finding> {
     let (names, profiles): (Vec<&str>, Vec<&str>) = profiles.filter(|(_, profile)| is_forbidden(profile)).unzip();
     let annotations = pod.metadata.annotations.iter().flatten().filter(|(key, value)| {
         let allowed = value.is_empty() || *value == "runtime/default" || value.starts_with("localhost/");
-        key.starts_with(ANNOTATION) && !allowed
+        key.starts_with(APP_ARMOR) && !allowed
     });
     let annotations: Vec<String> = annotations.map(|(key, value)| format!("{key}={value:?}")).collect();
 

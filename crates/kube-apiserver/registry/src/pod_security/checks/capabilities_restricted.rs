@@ -5,14 +5,14 @@ use super::capabilities_baseline::adding;
 use crate::pod_security::subject::{Subject, containers, quoted};
 
 pub fn check(pod: &Subject<'_>) -> Option<Finding> {
-    let keeping = pod.which(|c| {
+    let not_dropping_all = pod.container_names_where(|c| {
         let dropped = c.security.and_then(|s| s.capabilities.as_ref()?.drop.as_ref());
         !dropped.into_iter().flatten().any(|capability| capability == "ALL")
     });
     let (names, added) = adding(pod, |capability| capability != "NET_BIND_SERVICE");
     let mut details = Vec::new();
-    if !keeping.is_empty() {
-        details.push(format!("{} must set securityContext.capabilities.drop=[\"ALL\"]", containers(&keeping)));
+    if !not_dropping_all.is_empty() {
+        details.push(format!("{} must set securityContext.capabilities.drop=[\"ALL\"]", containers(&not_dropping_all)));
     }
     if !names.is_empty() {
         let what = quoted(&added);

@@ -10,7 +10,7 @@ fn host_ports<'a>(container: &Container<'a>) -> impl Iterator<Item = i32> + use<
 }
 
 pub fn check(pod: &Subject<'_>) -> Option<Finding> {
-    let names = pod.which(|c| host_ports(c).next().is_some());
+    let names = pod.container_names_where(|c| host_ports(c).next().is_some());
     let ports: BTreeSet<String> = pod.containers.iter().flat_map(host_ports).map(|port| port.to_string()).collect();
     let list = ports.iter().map(String::as_str).collect::<Vec<_>>().join(", ");
     let detail = || uses(&names, "hostPort", "hostPorts", &ports, &list);

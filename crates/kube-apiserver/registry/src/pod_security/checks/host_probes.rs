@@ -21,7 +21,7 @@ fn hosts(container: &Container<'_>) -> BTreeSet<String> {
 }
 
 pub fn check(pod: &Subject<'_>) -> Option<Finding> {
-    let mut names = pod.which(|c| !hosts(c).is_empty());
+    let mut names = pod.container_names_where(|c| !hosts(c).is_empty());
     names.sort_unstable();
     let all: BTreeSet<String> = pod.containers.iter().flat_map(hosts).collect();
     let detail = || uses(&names, WHAT, "probe or lifecycle hosts", &all, &quoted(&all));

@@ -10,7 +10,7 @@ fn unmasked<'a>(container: &Container<'a>) -> Option<&'a str> {
 }
 
 pub fn check(pod: &Subject<'_>) -> Option<Finding> {
-    let names = pod.which(|c| unmasked(c).is_some());
+    let names = pod.container_names_where(|c| unmasked(c).is_some());
     let mounts: BTreeSet<&str> = pod.containers.iter().filter_map(unmasked).collect();
     let detail = || format!("{} must not set securityContext.procMount to {}", containers(&names), quoted(&mounts));
     (!names.is_empty()).then(|| Finding { reason: "procMount", detail: detail() })

@@ -6,17 +6,17 @@ use crate::pod_security::subject::{Subject, containers, setters};
 const REASON: &str = "runAsNonRoot != true";
 
 pub fn check(pod: &Subject<'_>) -> Option<Finding> {
-    let whole = pod.security().and_then(|s| s.run_as_non_root);
-    let of = |wanted: Option<bool>| pod.which(|c| c.security.and_then(|s| s.run_as_non_root) == wanted);
-    if let Some(setters) = setters(whole == Some(false), &of(Some(false))) {
+    let pod_level = pod.security().and_then(|s| s.run_as_non_root);
+    let of = |wanted: Option<bool>| pod.container_names_where(|c| c.security.and_then(|s| s.run_as_non_root) == wanted);
+    if let Some(setters) = setters(pod_level == Some(false), &of(Some(false))) {
         let detail = format!("{setters} must not set securityContext.runAsNonRoot=false");
         return Some(Finding { reason: REASON, detail });
     }
-    let silent = of(None);
-    if whole == Some(true) || silent.is_empty() {
+    let unset = of(None);
+    if pod_level == Some(true) || unset.is_empty() {
         return None;
     }
-    let detail = format!("pod or {} must set securityContext.runAsNonRoot=true", containers(&silent));
+    let detail = format!("pod or {} must set securityContext.runAsNonRoot=true", containers(&unset));
     Some(Finding { reason: REASON, detail })
 }
 

@@ -4,7 +4,7 @@ use super::Finding;
 use crate::pod_security::subject::{Subject, setters};
 
 pub fn check(pod: &Subject<'_>) -> Option<Finding> {
-    let names = pod.which(|c| c.security.and_then(|s| s.run_as_user) == Some(0));
+    let names = pod.container_names_where(|c| c.security.and_then(|s| s.run_as_user) == Some(0));
     let setters = setters(pod.security().and_then(|s| s.run_as_user) == Some(0), &names)?;
     Some(Finding { reason: "runAsUser=0", detail: format!("{setters} must not set runAsUser=0") })
 }

@@ -22,7 +22,7 @@ fn check(pod: &Subject<'_>, types: &[&str]) -> Option<Finding> {
     let is_bad =
         |o: &SELinuxOptions| !types.contains(&text(&o.type_)) || !text(&o.user).is_empty() || !text(&o.role).is_empty();
     let own = pod.security().and_then(|s| s.se_linux_options.as_ref());
-    let names = pod.which(|c| c.security.and_then(|s| s.se_linux_options.as_ref()).is_some_and(is_bad));
+    let names = pod.container_names_where(|c| c.security.and_then(|s| s.se_linux_options.as_ref()).is_some_and(is_bad));
     let setters = setters(own.is_some_and(is_bad), &names)?;
     let all: Vec<&SELinuxOptions> =
         own.into_iter().chain(pod.containers.iter().filter_map(|c| c.security?.se_linux_options.as_ref())).collect();

@@ -4,15 +4,13 @@ use std::collections::BTreeSet;
 
 use super::Finding;
 use crate::pod_security::subject::{Container, Subject, plural, quoted, setters};
+use crate::validation::pod_annotations::{CONTAINER_SECCOMP, POD_SECCOMP};
 
 pub const REASON: &str = "seccompProfile";
-/// The annotations that preceded the field.
-const OF_POD: &str = "seccomp.security.alpha.kubernetes.io/pod";
-const OF_CONTAINER: &str = "container.seccomp.security.alpha.kubernetes.io/";
 
 pub fn check_0(pod: &Subject<'_>) -> Option<Finding> {
-    let of_containers = pod.containers.iter().map(|c| format!("{OF_CONTAINER}{}", c.name));
-    let forbidden = std::iter::once(OF_POD.to_owned()).chain(of_containers).filter_map(|key| {
+    let of_containers = pod.containers.iter().map(|c| format!("{CONTAINER_SECCOMP}{}", c.name));
+    let forbidden = std::iter::once(POD_SECCOMP.to_owned()).chain(of_containers).filter_map(|key| {
         let value = pod.metadata.annotations.as_ref()?.get(&key)?;
         let allowed = matches!(value.as_str(), "runtime/default" | "docker/default") || value.starts_with("localhost/");
         (!allowed).then(|| format!("{key}={value:?}"))
@@ -36,7 +34,7 @@ fn is_forbidden(profile: &str) -> bool {
 }
 
 pub fn check_19(pod: &Subject<'_>) -> Option<Finding> {
-    let names = pod.which(|c| of_container(c).is_some_and(is_forbidden));
+    let names = pod.container_names_where(|c| of_container(c).is_some_and(is_forbidden));
     let setters = setters(of_pod(pod).is_some_and(is_forbidden), &names)?;
     let profiles = of_pod(pod).into_iter().chain(pod.containers.iter().filter_map(of_container));
     let profiles: BTreeSet<&str> = profiles.filter(|profile| is_forbidden(profile)).collect();

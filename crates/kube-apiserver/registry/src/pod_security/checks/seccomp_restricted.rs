@@ -8,12 +8,12 @@ pub fn check(pod: &Subject<'_>) -> Option<Finding> {
     if let Some(off) = check_19(pod) {
         return Some(off);
     }
-    let silent = pod.which(|c| of_container(c).is_none());
-    if of_pod(pod).is_some() || silent.is_empty() {
+    let unset = pod.container_names_where(|c| of_container(c).is_none());
+    if of_pod(pod).is_some() || unset.is_empty() {
         return None;
     }
     let must = "must set securityContext.seccompProfile.type to \"RuntimeDefault\" or \"Localhost\"";
-    Some(Finding { reason: REASON, detail: format!("pod or {} {must}", containers(&silent)) })
+    Some(Finding { reason: REASON, detail: format!("pod or {} {must}", containers(&unset)) })
 }
 
 /// Windows has no seccomp.

@@ -4,8 +4,10 @@ use api::names;
 use k8s_openapi::api::admissionregistration::v1::{ParamKind, ParamRef, Variable};
 use schema::cel::{ResultType, Scope};
 
-use super::{Names, expression};
-use crate::validation::{Error, ErrorList, Path, each, items, one_of, selector, text};
+use super::{Environment, expression};
+use crate::validation::{
+    Error, ErrorList, Path, items, kind_name, maybe_name, one_of, push_joined, required, selector, text,
+};
 
 const NOT_FOUND_ACTIONS: &[&str] = &["Deny", "Allow"];
 /// CEL's reserved words.
@@ -42,36 +44,23 @@ pub fn param_kind(kind: &ParamKind, path: &Path, errs: &mut ErrorList) {
         errs.push(Error::invalid(&at, version, &format!("unexpected GroupVersion string: {version}")));
     } else {
         if !group.is_empty() {
-            joined(&names::dns_1123_subdomain(group), group, "", &at, errs);
+            push_joined(&names::dns_1123_subdomain(group), group, &at, errs);
         }
         if number.is_empty() {
             errs.push(Error::invalid(&at, version, "version must be specified"));
         } else {
-            joined(&names::dns_1035_label(number), number, "", &at, errs);
+            push_joined(&names::dns_1035_label(number), number, &at, errs);
         }
     }
     let (kind, at) = (text(&kind.kind), path.child("kind"));
-    if kind.is_empty() {
-        errs.push(Error::required(&at, ""));
-    } else {
-        let otherwise = "may have mixed case, but should otherwise match: ";
-        joined(&names::dns_1035_label(&kind.to_lowercase()), kind, otherwise, &at, errs);
-    }
-}
-
-/// Reports all messages as one error.
-fn joined(complaints: &[String], value: &str, before: &str, path: &Path, errs: &mut ErrorList) {
-    if !complaints.is_empty() {
-        errs.push(Error::invalid(path, value, &format!("{before}{}", complaints.join(","))));
-    }
+    required(kind, &at, errs);
+    kind_name(kind, &at, errs);
 }
 
 pub fn param_ref(given: &ParamRef, path: &Path, errs: &mut ErrorList) {
     const EXCLUSIVE: &str = "name and selector are mutually exclusive";
     let name = text(&given.name);
-    if !name.is_empty() {
-        each(names::path_segment(name, false), name, &path.child("name"), errs);
-    }
+    maybe_name(name, crate::validation::names::path_segment, &path.child("name"), errs);
     if let Some(selector) = &given.selector {
         selector::label_selector(selector, &path.child("selector"), errs);
     }
@@ -87,8 +76,8 @@ pub fn param_ref(given: &ParamRef, path: &Path, errs: &mut ErrorList) {
     one_of(action, NOT_FOUND_ACTIONS, &path.child("parameterNotFoundAction"), errs);
 }
 
-pub fn variables(list: &Option<Vec<Variable>>, scope: Scope, path: &Path, errs: &mut ErrorList) -> Names {
-    let mut known = Names::from(scope);
+pub fn variables(list: &Option<Vec<Variable>>, scope: Scope, path: &Path, errs: &mut ErrorList) -> Environment {
+    let mut env = Environment::from(scope);
     for (path, variable) in items(list, path) {
         let (name, at) = (variable.name.as_str(), path.child("name"));
         if name.trim().is_empty() {
@@ -98,23 +87,15 @@ pub fn variables(list: &Option<Vec<Variable>>, scope: Scope, path: &Path, errs: 
         }
         expression(
             &variable.expression,
-            &known,
+            &env,
             ResultType::Any,
             "expression is not specified",
             &path.child("expression"),
             errs,
         );
         if !variable.expression.trim().is_empty() {
-            known.models.define(name, &variable.expression);
+            env.models.define(name, &variable.expression);
         }
     }
-    known
-}
-
-/// Validates the `policyName` of a binding.
-pub fn policy_name(name: &str, path: &Path, errs: &mut ErrorList) {
-    if name.is_empty() {
-        return errs.push(Error::required(path, ""));
-    }
-    each(names::dns_1123_subdomain(name), name, path, errs);
+    env
 }

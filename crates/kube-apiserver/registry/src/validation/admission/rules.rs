@@ -2,11 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use api::names;
 use k8s_openapi::api::admissionregistration::v1::{NamedRuleWithOperations, RuleWithOperations};
 
 use crate::defaults::fill;
-use crate::validation::{Error, ErrorList, Path, absent_or_one_of, each, repeated};
+use crate::validation::{Error, ErrorList, Path, absent_or_one_of, check_name, names, repeated, supported};
 
 const OPERATIONS: &[&str] = &["*", "CONNECT", "CREATE", "DELETE", "UPDATE"];
 const SCOPES: &[&str] = &["*", "Cluster", "Namespaced"];
@@ -26,51 +25,53 @@ pub fn rule(rule: &NamedRuleWithOperations, path: &Path, errs: &mut ErrorList) {
         |field: &'static str, given: &Option<Vec<String>>| (path.child(field), given.clone().unwrap_or_default());
     let (at, names) = list("resourceNames", &rule.resource_names);
     for (n, name) in names.iter().enumerate() {
-        each(names::path_segment(name, false), name, &at.index(n), errs);
+        check_name(name, names::path_segment, &at.index(n), errs);
     }
     for (n, name) in repeated(&names) {
         errs.push(Error::duplicate(&at.index(n), name.as_str()));
     }
     let (at, operations) = list("operations", &rule.operations);
-    alone(&operations, "operations", &at, errs);
+    wildcard_list(&operations, "operations", &at, errs);
     for (n, operation) in operations.iter().enumerate() {
-        if !OPERATIONS.contains(&operation.as_str()) {
-            errs.push(Error::not_supported(&at.index(n), operation.as_str(), OPERATIONS));
-        }
+        supported(operation, OPERATIONS, &at.index(n), errs);
     }
     let (at, groups) = list("apiGroups", &rule.api_groups);
-    alone(&groups, "API groups", &at, errs);
+    wildcard_list(&groups, "API groups", &at, errs);
     let (at, versions) = list("apiVersions", &rule.api_versions);
-    alone(&versions, "API versions", &at, errs);
-    filled(&versions, &at, errs);
+    wildcard_list(&versions, "API versions", &at, errs);
+    no_empty_items(&versions, &at, errs);
     let (at, resources) = list("resources", &rule.resources);
-    resources_of(&resources, &at, errs);
+    resource_patterns(&resources, &at, errs);
     absent_or_one_of(&rule.scope, SCOPES, &path.child("scope"), errs);
 }
 
 /// The list must not be empty, and may contain `*` only on its own.
-fn alone(given: &[String], what: &str, path: &Path, errs: &mut ErrorList) {
+fn wildcard_list(given: &[String], what: &str, path: &Path, errs: &mut ErrorList) {
     if given.is_empty() {
         errs.push(Error::required(path, ""));
     }
+    wildcard_is_alone(given, what, path, errs);
+}
+
+pub(crate) fn wildcard_is_alone(given: &[String], what: &str, path: &Path, errs: &mut ErrorList) {
     if given.len() > 1 && given.iter().any(|one| one == "*") {
         let why = format!("if '*' is present, must not specify other {what}");
         errs.push(Error::invalid(path, given.to_vec(), &why));
     }
 }
 
-fn filled(given: &[String], path: &Path, errs: &mut ErrorList) {
+fn no_empty_items(given: &[String], path: &Path, errs: &mut ErrorList) {
     for (n, _) in given.iter().enumerate().filter(|(_, one)| one.is_empty()) {
         errs.push(Error::required(&path.index(n), ""));
     }
 }
 
 /// Accepts `pods`, `pods/status`, `pods/*`, `*/scale`, `*` and `*/*`, unless another entry already covers them.
-fn resources_of(given: &[String], path: &Path, errs: &mut ErrorList) {
+fn resource_patterns(given: &[String], path: &Path, errs: &mut ErrorList) {
     if given.is_empty() {
         errs.push(Error::required(path, ""));
     }
-    filled(given, path, errs);
+    no_empty_items(given, path, errs);
     let mut before: BTreeSet<&str> = BTreeSet::new();
     for (n, one) in given.iter().enumerate() {
         let Some((resource, sub)) = one.split_once('/') else { continue };

@@ -12,17 +12,18 @@ use schema::cel::Scope;
 use super::{FAILURE_POLICIES, MATCH_POLICIES, REINVOCATION_POLICIES, conditions, rules};
 use crate::defaults::fill;
 use crate::validation::{
-    Error, ErrorList, PORT_RANGE, Path, absent_or_one_of, each, items, maybe_one_of, selector, text,
+    Error, ErrorList, PORT_RANGE, Path, absent_or_one_of, check_name, items, maybe_one_of, push_invalid, required,
+    selector, text,
 };
 
-const REVIEWS: &[&str] = &["v1", "v1beta1"];
+const REVIEW_VERSIONS: &[&str] = &["v1", "v1beta1"];
 const SIDE_EFFECTS: &[&str] = &["None", "NoneOnDryRun"];
 const TIMEOUTS: std::ops::RangeInclusive<i32> = 1..=30;
 const DEFAULT_TIMEOUT_SECONDS: i32 = 10;
 /// The most errors about one path, because each quotes all of it.
-const MAX_PATH_FAULTS: usize = 16;
+const MAX_PATH_ERRORS: usize = 16;
 const HTTPS_PORT: i32 = 443;
-const FORM: &str = "desired format: https://host[/path]";
+const URL_FORMAT: &str = "desired format: https://host[/path]";
 
 pub fn as_mutating(hook: ValidatingWebhook) -> MutatingWebhook {
     MutatingWebhook {
@@ -69,20 +70,20 @@ pub fn default(hook: &mut MutatingWebhook) {
     }
 }
 
-pub fn all(hooks: &[MutatingWebhook], errs: &mut ErrorList) {
+pub fn webhooks(hooks: &[MutatingWebhook], errs: &mut ErrorList) {
     let path = Path::new("webhooks");
     let mut seen = BTreeSet::new();
     for (n, hook) in hooks.iter().enumerate() {
         let path = path.index(n);
-        one(hook, &path, errs);
+        webhook(hook, &path, errs);
         if !hook.name.is_empty() && !seen.insert(&hook.name) {
             errs.push(Error::duplicate(&path.child("name"), hook.name.as_str()));
         }
     }
 }
 
-fn one(hook: &MutatingWebhook, path: &Path, errs: &mut ErrorList) {
-    full_name(&hook.name, &path.child("name"), errs);
+fn webhook(hook: &MutatingWebhook, path: &Path, errs: &mut ErrorList) {
+    fully_qualified_name(&hook.name, &path.child("name"), errs);
     for (path, rule) in items(&hook.rules, &path.child("rules")) {
         rules::rule(&rules::named(rule), &path, errs);
     }
@@ -103,24 +104,24 @@ fn one(hook: &MutatingWebhook, path: &Path, errs: &mut ErrorList) {
     absent_or_one_of(&hook.reinvocation_policy, REINVOCATION_POLICIES, &path.child("reinvocationPolicy"), errs);
     client_config(&hook.client_config, &path.child("clientConfig"), errs);
     conditions(&hook.match_conditions, Scope::default(), &path.child("matchConditions"), errs);
-    reviews(&hook.admission_review_versions, &path.child("admissionReviewVersions"), errs);
+    review_versions(&hook.admission_review_versions, &path.child("admissionReviewVersions"), errs);
 }
 
 /// A webhook's name must be a domain of at least three labels.
-fn full_name(name: &str, path: &Path, errs: &mut ErrorList) {
-    let complaints = names::dns_1123_subdomain(name);
+fn fully_qualified_name(name: &str, path: &Path, errs: &mut ErrorList) {
+    let messages = names::dns_1123_subdomain(name);
     if name.is_empty() {
         errs.push(Error::required(path, ""));
-    } else if !complaints.is_empty() {
-        errs.push(Error::invalid(path, name, &complaints.join(",")));
+    } else if !messages.is_empty() {
+        errs.push(Error::invalid(path, name, &messages.join(",")));
     } else if name.split('.').count() < 3 {
         errs.push(Error::invalid(path, name, "should be a domain with at least three segments separated by dots"));
     }
 }
 
-fn reviews(versions: &[String], path: &Path, errs: &mut ErrorList) {
+fn review_versions(versions: &[String], path: &Path, errs: &mut ErrorList) {
     if versions.is_empty() {
-        return errs.push(Error::required(path, &format!("must specify one of {}", REVIEWS.join(", "))));
+        return errs.push(Error::required(path, &format!("must specify one of {}", REVIEW_VERSIONS.join(", "))));
     }
     let mut seen = BTreeSet::new();
     for (n, version) in versions.iter().enumerate() {
@@ -128,10 +129,10 @@ fn reviews(versions: &[String], path: &Path, errs: &mut ErrorList) {
             errs.push(Error::invalid(&path.index(n), version.as_str(), "duplicate version"));
             continue;
         }
-        each(names::dns_1035_label(version), version, &path.index(n), errs);
+        check_name(version, names::dns_1035_label, &path.index(n), errs);
     }
-    if !versions.iter().any(|version| REVIEWS.contains(&version.as_str())) {
-        let why = format!("must include at least one of {}", REVIEWS.join(", "));
+    if !versions.iter().any(|version| REVIEW_VERSIONS.contains(&version.as_str())) {
+        let why = format!("must include at least one of {}", REVIEW_VERSIONS.join(", "));
         errs.push(Error::invalid(path, versions.to_vec(), &why));
     }
 }
@@ -147,18 +148,18 @@ fn client_config(config: &WebhookClientConfig, path: &Path, errs: &mut ErrorList
 pub(crate) fn url(url: &str, path: &Path, errs: &mut ErrorList) {
     let (scheme, rest) = url.split_once("://").unwrap_or(("", url));
     if !scheme.eq_ignore_ascii_case("https") {
-        errs.push(Error::invalid(path, scheme, &format!("'https' is the only allowed URL scheme; {FORM}")));
+        errs.push(Error::invalid(path, scheme, &format!("'https' is the only allowed URL scheme; {URL_FORMAT}")));
     }
     let (rest, fragment) = rest.split_once('#').unwrap_or((rest, ""));
     let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
     let authority = rest.split('/').next().unwrap_or_default();
     let (user, host) = authority.rsplit_once('@').unwrap_or(("", authority));
-    if let Some(why) = malformed(rest, host) {
-        let why = format!("url must be a valid URL: parse {url:?}: {why}; {FORM}");
+    if let Some(why) = go_parse_error(rest, host) {
+        let why = format!("url must be a valid URL: parse {url:?}: {why}; {URL_FORMAT}");
         return errs.push(Error::required(path, &why));
     }
     if host.is_empty() || scheme.is_empty() {
-        errs.push(Error::invalid(path, "", &format!("host must be specified; {FORM}")));
+        errs.push(Error::invalid(path, "", &format!("host must be specified; {URL_FORMAT}")));
     }
     for (part, what) in [
         (user, "user information is not permitted in the URL"),
@@ -172,7 +173,7 @@ pub(crate) fn url(url: &str, path: &Path, errs: &mut ErrorList) {
 }
 
 /// Returns the error with which Go would fail to parse a URL. `rest` is its authority and path.
-fn malformed(rest: &str, host: &str) -> Option<String> {
+fn go_parse_error(rest: &str, host: &str) -> Option<String> {
     if rest.contains(|c: char| c.is_ascii_control()) {
         return Some("net/url: invalid control character in URL".to_owned());
     }
@@ -193,12 +194,8 @@ fn malformed(rest: &str, host: &str) -> Option<String> {
 }
 
 pub(crate) fn service(service: &ServiceReference, path: &Path, errs: &mut ErrorList) {
-    if service.name.is_empty() {
-        errs.push(Error::required(&path.child("name"), ""));
-    }
-    if service.namespace.is_empty() {
-        errs.push(Error::required(&path.child("namespace"), ""));
-    }
+    required(&service.name, &path.child("name"), errs);
+    required(&service.namespace, &path.child("namespace"), errs);
     if let Some(port) = service.port.filter(|port| !(1..=65535).contains(port)) {
         let why = format!("port is not valid: {PORT_RANGE}");
         errs.push(Error::invalid(&path.child("port"), port, &why));
@@ -207,12 +204,13 @@ pub(crate) fn service(service: &ServiceReference, path: &Path, errs: &mut ErrorL
     if matches!(given, "" | "/") {
         return;
     }
-    let Some(steps) = given.strip_prefix('/') else {
+    let Some(segments) = given.strip_prefix('/') else {
         return errs.push(Error::invalid(&path, given, "must start with a '/'"));
     };
-    let faults = steps.strip_suffix('/').unwrap_or(steps).split('/').enumerate().flat_map(|(n, step)| match step {
-        "" => vec![format!("segment[{n}] may not be empty")],
-        _ => names::dns_1123_subdomain(step).iter().map(|why| format!("segment[{n}]: {why}")).collect(),
-    });
-    each(faults.take(MAX_PATH_FAULTS).collect(), given, &path, errs);
+    let problems =
+        segments.strip_suffix('/').unwrap_or(segments).split('/').enumerate().flat_map(|(n, segment)| match segment {
+            "" => vec![format!("segment[{n}] may not be empty")],
+            _ => names::dns_1123_subdomain(segment).iter().map(|why| format!("segment[{n}]: {why}")).collect(),
+        });
+    push_invalid(problems.take(MAX_PATH_ERRORS).collect(), given, &path, errs);
 }

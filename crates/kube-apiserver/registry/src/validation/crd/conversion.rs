@@ -9,11 +9,11 @@ use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
 };
 
 use crate::validation::admission::webhook;
-use crate::validation::{Error, ErrorList, Path, forbid_set, one_of};
+use crate::validation::{Error, ErrorList, Path, check_name, forbid_set, one_of};
 
 const STRATEGIES: &[&str] = &["None", "Webhook"];
 /// The supported versions of ConversionReview.
-const REVIEWS: &[&str] = &["v1", "v1beta1"];
+const REVIEW_VERSIONS: &[&str] = &["v1", "v1beta1"];
 
 pub fn check(conversion: &CustomResourceConversion, path: &Path, errs: &mut ErrorList) {
     one_of(&conversion.strategy, STRATEGIES, &path.child("strategy"), errs);
@@ -21,7 +21,7 @@ pub fn check(conversion: &CustomResourceConversion, path: &Path, errs: &mut Erro
     let (config, versions) = (&webhook.client_config, &webhook.conversion_review_versions);
     if conversion.strategy == "Webhook" {
         client_config(config.as_ref(), &path.child("webhookClientConfig"), errs);
-        reviews(versions, &path.child("conversionReviewVersions"), errs);
+        review_versions(versions, &path.child("conversionReviewVersions"), errs);
     } else {
         let set = [(config.is_some(), "webhookClientConfig"), (!versions.is_empty(), "conversionReviewVersions")];
         forbid_set(&set, "should not be set when strategy is not set to Webhook", path, errs);
@@ -43,7 +43,7 @@ fn client_config(config: Option<&WebhookClientConfig>, path: &Path, errs: &mut E
     }
 }
 
-fn reviews(versions: &[String], path: &Path, errs: &mut ErrorList) {
+fn review_versions(versions: &[String], path: &Path, errs: &mut ErrorList) {
     if versions.is_empty() {
         return errs.push(Error::required(path, ""));
     }
@@ -52,12 +52,10 @@ fn reviews(versions: &[String], path: &Path, errs: &mut ErrorList) {
         if !seen.insert(version) {
             errs.push(Error::invalid(&path.index(at), version.as_str(), "duplicate version"));
         }
-        for complaint in names::dns_1035_label(version) {
-            errs.push(Error::invalid(&path.index(at), version.as_str(), &complaint));
-        }
+        check_name(version, names::dns_1035_label, &path.index(at), errs);
     }
-    if !versions.iter().any(|version| REVIEWS.contains(&version.as_str())) {
-        let why = format!("must include at least one of {}", REVIEWS.join(", "));
+    if !versions.iter().any(|version| REVIEW_VERSIONS.contains(&version.as_str())) {
+        let why = format!("must include at least one of {}", REVIEW_VERSIONS.join(", "));
         errs.push(Error::invalid(path, versions.to_vec(), &why));
     }
 }

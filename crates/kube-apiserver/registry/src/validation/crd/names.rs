@@ -5,13 +5,13 @@ use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
     CustomResourceDefinition, CustomResourceDefinitionNames,
 };
 
-use crate::validation::{Error, ErrorList, Path, items, metadata, required, text};
+use crate::validation::{Error, ErrorList, Path, items, kind_name, max_items, metadata, push_joined, required, text};
 
 /// Limits `shortNames` and `categories`, which every version copies into its discovery entry.
 const MAX_NAMES: usize = 256;
 
 /// The name of a CRD must be its plural and its group.
-pub fn whole(object: &CustomResourceDefinition, errs: &mut ErrorList) {
+pub fn object_name(object: &CustomResourceDefinition, errs: &mut ErrorList) {
     let name = text(&object.metadata.name);
     let spec = &object.spec;
     if !name.is_empty() && name != format!("{}.{}", spec.names.plural, spec.group) {
@@ -19,26 +19,24 @@ pub fn whole(object: &CustomResourceDefinition, errs: &mut ErrorList) {
     }
 }
 
-pub fn all_given(names: &CustomResourceDefinitionNames, path: &Path, errs: &mut ErrorList) {
+pub fn required_names(names: &CustomResourceDefinitionNames, path: &Path, errs: &mut ErrorList) {
     required(&names.plural, &path.child("plural"), errs);
     required(text(&names.singular), &path.child("singular"), errs);
     required(&names.kind, &path.child("kind"), errs);
     required(text(&names.list_kind), &path.child("listKind"), errs);
-    given(names, path, errs);
+    optional_names(names, path, errs);
 }
 
-pub fn given(names: &CustomResourceDefinitionNames, path: &Path, errs: &mut ErrorList) {
+pub fn optional_names(names: &CustomResourceDefinitionNames, path: &Path, errs: &mut ErrorList) {
     for (name, field) in [(names.plural.as_str(), "plural"), (text(&names.singular), "singular")] {
         if !name.is_empty() {
             label(name, path.child(field), errs);
         }
     }
-    kind(&names.kind, path.child("kind"), errs);
-    kind(text(&names.list_kind), path.child("listKind"), errs);
+    kind_name(&names.kind, &path.child("kind"), errs);
+    kind_name(text(&names.list_kind), &path.child("listKind"), errs);
     for (field, list) in [("shortNames", &names.short_names), ("categories", &names.categories)] {
-        if let Some(list) = list.as_ref().filter(|list| list.len() > MAX_NAMES) {
-            errs.push(Error::too_many(&path.child(field), list.len(), MAX_NAMES));
-        }
+        max_items(list.as_ref().map_or(0, Vec::len), MAX_NAMES, &path.child(field), errs);
         for (path, name) in items(list, &path.child(field)) {
             label(name, path, errs);
         }
@@ -53,16 +51,5 @@ pub fn given(names: &CustomResourceDefinitionNames, path: &Path, errs: &mut Erro
 }
 
 pub fn label(name: &str, path: Path, errs: &mut ErrorList) {
-    let complaints = rules::dns_1035_label(name);
-    if !complaints.is_empty() {
-        errs.push(Error::invalid(&path, name, &complaints.join(",")));
-    }
-}
-
-fn kind(name: &str, path: Path, errs: &mut ErrorList) {
-    let complaints = rules::dns_1035_label(&name.to_lowercase());
-    if !name.is_empty() && !complaints.is_empty() {
-        let why = format!("may have mixed case, but should otherwise match: {}", complaints.join(","));
-        errs.push(Error::invalid(&path, name, &why));
-    }
+    push_joined(&rules::dns_1035_label(name), name, &path, errs);
 }

@@ -9,7 +9,7 @@ use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
 use schema::custom::structural;
 use serde::de::IgnoredAny;
 
-use crate::validation::{Error, ErrorList, Path, json, text};
+use crate::validation::{Error, ErrorList, Path, json, max_items, required, text};
 
 const TYPES: &[&str] = &["boolean", "date", "integer", "number", "string"];
 const FORMATS: &[&str] = &["byte", "date", "date-time", "double", "float", "int32", "int64", "password"];
@@ -18,18 +18,18 @@ const MAX_SELECTABLE: usize = 8;
 
 pub fn deprecation(version: &CustomResourceDefinitionVersion, path: &Path, errs: &mut ErrorList) {
     let Some(warning) = version.deprecation_warning.as_deref() else { return };
-    let mut refuse = |why: &str| errs.push(Error::invalid(&path.child("deprecationWarning"), warning, why));
+    let mut reject = |why: &str| errs.push(Error::invalid(&path.child("deprecationWarning"), warning, why));
     if version.deprecated != Some(true) {
-        return refuse("can only be set for deprecated versions");
+        return reject("can only be set for deprecated versions");
     }
     if warning.len() > MAX_WARNING {
-        refuse("must be <= 256 characters long");
+        reject("must be <= 256 characters long");
     }
     if warning.is_empty() {
-        refuse("must not be an empty string");
+        reject("must not be an empty string");
     }
     if let Some((at, _)) = warning.char_indices().find(|(_, letter)| letter.is_control()) {
-        refuse(&format!("must only contain printable UTF-8 characters; non-printable character found at index {at}"));
+        reject(&format!("must only contain printable UTF-8 characters; non-printable character found at index {at}"));
     }
 }
 
@@ -80,19 +80,19 @@ pub fn subresources(
     errs: &mut ErrorList,
 ) {
     let Some(scale) = &subresources.scale else { return };
-    let mut check = |field: &str, given: &str, below: &[&str], where_to: &str| {
+    let mut check = |field: &str, given: &str, roots: &[&str], roots_text: &str| {
         let path = path.child(&format!("scale.{field}"));
         if given.is_empty() {
             return errs.push(Error::required(&path, ""));
         }
-        if !simple(given, &path, errs) {
+        if !starts_with_dot(given, &path, errs) {
             return;
         }
         if given.parse::<api::jsonpath::JsonPath>().is_err() {
             return errs.push(Error::invalid(&path, given, "must be a json path in the dot notation"));
         }
-        if !below.iter().any(|root| given.starts_with(root)) {
-            errs.push(Error::invalid(&path, given, &format!("should be a json path under {where_to}")));
+        if !roots.iter().any(|root| given.starts_with(root)) {
+            errs.push(Error::invalid(&path, given, &format!("should be a json path under {roots_text}")));
         }
     };
     check("specReplicasPath", &scale.spec_replicas_path, &[".spec."], ".spec");
@@ -102,7 +102,7 @@ pub fn subresources(
     }
 }
 
-fn simple(given: &str, path: &Path, errs: &mut ErrorList) -> bool {
+fn starts_with_dot(given: &str, path: &Path, errs: &mut ErrorList) -> bool {
     let fits = given.starts_with('.');
     if !fits {
         errs.push(Error::invalid(path, given, "must be a simple json path starting with ."));
@@ -119,9 +119,7 @@ pub fn columns(
 ) {
     for (at, column) in columns.iter().enumerate() {
         let path = path.index(at);
-        if column.name.is_empty() {
-            errs.push(Error::required(&path.child("name"), ""));
-        }
+        required(&column.name, &path.child("name"), errs);
         let kinds = format!("must be one of {}", TYPES.join(","));
         match column.type_.as_str() {
             "" => errs.push(Error::required(&path.child("type"), &kinds)),
@@ -137,12 +135,12 @@ pub fn columns(
         if column.json_path.is_empty() {
             errs.push(Error::required(&json_path, ""));
         } else {
-            simple(&column.json_path, &json_path, errs);
+            starts_with_dot(&column.json_path, &json_path, errs);
         }
     }
 }
 
-pub fn selectable(version: &CustomResourceDefinitionVersion, path: &Path, errs: &mut ErrorList) {
+pub fn selectable_fields(version: &CustomResourceDefinitionVersion, path: &Path, errs: &mut ErrorList) {
     let Some(fields) = version.selectable_fields.as_ref().filter(|fields| !fields.is_empty()) else { return };
     let Some(schema) = version.schema.as_ref().and_then(|schema| schema.open_api_v3_schema.as_ref()) else {
         let why = "may only be set when `version.schema.openAPIV3Schema` is not included";
@@ -151,17 +149,17 @@ pub fn selectable(version: &CustomResourceDefinitionVersion, path: &Path, errs: 
     let mut seen = BTreeSet::new();
     for (at, field) in fields.iter().enumerate() {
         let (given, path) = (field.json_path.as_str(), path.index(at).child("jsonPath"));
-        let mut refuse = |why: &str| errs.push(Error::invalid(&path, given, why));
+        let mut reject = |why: &str| errs.push(Error::invalid(&path, given, why));
         if given.is_empty() {
             errs.push(Error::required(&path, ""));
             continue;
         }
-        match found(schema, given) {
-            Err(why) => refuse(&format!("is an invalid path: {why}")),
+        match schema_at(schema, given) {
+            Err(why) => reject(&format!("is an invalid path: {why}")),
             Ok(_) if given.split(['.', '[']).nth(1) == Some("metadata") => {
-                refuse("must not point to fields in metadata")
+                reject("must not point to fields in metadata")
             }
-            Ok(of) if !matches!(text(&of.type_), "string" | "boolean" | "integer") => refuse(
+            Ok(of) if !matches!(text(&of.type_), "string" | "boolean" | "integer") => reject(
                 "must point to a field of type string, boolean or integer. Enum string fields and strings with formats \
                  are allowed.",
             ),
@@ -171,13 +169,11 @@ pub fn selectable(version: &CustomResourceDefinitionVersion, path: &Path, errs: 
             errs.push(Error::duplicate(&path, given));
         }
     }
-    if fields.len() > MAX_SELECTABLE {
-        errs.push(Error::too_many(path, fields.len(), MAX_SELECTABLE));
-    }
+    max_items(fields.len(), MAX_SELECTABLE, path, errs);
 }
 
 /// Returns the schema at a JSONPath.
-fn found<'a>(schema: &'a JSONSchemaProps, path: &str) -> Result<&'a JSONSchemaProps, String> {
+fn schema_at<'a>(schema: &'a JSONSchemaProps, path: &str) -> Result<&'a JSONSchemaProps, String> {
     if !path.starts_with(['.', '[']) {
         return Err(format!("expected [ or . but got: {}", path.split(['.', '[']).next().unwrap_or_default()));
     }

@@ -3,7 +3,7 @@
 use api::quantity::Quantity;
 use k8s_openapi::api::resource::v1::{CapacityRequestPolicy, CapacityRequestPolicyRange, DeviceCapacity};
 
-use super::{Error, ErrorList, Path, each_once};
+use super::{Error, ErrorList, Path, bounded_set};
 use crate::validation::{NOT_NEGATIVE, resources::value};
 
 const MAX_VALUES: usize = 10;
@@ -15,11 +15,11 @@ pub fn capacity(of: &DeviceCapacity, shared: bool, path: &Path, errs: &mut Error
     if !shared {
         return errs.push(Error::forbidden(&path, "allowMultipleAllocations must be true"));
     }
-    let Some(most) = value(&of.value.0) else { return };
-    self::policy(policy, most, &path, errs);
+    let Some(total) = value(&of.value.0) else { return };
+    self::policy(policy, total, &path, errs);
 }
 
-fn policy(policy: &CapacityRequestPolicy, most: Quantity, path: &Path, errs: &mut ErrorList) {
+fn policy(policy: &CapacityRequestPolicy, total: Quantity, path: &Path, errs: &mut ErrorList) {
     let default = policy.default.as_ref().and_then(|default| value(&default.0));
     let values = policy.valid_values.as_ref().is_some_and(|values| !values.is_empty());
     let missing = |by: &str| Error::required(&path.child("default"), &format!("required when {by} is defined"));
@@ -30,28 +30,28 @@ fn policy(policy: &CapacityRequestPolicy, most: Quantity, path: &Path, errs: &mu
             errs.push(Error::forbidden(path, detail));
         }
         (Some(_), None) => errs.push(missing("validRange")),
-        (Some(range), Some(default)) => self::range(range, default, most, &path.child("validRange"), errs),
+        (Some(range), Some(default)) => self::range(range, default, total, &path.child("validRange"), errs),
         (None, None) if values => errs.push(missing("validValues")),
-        (None, Some(default)) if values => self::values(policy, default, most, &path.child("validValues"), errs),
+        (None, Some(default)) if values => self::values(policy, default, total, &path.child("validValues"), errs),
         (None, _) => {}
     }
 }
 
-fn values(policy: &CapacityRequestPolicy, default: Quantity, most: Quantity, path: &Path, errs: &mut ErrorList) {
+fn values(policy: &CapacityRequestPolicy, default: Quantity, total: Quantity, path: &Path, errs: &mut ErrorList) {
     let given = policy.valid_values.as_deref().unwrap_or_default();
     for (at, pair) in given.windows(2).enumerate().filter(|(_, pair)| value(&pair[0].0) > value(&pair[1].0)) {
         let detail = "values must be sorted in ascending order";
         errs.push(Error::invalid(&path.index(at + 1), pair[1].0.as_str(), detail));
     }
-    each_once(
+    bounded_set(
         &policy.valid_values,
         MAX_VALUES,
         |option| option.0.as_str(),
         path,
         errs,
         |option, path, errs| {
-            if value(&option.0) > Some(most) {
-                let detail = format!("option is larger than capacity value: {most}");
+            if value(&option.0) > Some(total) {
+                let detail = format!("option is larger than capacity value: {total}");
                 errs.push(Error::invalid(path, option.0.as_str(), &detail));
             }
         },
@@ -62,36 +62,42 @@ fn values(policy: &CapacityRequestPolicy, default: Quantity, most: Quantity, pat
     }
 }
 
-fn range(range: &CapacityRequestPolicyRange, default: Quantity, most: Quantity, path: &Path, errs: &mut ErrorList) {
+fn range(range: &CapacityRequestPolicyRange, default: Quantity, total: Quantity, path: &Path, errs: &mut ErrorList) {
     let Some(min) = value(&range.min.0) else {
         return errs.push(Error::required(&path.child("min"), "required when validRange is defined"));
     };
     let max = range.max.as_ref().and_then(|max| value(&max.0));
-    let mut refuse = |field: &str, value: Quantity, wrong: bool, detail: &str, than: Quantity| {
-        if wrong {
-            errs.push(Error::invalid(&path.child(field), value.to_string(), &format!("{detail}: {than}")));
+    let mut reject = |field: &str, value: Quantity, is_invalid: bool, detail: &str, bound: Quantity| {
+        if is_invalid {
+            errs.push(Error::invalid(&path.child(field), value.to_string(), &format!("{detail}: {bound}")));
         }
     };
-    refuse("min", min, min > most, "min is larger than capacity value", most);
-    refuse("default", default, default < min, "default is less than min", min);
+    reject("min", min, min > total, "min is larger than capacity value", total);
+    reject("default", default, default < min, "default is less than min", min);
     if let Some(max) = max {
-        refuse("max", min, min > max, "min is larger than max", max);
-        refuse("max", max, max > most, "max is larger than capacity value", most);
-        refuse("default", default, default > max, "default is more than max", max);
+        reject("max", min, min > max, "min is larger than max", max);
+        reject("max", max, max > total, "max is larger than capacity value", total);
+        reject("default", default, default > max, "default is more than max", max);
     }
     if let Some(step) = range.step.as_ref().and_then(|step| value(&step.0)) {
-        self::step(step, [Some(default), Some(min), max], most, path, errs);
+        self::step(step, [Some(default), Some(min), max], total, path, errs);
     }
 }
 
 /// Validates the step of a range, which counts from its minimum.
-fn step(step: Quantity, [default, min, max]: [Option<Quantity>; 3], most: Quantity, path: &Path, errs: &mut ErrorList) {
+fn step(
+    step: Quantity,
+    [default, min, max]: [Option<Quantity>; 3],
+    total: Quantity,
+    path: &Path,
+    errs: &mut ErrorList,
+) {
     let (at, min) = (path.child("step"), min.unwrap_or(Quantity::ZERO));
     if step.is_zero() || step.is_negative() {
         return errs.push(Error::invalid(&at, step.to_string(), "must be greater than zero"));
     }
-    if min + step > most {
-        let detail = format!("one step {} is larger than capacity value: {most}", min + step);
+    if min + step > total {
+        let detail = format!("one step {} is larger than capacity value: {total}", min + step);
         errs.push(Error::invalid(&at, step.to_string(), &detail));
     }
     let bounds = [("default", default), ("min", Some(min)), ("max", max)];
@@ -103,8 +109,8 @@ fn step(step: Quantity, [default, min, max]: [Option<Quantity>; 3], most: Quanti
     if !negative.is_empty() {
         return;
     }
-    let off = |value: &Quantity| (value.value() - min.value()) % step.value() != 0;
-    for value in [default, max].into_iter().flatten().filter(off) {
+    let is_off_step = |value: &Quantity| (value.value() - min.value()) % step.value() != 0;
+    for value in [default, max].into_iter().flatten().filter(is_off_step) {
         let detail = format!("value is not a multiple of a given step ({step}) from ({min})");
         errs.push(Error::invalid(&at, value.to_string(), &detail));
     }

@@ -8,8 +8,10 @@ use k8s_openapi::api::resource::v1::{
 };
 use serde_json::Value;
 
-use super::{Error, ErrorList, MAX_CONFIGS, Path, configuration, each_of, each_once, names, selectors, tolerations};
-use crate::validation::{each, names as common, text};
+use super::{
+    Error, ErrorList, MAX_CONFIGS, Path, bounded_list, bounded_set, configuration, names, selectors, tolerations,
+};
+use crate::validation::{names as common, required_name, text};
 
 pub(crate) const MAX_REQUESTS: usize = 32;
 const MAX_CONSTRAINTS: usize = 32;
@@ -50,18 +52,20 @@ impl<'a> Requests<'a> {
     }
 
     pub fn references(&self, list: &Option<Vec<String>>, path: &Path, errs: &mut ErrorList) {
-        each_once(list, MAX_REQUESTS, String::as_str, path, errs, |name, path, errs| self.reference(name, path, errs));
+        bounded_set(list, MAX_REQUESTS, String::as_str, path, errs, |name, path, errs| {
+            self.reference(name, path, errs)
+        });
     }
 }
 
 pub fn spec(spec: &ResourceClaimSpec, path: &Path, errs: &mut ErrorList) {
     let Some(claim) = &spec.devices else { return };
     let (path, requests) = (path.child("devices"), Requests::of(Some(claim)));
-    each_once(&claim.requests, MAX_REQUESTS, |r| r.name.as_str(), &path.child("requests"), errs, request);
-    each_of(&claim.constraints, MAX_CONSTRAINTS, &path.child("constraints"), errs, |given, path, errs| {
+    bounded_set(&claim.requests, MAX_REQUESTS, |r| r.name.as_str(), &path.child("requests"), errs, request);
+    bounded_list(&claim.constraints, MAX_CONSTRAINTS, &path.child("constraints"), errs, |given, path, errs| {
         constraint(given, &requests, path, errs);
     });
-    each_of(&claim.config, MAX_CONFIGS, &path.child("config"), errs, |config, path, errs| {
+    bounded_list(&claim.config, MAX_CONFIGS, &path.child("config"), errs, |config, path, errs| {
         requests.references(&config.requests, &path.child("requests"), errs);
         configuration(config.opaque.as_ref(), false, path, errs);
     });
@@ -81,7 +85,7 @@ fn request(request: &DeviceRequest, path: &Path, errs: &mut ErrorList) {
         Some(exactly) => self::exactly(exactly, &path.child("exactly"), errs),
         None => {
             let path = path.child("firstAvailable");
-            each_once(&request.first_available, MAX_ALTERNATIVES, |sub| sub.name.as_str(), &path, errs, alternative);
+            bounded_set(&request.first_available, MAX_ALTERNATIVES, |sub| sub.name.as_str(), &path, errs, alternative);
         }
     }
 }
@@ -104,17 +108,13 @@ fn alternative(sub: &DeviceSubRequest, path: &Path, errs: &mut ErrorList) {
 
 fn exactly(request: &ExactDeviceRequest, path: &Path, errs: &mut ErrorList) {
     let (class, at) = (request.device_class_name.as_str(), path.child("deviceClassName"));
-    if class.is_empty() {
-        errs.push(Error::required(&at, ""));
-    } else {
-        each(common::dns_subdomain(class), class, &at, errs);
-    }
+    required_name(class, common::dns_subdomain, &at, errs);
     selectors(&request.selectors, false, &path.child("selectors"), errs);
     mode(text(&request.allocation_mode), request.count.unwrap_or(0), path, errs);
     tolerations(&request.tolerations, &path.child("tolerations"), errs);
-    if let Some(CapacityRequirements { requests: Some(asked) }) = &request.capacity {
+    if let Some(CapacityRequirements { requests: Some(amounts) }) = &request.capacity {
         let path = path.child("capacity").child("requests");
-        asked.keys().for_each(|name| names::qualified(name, &path, errs));
+        amounts.keys().for_each(|name| names::qualified(name, &path, errs));
     }
 }
 

@@ -3,7 +3,7 @@
 use k8s_openapi::api::resource::v1::{Device, DeviceAttribute, DeviceCounterConsumption};
 use serde_json::Value;
 
-use super::{Error, ErrorList, Path, binding_conditions, capacity, each_of, each_once, names, slice, taint};
+use super::{Error, ErrorList, Path, binding_conditions, bounded_list, bounded_set, capacity, names, slice, taint};
 use crate::validation::{shown, text};
 
 const MAX_PROPERTIES: usize = 32;
@@ -28,20 +28,20 @@ pub fn device(device: &Device, path: &Path, errs: &mut ErrorList) {
         names::qualified(name, &at, errs);
         capacity::capacity(value, shared, &names::member(&at, name), errs);
     }
-    each_of(&device.taints, MAX_TAINTS, &path.child("taints"), errs, taint);
+    bounded_list(&device.taints, MAX_TAINTS, &path.child("taints"), errs, taint);
     let at = path.child("consumesCounters");
-    each_once(&device.consumes_counters, MAX_CONSUMPTIONS, |c| c.counter_set.as_str(), &at, errs, consumption);
+    bounded_set(&device.consumes_counters, MAX_CONSUMPTIONS, |c| c.counter_set.as_str(), &at, errs, consumption);
     binding_conditions(&device.binding_conditions, &device.binding_failure_conditions, path, errs);
 }
 
-/// A value of one of four types.
+/// An attribute must have exactly one value.
 fn attribute(a: &DeviceAttribute, path: &Path, errs: &mut ErrorList) {
     let long = |value: &Option<String>| text(value).len() > MAX_VALUE;
     if long(&a.string) {
         errs.push(Error::too_long(&path.child("string"), MAX_VALUE));
     }
     if let Some(version) = &a.version {
-        if !is_semantic(version) {
+        if !is_semver(version) {
             let detail = "must be a string compatible with semver.org spec 2.0.0";
             errs.push(Error::invalid(&path.child("version"), version.as_str(), detail));
         }
@@ -57,16 +57,17 @@ fn attribute(a: &DeviceAttribute, path: &Path, errs: &mut ErrorList) {
     }
 }
 
-/// `1.2.3-beta.1+build.5`
-fn is_semantic(version: &str) -> bool {
+/// Accepts versions such as `1.2.3-beta.1+build.5`.
+fn is_semver(version: &str) -> bool {
     let (version, build) = version.split_once('+').map_or((version, None), |(version, build)| (version, Some(build)));
-    let (core, stage) = version.split_once('-').map_or((version, None), |(core, stage)| (core, Some(stage)));
+    let (core, pre_release) =
+        version.split_once('-').map_or((version, None), |(core, pre_release)| (core, Some(pre_release)));
     let is_word = |part: &str| !part.is_empty() && part.chars().all(|c| c.is_ascii_alphanumeric() || c == '-');
     let is_digits = |part: &str| !part.is_empty() && part.chars().all(|c| c.is_ascii_digit());
     let is_number = |part: &str| is_digits(part) && (part == "0" || !part.starts_with('0'));
     core.split('.').count() == 3
         && core.split('.').all(is_number)
-        && stage.is_none_or(|s| s.split('.').all(|part| is_word(part) && (!is_digits(part) || is_number(part))))
+        && pre_release.is_none_or(|s| s.split('.').all(|part| is_word(part) && (!is_digits(part) || is_number(part))))
         && build.is_none_or(|build| build.split('.').all(is_word))
 }
 
@@ -75,8 +76,8 @@ fn consumption(c: &DeviceCounterConsumption, path: &Path, errs: &mut ErrorList) 
 }
 
 /// Validates a device's node selection, which is allowed only with `perDeviceNodeSelection`.
-pub fn nodes(device: &Device, each_says: bool, path: &Path, errs: &mut ErrorList) {
-    if !each_says {
+pub fn nodes(device: &Device, is_per_device: bool, path: &Path, errs: &mut ErrorList) {
+    if !is_per_device {
         if device.node_name.is_some() || device.node_selector.is_some() || device.all_nodes.is_some() {
             let detail = "`nodeName`, `nodeSelector` and `allNodes` can only be set if `perDeviceNodeSelection` is set to \
                           true in the ResourceSlice spec";
@@ -84,7 +85,7 @@ pub fn nodes(device: &Device, each_says: bool, path: &Path, errs: &mut ErrorList
         }
         return;
     }
-    let places = slice::Places {
+    let selection = slice::NodeSelection {
         node_name: device.node_name.as_deref(),
         node_selector: device.node_selector.as_ref(),
         all_nodes: device.all_nodes,
@@ -92,5 +93,5 @@ pub fn nodes(device: &Device, each_says: bool, path: &Path, errs: &mut ErrorList
     };
     let one = "exactly one of `nodeName`, `nodeSelector`, or `allNodes` is required when `perDeviceNodeSelection` is set \
                to true in the ResourceSlice spec";
-    places.check("must not be empty", [one, one], path, errs);
+    selection.check("must not be empty", [one, one], path, errs);
 }

@@ -1,7 +1,7 @@
 //! Names of drivers, pools, attributes and shares of devices.
 
 use super::{Error, ErrorList, Path};
-use crate::validation::{each, names};
+use crate::validation::{check_name, max_bytes, names, push_invalid};
 
 const MAX_DRIVER: usize = 63;
 const MAX_POOL: usize = 253;
@@ -14,35 +14,31 @@ pub(crate) fn driver(name: &str, path: &Path, errs: &mut ErrorList) {
     if name.is_empty() {
         return errs.push(Error::required(path, ""));
     }
-    if name.len() > MAX_DRIVER {
-        errs.push(Error::too_long(path, MAX_DRIVER));
-    }
-    each(names::dns_subdomain(&name.to_lowercase()), name, path, errs);
+    max_bytes(name.len(), MAX_DRIVER, path, errs);
+    push_invalid(names::dns_subdomain(&name.to_lowercase()), name, path, errs);
 }
 
 pub(crate) fn pool(name: &str, path: &Path, errs: &mut ErrorList) {
     if name.is_empty() {
         return errs.push(Error::required(path, ""));
     }
-    if name.len() > MAX_POOL {
-        errs.push(Error::too_long(path, MAX_POOL));
-    }
+    max_bytes(name.len(), MAX_POOL, path, errs);
     for part in name.split('/') {
-        each(names::dns_subdomain(part), part, path, errs);
+        check_name(part, names::dns_subdomain, path, errs);
     }
 }
 
 /// Validates the name of a device, a request or a counter.
 pub(crate) fn label(name: &str, path: &Path, errs: &mut ErrorList) {
-    each(names::dns_label(name), name, path, errs);
+    check_name(name, names::dns_label, path, errs);
 }
 
 pub(crate) fn label_name(name: &str, path: &Path, errs: &mut ErrorList) {
-    each(names::qualified_name(name), name, path, errs);
+    check_name(name, names::qualified_name, path, errs);
 }
 
 pub(crate) fn label_value(value: &str, path: &Path, errs: &mut ErrorList) {
-    each(names::label_value(value), value, path, errs);
+    check_name(value, names::label_value, path, errs);
 }
 
 /// Validates the name of an attribute or a capacity. Without a domain, it is in the driver's domain.
@@ -74,10 +70,8 @@ pub(crate) fn fully_qualified(name: &str, path: &Path, errs: &mut ErrorList) {
 }
 
 fn identifier(name: &str, path: &Path, errs: &mut ErrorList) {
-    if name.len() > MAX_IDENTIFIER {
-        errs.push(Error::too_long(path, MAX_IDENTIFIER));
-    }
-    each(api::names::c_identifier(name), name, path, errs);
+    max_bytes(name.len(), MAX_IDENTIFIER, path, errs);
+    check_name(name, api::names::c_identifier, path, errs);
 }
 
 /// Returns the path of a map entry. A key that is too long to show is shortened in the middle.

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use k8s_openapi::api::core::v1::NodeSelector;
 use k8s_openapi::api::resource::v1::{Counter, CounterSet, Device, ResourcePool, ResourceSliceSpec};
 
-use super::{Error, ErrorList, Path, description, each_once, names};
-use crate::validation::{each, immutable, names as common, selector, shown};
+use super::{Error, ErrorList, Path, bounded_set, description, names};
+use crate::validation::{check_name, immutable, names as common, selector, shown};
 
 const MAX_DEVICES: usize = 128;
 /// The limit on devices if any of them has taints or consumes counters.
-const MAX_INVOLVED_DEVICES: usize = 64;
+const MAX_DEVICES_WITH_ADVANCED_FEATURES: usize = 64;
 const MAX_COUNTER_SETS: usize = 8;
 const MAX_COUNTERS: usize = 32;
 
@@ -22,7 +22,7 @@ pub fn spec(new: &ResourceSliceSpec, old: Option<&ResourceSliceSpec>, path: &Pat
         immutable(&new.driver, &old.driver, &path.child("driver"), errs);
         immutable(&new.node_name, &old.node_name, &path.child("nodeName"), errs);
     }
-    let places = Places {
+    let selection = NodeSelection {
         node_name: new.node_name.as_deref(),
         node_selector: new.node_selector.as_ref(),
         all_nodes: new.all_nodes,
@@ -30,13 +30,13 @@ pub fn spec(new: &ResourceSliceSpec, old: Option<&ResourceSliceSpec>, path: &Pat
     };
     let none = "exactly one of `nodeName`, `nodeSelector`, `allNodes`, `perDeviceNodeSelection` is required";
     let several = format!("{none}, but multiple fields are set");
-    places.check("must be either unset or set to a non-empty string", [none, &several], path, errs);
+    selection.check("must be either unset or set to a non-empty string", [none, &several], path, errs);
     if new.shared_counters.is_some() && new.devices.is_some() {
         errs.push(Error::invalid(path, "", "only one of `sharedCounters` or `devices` is allowed"));
     }
     devices(new, old, &path.child("devices"), errs);
     let at = path.child("sharedCounters");
-    each_once(&new.shared_counters, MAX_COUNTER_SETS, |set| set.name.as_str(), &at, errs, counter_set);
+    bounded_set(&new.shared_counters, MAX_COUNTER_SETS, |set| set.name.as_str(), &at, errs, counter_set);
 }
 
 fn pool(pool: &ResourcePool, path: &Path, errs: &mut ErrorList) {
@@ -55,18 +55,18 @@ fn pool(pool: &ResourcePool, path: &Path, errs: &mut ErrorList) {
 fn devices(new: &ResourceSliceSpec, old: Option<&ResourceSliceSpec>, path: &Path, errs: &mut ErrorList) {
     let changed = old.is_none_or(|old| old.devices != new.devices);
     if changed {
-        let involved = |device: &Device| {
+        let uses_advanced_features = |device: &Device| {
             let some = |count: Option<usize>| count.is_some_and(|count| count > 0);
             some(device.taints.as_ref().map(Vec::len)) || some(device.consumes_counters.as_ref().map(Vec::len))
         };
-        let any = new.devices.iter().flatten().any(involved);
-        let max = if any { MAX_INVOLVED_DEVICES } else { MAX_DEVICES };
-        each_once(&new.devices, max, |device| device.name.as_str(), path, errs, description::device);
+        let any = new.devices.iter().flatten().any(uses_advanced_features);
+        let max = if any { MAX_DEVICES_WITH_ADVANCED_FEATURES } else { MAX_DEVICES };
+        bounded_set(&new.devices, max, |device| device.name.as_str(), path, errs, description::device);
     }
     if changed || old.is_some_and(|old| old.per_device_node_selection != new.per_device_node_selection) {
-        let each_says = new.per_device_node_selection == Some(true);
+        let is_per_device = new.per_device_node_selection == Some(true);
         for (at, device) in new.devices.iter().flatten().enumerate() {
-            description::nodes(device, each_says, &path.index(at), errs);
+            description::nodes(device, is_per_device, &path.index(at), errs);
         }
     }
 }
@@ -93,23 +93,23 @@ pub fn counter_names(set: &str, field: &str, counters: &BTreeMap<String, Counter
 }
 
 /// The fields that select the nodes from which devices can be used. Exactly one must be set.
-pub struct Places<'a> {
+pub struct NodeSelection<'a> {
     pub node_name: Option<&'a str>,
     pub node_selector: Option<&'a NodeSelector>,
     pub all_nodes: Option<bool>,
     pub per_device: Option<bool>,
 }
 
-impl Places<'_> {
-    pub fn check(&self, unnamed: &str, [none, several]: [&str; 2], path: &Path, errs: &mut ErrorList) {
+impl NodeSelection<'_> {
+    pub fn check(&self, empty_name_detail: &str, [none, several]: [&str; 2], path: &Path, errs: &mut ErrorList) {
         let mut set = Vec::new();
         if let Some(name) = self.node_name {
             let at = path.child("nodeName");
             if name.is_empty() {
-                errs.push(Error::invalid(&at, name, unnamed));
+                errs.push(Error::invalid(&at, name, empty_name_detail));
             } else {
                 set.push("`nodeName`");
-                each(common::dns_subdomain(name), name, &at, errs);
+                check_name(name, common::dns_subdomain, &at, errs);
             }
         }
         if let Some(nodes) = self.node_selector {

@@ -10,10 +10,10 @@ use k8s_openapi::api::resource::v1::{
 
 use super::claim::Requests;
 use super::{
-    Error, ErrorList, MAX_CONFIGS, Path, binding_conditions, configuration, each_of, each_once, names, object,
+    Error, ErrorList, MAX_CONFIGS, Path, binding_conditions, bounded_list, bounded_set, configuration, names, object,
     tolerations,
 };
-use crate::validation::{condition, immutable, one_of, required, selector, text};
+use crate::validation::{condition, immutable, max_bytes, max_items, one_of, required, selector, text};
 
 const MAX_CONSUMERS: usize = 256;
 const MAX_RESULTS: usize = 32;
@@ -52,7 +52,7 @@ pub fn update(new: &ResourceClaim, old: &ResourceClaim, path: &Path, errs: &mut 
     let none = ResourceClaimStatus::default();
     let (now, before) = (new.status.as_ref().unwrap_or(&none), old.status.as_ref().unwrap_or(&none));
     let at = path.child("reservedFor");
-    each_once(&now.reserved_for, MAX_CONSUMERS, |consumer| consumer.uid.as_str(), &at, errs, consumer);
+    bounded_set(&now.reserved_for, MAX_CONSUMERS, |consumer| consumer.uid.as_str(), &at, errs, consumer);
     devices(now, &path.child("devices"), errs);
     reservations(now, before, new.metadata.deletion_timestamp.is_some(), &at, errs);
     let at = path.child("allocation");
@@ -90,11 +90,11 @@ fn reservations(
 fn allocation(given: &AllocationResult, requests: &Requests<'_>, path: &Path, errs: &mut ErrorList) {
     if let Some(devices) = &given.devices {
         let path = path.child("devices");
-        each_of(&devices.results, MAX_RESULTS, &path.child("results"), errs, |given, path, errs| {
+        bounded_list(&devices.results, MAX_RESULTS, &path.child("results"), errs, |given, path, errs| {
             result(given, requests, path, errs);
         });
         // The limit covers the configurations of both the class and the claim.
-        each_of(&devices.config, 2 * MAX_CONFIGS, &path.child("config"), errs, |config, path, errs| {
+        bounded_list(&devices.config, 2 * MAX_CONFIGS, &path.child("config"), errs, |config, path, errs| {
             one_of(&config.source, &["FromClaim", "FromClass"], &path.child("source"), errs);
             requests.references(&config.requests, &path.child("requests"), errs);
             configuration(config.opaque.as_ref(), false, path, errs);
@@ -123,7 +123,7 @@ fn result(given: &DeviceRequestAllocationResult, requests: &Requests<'_>, path: 
 fn devices(status: &ResourceClaimStatus, path: &Path, errs: &mut ErrorList) {
     let results = status.allocation.iter().flat_map(|a| &a.devices).flat_map(|d| d.results.iter().flatten());
     let allocated: BTreeSet<_> = results.map(Id::allocated).collect();
-    each_of(&status.devices, usize::MAX, path, errs, |device, path, errs| {
+    bounded_list(&status.devices, usize::MAX, path, errs, |device, path, errs| {
         self::device(device, &allocated, path, errs);
     });
     let mut seen = BTreeSet::new();
@@ -146,9 +146,7 @@ fn device(of: &AllocatedDeviceStatus, allocated: &BTreeSet<Id<'_>>, path: &Path,
         errs.push(Error::invalid_shown(path, &id.shown(), "must be an allocated device in the claim"));
     }
     let (at, count) = (path.child("conditions"), of.conditions.as_ref().map_or(0, Vec::len));
-    if count > MAX_CONDITIONS {
-        errs.push(Error::too_many(&at, count, MAX_CONDITIONS));
-    }
+    max_items(count, MAX_CONDITIONS, &at, errs);
     condition::conditions(&of.conditions, &at, errs);
     if let Some(data) = &of.data {
         object(&data.0, MAX_DATA, &path.child("data"), errs);
@@ -159,23 +157,14 @@ fn device(of: &AllocatedDeviceStatus, allocated: &BTreeSet<Id<'_>>, path: &Path,
 }
 
 fn network(data: &NetworkDeviceData, path: &Path, errs: &mut ErrorList) {
-    if text(&data.interface_name).len() > MAX_INTERFACE {
-        errs.push(Error::too_long(&path.child("interfaceName"), MAX_INTERFACE));
-    }
-    if text(&data.hardware_address).len() > MAX_HARDWARE_ADDRESS {
-        errs.push(Error::too_long(&path.child("hardwareAddress"), MAX_HARDWARE_ADDRESS));
-    }
-    each_once(&data.ips, MAX_ADDRESSES, String::as_str, &path.child("ips"), errs, |address, path, errs| match address
-        .parse::<IpNet>(
-    ) {
-        Err(_) => {
-            let detail = "must be a valid address in CIDR form, (e.g. 10.9.8.7/24 or 2001:db8::1/64)";
-            errs.push(Error::invalid(path, address.as_str(), detail));
-        }
-        Ok(parsed) if parsed.to_string() != *address => {
-            let detail = format!("must be in canonical form (\"{parsed}\")");
-            errs.push(Error::invalid(path, address.as_str(), &detail));
-        }
-        Ok(_) => {}
+    max_bytes(text(&data.interface_name).len(), MAX_INTERFACE, &path.child("interfaceName"), errs);
+    max_bytes(text(&data.hardware_address).len(), MAX_HARDWARE_ADDRESS, &path.child("hardwareAddress"), errs);
+    bounded_set(&data.ips, MAX_ADDRESSES, String::as_str, &path.child("ips"), errs, |address, path, errs| {
+        let detail = match address.parse::<IpNet>() {
+            Err(_) => "must be a valid address in CIDR form, (e.g. 10.9.8.7/24 or 2001:db8::1/64)".to_owned(),
+            Ok(parsed) if parsed.to_string() != *address => format!("must be in canonical form (\"{parsed}\")"),
+            Ok(_) => return,
+        };
+        errs.push(Error::invalid(path, address.as_str(), &detail));
     });
 }

@@ -50,7 +50,7 @@ fn an_expression_may_cost_one_million() {
 fn authorization_checks_use_up_the_limit_and_the_budgets() {
     let mut variables = Variables::default();
     variables.authorize(
-        Arc::new(|_: &Check, _: &str| (Decision { allowed: true, reason: String::new() }, None)),
+        Arc::new(|_: &Check| Decision { allowed: true, reason: String::new(), error: None }),
         Check::default(),
     );
     let checks = |count| run(&vec!["authorizer.path('/').check('get').allowed()"; count].join(" && "), &variables);

@@ -16,15 +16,15 @@ pub(super) struct Costs(Vec<(Path, u64)>);
 
 impl Costs {
     /// `field`: which expression of the rule at `path` it is.
-    pub fn add(&mut self, cost: u64, path: &Path, field: &str, found: &mut ErrorList) {
+    pub fn add(&mut self, cost: u64, path: &Path, field: &str, errs: &mut ErrorList) {
         let path = path.child(field);
         if cost > LIMIT {
-            found.push(exceeded(&path, &format!("estimated {field} cost"), cost, LIMIT));
+            errs.push(exceeded(&path, &format!("estimated {field} cost"), cost, LIMIT));
         }
         self.0.push((path, cost));
     }
 
-    pub fn check_total(mut self, root: &Path, found: &mut ErrorList) {
+    pub fn check_total(mut self, root: &Path, errs: &mut ErrorList) {
         let total = self.0.iter().map(|(_, cost)| *cost).fold(0, u64::saturating_add);
         if total <= TOTAL_LIMIT {
             return;
@@ -32,10 +32,10 @@ impl Costs {
         self.0.sort_by_key(|(_, cost)| Reverse(*cost));
         for (path, _) in self.0.iter().take(MAX_REPORTED).filter(|(_, cost)| *cost >= TOTAL_LIMIT / 100) {
             let why = "contributed to estimated rule cost total exceeding cost limit for entire OpenAPIv3 schema";
-            found.push(Error::forbidden(path, why));
+            errs.push(Error::forbidden(path, why));
         }
         let what = "x-kubernetes-validations estimated rule cost total for entire OpenAPIv3 schema";
-        found.push(exceeded(root, what, total, TOTAL_LIMIT));
+        errs.push(exceeded(root, what, total, TOTAL_LIMIT));
     }
 }
 

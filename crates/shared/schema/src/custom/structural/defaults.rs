@@ -20,23 +20,23 @@ pub(super) fn check(
     schema: &JSONSchemaProps,
     path: &Path,
     meta: InMeta<'_>,
-    found: &mut ErrorList,
+    errs: &mut ErrorList,
 ) {
     if let Some(default) = subschema.default.as_ref().map(|default| &default.value) {
-        found.extend(check_one(default, subschema, &path.child("default"), meta));
+        errs.extend(check_one(default, subschema, &path.child("default"), meta));
     }
     if !meta.is_empty() && matches!(&subschema.others, AdditionalProperties::Of(values) if values.default.is_some()) {
         let why = "must not be set inside additionalProperties applying to object metadata";
-        found.push(Error::forbidden(&path.child("additionalProperties").child("default"), why));
+        errs.push(Error::forbidden(&path.child("additionalProperties").child("default"), why));
     }
     let below = |step, is_meta: bool| if is_meta || !meta.is_empty() { [meta, &[step]].concat() } else { Vec::new() };
     for (name, member) in schema.properties.iter().flatten() {
         if let Some(of) = subschema.properties.get(name) {
-            check(of, member, &path.child("properties").key(name), &below(Some(name), subschema.is_meta(name)), found);
+            check(of, member, &path.child("properties").key(name), &below(Some(name), subschema.is_meta(name)), errs);
         }
     }
     if let (Some(JSONSchemaPropsOrArray::Schema(items)), Some(subschema)) = (&schema.items, &subschema.items) {
-        check(subschema, items, &path.child("items"), &below(None, false), found);
+        check(subschema, items, &path.child("items"), &below(None, false), errs);
     }
 }
 
@@ -58,14 +58,10 @@ fn check_one(default: &Value, subschema: &Subschema, path: &Path, meta: InMeta<'
     // The default must be valid both on create and in an update that leaves it unchanged.
     for old in [None, Some(default)] {
         if errors.is_empty() {
-            errors = rules::check(default, old, subschema).errors;
+            errors = rules::check(rules::Effort::Full, default, old, subschema).errors;
         }
     }
-    let placed = |mut error: Error| {
-        error.path = if error.path.as_str().is_empty() { path.clone() } else { path.child(error.path.as_str()) };
-        error
-    };
-    errors.iter().cloned().map(placed).collect()
+    checks::under(path, &errors)
 }
 
 /// Validates a resource that contains only this default, and returns the first error.

@@ -9,16 +9,30 @@ use api::k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
     JSONSchemaProps, JSONSchemaPropsOrArray,
 };
 
-pub(super) fn check(schema: &JSONSchemaProps, path: &Path, found: &mut ErrorList) {
+pub(super) fn check(schema: &JSONSchemaProps, path: &Path, errs: &mut ErrorList) {
     let kind = schema.type_.as_deref().unwrap_or_default();
-    sort(schema.x_kubernetes_map_type.as_deref(), "map", ("object", kind), &["atomic", "granular"], path, found);
-    sort(schema.x_kubernetes_list_type.as_deref(), "list", ("array", kind), &["atomic", "set", "map"], path, found);
+    check_type_extension(
+        schema.x_kubernetes_map_type.as_deref(),
+        "map",
+        ("object", kind),
+        &["atomic", "granular"],
+        path,
+        errs,
+    );
+    check_type_extension(
+        schema.x_kubernetes_list_type.as_deref(),
+        "list",
+        ("array", kind),
+        &["atomic", "set", "map"],
+        path,
+        errs,
+    );
     let at = path.child("x-kubernetes-list-type");
     let keys = schema.x_kubernetes_list_map_keys.as_deref().unwrap_or_default();
     let why = "must be map if x-kubernetes-list-map-keys is non-empty";
     match schema.x_kubernetes_list_type.as_deref() {
-        None if !keys.is_empty() => found.push(Error::required(&at, why)),
-        Some(other) if !keys.is_empty() && other != "map" => found.push(Error::invalid(&at, other, why)),
+        None if !keys.is_empty() => errs.push(Error::required(&at, why)),
+        Some(other) if !keys.is_empty() && other != "map" => errs.push(Error::invalid(&at, other, why)),
         _ => {}
     }
     let Some(list @ ("map" | "set")) = schema.x_kubernetes_list_type.as_deref() else { return };
@@ -29,31 +43,31 @@ pub(super) fn check(schema: &JSONSchemaProps, path: &Path, found: &mut ErrorList
     let at = path.child("items");
     if items.nullable == Some(true) {
         let why = format!("cannot be nullable when x-kubernetes-list-type is {list}");
-        found.push(Error::forbidden(&at.child("nullable"), &why));
+        errs.push(Error::forbidden(&at.child("nullable"), &why));
     }
-    if list == "map" { map_items(keys, items, path, found) } else { set_items(items, &at, found) }
+    if list == "map" { map_items(keys, items, path, errs) } else { set_items(items, &at, errs) }
 }
 
-fn sort(
+fn check_type_extension(
     given: Option<&str>,
     of: &str,
     (wanted, kind): (&str, &str),
     known: &[&str],
     path: &Path,
-    found: &mut ErrorList,
+    errs: &mut ErrorList,
 ) {
     let Some(given) = given else { return };
     if kind != wanted {
         let (at, why) = (path.child("type"), format!("must be {wanted} if x-kubernetes-{of}-type is specified"));
-        found.push(if kind.is_empty() { Error::required(&at, &why) } else { Error::invalid(&at, kind, &why) });
+        errs.push(if kind.is_empty() { Error::required(&at, &why) } else { Error::invalid(&at, kind, &why) });
     }
     if !known.contains(&given) {
-        found.push(Error::not_supported(&path.child(&format!("x-kubernetes-{of}-type")), given, known));
+        errs.push(Error::not_supported(&path.child(&format!("x-kubernetes-{of}-type")), given, known));
     }
 }
 
 /// Checks that the items of a set are atomic.
-fn set_items(items: &JSONSchemaProps, path: &Path, found: &mut ErrorList) {
+fn set_items(items: &JSONSchemaProps, path: &Path, errs: &mut ErrorList) {
     const WHY: &str = "must be atomic as item of a list with x-kubernetes-list-type=set";
     let (name, given) = match items.type_.as_deref() {
         Some("array") => ("x-kubernetes-list-type", items.x_kubernetes_list_type.as_deref().unwrap_or("atomic")),
@@ -61,19 +75,19 @@ fn set_items(items: &JSONSchemaProps, path: &Path, found: &mut ErrorList) {
         _ => return,
     };
     if given != "atomic" {
-        found.push(Error::invalid(&path.child(name), given, WHY));
+        errs.push(Error::invalid(&path.child(name), given, WHY));
     }
 }
 
-fn map_items(keys: &[String], items: &JSONSchemaProps, path: &Path, found: &mut ErrorList) {
+fn map_items(keys: &[String], items: &JSONSchemaProps, path: &Path, errs: &mut ErrorList) {
     let at = path.child("x-kubernetes-list-map-keys");
     if keys.is_empty() {
-        found.push(Error::required(&at, "must not be empty if x-kubernetes-list-type is map"));
+        errs.push(Error::required(&at, "must not be empty if x-kubernetes-list-type is map"));
     }
     let kind = items.type_.as_deref().unwrap_or_default();
     if kind != "object" {
         let why = "must be object if parent array's x-kubernetes-list-type is map";
-        return found.push(Error::invalid(&path.child("items").child("type"), kind, why));
+        return errs.push(Error::invalid(&path.child("items").child("type"), kind, why));
     }
     // Both errors show all keys, so each is formatted only once.
     let duplicate = LazyCell::new(|| Error::invalid(&at, keys.to_vec(), "must not contain duplicate entries"));
@@ -81,29 +95,29 @@ fn map_items(keys: &[String], items: &JSONSchemaProps, path: &Path, found: &mut 
     let required: BTreeSet<&String> = items.required.iter().flatten().collect();
     let mut seen = BTreeSet::new();
     for key in keys {
-        if found.is_full() {
+        if errs.is_full() {
             return;
         }
         if !seen.insert(key) {
-            found.push(Error::clone(&duplicate));
+            errs.push(Error::clone(&duplicate));
         }
         let Some(property) = items.properties.as_ref().and_then(|all| all.get(key)) else {
-            found.push(Error::clone(&unknown));
+            errs.push(Error::clone(&unknown));
             continue;
         };
         let of_key = path.child("items").child("properties").key(key);
         if let Some(kind @ ("array" | "object")) = property.type_.as_deref() {
             let why = "must be a scalar type if parent array's x-kubernetes-list-type is map";
-            found.push(Error::invalid(&of_key.child("type"), kind, why));
+            errs.push(Error::invalid(&of_key.child("type"), kind, why));
         }
         if !required.contains(key) && property.default.is_none() {
             let why = "this property is in x-kubernetes-list-map-keys, so it must have a default or be a required \
                        property";
-            found.push(Error::required(&of_key.child("default"), why));
+            errs.push(Error::required(&of_key.child("default"), why));
         }
         if property.nullable == Some(true) {
             let why = "this property is in x-kubernetes-list-map-keys, so it cannot be nullable";
-            found.push(Error::forbidden(&of_key.child("nullable"), why));
+            errs.push(Error::forbidden(&of_key.child("nullable"), why));
         }
     }
 }
@@ -113,25 +127,25 @@ mod tests {
     use super::*;
 
     fn errors(keys: &[String], items: JSONSchemaProps) -> ErrorList {
-        let (items, mut found) = (JSONSchemaProps { type_: Some("object".to_owned()), ..items }, ErrorList::new());
-        map_items(keys, &items, &Path::new("s"), &mut found);
-        found
+        let (items, mut errs) = (JSONSchemaProps { type_: Some("object".to_owned()), ..items }, ErrorList::new());
+        map_items(keys, &items, &Path::new("s"), &mut errs);
+        errs
     }
 
     #[test]
     fn an_optional_key_is_found_among_many_map_keys() {
         let keys: Vec<String> = (0..40_000).map(|n| format!("k{n}")).collect();
         let properties = Some(keys.iter().map(|key| (key.clone(), JSONSchemaProps::default())).collect());
-        let found =
+        let errs =
             errors(&keys, JSONSchemaProps { properties, required: Some(keys[1..].to_vec()), ..Default::default() });
-        assert_eq!(Vec::from_iter(found.iter().map(|error| error.path.as_str())), ["s.items.properties[k0].default"]);
+        assert_eq!(Vec::from_iter(errs.iter().map(|error| error.path.as_str())), ["s.items.properties[k0].default"]);
     }
 
     #[test]
     fn many_invalid_map_keys_fill_the_error_list() {
-        let found = errors(&vec!["k".to_owned(); 50_000], JSONSchemaProps::default());
-        let details = Vec::from_iter(found.iter().take(2).filter_map(|error| error.body().rsplit(": ").next()));
+        let errs = errors(&vec!["k".to_owned(); 50_000], JSONSchemaProps::default());
+        let details = Vec::from_iter(errs.iter().take(2).filter_map(|error| error.body().rsplit(": ").next()));
         assert_eq!(details, ["entries must all be names of item properties", "must not contain duplicate entries"]);
-        assert!(found.is_full());
+        assert!(errs.is_full());
     }
 }

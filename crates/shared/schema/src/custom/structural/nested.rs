@@ -7,8 +7,8 @@ use api::k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
 };
 
 /// As upstream, only junctors at the `root` are limited to the fields that the schema declares.
-pub(super) fn check(schema: &JSONSchemaProps, path: &Path, root: bool, found: &mut ErrorList) {
-    let around = root.then_some(schema);
+pub(super) fn check(schema: &JSONSchemaProps, path: &Path, root: bool, errs: &mut ErrorList) {
+    let outer = root.then_some(schema);
     let mut checked = JSONSchemaProps {
         all_of: schema.all_of.clone(),
         any_of: schema.any_of.clone(),
@@ -21,7 +21,7 @@ pub(super) fn check(schema: &JSONSchemaProps, path: &Path, root: bool, found: &m
         first.any_of.take_if(|list| is_int_or_string(list));
     }
     for (of, at) in alternatives(&checked, path) {
-        junctor(of, around, &at, found);
+        junctor(of, outer, &at, errs);
     }
 }
 
@@ -41,16 +41,16 @@ fn is_int_or_string(list: &[JSONSchemaProps]) -> bool {
     *list == [of("integer"), of("string")]
 }
 
-fn only_checks(schema: &JSONSchemaProps, path: &Path, found: &mut ErrorList) {
-    let filled = |text: &Option<String>| text.as_ref().is_some_and(|text| !text.is_empty());
+fn only_checks(schema: &JSONSchemaProps, path: &Path, errs: &mut ErrorList) {
+    let is_nonempty = |text: &Option<String>| text.as_ref().is_some_and(|text| !text.is_empty());
     let is = |flag: Option<bool>| flag == Some(true);
     let adds = !matches!(schema.additional_properties, None | Some(JSONSchemaPropsOrBool::Bool(false)));
     let must_not = [
-        ("type", filled(&schema.type_), "must be empty"),
+        ("type", is_nonempty(&schema.type_), "must be empty"),
         ("additionalProperties", adds, "must be undefined"),
         ("default", schema.default.is_some(), "must be undefined"),
-        ("title", filled(&schema.title), "must be empty"),
-        ("description", filled(&schema.description), "must be empty"),
+        ("title", is_nonempty(&schema.title), "must be empty"),
+        ("description", is_nonempty(&schema.description), "must be empty"),
         ("nullable", is(schema.nullable), "must be false"),
         ("x-kubernetes-preserve-unknown-fields", is(schema.x_kubernetes_preserve_unknown_fields), "must be false"),
         ("x-kubernetes-embedded-resource", is(schema.x_kubernetes_embedded_resource), "must be false"),
@@ -60,40 +60,40 @@ fn only_checks(schema: &JSONSchemaProps, path: &Path, found: &mut ErrorList) {
         ("x-kubernetes-map-type", schema.x_kubernetes_map_type.is_some(), "must be undefined"),
         ("x-kubernetes-validations", schema.x_kubernetes_validations.is_some(), "must be empty"),
     ];
-    for (name, _, why) in must_not.iter().filter(|(_, said, _)| *said) {
-        found.push(Error::forbidden(&path.child(name), &format!("{why} to be structural")));
+    for (name, _, why) in must_not.iter().filter(|(_, is_set, _)| *is_set) {
+        errs.push(Error::forbidden(&path.child(name), &format!("{why} to be structural")));
     }
 }
 
-/// Validates one alternative. `around` is the enclosing schema, if the alternative is limited to its fields.
-fn junctor(schema: &JSONSchemaProps, around: Option<&JSONSchemaProps>, path: &Path, found: &mut ErrorList) {
-    only_checks(schema, path, found);
+/// Validates one alternative. `outer` is the enclosing schema, if the alternative is limited to its fields.
+fn junctor(schema: &JSONSchemaProps, outer: Option<&JSONSchemaProps>, path: &Path, errs: &mut ErrorList) {
+    only_checks(schema, path, errs);
     for (name, member) in schema.properties.iter().flatten() {
         let at = path.child("properties").key(name);
         if name == "metadata" {
-            found.push(Error::forbidden(&at, "must not be specified in a nested context"));
+            errs.push(Error::forbidden(&at, "must not be specified in a nested context"));
         }
-        let defined = around.and_then(|around| around.properties.as_ref()?.get(name));
-        if around.is_some() && defined.is_none() {
-            found.push(Error::required(&missing(&at), &format!("because it is defined in {at}")));
+        let defined = outer.and_then(|outer| outer.properties.as_ref()?.get(name));
+        if outer.is_some() && defined.is_none() {
+            errs.push(Error::required(&declaration_path(&at), &format!("because it is defined in {at}")));
         }
-        junctor(member, defined, &at, found);
+        junctor(member, defined, &at, errs);
     }
     if let Some(JSONSchemaPropsOrArray::Schema(items)) = &schema.items {
         let at = path.child("items");
-        let defined = around.filter(|around| around.items.is_some()).and_then(crate::cel::bounds::items);
-        if around.is_some() && defined.is_none() {
-            found.push(Error::required(&missing(&at), &format!("because it is defined in {at}")));
+        let defined = outer.filter(|outer| outer.items.is_some()).and_then(crate::json_schema::element);
+        if outer.is_some() && defined.is_none() {
+            errs.push(Error::required(&declaration_path(&at), &format!("because it is defined in {at}")));
         }
-        junctor(items, defined, &at, found);
+        junctor(items, defined, &at, errs);
     }
     for (of, at) in alternatives(schema, path) {
-        junctor(of, around, &at, found);
+        junctor(of, outer, &at, errs);
     }
 }
 
 /// Returns the path at which a field must be declared: the same path without its junctors.
-fn missing(path: &Path) -> Path {
+fn declaration_path(path: &Path) -> Path {
     let kept = path.as_str().split('.').filter(|step| {
         let name = step.split('[').next().unwrap_or_default();
         !matches!(name, "allOf" | "anyOf" | "oneOf" | "not")

@@ -17,15 +17,15 @@ const REASONS: &[&str] = &["FieldValueDuplicate", "FieldValueForbidden", "FieldV
 
 /// The effect of the enclosing lists and maps on a subschema's rules.
 #[derive(Clone, Copy)]
-pub(super) struct Within<'a> {
+pub(super) struct Enclosing<'a> {
     /// How often the value can occur in one object, if all enclosing lists and maps are bounded.
     times: Option<u64>,
     /// The outermost list whose items cannot be correlated with old ones.
     uncorrelatable: Option<&'a Path>,
 }
 
-impl<'a> Within<'a> {
-    pub const NOTHING: Self = Self { times: Some(1), uncorrelatable: None };
+impl<'a> Enclosing<'a> {
+    pub const NONE: Self = Self { times: Some(1), uncorrelatable: None };
 
     /// Returns the context for the items of a list, or the values of a map.
     pub fn and(self, schema: &JSONSchemaProps, path: &'a Path) -> Self {
@@ -41,74 +41,74 @@ pub(super) fn check(
     schema: &JSONSchemaProps,
     path: &Path,
     root: bool,
-    within: Within<'_>,
+    enclosing: Enclosing<'_>,
     costs: &mut Costs,
-    found: &mut ErrorList,
+    errs: &mut ErrorList,
 ) {
-    let times = LazyCell::new(|| within.times.unwrap_or_else(|| bounds::most(schema)));
+    let times = LazyCell::new(|| enclosing.times.unwrap_or_else(|| bounds::max_occurrences(schema)));
     for (at, rule) in schema.x_kubernetes_validations.iter().flatten().enumerate() {
         let path = path.child("x-kubernetes-validations").index(at);
         let at = path.child("rule");
         let estimate = |text, wanted| cost(text, wanted, &models(rule, schema), schema, root);
         match estimate(&rule.rule, ResultType::Bool) {
-            _ if rule.rule.trim().is_empty() => found.push(Error::required(&at, "rule is not specified")),
-            Err(why) => found.push(unfit(rule, &at, &why)),
+            _ if rule.rule.trim().is_empty() => errs.push(Error::required(&at, "rule is not specified")),
+            Err(why) => errs.push(invalid_rule(rule, &at, &why)),
             Ok(cost) => {
-                costs.add(cost.saturating_mul(*times), &path, "rule", found);
-                transition(rule, within, &path, found);
+                costs.add(cost.saturating_mul(*times), &path, "rule", errs);
+                transition(rule, enclosing, &path, errs);
             }
         }
-        refusal(rule, schema, &path, found);
+        violation_fields(rule, schema, &path, errs);
         let Some(message) = rule.message_expression.as_ref().filter(|text| !text.is_empty()) else { continue };
         let at = path.child("messageExpression");
         match estimate(message, ResultType::String) {
             _ if message.trim().is_empty() => {
-                found.push(Error::required(&at, "messageExpression must be non-empty if specified"))
+                errs.push(Error::required(&at, "messageExpression must be non-empty if specified"))
             }
-            Err(why) => found.push(unfit(rule, &at, &why)),
-            Ok(cost) => costs.add(cost, &path, "messageExpression", found),
+            Err(why) => errs.push(invalid_rule(rule, &at, &why)),
+            Ok(cost) => costs.add(cost, &path, "messageExpression", errs),
         }
     }
 }
 
-fn transition(rule: &ValidationRule, within: Within<'_>, path: &Path, found: &mut ErrorList) {
-    let asks = || Expression::compile(&rule.rule, SCOPE).is_ok_and(|rule| rule.names("oldSelf"));
-    if let Some(list) = within.uncorrelatable.filter(|_| asks()) {
+fn transition(rule: &ValidationRule, enclosing: Enclosing<'_>, path: &Path, errs: &mut ErrorList) {
+    let uses_old_self = || Expression::compile(&rule.rule, SCOPE).is_ok_and(|rule| rule.names("oldSelf"));
+    if let Some(list) = enclosing.uncorrelatable.filter(|_| uses_old_self()) {
         let why = format!("oldSelf cannot be used on the uncorrelatable portion of the schema within {list}");
-        found.push(Error::invalid(&path.child("rule"), rule.rule.as_str(), &why));
+        errs.push(Error::invalid(&path.child("rule"), rule.rule.as_str(), &why));
     }
-    if let Some(optional) = rule.optional_old_self.filter(|_| !asks()) {
+    if let Some(optional) = rule.optional_old_self.filter(|_| !uses_old_self()) {
         let why = "may not be set if oldSelf is not used in rule";
-        found.push(Error::invalid(&path.child("optionalOldSelf"), optional, why));
+        errs.push(Error::invalid(&path.child("optionalOldSelf"), optional, why));
     }
 }
 
 /// Validates the fields that describe a violation, such as `message` and `fieldPath`.
-fn refusal(rule: &ValidationRule, schema: &JSONSchemaProps, path: &Path, found: &mut ErrorList) {
+fn violation_fields(rule: &ValidationRule, schema: &JSONSchemaProps, path: &Path, errs: &mut ErrorList) {
     let message = rule.message.clone().unwrap_or_default();
-    let broken = |text: &str| text.trim().contains(['\n', '\r']);
+    let has_line_break = |text: &str| text.trim().contains(['\n', '\r']);
     let at = path.child("message");
     if !message.is_empty() && message.trim().is_empty() {
-        found.push(Error::invalid(&at, message.as_str(), "must be non-empty if specified"));
-    } else if broken(&message) {
-        found.push(Error::invalid(&at, message.as_str(), "must not contain line breaks"));
-    } else if broken(&rule.rule) && message.trim().is_empty() {
-        found.push(Error::required(&at, "message must be specified if rule contains line breaks"));
+        errs.push(Error::invalid(&at, message.as_str(), "must be non-empty if specified"));
+    } else if has_line_break(&message) {
+        errs.push(Error::invalid(&at, message.as_str(), "must not contain line breaks"));
+    } else if has_line_break(&rule.rule) && message.trim().is_empty() {
+        errs.push(Error::required(&at, "message must be specified if rule contains line breaks"));
     }
     if let Some(reason) = rule.reason.as_deref().filter(|reason| !REASONS.contains(reason)) {
-        found.push(Error::not_supported(&path.child("reason"), reason, REASONS));
+        errs.push(Error::not_supported(&path.child("reason"), reason, REASONS));
     }
     if let Some(field) =
         rule.field_path.as_deref().filter(|field| field.ends_with(['.', ' ']) || below(schema, field).is_none())
     {
-        found.push(Error::invalid(&path.child("fieldPath"), field, "must be a valid path"));
+        errs.push(Error::invalid(&path.child("fieldPath"), field, "must be a valid path"));
     }
 }
 
 fn below<'s>(schema: &'s JSONSchemaProps, path: &str) -> Option<&'s JSONSchemaProps> {
     path.parse::<JsonPath>().ok()?.fields()?.into_iter().try_fold(schema, |of, name| match &of.properties {
         Some(fields) => fields.get(name),
-        None => bounds::items(of).filter(|_| of.items.is_none()),
+        None => crate::json_schema::element(of).filter(|_| of.items.is_none()),
     })
 }
 
@@ -126,9 +126,9 @@ fn models<'s>(rule: &ValidationRule, schema: &'s JSONSchemaProps) -> Models<'s> 
 /// Type-checks a rule, which must return a boolean, or a message expression, which must return a string.
 fn compile(text: &str, wanted: ResultType, models: &Models<'_>) -> Result<(), String> {
     models.admit(text, SCOPE, wanted).map_err(|error| match (wanted, error) {
-        (ResultType::Bool, CheckError::Answer { .. }) => "cel expression must evaluate to a bool".to_owned(),
+        (ResultType::Bool, CheckError::WrongType { .. }) => "cel expression must evaluate to a bool".to_owned(),
         (ResultType::Bool, CheckError::Compile(error)) => error.to_string(),
-        (_, CheckError::Answer { .. }) => "messageExpression must evaluate to a string".to_owned(),
+        (_, CheckError::WrongType { .. }) => "messageExpression must evaluate to a string".to_owned(),
         (_, CheckError::Compile(error)) => format!("messageExpression {error}"),
     })
 }
@@ -149,7 +149,7 @@ fn cost(
     seen.error.map_or(Ok(seen.cost), |error| Err(format!("compilation failed: ERROR: {error}")))
 }
 
-fn unfit(rule: &ValidationRule, path: &Path, why: &str) -> Error {
+fn invalid_rule(rule: &ValidationRule, path: &Path, why: &str) -> Error {
     Error::invalid(path, serde_json::to_value(rule).unwrap_or_default(), why)
 }
 
@@ -168,16 +168,16 @@ mod tests {
             "any": {"x-kubernetes-preserve-unknown-fields": true},
             "counts": {"type": "object", "maxProperties": 8, "additionalProperties": {"type": "integer"}},
         }});
-        let mut found = ErrorList::new();
+        let mut errs = ErrorList::new();
         super::check(
             &serde_json::from_value(schema).expect("a schema"),
             &Path::default(),
             true,
-            Within::NOTHING,
+            Enclosing::NONE,
             &mut Costs::default(),
-            &mut found,
+            &mut errs,
         );
-        assert!(found.is_empty() == expected.is_empty() && found.to_string().contains(expected), "{rule}: {found}");
+        assert!(errs.is_empty() == expected.is_empty() && errs.to_string().contains(expected), "{rule}: {errs}");
     }
 
     #[test]
@@ -249,8 +249,8 @@ mod tests {
             x_kubernetes_validations: Some(vec![ValidationRule { rule: "true".to_owned(), ..Default::default() }; 300]),
             ..Default::default()
         };
-        let (unbounded, mut found) = (Within { times: None, uncorrelatable: None }, ErrorList::new());
-        super::check(&schema, &Path::default(), false, unbounded, &mut Costs::default(), &mut found);
-        assert!(found.is_empty(), "{found}");
+        let (unbounded, mut errs) = (Enclosing { times: None, uncorrelatable: None }, ErrorList::new());
+        super::check(&schema, &Path::default(), false, unbounded, &mut Costs::default(), &mut errs);
+        assert!(errs.is_empty(), "{errs}");
     }
 }

@@ -4,7 +4,7 @@ use super::*;
 
 fn patched(kind: &str, live: &Value, patch: &Value) -> Result<(Value, Vec<String>), MergeError> {
     let node = Schemas::builtin().kind("", "v1", kind).expect("a known kind");
-    strategic_merge_with_warnings(live, patch, node, false)
+    strategic_merge(live, patch, node, false)
 }
 
 #[test]
