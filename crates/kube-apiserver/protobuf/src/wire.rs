@@ -115,12 +115,12 @@ impl Writer {
         self.varint(u64::from(number) << 3 | wire_type);
     }
 
-    pub fn varint_field(&mut self, number: u32, value: u64) {
+    pub(crate) fn varint_field(&mut self, number: u32, value: u64) {
         self.key(number, 0);
         self.varint(value);
     }
 
-    pub fn fixed64(&mut self, number: u32, bits: u64) {
+    pub(crate) fn fixed64(&mut self, number: u32, bits: u64) {
         self.key(number, 1);
         self.0.extend_from_slice(&bits.to_le_bytes());
     }
@@ -156,7 +156,7 @@ impl Writer {
     }
 }
 
-pub fn varint(bytes: &mut &[u8]) -> Result<u64, Error> {
+pub(crate) fn varint(bytes: &mut &[u8]) -> Result<u64, Error> {
     let mut value = 0_u64;
     for shift in (0..64).step_by(7) {
         let (first, rest) = bytes.split_first().ok_or(Error::Truncated)?;

@@ -48,7 +48,7 @@ impl Amounts {
     }
 
     /// Subtracts `other`, stopping at zero.
-    pub fn subtract(&mut self, other: &Self) {
+    pub(crate) fn subtract(&mut self, other: &Self) {
         for (name, amount) in &mut self.0 {
             let rest = *amount - other.get(name).unwrap_or_default();
             *amount = if rest.is_negative() { Quantity::ZERO } else { rest };

@@ -19,7 +19,7 @@ mod selinux_policy;
 pub mod strategy;
 pub mod validation;
 mod versioned;
-pub mod warnings;
+mod warnings;
 
 pub use decode::metadata_without_managed_fields;
 pub use kinds::{Row, TABLE, strategy_for};

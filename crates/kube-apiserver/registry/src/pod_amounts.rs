@@ -71,7 +71,7 @@ pub fn of_containers(spec: &PodSpec) -> PodAmounts {
     PodAmounts { requests: total(spec, &|c| requests_of(c, &none)), limits: total(spec, &|c| limits_of(c, &none)) }
 }
 
-pub fn of_requirements(resources: Option<&ResourceRequirements>) -> PodAmounts {
+pub(crate) fn of_requirements(resources: Option<&ResourceRequirements>) -> PodAmounts {
     PodAmounts {
         requests: Amounts::of(resources.and_then(|r| r.requests.as_ref())),
         limits: Amounts::of(resources.and_then(|r| r.limits.as_ref())),
@@ -137,7 +137,7 @@ fn is_infeasible(pod: &Pod) -> bool {
 }
 
 /// Returns whether a resource can be set at the pod level.
-pub fn is_pod_level(name: &str) -> bool {
+pub(crate) fn is_pod_level(name: &str) -> bool {
     matches!(name, "cpu" | "memory") || name.starts_with("hugepages-")
 }
 

@@ -19,8 +19,8 @@ pub use self::changes::Changed;
 pub use self::draft::{Conversions, Decoded, Draft};
 use crate::decode::without_managed_fields;
 
-/// The limit on JSON objects in a resource. Three bytes of a body, `{},`, take kilobytes as a container with its defaults.
-/// No real resource of 1.5 MiB has this many.
+/// The limit on JSON objects in a resource. Three bytes of a body, `{},`, take kilobytes as a container with its
+/// defaults. No real resource of 1.5 MiB has this many.
 const MAX_PARTS: usize = 100_000;
 
 /// The properties of a write that a strategy may use besides the objects.

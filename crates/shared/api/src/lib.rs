@@ -5,7 +5,7 @@
 
 pub mod conversion;
 pub mod devices;
-pub mod duration;
+mod duration;
 pub mod extended;
 pub mod field;
 pub mod jsonpath;

@@ -3,10 +3,10 @@
 
 use std::fmt::Write as _;
 
-pub const LABEL_MAX: usize = 63;
+const LABEL_MAX: usize = 63;
 pub const SUBDOMAIN_MAX: usize = 253;
-pub const QUALIFIED_NAME_MAX: usize = 63;
-pub const PORT_NAME_MAX: usize = 15;
+const QUALIFIED_NAME_MAX: usize = 63;
+const PORT_NAME_MAX: usize = 15;
 /// `generateName` is truncated to this length, so that the generated name is still a valid DNS label.
 const GENERATED_BASE_MAX: usize = LABEL_MAX - GENERATED_SUFFIX;
 const GENERATED_SUFFIX: usize = 5;
@@ -217,7 +217,7 @@ pub fn generate(base: &str, seed: u64) -> String {
 }
 
 /// `length` characters of the alphabet of generated names.
-pub fn random_suffix(length: usize, seed: u64) -> String {
+pub(crate) fn random_suffix(length: usize, seed: u64) -> String {
     let mut state = seed;
     let pick = |_| {
         // splitmix64: every seed, also a small one, spreads over the whole alphabet.

@@ -11,7 +11,7 @@ use crate::names::{self, NameRule};
 use crate::table::Scope;
 
 /// Keys and values of all annotations together.
-pub const ANNOTATIONS_MAX_BYTES: usize = 256 * 1024;
+pub(crate) const ANNOTATIONS_MAX_BYTES: usize = 256 * 1024;
 
 const IMMUTABLE: &str = "field is immutable";
 const REPEATED_OWNERS: &str = ".metadata.ownerReferences contains duplicate entries; API server dedups owner \

@@ -1,25 +1,25 @@
 //! Printed tables: the columns and cells of each kind, as `kubectl get` shows them. One file per group of kinds.
 //! Cells are always made for the wide form; a client hides columns by their priority.
 
-pub mod admission;
-pub mod aggregation;
+pub(crate) mod admission;
+pub(crate) mod aggregation;
 pub mod autoscaling;
 pub mod batch;
 pub mod certificates;
-pub mod config;
+pub(crate) mod config;
 pub(crate) mod crd;
 pub mod custom;
-pub mod device;
+pub(crate) mod device;
 pub mod events;
-pub mod flow;
-pub mod network;
+pub(crate) mod flow;
+pub(crate) mod network;
 pub mod node;
-pub mod pod;
+pub(crate) mod pod;
 pub mod policy;
 pub(crate) mod promoted;
 pub mod rbac;
 pub mod storage;
-pub mod workload;
+pub(crate) mod workload;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use serde::Deserialize;

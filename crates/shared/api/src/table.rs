@@ -138,7 +138,7 @@ pub struct Column {
 }
 
 /// Makes the cells of one object.
-pub type CellMaker = fn(object: &Value) -> Vec<Cell>;
+pub(crate) type CellMaker = fn(object: &Value) -> Vec<Cell>;
 
 #[derive(Clone, Debug)]
 pub enum Cells {
@@ -156,7 +156,7 @@ pub struct CellPath {
 
 /// Reads a selectable field such as `spec.nodeName`. An absent field is the empty string. Lists may have been removed
 /// from the object, so it must not read them.
-pub type FieldReader = fn(object: &Value) -> String;
+pub(crate) type FieldReader = fn(object: &Value) -> String;
 
 #[derive(Clone, Debug)]
 pub enum FieldGetter {

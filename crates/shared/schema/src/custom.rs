@@ -152,7 +152,8 @@ impl Custom {
         self.pruned(object, unknown, validation).map(|read| self.without_nulls(read))
     }
 
-    /// Decodes the result of a server-side apply. Nulls that the schema does not allow are kept, for validation to reject.
+    /// Decodes the result of a server-side apply. Nulls that the schema does not allow are kept, for validation to
+    /// reject.
     pub fn decode_applied(&self, value: &Value) -> Result<Value, DecodeError> {
         let (object, _) = decode::decode_value(value, &self.gvk, &self.envelope, FieldValidation::Ignore)?;
         let (mut object, _) = self.pruned(object, Vec::new(), FieldValidation::Ignore)?;

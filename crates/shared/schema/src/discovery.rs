@@ -81,7 +81,7 @@ pub fn aggregated(table: &Table, legacy: bool, shape: Aggregated) -> Value {
 }
 
 /// Returns the hash that clients compare to detect a change of storage version.
-pub fn storage_version_hash(group: &str, version: &str, kind: &str) -> String {
+fn storage_version_hash(group: &str, version: &str, kind: &str) -> String {
     let hash = Sha256::digest(format!("{group}/{version}/{kind}"));
     BASE64_STANDARD.encode(&hash[..8])
 }

@@ -4,14 +4,14 @@
 //! Pure: the schemas are built from the generated types and data tables, without IO.
 
 pub mod apply;
-pub mod builtin;
+mod builtin;
 pub mod cel;
 pub mod custom;
-pub mod decode;
+mod decode;
 pub mod discovery;
 mod json_schema;
-pub mod merge;
-pub mod node;
+mod merge;
+mod node;
 pub mod openapi;
 pub mod re2;
 mod schema_cache;

@@ -142,7 +142,7 @@ impl Definition {
     }
 
     /// As Go names the type: `v1.DeploymentSpec`.
-    pub fn go_name(&self) -> &str {
+    pub(crate) fn go_name(&self) -> &str {
         match self.name.rmatch_indices('.').nth(1) {
             Some((at, _)) => &self.name[at + 1..],
             None => &self.name,

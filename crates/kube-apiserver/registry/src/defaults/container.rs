@@ -111,7 +111,7 @@ fn lifecycle(hooks: &mut Lifecycle) {
 }
 
 /// A container's requests default to its limits, resource by resource. Applies to pods, not to templates.
-pub fn requests_from_limits(resources: &mut Option<ResourceRequirements>) {
+pub(crate) fn requests_from_limits(resources: &mut Option<ResourceRequirements>) {
     if let Some(resources) = resources {
         super::fill_list(&mut resources.requests, resources.limits.as_ref());
     }

@@ -3,12 +3,12 @@
 //! Every function is idempotent and fills only what is absent. Structs that upstream always writes out, even empty
 //! (`resources: {}`), are filled too, so that what a client reads back has upstream's shape.
 
-pub mod container;
-pub mod device;
-pub mod label_keys;
-pub mod pod_spec;
+pub(crate) mod container;
+pub(crate) mod device;
+pub(crate) mod label_keys;
+pub(crate) mod pod_spec;
 pub mod template;
-pub mod volume;
+pub(crate) mod volume;
 
 use std::collections::BTreeMap;
 

@@ -27,7 +27,7 @@ pub fn pod_spec(spec: &mut PodSpec) {
 }
 
 /// Applies the defaults that only pods get.
-pub fn pod_only(spec: &mut PodSpec) {
+pub(crate) fn pod_only(spec: &mut PodSpec) {
     fill(&mut spec.enable_service_links, true);
     if spec.termination_grace_period_seconds.is_some_and(|seconds| seconds < 0) {
         spec.termination_grace_period_seconds = Some(1);

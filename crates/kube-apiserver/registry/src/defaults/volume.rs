@@ -98,14 +98,14 @@ fn downward_item(item: &mut DownwardAPIVolumeFile) {
     }
 }
 
-pub fn claim_storage(spec: &mut PersistentVolumeClaimSpec) {
+pub(crate) fn claim_storage(spec: &mut PersistentVolumeClaimSpec) {
     fill(&mut spec.volume_mode, "Filesystem".to_owned());
     let resources = spec.resources.get_or_insert_default();
     super::round([&mut resources.limits, &mut resources.requests]);
 }
 
 /// Fills `dataSource` and `dataSourceRef` from each other, since they are equivalent within a namespace.
-pub fn data_sources(spec: &mut PersistentVolumeClaimSpec) {
+pub(crate) fn data_sources(spec: &mut PersistentVolumeClaimSpec) {
     if let (Some(source), None) = (&spec.data_source, &spec.data_source_ref) {
         spec.data_source_ref = Some(k8s_openapi::api::core::v1::TypedObjectReference {
             api_group: source.api_group.clone(),
@@ -126,7 +126,7 @@ pub fn data_sources(spec: &mut PersistentVolumeClaimSpec) {
 
 /// Fills both fields if the old PVC template has both. Templates used to be stored that way, whichever field their
 /// manifest set.
-pub fn data_sources_as_before(new: &mut PersistentVolumeClaimSpec, old: &PersistentVolumeClaimSpec) {
+pub(crate) fn data_sources_as_before(new: &mut PersistentVolumeClaimSpec, old: &PersistentVolumeClaimSpec) {
     if old.data_source.is_some() && old.data_source_ref.is_some() {
         data_sources(new);
     }

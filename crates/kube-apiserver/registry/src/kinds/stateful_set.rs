@@ -20,8 +20,9 @@ use crate::validation::{
 };
 use crate::warnings;
 
-const MUTABLE_FIELDS_ONLY: &str = "updates to statefulset spec for fields other than 'replicas', 'ordinals', 'template', \
-    'updateStrategy', 'revisionHistoryLimit', 'persistentVolumeClaimRetentionPolicy' and 'minReadySeconds' are forbidden";
+const MUTABLE_FIELDS_ONLY: &str = "updates to statefulset spec for fields other than 'replicas', 'ordinals', \
+    'template', 'updateStrategy', 'revisionHistoryLimit', 'persistentVolumeClaimRetentionPolicy' and \
+    'minReadySeconds' are forbidden";
 
 pub struct Rules;
 

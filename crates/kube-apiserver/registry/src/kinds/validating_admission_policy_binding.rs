@@ -12,8 +12,8 @@ use crate::validation::admission::{matching, policy};
 use crate::validation::{Error, ErrorList, Path, names, required_name, spec, supported};
 
 const ACTIONS: &[&str] = &["Audit", "Deny", "Warn"];
-const DENY_AND_WARN: &str = "must not contain both Deny and Warn (repeating the same validation failure information in the API \
-    response and headers serves no purpose)";
+const DENY_AND_WARN: &str = "must not contain both Deny and Warn (repeating the same validation failure \
+    information in the API response and headers serves no purpose)";
 
 pub struct Rules;
 

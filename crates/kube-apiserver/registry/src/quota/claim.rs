@@ -14,7 +14,7 @@ const STORAGE: &str = "requests.storage";
 /// `gold.storageclass.storage.k8s.io/requests.storage`
 const OF_CLASS: &str = ".storageclass.storage.k8s.io/";
 
-pub fn is_measured(name: &str) -> bool {
+pub(crate) fn is_measured(name: &str) -> bool {
     let name = name.split_once(OF_CLASS).map_or(name, |(_, name)| name);
     matches!(name, CLAIMS | STORAGE)
 }

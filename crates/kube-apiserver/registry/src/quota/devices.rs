@@ -14,7 +14,7 @@ const OF_CLASS: &str = ".deviceclass.resource.k8s.io/devices";
 /// A request for all devices is charged the most that a claim can be allocated.
 const MAX_ALLOCATED: i64 = 32;
 
-pub fn is_measured(name: &str) -> bool {
+pub(crate) fn is_measured(name: &str) -> bool {
     name.ends_with(OF_CLASS)
 }
 

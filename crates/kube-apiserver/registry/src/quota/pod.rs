@@ -31,7 +31,7 @@ const MEASURED: [&str; 10] = [
 /// If a quota limits one of these, every container must specify it.
 const MUST_SPECIFY: [&str; 6] = ["cpu", "limits.cpu", "limits.memory", "memory", "requests.cpu", "requests.memory"];
 
-pub fn is_measured(name: &str) -> bool {
+pub(crate) fn is_measured(name: &str) -> bool {
     let requested = name.strip_prefix(REQUESTS);
     MEASURED.contains(&name)
         || name.starts_with(HUGE_PAGES)
@@ -82,7 +82,7 @@ fn measured(amounts: &PodAmounts) -> Amounts {
 }
 
 /// Rejects a pod whose containers omit a resource that a quota limits. Pod-level resources are enough.
-pub fn check_specified(pod: &Pod, limited: &Amounts) -> Result<(), String> {
+pub(crate) fn check_specified(pod: &Pod, limited: &Amounts) -> Result<(), String> {
     let Some(spec) = &pod.spec else { return Ok(()) };
     let pod_level = pod_amounts::of_requirements(spec.resources.as_ref());
     if !pod_level.requests.is_empty() || !pod_level.limits.is_empty() {

@@ -44,7 +44,7 @@ impl Snapshot {
     }
 
     /// Returns `declared`, widened to include every part that has changed.
-    pub fn widen(&self, tree: &Value, declared: Changed) -> Changed {
+    pub(crate) fn widen(&self, tree: &Value, declared: Changed) -> Changed {
         let changed = self.0.iter().find(|(part, before)| *part > declared && copy(tree, *part) != *before);
         changed.map_or(declared, |(part, _)| *part)
     }

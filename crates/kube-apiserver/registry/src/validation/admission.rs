@@ -1,8 +1,8 @@
 //! The validation that webhook configurations and admission policies share: rules and match conditions.
 
-pub mod matching;
-pub mod policy;
-pub mod rules;
+pub(crate) mod matching;
+pub(crate) mod policy;
+pub(crate) mod rules;
 pub mod webhook;
 
 use std::collections::BTreeSet;

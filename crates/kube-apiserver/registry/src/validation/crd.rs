@@ -4,7 +4,7 @@
 //! paths such as `spec.validation.openAPIV3Schema`, not `spec.versions[0].schema.openAPIV3Schema`.
 
 mod conversion;
-pub mod names;
+pub(crate) mod names;
 mod version;
 
 use std::collections::BTreeSet;
@@ -39,7 +39,7 @@ pub fn spec(spec: &CustomResourceDefinitionSpec, errs: &mut ErrorList) {
 
 /// Returns only the errors that the change introduces. A CRD stored under looser limits must still accept a new
 /// `caBundle`.
-pub fn changed_spec(new: &CustomResourceDefinitionSpec, old: &CustomResourceDefinitionSpec) -> ErrorList {
+pub(crate) fn changed_spec(new: &CustomResourceDefinitionSpec, old: &CustomResourceDefinitionSpec) -> ErrorList {
     let (mut found, mut known) = (ErrorList::new(), ErrorList::new());
     spec(new, &mut found);
     // Pruning may be turned on only if the schema is fully valid.
@@ -153,7 +153,7 @@ fn check_field<T: PartialEq>(
 }
 
 /// A version cannot be removed while objects may be stored in it.
-pub fn stored_versions(object: &CustomResourceDefinition, errs: &mut ErrorList) {
+pub(crate) fn stored_versions(object: &CustomResourceDefinition, errs: &mut ErrorList) {
     let path = Path::new("status").child("storedVersions");
     let stored = object.status.as_ref().and_then(|status| status.stored_versions.as_deref()).unwrap_or_default();
     if stored.is_empty() {

@@ -1,11 +1,11 @@
 //! The validation that the DRA kinds in `resource.k8s.io` share.
 
-pub mod capacity;
-pub mod claim;
-pub mod description;
-pub mod names;
-pub mod slice;
-pub mod status;
+pub(crate) mod capacity;
+pub(crate) mod claim;
+pub(crate) mod description;
+pub(crate) mod names;
+pub(crate) mod slice;
+pub(crate) mod status;
 
 use std::collections::BTreeSet;
 

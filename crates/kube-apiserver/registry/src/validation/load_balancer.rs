@@ -30,7 +30,7 @@ pub fn spec_fields(s: &ServiceSpec, errs: &mut ErrorList) {
 }
 
 /// Validates the source ranges annotation, which applies if the field is empty.
-pub fn annotated_ranges(all: &Labels, s: &ServiceSpec, errs: &mut ErrorList) {
+pub(crate) fn annotated_ranges(all: &Labels, s: &ServiceSpec, errs: &mut ErrorList) {
     let has_field = s.load_balancer_source_ranges.as_ref().is_some_and(|ranges| !ranges.is_empty());
     let Some(ranges) = all.get(RANGES_ANNOTATION).filter(|_| !has_field) else { return };
     let path = Path::new("metadata.annotations").key(RANGES_ANNOTATION);
@@ -43,7 +43,7 @@ pub fn annotated_ranges(all: &Labels, s: &ServiceSpec, errs: &mut ErrorList) {
 }
 
 /// The fields that a load balancer was created with are immutable while the type is LoadBalancer.
-pub fn immutable_fields(new: &ServiceSpec, old: &ServiceSpec, errs: &mut ErrorList) {
+pub(crate) fn immutable_fields(new: &ServiceSpec, old: &ServiceSpec, errs: &mut ErrorList) {
     if text(&new.type_) != "LoadBalancer" || text(&old.type_) != "LoadBalancer" {
         return;
     }
@@ -57,7 +57,7 @@ pub fn immutable_fields(new: &ServiceSpec, old: &ServiceSpec, errs: &mut ErrorLi
     }
 }
 
-pub fn service_status(of: &ServiceStatus, errs: &mut ErrorList) {
+pub(crate) fn service_status(of: &ServiceStatus, errs: &mut ErrorList) {
     let Some(lb_status) = &of.load_balancer else { return };
     for (path, entry) in items(&lb_status.ingress, &status().child("loadBalancer.ingress")) {
         address(text(&entry.ip), text(&entry.hostname), &path, errs);

@@ -22,7 +22,7 @@ pub fn ip(value: &str) -> Vec<String> {
 }
 
 /// Reads an address whose numbers may have leading zeros.
-pub fn lenient_ip(value: &str) -> Option<IpAddr> {
+pub(crate) fn lenient_ip(value: &str) -> Option<IpAddr> {
     value.parse().ok().or_else(|| {
         let numbers: Option<Vec<u8>> = value.splitn(5, '.').map(decimal).collect();
         <[u8; 4]>::try_from(numbers?).ok().map(IpAddr::from)
@@ -48,7 +48,7 @@ pub fn cidr(value: &str) -> Vec<String> {
 }
 
 /// A domain that resolvers search: labels may have underscores, also at their start.
-pub fn search_domain(value: &str) -> Vec<String> {
+pub(crate) fn search_domain(value: &str) -> Vec<String> {
     const MESSAGE: &str = "a lowercase RFC 1123 subdomain must consist of lower case alphanumeric characters, '_', \
         '-' or '.', and must start and end with an alphanumeric character";
     const PATTERN: &str = r"_?[a-z0-9]([-_a-z0-9]*[a-z0-9])?(\._?[a-z0-9]([-_a-z0-9]*[a-z0-9])?)*";
@@ -59,6 +59,6 @@ pub fn search_domain(value: &str) -> Vec<String> {
     dns_subdomain(&plain).into_iter().map(reworded).collect()
 }
 
-pub fn path_segment(value: &str) -> Vec<String> {
+pub(crate) fn path_segment(value: &str) -> Vec<String> {
     api::names::path_segment(value, false)
 }

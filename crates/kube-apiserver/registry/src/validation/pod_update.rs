@@ -265,7 +265,7 @@ fn matches_exit_code(on: &ContainerRestartRuleOnExitCodes, code: i32) -> bool {
 }
 
 /// Ephemeral containers are added through their own subresource and stay as they are.
-pub fn ephemeral_update(new: &PodSpec, old: &PodSpec, path: &Path, errs: &mut ErrorList) {
+pub(crate) fn ephemeral_update(new: &PodSpec, old: &PodSpec, path: &Path, errs: &mut ErrorList) {
     let by_name: BTreeMap<_, _> = new.ephemeral_containers.iter().flatten().rev().map(|e| (&e.name, e)).collect();
     for before in old.ephemeral_containers.iter().flatten() {
         let change = match by_name.get(&before.name).copied() {

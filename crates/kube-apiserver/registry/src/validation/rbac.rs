@@ -6,12 +6,12 @@ use super::{Error, ErrorList, Path, items, json, maybe_name, names, required, re
 
 const GROUP: &str = "rbac.authorization.k8s.io";
 
-pub fn default_ref(role: &mut RoleRef) {
+pub(crate) fn default_ref(role: &mut RoleRef) {
     crate::defaults::fill_text(&mut role.api_group, GROUP);
 }
 
 /// Defaults the API group of subjects: RBAC's for users and groups, and the core group for ServiceAccounts.
-pub fn default_subjects(subjects: &mut Option<Vec<Subject>>) {
+pub(crate) fn default_subjects(subjects: &mut Option<Vec<Subject>>) {
     for subject in subjects.iter_mut().flatten() {
         if matches!(subject.kind.as_str(), "User" | "Group") {
             crate::defaults::fill_text(&mut subject.api_group, GROUP);
@@ -81,7 +81,7 @@ fn subject(s: &Subject, namespaced: bool, path: &Path, errs: &mut ErrorList) {
     }
 }
 
-pub fn same_ref(new: &RoleRef, old: &RoleRef, errs: &mut ErrorList) {
+pub(crate) fn same_ref(new: &RoleRef, old: &RoleRef, errs: &mut ErrorList) {
     if new != old {
         errs.push(shown::invalid(&Path::new("roleRef"), new, "cannot change roleRef"));
     }

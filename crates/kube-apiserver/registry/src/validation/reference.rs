@@ -10,7 +10,7 @@ pub fn secret(reference: &SecretReference, path: &Path, errs: &mut ErrorList) {
 }
 
 /// Validates a path such as `example.com/path`.
-pub fn domain_prefixed(value: &str, path: &Path, errs: &mut ErrorList) {
+pub(crate) fn domain_prefixed(value: &str, path: &Path, errs: &mut ErrorList) {
     if value.is_empty() {
         errs.push(Error::required(path, ""));
         return;
@@ -31,7 +31,7 @@ pub fn domain_prefixed(value: &str, path: &Path, errs: &mut ErrorList) {
 }
 
 /// The kind and name of an object, which become parts of its URL.
-pub fn kind_and_name(kind: &str, name: &str, path: &Path, errs: &mut ErrorList) {
+pub(crate) fn kind_and_name(kind: &str, name: &str, path: &Path, errs: &mut ErrorList) {
     required_name(kind, names::path_segment, &path.child("kind"), errs);
     required_name(name, names::path_segment, &path.child("name"), errs);
 }

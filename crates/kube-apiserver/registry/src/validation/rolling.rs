@@ -11,7 +11,7 @@ pub fn percent(value: &str) -> Option<i64> {
 }
 
 /// Accepts a non-negative number or a percentage.
-pub fn count_or_percent(value: &IntOrString, path: &Path, errs: &mut ErrorList) {
+pub(crate) fn count_or_percent(value: &IntOrString, path: &Path, errs: &mut ErrorList) {
     match value {
         IntOrString::Int(number) => non_negative(*number, path, errs),
         IntOrString::String(text) if percent(text).is_none() => {
@@ -23,7 +23,7 @@ pub fn count_or_percent(value: &IntOrString, path: &Path, errs: &mut ErrorList) 
     }
 }
 
-pub fn at_most_100_percent(value: &IntOrString, path: &Path, errs: &mut ErrorList) {
+pub(crate) fn at_most_100_percent(value: &IntOrString, path: &Path, errs: &mut ErrorList) {
     if let IntOrString::String(text) = value
         && percent(text).is_some_and(|p| p > 100)
     {

@@ -52,7 +52,7 @@ pub fn taints(list: &Option<Vec<Taint>>, path: &Path, errs: &mut ErrorList) {
     }
 }
 
-pub fn spread_constraints(list: &Option<Vec<TopologySpreadConstraint>>, path: &Path, errs: &mut ErrorList) {
+pub(crate) fn spread_constraints(list: &Option<Vec<TopologySpreadConstraint>>, path: &Path, errs: &mut ErrorList) {
     let mut seen = BTreeMap::new();
     for (path, c) in items(list, path) {
         spread_constraint(c, &path, errs);

@@ -97,7 +97,7 @@ pub fn node_selector(selector: &NodeSelector, path: &Path, errs: &mut ErrorList)
     }
 }
 
-pub fn node_selector_term(term: &NodeSelectorTerm, path: &Path, errs: &mut ErrorList) {
+pub(crate) fn node_selector_term(term: &NodeSelectorTerm, path: &Path, errs: &mut ErrorList) {
     for (path, r) in items(&term.match_expressions, &path.child("matchExpressions")) {
         node_requirement(r, &path, errs);
         check_name(&r.key, names::qualified_name, &path.child("key"), errs);
@@ -137,7 +137,7 @@ fn node_field(r: &NodeSelectorRequirement, path: &Path, errs: &mut ErrorList) {
     }
 }
 
-pub fn topology_term(term: &TopologySelectorTerm, path: &Path, errs: &mut ErrorList) {
+pub(crate) fn topology_term(term: &TopologySelectorTerm, path: &Path, errs: &mut ErrorList) {
     let mut seen = std::collections::BTreeSet::new();
     for (path, r) in items(&term.match_label_expressions, &path.child("matchLabelExpressions")) {
         for (i, value) in repeated(&r.values) {

@@ -25,7 +25,7 @@ pub fn template(t: &PodTemplateSpec, path: &Path, errs: &mut ErrorList) {
 }
 
 /// The template's labels must match the selector, or the controller would create pods forever.
-pub fn matches_selector(t: &PodTemplateSpec, selector: &LabelSelector, path: &Path, errs: &mut ErrorList) {
+pub(crate) fn matches_selector(t: &PodTemplateSpec, selector: &LabelSelector, path: &Path, errs: &mut ErrorList) {
     let given = t.metadata.as_ref().and_then(|m| m.labels.as_ref());
     let labels = given.cloned().unwrap_or_default();
     if selector::is_empty(selector) || !selector::matches(selector, &labels) {
@@ -68,7 +68,7 @@ pub fn workload(s: &LabelSelector, t: &PodTemplateSpec, kind: &str, errs: &mut E
     }
 }
 
-pub fn same_selector(new: &LabelSelector, old: &LabelSelector, errs: &mut ErrorList) {
+pub(crate) fn same_selector(new: &LabelSelector, old: &LabelSelector, errs: &mut ErrorList) {
     immutable(&unless_omitted(new), &unless_omitted(old), &spec().child("selector"), errs);
 }
 

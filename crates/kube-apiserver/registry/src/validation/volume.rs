@@ -48,7 +48,7 @@ pub fn volumes<'a>(
 }
 
 /// Validates the PVC names of ephemeral volumes, which are made from the names of the pod and the volume.
-pub fn ephemeral_claim_names(pod: &str, list: &Option<Vec<Volume>>, path: &Path, errs: &mut ErrorList) {
+pub(crate) fn ephemeral_claim_names(pod: &str, list: &Option<Vec<Volume>>, path: &Path, errs: &mut ErrorList) {
     // A longer name is refused by itself, and would be repeated here for every volume.
     if pod.len() > api::names::SUBDOMAIN_MAX {
         return;
@@ -72,7 +72,7 @@ pub fn ephemeral_claim_names(pod: &str, list: &Option<Vec<Volume>>, path: &Path,
 
 /// Rejects ServiceAccount token volumes in a pod without a ServiceAccount. Templates are exempt, because admission may
 /// still give their pods one.
-pub fn forbid_token_volumes(list: &Option<Vec<Volume>>, path: &Path, errs: &mut ErrorList) {
+pub(crate) fn forbid_token_volumes(list: &Option<Vec<Volume>>, path: &Path, errs: &mut ErrorList) {
     for (path, of) in items(list, path).filter_map(|(path, v)| Some((path, v.projected.as_ref()?))) {
         for (path, source) in items(&of.sources, &path.child("projected.sources")) {
             let set = [(source.service_account_token.is_some(), "serviceAccountToken")];

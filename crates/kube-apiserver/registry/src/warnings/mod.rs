@@ -62,7 +62,7 @@ pub fn range(given: &str, path: &Path) -> Option<String> {
 }
 
 /// Returns the warnings for the addresses in the status of a Service or an Ingress.
-pub fn load_balancer_status<'a>(addresses: impl Iterator<Item = &'a Option<String>>) -> Vec<String> {
+pub(crate) fn load_balancer_status<'a>(addresses: impl Iterator<Item = &'a Option<String>>) -> Vec<String> {
     let path = Path::new("status.loadBalancer.ingress");
     addresses.enumerate().filter_map(|(at, ip)| address(text(ip), &path.index(at))).collect()
 }
@@ -80,7 +80,7 @@ pub fn template(t: &PodTemplateSpec, path: &Path) -> Vec<String> {
 
 /// Warns about deprecated annotations that no field repeats. In a pod, the AppArmor annotations have already been
 /// copied to the containers.
-pub fn old_annotations(of: &ObjectMeta, spec: &PodSpec, is_pod: bool, path: &Path, found: &mut Vec<String>) {
+pub(crate) fn old_annotations(of: &ObjectMeta, spec: &PodSpec, is_pod: bool, path: &Path, found: &mut Vec<String>) {
     const SECCOMP: &str = "non-functional in v1.27+; use the \"seccompProfile\" field instead";
     const APP_ARMOR: &str = "deprecated since v1.30; use the \"appArmorProfile\" field instead";
     let Some(annotations) = &of.annotations else { return };

@@ -6,7 +6,7 @@ use serde_json::{Map, Value, json};
 use super::Conversion;
 use crate::meta;
 
-pub const AUTOSCALERS: Conversion =
+pub(crate) const AUTOSCALERS: Conversion =
     Conversion { storage: ("autoscaling", "v2", "horizontalpodautoscalers"), from_storage, to_storage };
 
 const METRICS: &str = "autoscaling.alpha.kubernetes.io/metrics";

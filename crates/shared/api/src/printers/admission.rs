@@ -6,12 +6,12 @@ use super::{Cell, UNSET, age, age_column, column, label_selector, list, printer,
 use crate::meta;
 use crate::table::{Column, Printer};
 
-pub fn webhook_configuration() -> Printer {
+pub(crate) fn webhook_configuration() -> Printer {
     let columns = vec![column("Webhooks", "integer", "The number of webhooks in the configuration."), age_column()];
     printer(columns, |object| vec![meta::name(object).into(), list(object, "/webhooks").len().into(), age(object)])
 }
 
-pub fn validating_policy() -> Printer {
+pub(crate) fn validating_policy() -> Printer {
     let rules = column("Validations", "integer", "The number of validations in the policy.");
     printer(policy_columns(rules), |object| {
         let rules = list(object, "/spec/validations").len();
@@ -19,7 +19,7 @@ pub fn validating_policy() -> Printer {
     })
 }
 
-pub fn mutating_policy() -> Printer {
+pub(crate) fn mutating_policy() -> Printer {
     let rules = column("Mutations", "integer", "The number of mutations in the policy.");
     printer(policy_columns(rules), |object| {
         let rules = list(object, "/spec/mutations").len();

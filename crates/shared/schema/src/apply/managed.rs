@@ -41,7 +41,7 @@ pub struct Entry {
 impl Entry {
     /// Returns whether two entries have the same manager, operation and subresource. The API version counts only for
     /// updates.
-    pub fn is_same_manager(&self, other: &Self) -> bool {
+    pub(crate) fn is_same_manager(&self, other: &Self) -> bool {
         self.identity() == other.identity()
     }
 

@@ -202,7 +202,7 @@ impl FieldSet {
     }
 
     /// Removes the members of `other` and their descendants.
-    pub fn remove_below(&mut self, other: &Self) {
+    pub(crate) fn remove_below(&mut self, other: &Self) {
         self.without(other.root(), true);
     }
 

@@ -53,7 +53,7 @@ impl<'a> Type<'a> {
 
     /// Returns the form of the type. Without a schema it is deduced from the values: maps are granular, and lists
     /// atomic.
-    pub fn structure(self, values: [Option<&Value>; 2]) -> Structure<'a> {
+    pub(crate) fn structure(self, values: [Option<&Value>; 2]) -> Structure<'a> {
         let specified = || values.iter().flatten().filter(|v| !v.is_null());
         let is_map = || specified().all(|v| v.is_object()) && specified().next().is_some();
         let is_atomic = self.merge.and_then(|m| m.map_atomic);
@@ -72,7 +72,7 @@ impl<'a> Type<'a> {
     }
 
     /// Finds atomic values that have owned paths inside them, which were recorded before the value became atomic.
-    pub fn find_atomic(self, owned: Paths<'_>, path: &mut Vec<Element>, found: &mut FieldSet) {
+    pub(crate) fn find_atomic(self, owned: Paths<'_>, path: &mut Vec<Element>, found: &mut FieldSet) {
         let is_declared = self.node.is_some_and(|node| !matches!(node.resolve().shape, Shape::Any | Shape::Scalar(_)));
         if owned.ends() || !is_declared {
             return;
@@ -119,11 +119,11 @@ impl<'a> Structure<'a> {
     }
 
     /// Returns whether the member is always present, even if empty.
-    pub fn always_has(&self, name: &str) -> bool {
+    pub(crate) fn always_has(&self, name: &str) -> bool {
         matches!(self, Structure::Fields(object) if object.field(name).is_some_and(|field| field.always))
     }
 
-    pub fn member_or_any(&self, name: &str) -> Type<'a> {
+    pub(crate) fn member_or_any(&self, name: &str) -> Type<'a> {
         self.member(name).unwrap_or(Type::ANY)
     }
 

@@ -75,7 +75,7 @@ impl Budget {
     }
 
     /// Adds work for every level of a value, because one that was doubled repeatedly looks small at the top level.
-    pub fn spend_by_size(&mut self, value: &Value) -> BudgetResult {
+    pub(crate) fn spend_by_size(&mut self, value: &Value) -> BudgetResult {
         self.spend_by_size_at(value, 0)
     }
 

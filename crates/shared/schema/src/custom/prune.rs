@@ -27,7 +27,8 @@ pub(super) fn prune(object: &mut Value, root: &Subschema) -> Pruned {
     pruned
 }
 
-/// Without a schema, all fields are unknown. `inherits_preserve` is set for an item of a list that preserves unknown fields.
+/// Without a schema, all fields are unknown. `inherits_preserve` is set for an item of a list that preserves unknown
+/// fields.
 fn walk(value: &mut Value, subschema: Option<&Subschema>, inherits_preserve: bool, path: &str, pruned: &mut Pruned) {
     let preserves = inherits_preserve || subschema.is_some_and(|subschema| subschema.preserves);
     match value {

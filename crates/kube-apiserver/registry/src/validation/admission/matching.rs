@@ -36,7 +36,7 @@ pub fn check(matching: &MatchResources, path: &Path, errs: &mut ErrorList) {
 }
 
 /// Like [`check`], for a mutating policy or its binding.
-pub fn check_mutable(matching: &MatchResources, path: &Path, errs: &mut ErrorList) {
+pub(crate) fn check_mutable(matching: &MatchResources, path: &Path, errs: &mut ErrorList) {
     check(matching, path, errs);
     let operations = matching.resource_rules.iter().flatten().flat_map(|rule| rule.operations.iter().flatten());
     for operation in operations.filter(|operation| !MUTABLE.contains(&operation.as_str())) {

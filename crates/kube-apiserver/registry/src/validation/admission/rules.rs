@@ -16,7 +16,7 @@ pub fn named(rule: &RuleWithOperations) -> NamedRuleWithOperations {
     NamedRuleWithOperations { api_groups, api_versions, operations, resources, scope, resource_names: None }
 }
 
-pub fn default_scope(scope: &mut Option<String>) {
+pub(crate) fn default_scope(scope: &mut Option<String>) {
     fill(scope, "*".to_owned());
 }
 

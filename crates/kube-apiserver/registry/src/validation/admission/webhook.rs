@@ -42,7 +42,7 @@ pub fn as_mutating(hook: ValidatingWebhook) -> MutatingWebhook {
     }
 }
 
-pub fn as_validating(hook: MutatingWebhook) -> ValidatingWebhook {
+pub(crate) fn as_validating(hook: MutatingWebhook) -> ValidatingWebhook {
     ValidatingWebhook {
         admission_review_versions: hook.admission_review_versions,
         client_config: hook.client_config,

@@ -19,7 +19,7 @@ pub fn object_name(object: &CustomResourceDefinition, errs: &mut ErrorList) {
     }
 }
 
-pub fn required_names(names: &CustomResourceDefinitionNames, path: &Path, errs: &mut ErrorList) {
+pub(crate) fn required_names(names: &CustomResourceDefinitionNames, path: &Path, errs: &mut ErrorList) {
     required(&names.plural, &path.child("plural"), errs);
     required(text(&names.singular), &path.child("singular"), errs);
     required(&names.kind, &path.child("kind"), errs);
@@ -27,7 +27,7 @@ pub fn required_names(names: &CustomResourceDefinitionNames, path: &Path, errs: 
     optional_names(names, path, errs);
 }
 
-pub fn optional_names(names: &CustomResourceDefinitionNames, path: &Path, errs: &mut ErrorList) {
+pub(crate) fn optional_names(names: &CustomResourceDefinitionNames, path: &Path, errs: &mut ErrorList) {
     for (name, field) in [(names.plural.as_str(), "plural"), (text(&names.singular), "singular")] {
         if !name.is_empty() {
             label(name, path.child(field), errs);

@@ -76,7 +76,13 @@ fn counter_set(set: &CounterSet, path: &Path, errs: &mut ErrorList) {
 }
 
 /// Validates the name of a counter set, which is in `field`, and the names of its counters.
-pub fn counter_names(set: &str, field: &str, counters: &BTreeMap<String, Counter>, path: &Path, errs: &mut ErrorList) {
+pub(crate) fn counter_names(
+    set: &str,
+    field: &str,
+    counters: &BTreeMap<String, Counter>,
+    path: &Path,
+    errs: &mut ErrorList,
+) {
     let (named, path) = (path.child(field), path.child("counters"));
     if set.is_empty() {
         errs.push(Error::required(&named, ""));
@@ -93,7 +99,7 @@ pub fn counter_names(set: &str, field: &str, counters: &BTreeMap<String, Counter
 }
 
 /// The fields that select the nodes from which devices can be used. Exactly one must be set.
-pub struct NodeSelection<'a> {
+pub(crate) struct NodeSelection<'a> {
     pub node_name: Option<&'a str>,
     pub node_selector: Option<&'a NodeSelector>,
     pub all_nodes: Option<bool>,
