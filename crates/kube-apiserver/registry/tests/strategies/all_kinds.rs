@@ -9,7 +9,10 @@ use crate::support::{Rules, context};
 
 #[test]
 fn every_kind_has_a_sample_here() {
-    let rows: BTreeSet<_> = registry::TABLE.iter().map(|row| (row.group, row.kind)).collect();
+    // The API server's tests also create the samples, on 1.36, which does not serve these kinds by default.
+    let newer = ["ClusterTrustBundle", "DeviceTaintRule", "PodCertificateRequest", "StorageVersionMigration"];
+    let rows = registry::TABLE.iter().filter(|row| !newer.contains(&row.kind));
+    let rows: BTreeSet<_> = rows.map(|row| (row.group, row.kind)).collect();
     let sampled: BTreeSet<_> = samples().into_iter().map(|(group, kind, _)| (group, kind)).collect();
     assert_eq!(rows, sampled);
 }
