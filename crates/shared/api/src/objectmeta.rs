@@ -11,7 +11,7 @@ use crate::names::{self, NameRule};
 use crate::table::Scope;
 
 /// Keys and values of all annotations together.
-pub const ANNOTATIONS_MAX_BYTES: usize = 256 * 1024;
+pub(crate) const ANNOTATIONS_MAX_BYTES: usize = 256 * 1024;
 
 const IMMUTABLE: &str = "field is immutable";
 const REPEATED_OWNERS: &str = ".metadata.ownerReferences contains duplicate entries; API server dedups owner \
@@ -104,8 +104,8 @@ pub fn validate_labels(labels: &BTreeMap<String, String>, path: &Path) -> ErrorL
 pub fn validate_annotations(annotations: &BTreeMap<String, String>, path: &Path) -> ErrorList {
     let mut errors = ErrorList::new();
     for key in annotations.keys() {
-        let complaints = names::qualified_name(&key.to_lowercase());
-        errors.extend(complaints.iter().map(|c| Error::invalid(path, key.as_str(), c)).collect());
+        let messages = names::qualified_name(&key.to_lowercase());
+        errors.extend(messages.iter().map(|c| Error::invalid(path, key.as_str(), c)).collect());
     }
     if annotations.iter().map(|(k, v)| k.len() + v.len()).sum::<usize>() > ANNOTATIONS_MAX_BYTES {
         errors.push(Error::too_long(path, ANNOTATIONS_MAX_BYTES));

@@ -23,7 +23,7 @@ pub fn groups(table: &Table) -> Value {
     json!({"kind": "APIGroupList", "apiVersion": "v1", "groups": groups})
 }
 
-/// `/apis/<group>`: the APIGroup, as the list of all has it.
+/// `/apis/<group>`: one APIGroup from the result of [`groups`].
 pub fn group(groups: &Value, name: &str) -> Option<Value> {
     let mut body = groups["groups"].as_array()?.iter().find(|group| group["name"] == name)?.clone();
     body["kind"] = "APIGroup".into();
@@ -52,7 +52,7 @@ pub fn resources(table: &Table, group: &str, version: &str) -> Option<Value> {
     Some(body)
 }
 
-/// Which shape of aggregated discovery a client asks for.
+/// The version of aggregated discovery that a client asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Aggregated {
     V2,
@@ -81,7 +81,7 @@ pub fn aggregated(table: &Table, legacy: bool, shape: Aggregated) -> Value {
 }
 
 /// Returns the hash that clients compare to detect a change of storage version.
-pub fn storage_version_hash(group: &str, version: &str, kind: &str) -> String {
+fn storage_version_hash(group: &str, version: &str, kind: &str) -> String {
     let hash = Sha256::digest(format!("{group}/{version}/{kind}"));
     BASE64_STANDARD.encode(&hash[..8])
 }

@@ -4,14 +4,14 @@
 //! Pure: the schemas are built from the generated types and data tables, without IO.
 
 pub mod apply;
-pub mod builtin;
+mod builtin;
 pub mod cel;
 pub mod custom;
-pub mod decode;
+mod decode;
 pub mod discovery;
 mod json_schema;
-pub mod merge;
-pub mod node;
+mod merge;
+mod node;
 pub mod openapi;
 pub mod re2;
 mod schema_cache;
@@ -22,5 +22,5 @@ pub use custom::Custom;
 pub use decode::{
     DecodeError, FieldValidation, check_claim, decode_json, decode_value, duplicate_fields, syntax_error, unrecognized,
 };
-pub use merge::{MergeError, strategic_merge, strategic_merge_with_warnings};
+pub use merge::{MergeError, strategic_merge};
 pub use node::{Definition, Field, Gvk, Node, Object, Scalar, Shape};
